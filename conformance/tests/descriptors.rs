@@ -97,9 +97,13 @@ async fn files_come_before_clients() {
         log.contains("file descriptor limit reached").then_some(())
     });
     assert!(!server.target.has_ended());
-    // Health checks are still answered.
-    let health = http::get(&server.metrics, "/health").expect("probes are answered");
-    assert_eq!(health.status, 200);
+    // Health checks are still answered, even when scrapers occupy each descriptor that was freed.
+    let mut scrapers = Vec::new();
+    for _ in 0..4 {
+        scrapers.push(TcpStream::connect(&server.metrics).expect("the system takes it"));
+        let health = http::get(&server.metrics, "/health").expect("probes are answered");
+        assert_eq!(health.status, 200);
+    }
     drop(idle);
     server.target.stop();
     server.target.restart();

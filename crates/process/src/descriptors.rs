@@ -17,7 +17,7 @@ use rlimit::Resource;
 use std::{
     ffi::{c_char, c_int},
     io,
-    os::fd::{AsRawFd, RawFd},
+    os::fd::{AsFd, AsRawFd, OwnedFd, RawFd},
     sync::Arc,
     thread,
     time::Duration,
@@ -34,6 +34,9 @@ const PEERS_KEPT: usize = 24;
 const PROBES_KEPT: usize = 8;
 /// If fewer descriptors are free, client connections are closed.
 const FREE_MIN: u64 = 8;
+/// Descriptors that must be free below those. One is not enough: a thread that waits in `accept`
+/// occupies the lowest free descriptor, although no connection has arrived.
+const SPARES: usize = 4;
 /// Tables that RocksDB keeps open: `1 / TABLES_SHARE` of the limit, between `TABLES_MIN` and
 /// `TABLES_MAX`.
 const TABLES_SHARE: u64 = 8;
@@ -81,12 +84,20 @@ pub struct ConnectionSlots {
 
 /// A descriptor slot, which a connection holds until it closes.
 #[derive(Debug, Default)]
-pub struct ConnectionSlot(Option<Arc<()>>);
+pub struct ConnectionSlot {
+    reserve: Option<Arc<()>>,
+    is_client: bool,
+}
 
 impl ConnectionSlot {
     /// Whether the slot comes from a reserve that clients can't use.
     pub fn is_kept(&self) -> bool {
-        self.0.is_some()
+        self.reserve.is_some()
+    }
+
+    /// Whether a client holds the slot. Clients are disconnected before probes and members.
+    pub fn is_client(&self) -> bool {
+        self.is_client
     }
 }
 
@@ -113,21 +124,27 @@ impl ConnectionSlots {
 
     fn take_below(&self, descriptor: RawFd, limit: u64) -> Option<ConnectionSlot> {
         let kept = FILES_KEPT + tables(limit) + (PEERS_KEPT + PROBES_KEPT) as u64;
+        let is_client = self.share == ListenerClass::Clients;
+        let slot = |reserve| ConnectionSlot { reserve, is_client };
         if leaves(descriptor, kept, limit) {
-            return Some(ConnectionSlot::default());
+            return Some(slot(None));
         }
         // A high number can also mean that open files have used up their own reserve. So the
         // reserve of this class is counted separately.
         let is_free = Arc::strong_count(&self.taken) <= self.share.kept();
-        let place = || ConnectionSlot(Some(self.taken.clone()));
+        let place = || slot(Some(self.taken.clone()));
         (is_free && leaves(descriptor, FREE_MIN, limit)).then(place)
     }
 }
 
-/// Whether files can still be opened, if `descriptor` is the lowest free one. Otherwise client
-/// connections must be closed.
-pub fn has_file_reserve(descriptor: &impl AsRawFd) -> bool {
-    leaves(descriptor.as_raw_fd(), FREE_MIN, limit())
+/// Whether descriptors are free for files, probes and members. Otherwise client connections must be
+/// closed. Finds out by duplicating `any` descriptor for a moment.
+pub fn has_reserve(any: &impl AsFd) -> bool {
+    let spares = (0..SPARES).map(|_| any.as_fd().try_clone_to_owned());
+    let spares: io::Result<Vec<_>> = spares.collect();
+    let limit = limit();
+    let is_usable = |spare: &OwnedFd| leaves(spare.as_raw_fd(), FREE_MIN, limit);
+    spares.is_ok_and(|spares| spares.iter().all(is_usable))
 }
 
 /// Whether at least `free` descriptors remain above this one.

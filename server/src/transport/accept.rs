@@ -116,10 +116,7 @@ impl AcceptLoop {
             return;
         }
         let mut cut = 0;
-        while !self
-            .lowest()
-            .is_some_and(|free| descriptors::has_file_reserve(&free))
-        {
+        while !descriptors::has_reserve(&self.listener.socket) {
             let fullest = self
                 .workers
                 .iter()

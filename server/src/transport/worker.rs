@@ -155,7 +155,8 @@ impl Worker {
     /// Closes the newest client connection immediately. `false` if there is none.
     pub fn cut_youngest(&self) -> bool {
         let mut open = self.live.open.lock();
-        let youngest = open.iter().rfind(|(_, open)| !open.place.is_kept());
+        let client = open.iter().rfind(|(_, open)| open.place.is_client());
+        let youngest = client.or_else(|| open.iter().rfind(|(_, open)| !open.place.is_kept()));
         let number = youngest.map(|(number, _)| *number);
         let youngest = number.and_then(|number| open.remove(&number));
         youngest.inspect(|open| open.cut.cancel()).is_some()
