@@ -91,12 +91,12 @@ impl Failpoints {
         assert_eq!(answer.status, 204, "{name}={terms}: {}", answer.body);
     }
 
-    /// Arms a failpoint with `panic`. The process may exit before it responds.
+    /// Arms a failpoint with terms that end the process. It may exit before it responds.
     ///
     /// # Panics
     /// When the server rejects the request.
-    pub fn arm_with_panic(&self, name: &str) {
-        if let Ok(answer) = http::request(&self.address, "PUT", &format!("/{name}"), "panic") {
+    pub fn arm_fatal(&self, name: &str, terms: &str) {
+        if let Ok(answer) = http::request(&self.address, "PUT", &format!("/{name}"), terms) {
             assert_eq!(answer.status, 204, "{name}: {}", answer.body);
         }
     }

@@ -115,7 +115,7 @@ impl Scene {
         let blow = MemberFault {
             members: hit,
             crash: |cluster: &mut Cluster| {
-                points.arm_with_panic(point);
+                points.arm_fatal(point, "panic");
                 if who == AffectedMember::Candidate {
                     cluster.kill(leader);
                 }
@@ -214,7 +214,7 @@ async fn a_death_anywhere_in_a_state_s_way_loses_nothing() {
 
     scene.leave_behind(nth).await;
     let leader = scene.cluster.wait_leader().await;
-    scene.points[leader].arm_with_panic(SEND);
+    scene.points[leader].arm_fatal(SEND, "panic");
     scene.cluster.spawn(nth);
     assert_ended_at(SEND, scene.cluster.wait_end(leader));
     scene.cluster.start(leader);
@@ -275,7 +275,7 @@ async fn a_change_that_its_leader_did_not_survive_is_not_refused() {
     let follower = scene.cluster.follower().await;
     let leader = scene.cluster.wait_leader().await;
     let mut client = scene.cluster.client(follower).cluster;
-    scene.points[leader].arm_with_panic(CHANGED);
+    scene.points[leader].arm_fatal(CHANGED, "panic");
     let learner = pb::MemberAddRequest {
         peer_ur_ls: vec!["http://127.0.0.1:1".to_owned()],
         is_learner: true,

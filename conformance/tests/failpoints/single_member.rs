@@ -97,7 +97,7 @@ impl Scene {
                 return;
             }
             let client = target.client().await;
-            points.arm_with_panic(point);
+            points.arm_fatal(point, "panic");
             let mut walk = send_triggers(way, point, &client, &ledger);
             last = Some(target.wait_end());
             walk.shutdown().await;
@@ -250,7 +250,7 @@ async fn a_step_that_fails_is_not_called_done() {
         let points = &scene.points;
         let mut last = None;
         let crash = async |target: &mut Target| {
-            points.arm(point, "return(\"planted here\")");
+            points.arm_fatal(point, "return(\"planted here\")");
             last = Some(target.wait_end());
         };
         scene.run.load_and_crash(&mut scene.target, crash).await;
