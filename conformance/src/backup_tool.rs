@@ -2,8 +2,9 @@
 
 use crate::binaries;
 use crate::object_store::SECRET;
-use crate::snapshots::{ToolOutput, run_with};
+use crate::snapshots::{ToolOutput, answer, run_with};
 use crate::target::{Kind, Plan, Target};
+use std::path::Path;
 use tempfile::TempDir;
 
 /// The command line tool, with variables for an object store.
@@ -76,4 +77,17 @@ pub struct Restored {
     /// The server.
     pub target: Target,
     _dir: TempDir,
+}
+
+/// Restores a full backup with etcd's own tool.
+///
+/// # Panics
+/// When the tool rejects the file.
+pub fn restore_with_etcdutl(file: &Path) {
+    let dir = TempDir::new().expect("the temporary directory is writable");
+    let [file, data] = [file, &dir.path().join("data")].map(|path| path.display().to_string());
+    let _log = answer(
+        Kind::Etcd,
+        &["snapshot", "restore", &file, "--data-dir", &data],
+    );
 }

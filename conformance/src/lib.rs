@@ -56,6 +56,7 @@ pub mod disk;
 pub mod environment;
 pub mod etcdctl;
 pub mod failpoints;
+pub mod faulty_store;
 pub mod gateway;
 pub mod history;
 pub mod http2;

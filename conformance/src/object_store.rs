@@ -6,7 +6,7 @@ use crate::{http, wait};
 use std::fs::File;
 use std::io;
 use std::os::unix::process::CommandExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
@@ -43,7 +43,7 @@ pub struct ObjectStore {
     host: String,
     /// Added to the first port of each service.
     number: u16,
-    _dir: TempDir,
+    dir: TempDir,
 }
 
 impl ObjectStore {
@@ -114,7 +114,7 @@ impl ObjectStore {
             process,
             host,
             number,
-            _dir: dir,
+            dir,
         };
         let deadline = Instant::now() + START_LIMIT;
         let address = store.address();
@@ -146,6 +146,26 @@ impl ObjectStore {
         let first = SERVICES.iter().find(|(name, _)| *name == service);
         let port = first.map_or(0, |(_, first)| first + self.number);
         format!("{}:{port}", self.host)
+    }
+
+    /// The variables of a server that reaches the store at `address`, with credentials in a file.
+    ///
+    /// # Panics
+    /// When the file can't be written.
+    #[must_use]
+    pub fn server_variables(&self, address: &str) -> Vec<(String, PathBuf)> {
+        let file = self.dir.path().join("credentials");
+        let keys =
+            format!("[default]\naws_access_key_id = {ACCESS}\naws_secret_access_key = {SECRET}\n");
+        std::fs::write(&file, keys).expect("the directory is ours");
+        let endpoint = format!("http://{address}");
+        vec![
+            ("AWS_SHARED_CREDENTIALS_FILE".to_owned(), file),
+            (
+                "ETCD_STERNPOST_BACKUP_S3_ENDPOINT".to_owned(),
+                endpoint.into(),
+            ),
+        ]
     }
 
     /// The variables with which S3 clients find the store.

@@ -1,10 +1,8 @@
 //! `sternpost backup` and `snapshot restore URL`: in a directory, and in a real object store.
 
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
-use sternpost_conformance::backup_tool::BackupTool;
+use sternpost_conformance::backup_tool::{BackupTool, restore_with_etcdutl};
 use sternpost_conformance::object_store::ObjectStore;
-use sternpost_conformance::snapshots::tool;
 use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_proto::etcdserverpb as pb;
 use tempfile::TempDir;
@@ -84,7 +82,7 @@ async fn backups_in_a_directory() {
     let file = dir.path().join("backups").join(newest);
     let mode = std::fs::metadata(&file).expect("it is there").permissions();
     assert_eq!(mode.mode() & 0o077, 0, "other users may read the backup");
-    restored_by_etcdutl(&file, dir.path());
+    restore_with_etcdutl(&file);
 
     // A damaged backup is neither confirmed nor restored.
     let mut bytes = std::fs::read(&file).expect("it is a file");
@@ -96,17 +94,6 @@ async fn backups_in_a_directory() {
     let data = dir.path().join("damaged").display().to_string();
     let errors = tool.fails(&["snapshot", "restore", &url, "--data-dir", &data]);
     assert!(errors.contains("sha256"), "{errors}");
-}
-
-/// Every backup is a snapshot that etcd's own tool restores.
-fn restored_by_etcdutl(file: &Path, dir: &Path) {
-    let name = |path: &Path| path.display().to_string();
-    let data = name(&dir.join("etcd"));
-    let restored = tool(
-        Kind::Etcd,
-        &["snapshot", "restore", &name(file), "--data-dir", &data],
-    );
-    assert_eq!(restored.code, 0, "{}", restored.errors);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -6,13 +6,15 @@
 //! `--only` selects sections by name: a workload of etcd's benchmark tool (`put-1`, ...) or `lines`
 //! for all of them, `objects`, `load-1m`, `load-1m-json`, `load-10m`, `quota`, `housekeeping`,
 //! `large-values` (or one of `values-1k`, `values-100k`, `values-1m`), `small-lists`, `neighbours`, `logins`,
-//! `handshakes`, `strangers`, `slow-watcher`, `many-watches`, `snapshot`, `cluster`, `catch-up`.
+//! `handshakes`, `strangers`, `slow-watcher`, `many-watches`, `snapshot`, `cluster`, `catch-up`,
+//! `archive`.
 //! `--keys`, `--secs`, `--rate` and `--rounds` change the size of a run, `--ours` skips etcd.
 //!
 //! As soon as a section is measured, its details are printed and appended to the file after
 //! `--details`, and its rows replace their predecessors in the table of the page after `--out`.
 //! Missed limits are listed at the end. With `--assert` the exit code is then 1.
 
+mod archive;
 mod benchmark_tool;
 mod budget;
 mod catch_up;
@@ -102,6 +104,7 @@ fn main() -> ExitCode {
     run.asynchronous("snapshot", || snapshot::section(&options));
     run.asynchronous("cluster", || cluster::section(&options));
     run.asynchronous("catch-up", || catch_up::section(&options));
+    run.asynchronous("archive", || archive::section(&options));
     run.end()
 }
 

@@ -3,32 +3,33 @@
 //! - `STERNPOST_ARCHIVE_MOMENTS` (default 8): how many revisions and times are restored.
 //! - `STERNPOST_ARCHIVE_ROUNDS` (default 1): how often a whole cluster is lost.
 
-mod faulty_store;
+mod interrupted;
 mod load;
 mod status;
 
-use faulty_store::{FaultyStore, StoreFault};
 use load::Load;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use status::{Status, cluster_status, wait_archived};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, SystemTime};
 use sternpost_conformance::backup_tool::BackupTool;
 use sternpost_conformance::cluster;
+use sternpost_conformance::faulty_store::{FaultyStore, StoreFault};
 use sternpost_conformance::ledger::restarts::number;
 use sternpost_conformance::object_store::ObjectStore;
 use sternpost_conformance::target::{Kind, Plan, Target};
-use sternpost_conformance::wait;
+use sternpost_conformance::{binaries, snapshots, wait};
 use tempfile::TempDir;
 
 /// Limit for what happens within seconds on an idle machine.
 const LIMIT: Duration = Duration::from_secs(90);
 /// The archive's interval in these tests.
 const EVERY: &str = "--sternpost-backup-archive-interval=1s";
-/// What was acknowledged this long before a disaster must be archived: the interval, the time for an
-/// upload, and some patience with a busy machine.
-const LOST_MAX: Duration = Duration::from_secs(5);
+/// For tests that count backups: by default, another one is due at noon and at midnight.
+const RARELY: &str = "--sternpost-backup-schedule=@yearly";
+/// Writes that were acknowledged this long before a disaster must be archived, with default flags.
+const LOST_MAX: Duration = Duration::from_secs(10);
 const URL: &str = "s3://backups/etcd";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -39,6 +40,7 @@ async fn any_moment_can_be_restored() {
     let target = Plan::new(Kind::Sternpost)
         .flag(&backups)
         .flag(EVERY)
+        .flag(RARELY)
         .start();
     wait_archived(&target, 0);
     let load = Load::start(&[target.client().await]);
@@ -74,6 +76,11 @@ async fn any_moment_can_be_restored() {
         );
         assert_eq!(state, status::state(&mut live, state.revision).await);
     }
+    assert_eq!(
+        Status::of(&target).lag_secs,
+        0,
+        "an idle archive is not behind"
+    );
     let beyond = (newest + 1).to_string();
     let data = dir.path().join("beyond").display().to_string();
     let errors = tool.fails(&[
@@ -141,25 +148,30 @@ async fn a_lost_cluster_comes_back() {
         let url = format!("{URL}/{round}");
         let mut cluster = cluster::Plan::new(Kind::Sternpost, 3)
             .flag(&format!("--sternpost-backup-url={url}"))
-            .flag(EVERY)
-            .environment(paths(&store))
+            .environment(store.server_variables(&store.address()))
             .start();
         wait::until("a follower archives changes", LIMIT, || {
             cluster_status(&cluster).into_iter().find(Status::archives)
         });
         let clients: Vec<_> = (0..3).map(|nth| cluster.client(nth)).collect();
         let load = Load::start(&clients);
-        let time = Duration::from_millis(random.random_range(6_000..12_000));
+        let time = Duration::from_millis(random.random_range(11_000..20_000));
         tokio::time::sleep(time).await;
         let lost_at = SystemTime::now();
         cluster.kill_all();
         let load = load.stop().await;
-        drop(cluster);
         let restored = tool.restore(&url, &[]);
         let state = status::state(&mut restored.target.client().await, 0).await;
         load.check(&state, lost_at - LOST_MAX);
+        // The restore has used only the object store. The members' disks provide the true HashKV.
+        (0..3).for_each(|nth| cluster.spawn(nth));
+        cluster.wait_healthy_all();
+        assert_eq!(
+            state,
+            status::state(&mut cluster.client(0), state.revision).await
+        );
         println!(
-            "round {round}: {} of {} writes restored",
+            "round {round}: {} of {} writes in {time:?} restored",
             state.keys.len(),
             load.acknowledged()
         );
@@ -173,6 +185,7 @@ async fn another_member_continues() {
     let mut cluster = cluster::Plan::new(Kind::Sternpost, 3)
         .flag(&format!("--sternpost-backup-url={url}"))
         .flag(EVERY)
+        .flag(RARELY)
         .start();
     let active = |cluster: &cluster::Cluster| {
         let all = cluster_status(cluster);
@@ -215,30 +228,25 @@ async fn a_failing_store_delays_only_the_backups() {
     let faulty = FaultyStore::before(store.address());
     let dir = TempDir::new().expect("the temporary directory is writable");
     let (public, identity) = age_key(dir.path());
-    let mut variables = store.variables();
-    variables[0].1 = format!("http://{}", faulty.address());
-    let variables = variables.map(|(name, value)| (name.to_owned(), PathBuf::from(value)));
     let target = Plan::new(Kind::Sternpost)
         .flag(&format!("--sternpost-backup-url={URL}"))
         .flag(&format!("--sternpost-backup-recipients={public}"))
         .flag(EVERY)
-        .environment(variables.into())
+        .environment(store.server_variables(faulty.address()))
         .start();
     wait_archived(&target, 0);
     let load = Load::start(&[target.client().await]);
-    for fault in [
-        StoreFault::Refuses,
-        StoreFault::Unavailable,
-        StoreFault::CutsOff,
-        StoreFault::Stalls,
-    ] {
+    for fault in StoreFault::ALL {
         faulty.set(Some(fault));
         wait::until("the delay is visible", LIMIT, || {
             (Status::of(&target).lag_secs > 2).then_some(())
         });
         faulty.set(None);
         let newest = load.newest();
-        wait_archived(&target, newest);
+        wait::until("the archive has caught up", LIMIT, || {
+            let status = Status::of(&target);
+            (status.archived >= newest && status.lag_secs < 2).then_some(())
+        });
     }
     let readiness = target.get("/readyz?verbose");
     assert!(
@@ -274,8 +282,35 @@ fn age_key(dir: &Path) -> (String, String) {
     (public.to_owned(), file.display().to_string())
 }
 
-fn paths(store: &ObjectStore) -> Vec<(String, PathBuf)> {
-    let variables = store.variables().into_iter();
-    let paths = variables.map(|(name, value)| (name.to_owned(), PathBuf::from(value)));
-    paths.collect()
+/// Changes of users make no revision, but they are acknowledged writes.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn users_are_archived_while_no_key_changes() {
+    let dir = TempDir::new().expect("the temporary directory is writable");
+    let url = dir.path().display().to_string();
+    let backups = format!("--sternpost-backup-url={url}");
+    let target = Plan::new(Kind::Sternpost)
+        .flag(&backups)
+        .flag(EVERY)
+        .start();
+    wait_archived(&target, 0);
+    let etcdctl = |target: &Target, line: &str| {
+        let words = ["--endpoints", target.endpoint()]
+            .into_iter()
+            .chain(line.split(' '));
+        let output = snapshots::run(&binaries::etcdctl(), &words.collect::<Vec<_>>());
+        (output.code, output.answer)
+    };
+    for change in [
+        "user add root:x",
+        "user add ann:x",
+        "user delete ann",
+        "auth enable",
+    ] {
+        assert_eq!(etcdctl(&target, change).0, 0, "{change}");
+        let expected = etcdctl(&target, "user list");
+        wait::until(change, LIMIT, || {
+            let restored = BackupTool::default().restore(&url, &[]);
+            (etcdctl(&restored.target, "user list") == expected).then_some(())
+        });
+    }
 }

@@ -48,7 +48,7 @@ impl Status {
 
     /// Whether it takes the backups and has archived everything.
     pub fn archives(&self) -> bool {
-        self.is_active && self.archived > 0 && self.lag_secs == 0
+        self.is_active && self.has_saved && self.archived > 0 && self.lag_secs == 0
     }
 }
 

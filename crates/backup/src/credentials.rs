@@ -52,6 +52,11 @@ fn sufficient(provider: Provider) -> &'static [&'static [&'static str]] {
     }
 }
 
+/// The value of an environment variable, unless it is empty.
+pub fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
 /// Fails if no set is complete. `is_set` tells whether a variable has a value.
 pub fn check(provider: Provider, is_set: impl Fn(&str) -> bool) -> Result<(), String> {
     let sets = sufficient(provider);

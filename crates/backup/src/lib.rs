@@ -33,6 +33,7 @@ mod partial;
 mod replay;
 mod repository;
 mod retention;
+mod s3;
 mod schedule;
 mod upload;
 
@@ -43,5 +44,6 @@ pub use moment::{Moment, Needed};
 pub use name::{Backup, Name};
 pub use replay::{Part, Position, Replay};
 pub use repository::{Found, Repository};
+pub use s3::S3Options;
 pub use schedule::Schedule;
 pub use upload::Upload;

@@ -1,9 +1,12 @@
 //! Where backups are: a directory, or a folder in an object store.
 
-use crate::credentials::{self, Provider};
+use crate::{
+    credentials::{self, Provider, variable},
+    s3::{self, S3Options},
+};
 use object_store::{
-    ObjectStore, aws::AmazonS3Builder, azure::MicrosoftAzureBuilder,
-    gcp::GoogleCloudStorageBuilder, local::LocalFileSystem, path::Path,
+    ObjectStore, azure::MicrosoftAzureBuilder, gcp::GoogleCloudStorageBuilder,
+    local::LocalFileSystem, path::Path,
 };
 use std::{fs::DirBuilder, os::unix::fs::DirBuilderExt as _, sync::Arc};
 
@@ -23,6 +26,8 @@ pub enum Location {
         bucket: String,
         /// The folder; empty for the whole bucket.
         folder: String,
+        /// Settings for S3.
+        options: S3Options,
     },
 }
 
@@ -53,6 +58,7 @@ impl Location {
             provider,
             bucket: bucket.to_owned(),
             folder: folder.trim_matches('/').to_owned(),
+            options: S3Options::default(),
         })
     }
 
@@ -93,17 +99,18 @@ impl Location {
                 provider,
                 bucket,
                 folder,
+                options,
             } => {
-                credentials::check(*provider, |name| {
-                    std::env::var(name).is_ok_and(|value| !value.is_empty())
-                })?;
+                let check = || credentials::check(*provider, |name| variable(name).is_some());
                 let store: Arc<dyn ObjectStore> = match provider {
-                    Provider::S3 => Arc::new(s3(bucket).map_err(text)?),
+                    Provider::S3 => Arc::new(s3::open(bucket, options)?),
                     Provider::Google => {
+                        check()?;
                         let store = GoogleCloudStorageBuilder::from_env().with_bucket_name(bucket);
                         Arc::new(store.build().map_err(text)?)
                     }
                     Provider::Azure => {
+                        check()?;
                         let store = MicrosoftAzureBuilder::from_env().with_container_name(bucket);
                         Arc::new(store.build().map_err(text)?)
                     }
@@ -111,17 +118,6 @@ impl Location {
                 Ok((store, Path::from(folder.as_str())))
             }
         }
-    }
-}
-
-/// An endpoint such as `http://minio:9000` needs no second variable that allows HTTP.
-fn s3(bucket: &str) -> object_store::Result<object_store::aws::AmazonS3> {
-    let endpoints = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"];
-    let endpoint = endpoints.iter().find_map(|name| std::env::var(name).ok());
-    let builder = AmazonS3Builder::from_env().with_bucket_name(bucket);
-    match endpoint.is_some_and(|endpoint| endpoint.starts_with("http://")) {
-        true => builder.with_allow_http(true).build(),
-        false => builder.build(),
     }
 }
 
@@ -135,6 +131,7 @@ mod tests {
             provider,
             bucket: bucket.into(),
             folder: folder.into(),
+            options: S3Options::default(),
         };
         for (url, expected) in [
             ("/backups", Location::Directory("/backups".into())),

@@ -32,7 +32,8 @@ impl Moment {
         match self {
             Self::Latest => true,
             Self::Revision(revision) => backup.name.revision <= revision,
-            Self::Time(time) => backup.name.unix_secs <= time.timestamp(),
+            // The name's time is rounded down, so a backup of the same second may be newer.
+            Self::Time(time) => backup.name.unix_secs < time.timestamp(),
         }
     }
 
@@ -48,7 +49,7 @@ impl Moment {
                 seen.last()?.revision
             }
         };
-        (last >= increment.first_revision).then_some(last)
+        (last >= increment.first_revision.min(increment.last_revision)).then_some(last)
     }
 }
 
@@ -76,10 +77,14 @@ impl Needed {
                 "there is no backup from before {moment}: `backup list` shows all"
             ));
         };
-        let follows = |backup: &&Backup| backup.name.revision > full.name.revision;
+        let follows = |backup: &&Backup| {
+            let (name, full) = (backup.name, full.name);
+            name.revision > full.revision
+                || name.first > full.revision && name.unix_secs >= full.unix_secs
+        };
         let increments = found.increments.iter().filter(own).filter(follows);
         let mut increments: Vec<Backup> = increments.cloned().collect();
-        increments.sort_by_key(|backup| (backup.name.first, backup.name.unix_secs));
+        increments.sort_by_key(|Backup { name, .. }| (name.first, name.unix_secs, name.revision));
         Ok(Self {
             full: full.clone(),
             increments,

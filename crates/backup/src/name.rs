@@ -26,6 +26,12 @@ impl Name {
         }
     }
 
+    /// Whether keys have changed in this increment. Changes of users and roles make no revision.
+    #[must_use]
+    pub fn has_revisions(&self) -> bool {
+        self.first <= self.revision
+    }
+
     /// Whether this is a full backup.
     #[must_use]
     pub fn is_full(&self) -> bool {

@@ -22,6 +22,8 @@ pub struct Position {
     /// The history that the full backup belongs to, if it is known.
     history: Option<u64>,
     is_reached: bool,
+    /// Whether the history continues after a missing increment.
+    has_gap: bool,
 }
 
 /// The revisions that are to be taken from an increment.
@@ -40,6 +42,7 @@ impl Position {
             revision,
             history,
             is_reached: moment == Moment::Revision(revision),
+            has_gap: false,
         }
     }
 
@@ -54,6 +57,7 @@ impl Position {
     pub fn advance(&mut self, increment: &Increment) -> Option<Part> {
         let is_next = increment.first_revision <= self.revision + 1;
         let is_same = self.history.is_none_or(|own| own == increment.history_id);
+        self.has_gap |= !self.is_reached && !is_next && self.history == Some(increment.history_id);
         if self.is_reached || !is_next || !is_same {
             return None;
         }
@@ -62,18 +66,23 @@ impl Position {
             || self.moment == Moment::Revision(increment.last_revision);
         let part = Part {
             first: self.revision + 1,
-            last: last.filter(|last| *last > self.revision)?,
+            last: last
+                .filter(|last| *last > self.revision || increment.first_revision > self.revision)?,
         };
         self.history = Some(increment.history_id);
         self.revision = part.last;
         Some(part)
     }
 
-    /// Fails if a revision was asked for, and the archive ends before it. Returns the revision.
+    /// Fails if the archive has a gap, or ends before a requested revision. Returns the revision.
     pub fn end(&self) -> Result<i64, String> {
         match self.moment {
             Moment::Revision(revision) if revision > self.revision => Err(format!(
                 "revision {revision} is not archived: the archive that continues this backup ends at revision {}",
+                self.revision
+            )),
+            _ if self.has_gap => Err(format!(
+                "the archive lacks the increment after revision {0}: --at-revision {0} restores everything before the gap",
                 self.revision
             )),
             _ => Ok(self.revision),

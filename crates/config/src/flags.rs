@@ -443,11 +443,15 @@ flags! {
     Backups:
     /// Take backups in a directory, s3://, gs:// or az://BUCKET/FOLDER; empty: no backups.
     sternpost_backup_url: String as Text = "" => Built;
+    /// URL of an S3-compatible server; empty: AWS_ENDPOINT_URL, or else Amazon S3.
+    sternpost_backup_s3_endpoint: String as Text = "" => Built;
+    /// Region of the S3 bucket; empty: AWS_REGION.
+    sternpost_backup_s3_region: String as Text = "" => Built;
     /// When to take full backups: a schedule as for cron, in UTC.
     sternpost_backup_schedule: String as Text = "0 */12 * * *" => Built;
     /// Number of full backups to keep.
     sternpost_backup_retention: usize as Size = "5" => Built;
-    /// Interval at which changes are archived between full backups; 0: never.
+    /// Changes are archived within this time, between full backups; 0: never.
     sternpost_backup_archive_interval: Duration as GoDuration = "10s" => Built;
     /// Encrypt backups for these public keys of age (age1...).
     sternpost_backup_recipients: Vec<String> as List = "" => Built;

@@ -44,12 +44,14 @@ pub async fn run(
     let Some(every) = session.plan.archive_every else {
         return;
     };
+    // The rest of the interval is left for the upload.
+    let every = every / 5 * 4;
     let archived_revision = &session.reader.member.metrics.backup.archived_revision;
     archived_revision.set(archived.revision);
     let mut last_at = Instant::now();
     while !session.has_ended() {
         let view = session.reader.member.node.reads().view();
-        let is_behind = view.revision() > archived.revision;
+        let is_behind = archived.is_behind(&view);
         let is_due = last_at.elapsed() >= every || view.compact_revision() > archived.revision;
         if !is_behind || !is_due {
             drop(view);
@@ -83,7 +85,7 @@ async fn upload_all(
         session.begin_history();
         return Ok(());
     }
-    while archived.revision < view.revision() && !session.has_ended() {
+    while archived.is_behind(&view) && !session.has_ended() {
         let history_id = session.history_id.load(Relaxed);
         let cut = increments::next(session.reader, &view, archived, times, history_id);
         let (increment, after) = cut.map_err(|fault| fault.to_string())?;
@@ -121,7 +123,8 @@ async fn resume(
     // Everything that was archived before was committed, so it is in the view then.
     node.read_index().await.map_err(|error| error.to_string())?;
     let view = node.reads().view();
-    let newest = found.increments.iter().max_by_key(|backup| {
+    let comparable = found.increments.iter().filter(|it| it.name.has_revisions());
+    let newest = comparable.max_by_key(|backup| {
         let name = backup.name;
         (name.unix_secs, name.revision)
     });

@@ -11,7 +11,7 @@ use sternpost_storage::{Fault, LeaseInfo, ReadView};
 
 /// An increment ends after the revision with which it reaches this size, so that it needs little
 /// memory.
-const BYTES_MAX: usize = 8 << 20;
+const BYTES_MAX: usize = 2 << 20;
 /// Rows that are read at a time. This takes less than a millisecond.
 const STEP_ROWS: usize = 512;
 
@@ -22,8 +22,8 @@ pub struct Archived {
     pub revision: i64,
     /// The leases, sorted; `None` if they are unknown.
     leases: Option<Vec<(i64, i64)>>,
-    /// The revision of users and roles, if it is known.
-    auth_revision: Option<u64>,
+    /// The [`auth_version`], if it is known.
+    auth: Option<(u64, bool)>,
 }
 
 impl Archived {
@@ -34,9 +34,20 @@ impl Archived {
             ..Self::default()
         }
     }
+
+    /// Whether keys, users or roles have changed since.
+    pub fn is_behind(&self, view: &ReadView) -> bool {
+        self.revision < view.revision() || self.auth != Some(auth_version(view))
+    }
 }
 
-/// Cuts the next increment, and returns it with the state after it. There must be a newer revision.
+/// The revision of users and roles, and whether authentication is enabled. Enabling it keeps the
+/// revision.
+fn auth_version(view: &ReadView) -> (u64, bool) {
+    (view.auth().revision(), view.auth().is_enabled())
+}
+
+/// Cuts the next increment, and returns it with the state after it.
 pub fn next(
     reader: &Reader,
     view: &Arc<ReadView>,
@@ -47,8 +58,8 @@ pub fn next(
     let (rows, last_revision) = rows(reader, view, archived.revision + 1, i64::MAX)?;
     let first_revision = archived.revision + 1;
     let leases = sorted(&view.leases()?);
-    let auth_revision = view.auth().revision();
-    let has_other_auth = archived.auth_revision != Some(auth_revision);
+    let auth = Some(auth_version(view));
+    let has_other_auth = archived.auth != auth;
     let increment = Increment {
         format: FORMAT,
         cluster_id: reader.member.identity.cluster_id,
@@ -65,7 +76,7 @@ pub fn next(
     let archived = Archived {
         revision: last_revision,
         leases: Some(leases),
-        auth_revision: Some(auth_revision),
+        auth,
     };
     Ok((increment, archived))
 }

@@ -13,9 +13,9 @@ pub struct BackupPlan {
     pub schedule: Schedule,
     /// The number of full backups to keep.
     pub keep: usize,
-    /// How often changes are archived; `None` for never.
+    /// The time within which changes are archived; `None` for never.
     pub archive_every: Option<Duration>,
-    /// Who can read the backups; `None` for no encryption.
+    /// The public keys to encrypt for; `None` for no encryption.
     pub recipients: Option<Recipients>,
     /// The maximum rate of uploads; `None` for no limit.
     pub bytes_per_sec: Option<u64>,
@@ -29,7 +29,12 @@ impl BackupPlan {
             return Ok(None);
         }
         let location = Location::parse(url);
-        let location = location.map_err(|error| format!("--sternpost-backup-url: {error}"))?;
+        let mut location = location.map_err(|error| format!("--sternpost-backup-url: {error}"))?;
+        if let Location::Bucket { options, .. } = &mut location {
+            let given = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
+            options.endpoint = given(&config.sternpost_backup_s3_endpoint);
+            options.region = given(&config.sternpost_backup_s3_region);
+        }
         let schedule = Schedule::parse(&config.sternpost_backup_schedule);
         let schedule = schedule.map_err(|error| format!("--sternpost-backup-schedule: {error}"))?;
         if config.sternpost_backup_retention == 0 {

@@ -21,6 +21,9 @@ const ENDED: &str = "this member no longer takes the backups";
 
 /// Takes the backups that are due until the duty ends. `found` are the earlier ones.
 pub async fn run(session: &Session<'_>, repository: &Repository, found: &Found) {
+    if let Some(newest) = found.complete.last() {
+        session.reader.member.metrics.backup.set_newest(newest);
+    }
     let newest = found.complete.last().map(|backup| backup.name.unix_secs);
     let mut newest = newest.and_then(|secs| DateTime::from_timestamp(secs, 0));
     while !session.has_ended() {
@@ -38,6 +41,7 @@ pub async fn run(session: &Session<'_>, repository: &Repository, found: &Found) 
             Ok(backup) => {
                 newest = DateTime::from_timestamp(backup.name.unix_secs, 0);
                 session.failures.end(TASK);
+                prune(session, repository).await;
             }
             Err(error) => {
                 session.needs_snapshot.store(true, Relaxed);
@@ -47,14 +51,14 @@ pub async fn run(session: &Session<'_>, repository: &Repository, found: &Found) 
     }
 }
 
-/// Takes a backup, and deletes old ones.
+/// Takes a backup, and verifies the uploaded file.
 async fn take(session: &Session<'_>, repository: &Repository) -> Result<Backup, String> {
     let member = &session.reader.member;
     let current = member.node.read_index().await;
     current.map_err(|error| error.to_string())?;
-    let taken_at = Utc::now();
     let history_id = session.history_id.load(Relaxed);
     let view = member.node.reads().view();
+    let taken_at = Utc::now();
     let name = Name::full(view.revision(), taken_at.timestamp());
     let cluster = &session.cluster;
     let (bytes, digest) = upload(session, repository, &view, name).await?;
@@ -76,13 +80,28 @@ async fn take(session: &Session<'_>, repository: &Repository) -> Result<Backup, 
     description.history_id = Some(history_id).filter(|id| *id != 0);
     let backup = repository.describe_upload(name, &description).await?;
     tracing::info!(backup = %backup, bytes, revision = name.revision, "saved a backup");
-    member.metrics.backup.saved(&backup);
-    let keep = session.plan.keep;
-    let pruned = repository.prune(Some(cluster), keep, Utc::now());
-    for old in pruned.await? {
-        tracing::info!(backup = %old, "deleted an old backup");
-    }
+    member.metrics.backup.set_newest(&backup);
+    member.metrics.backup.uploaded_bytes.inc_by(bytes);
     Ok(backup)
+}
+
+/// Deletes old backups. An error must not repeat the backup: some buckets forbid all deletions.
+async fn prune(session: &Session<'_>, repository: &Repository) {
+    let pruned = repository.prune(Some(&session.cluster), session.plan.keep, Utc::now());
+    match pruned.await {
+        Ok(deleted) => {
+            for old in deleted {
+                tracing::info!(backup = %old, "deleted an old backup");
+            }
+        }
+        Err(error) => {
+            session.reader.member.metrics.backup.failures.inc();
+            tracing::error!(
+                error,
+                "deleting old backups failed; retrying after the next backup"
+            );
+        }
+    }
 }
 
 /// Uploads the snapshot of a view. Returns its length, and the SHA-256 of the uploaded file.

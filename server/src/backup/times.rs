@@ -22,7 +22,10 @@ impl Times {
         }
         let member = &session.reader.member;
         while !session.has_ended() {
-            self.add(member.node.reads().view().revision(), now_millis());
+            let revision = member.node.reads().view().revision();
+            if revision > member.metrics.backup.archived_revision.get() {
+                self.add(revision, now_millis());
+            }
             let waiting = self.0.lock().first().map(|oldest| oldest.unix_millis);
             let lag = waiting.map_or(0, |oldest| (now_millis() - oldest) / 1000);
             member.metrics.backup.archive_lag.set(lag);

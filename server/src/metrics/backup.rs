@@ -9,9 +9,9 @@ families! {
     Backup {
         /// 1 if this member takes the cluster's backups.
         active: gauge("sternpost_backup_active");
-        /// Time of the last full backup that this member has saved, in seconds since 1970.
+        /// Time of the last full backup, in seconds since 1970.
         last_saved: gauge("sternpost_backup_last_success_timestamp_seconds");
-        /// Size in bytes of the last full backup that this member has saved.
+        /// Size in bytes of the last full backup.
         last_bytes: gauge("sternpost_backup_last_size_bytes");
         /// Failed attempts to save a backup or to archive changes.
         failures: counter("sternpost_backup_failures_total");
@@ -27,12 +27,11 @@ families! {
 }
 
 impl Backup {
-    /// Counts a full backup.
-    pub fn saved(&self, backup: &Saved) {
+    /// Shows the newest full backup, which another member may have saved.
+    pub fn set_newest(&self, backup: &Saved) {
         self.last_saved.set(backup.name.unix_secs);
         self.last_bytes
             .set(i64::try_from(backup.bytes).unwrap_or(i64::MAX));
-        self.uploaded_bytes.inc_by(backup.bytes);
     }
 
     /// Shows since when a task has failed.

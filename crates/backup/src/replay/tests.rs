@@ -130,3 +130,21 @@ fn a_revision_that_is_not_archived_is_an_error() {
     assert!(position.advance(&increment(9)).is_some());
     assert_eq!((position.end(), position.is_reached()), (Ok(7), true));
 }
+
+#[test]
+fn a_missing_increment_is_an_error() {
+    let mut position = Position::new(Moment::Latest, 1, Some(HISTORY));
+    for first in [2, 4] {
+        position.advance(&increment(first, vec![row(first, "a", None)]));
+    }
+    let gap = position.end().unwrap_err();
+    assert!(gap.contains("--at-revision 2 "), "{gap}");
+}
+
+#[test]
+fn an_increment_without_revisions_applies_only_at_its_position() {
+    let mut position = Position::new(Moment::Latest, 5, Some(HISTORY));
+    assert_eq!(position.advance(&increment(5, vec![])), None);
+    assert!(position.advance(&increment(6, vec![])).is_some());
+    assert_eq!(position.end(), Ok(5));
+}

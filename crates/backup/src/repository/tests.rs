@@ -122,3 +122,32 @@ async fn increments_are_downloaded_in_order() {
         Ok(Found::default())
     );
 }
+
+#[tokio::test]
+async fn retention_keeps_exactly_the_newest_of_300_backups() {
+    const DAY: i64 = 24 * 3600;
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = dir.path().join(CLUSTER);
+    fs::create_dir(&cluster).unwrap();
+    let mut expected = Vec::new();
+    for day in 1..=300 {
+        let full = name(day * DAY);
+        let increment = Name { first: 7, ..full };
+        let own = [
+            full.to_string(),
+            format!("{full}.json"),
+            increment.to_string(),
+        ];
+        let foreign = [format!("{full}.bak"), format!("etcd-snapshot-{day}")];
+        for file in own.iter().chain(&foreign) {
+            fs::write(cluster.join(file), "x").unwrap();
+        }
+        expected.extend(own.into_iter().filter(|_| day > 270).chain(foreign));
+    }
+    let url = dir.path().display().to_string();
+    let backups = Repository::open(&Location::parse(&url).unwrap()).unwrap();
+    let now = chrono::DateTime::from_timestamp(301 * DAY, 0).unwrap();
+    assert_eq!(backups.prune(None, 30, now).await.unwrap().len(), 270);
+    assert_eq!(fs::read_dir(&cluster).unwrap().count(), expected.len());
+    assert!(expected.iter().all(|file| cluster.join(file).exists()));
+}

@@ -106,7 +106,7 @@ impl Recovery {
         let description = runtime.block_on(repository.describe(full))?;
         fetch(&runtime, &repository, full, &path)?;
         let file = File::open(&path)?;
-        file.check()?;
+        description.check(&file)?;
         Ok(Self {
             file,
             position: Position::new(moment, full.name.revision, description.history_id),

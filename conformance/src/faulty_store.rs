@@ -16,12 +16,31 @@ pub enum StoreFault {
     CutsOff,
     /// It accepts requests and doesn't answer.
     Stalls,
+    /// It takes seconds for each request.
+    Slow,
+    /// It answers every request with status 500.
+    Broken,
+    /// It answers reads, and rejects uploads with status 507.
+    Full,
+}
+
+impl StoreFault {
+    /// All faults.
+    pub const ALL: [Self; 7] = [
+        Self::Refuses,
+        Self::Unavailable,
+        Self::CutsOff,
+        Self::Stalls,
+        Self::Slow,
+        Self::Broken,
+        Self::Full,
+    ];
 }
 
 /// The number of bytes after which [`StoreFault::CutsOff`] ends a connection.
 const CUT_AFTER: usize = 700;
-const UNAVAILABLE: &str =
-    "HTTP/1.1 503 Service Unavailable\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
+/// The delay of [`StoreFault::Slow`].
+const DELAY: Duration = Duration::from_secs(4);
 
 /// The proxy. It runs until the process ends.
 pub struct FaultyStore {
@@ -75,15 +94,17 @@ fn serve(mut client: TcpStream, store: &str, fault: &Arc<Mutex<Option<StoreFault
         match current {
             None => sent = 0,
             Some(StoreFault::Refuses) => break,
-            Some(StoreFault::Unavailable) => {
-                let _ = client.write_all(UNAVAILABLE.as_bytes());
-                break;
+            Some(StoreFault::Unavailable) => return reject(client, "503 Service Unavailable"),
+            Some(StoreFault::Broken) => return reject(client, "500 Internal Server Error"),
+            Some(StoreFault::Full) if buffer.starts_with(b"PUT ") => {
+                return reject(client, "507 Insufficient Storage");
             }
+            Some(StoreFault::Slow) => std::thread::park_timeout(DELAY),
             Some(StoreFault::CutsOff) if sent + read > CUT_AFTER => {
                 let _ = server.write_all(&buffer[..read.min(CUT_AFTER)]);
                 break;
             }
-            Some(StoreFault::CutsOff) => {}
+            Some(StoreFault::CutsOff | StoreFault::Full) => {}
             Some(StoreFault::Stalls) => {
                 // Until the fault ends: then the connection is closed.
                 while fault.lock().is_ok_and(|fault| *fault == current) {
@@ -99,4 +120,10 @@ fn serve(mut client: TcpStream, store: &str, fault: &Arc<Mutex<Option<StoreFault
     }
     let _ = client.shutdown(Shutdown::Both);
     let _ = server.shutdown(Shutdown::Both);
+}
+
+fn reject(mut client: TcpStream, status: &str) {
+    let answer = format!("HTTP/1.1 {status}\r\ncontent-length: 0\r\nconnection: close\r\n\r\n");
+    let _ = client.write_all(answer.as_bytes());
+    let _ = client.shutdown(Shutdown::Both);
 }
