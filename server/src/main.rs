@@ -7,7 +7,6 @@ mod api;
 mod audit;
 mod auth;
 mod backup;
-mod cli;
 mod cluster;
 mod credentials;
 mod error;
@@ -33,6 +32,7 @@ mod watch;
 mod write;
 
 use std::{env, ffi::OsString};
+use sternpost_cli as cli;
 
 #[cfg(all(feature = "testing", not(debug_assertions)))]
 compile_error!("release builds must not contain failpoints: disable the feature `testing`");

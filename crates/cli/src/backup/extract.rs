@@ -1,7 +1,7 @@
 //! `backup extract`: brings back the keys below a prefix.
 
 use super::recovery::{IdentityFlag, MomentFlags, Recovery};
-use crate::cli::{failure::Failure, source::SourceFlags};
+use crate::{failure::Failure, source::SourceFlags};
 use clap::{Args, ValueEnum};
 use prost::Message as _;
 use std::{

@@ -1,7 +1,7 @@
 //! Finds the files that are needed to restore a moment, and reads them.
 
 use super::{fetch, runtime, scratch, taken_at};
-use crate::cli::progress::progress;
+use crate::progress::progress;
 use chrono::{DateTime, Utc};
 use clap::Args;
 use futures_util::StreamExt as _;

@@ -1,7 +1,7 @@
 //! Decides whether the process is a server or the offline tool, and runs the offline tool.
 //!
 //! The commands of etcdutl, and a few of Sternpost's own, work on the files of a member that is not
-//! running. [`mod@line`] parses them; each command has a file with its flags and its work.
+//! running. `line` parses them; each command has a file with its flags and its work.
 
 mod backup;
 mod check;
