@@ -29,7 +29,7 @@ help:
 	@echo 'make check        check format, lints and docs, and run unit and golden tests'
 	@echo 'make fix          format the code and apply automatic fixes of lints'
 	@echo 'make conformance  run the black-box suites at full length (takes hours)'
-	@echo 'make mutants      change the code in many small ways and check that the unit tests detect it (SHARD=7/80 for another part)'
+	@echo 'make mutants      change the code in many small ways and check that the unit tests detect it (SHARD=7/30 for another part)'
 	@echo 'make planted      plant known bugs one by one, and check that the named tests detect them (takes hours)'
 	@echo 'make sim          simulate a cluster with one seed and print every event (SEED=17)'
 	@echo 'make fuzz         fuzz the parsers, SECS=120 for each; MERGE=1 adds new inputs to the corpora'
@@ -72,7 +72,8 @@ cluster: deps
 
 reference: deps
 	@scripts/prometheus.sh
-	@scripts/seaweedfs.sh
+	@scripts/conda.sh seaweedfs seaweedfs=4.18 weed
+	@scripts/conda.sh chart kubernetes-helm=4.2 helm
 	cd $(REFERENCE) && go build -o bin/ tool
 
 test: deps
@@ -81,13 +82,13 @@ test: deps
 lint: deps
 	cargo fmt --all --check
 	cargo clippy --locked --workspace --all-targets $(TESTING) -- -D warnings
-	cargo clippy --locked -p sternpost-conformance --test clients --test kubernetes -- -D warnings
+	cargo clippy --locked --workspace $(TESTING) --test clients --test kubernetes --test chart_accepted -- -D warnings
 # Without the test features, as in the release.
 	cargo clippy --locked -p sternpost-server -- -D warnings
 	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps --quiet
 
 check: lint
-	cargo test --locked --workspace --exclude sternpost-conformance --exclude sternpost-bench $(TESTING) --lib --bins
+	cargo test --locked --workspace --exclude sternpost-conformance --exclude sternpost-bench --exclude sternpost-chart $(TESTING) --lib --bins
 	cargo test --locked -p sternpost-storage --test golden
 	cargo test --locked -p sternpost-conformance --test tidy --test mutants
 

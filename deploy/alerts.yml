@@ -18,6 +18,13 @@ groups:
         annotations:
           summary: Only {{ $value }} members are up. If another one fails, the quorum is lost and writes stop.
           description: Restore the missing members before you restart any other one.
+      - alert: MemberCannotJoin
+        expr: sternpost_membership_waiting{job="etcd"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} has no data, and the cluster has not added it.'
+          description: Its log says why it waits.
       - alert: NoLeader
         expr: etcd_server_has_leader{job="etcd"} == 0
         for: 1m

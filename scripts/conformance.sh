@@ -19,7 +19,11 @@ export STERNPOST_FAILOVERS=${STERNPOST_FAILOVERS:-50}
 export STERNPOST_ROBUSTNESS_SECS=${STERNPOST_ROBUSTNESS_SECS:-1800}
 export STERNPOST_FAULTS=${STERNPOST_FAULTS:-7}
 export STERNPOST_GATEWAY_REQUESTS=${STERNPOST_GATEWAY_REQUESTS:-100000}
+export STERNPOST_ARCHIVE_ROUNDS=${STERNPOST_ARCHIVE_ROUNDS:-20}
+export STERNPOST_ARCHIVE_MOMENTS=${STERNPOST_ARCHIVE_MOMENTS:-50}
 scripts/deps.sh clients
 scripts/kubernetes.sh
+scripts/conda.sh chart kubernetes-client kubectl
 cargo test --locked -p sternpost-conformance -- --nocapture
+STERNPOST_CHART_PERCENT=100 cargo test --locked -p sternpost-chart --test chart --test chart_accepted -- --nocapture
 exec cargo test --locked -p sternpost-conformance --test clients --test kubernetes -- --nocapture --test-threads=1

@@ -17,6 +17,7 @@ use crate::{
     peer::PeerServices,
     rpc::{ResponseBody, ResponseFuture, RpcServer, ready_response},
 };
+use axum::Router;
 use bytes::Bytes;
 use futures_util::{FutureExt as _, future::Map};
 use http::{HeaderValue, Request, Response, StatusCode, Version, header::CONTENT_TYPE};
@@ -24,12 +25,16 @@ use http_body::Body;
 use hyper::service::Service;
 use std::{convert::Infallible, sync::Arc};
 use tonic::Status;
+use tower::ServiceExt as _;
 
 /// The HTTP service of a listener. Cheap to clone.
 #[derive(Clone)]
 pub struct ListenerService(Arc<Handlers>);
 
+#[derive(Default)]
 struct Handlers {
+    /// Receives the requests that no other handler takes.
+    router: Option<Router>,
     calls: Option<Arc<RpcServer>>,
     peers: Option<Arc<PeerServices>>,
     pages: Option<Pages>,
@@ -40,17 +45,25 @@ impl ListenerService {
     pub fn new(calls: Option<Arc<RpcServer>>, pages: Option<Pages>) -> Self {
         Self(Arc::new(Handlers {
             calls,
-            peers: None,
             pages,
+            ..Handlers::default()
         }))
     }
 
     /// A service for other members: peer RPCs and HTTP pages.
     pub fn peer(peers: PeerServices, pages: Pages) -> Self {
         Self(Arc::new(Handlers {
-            calls: None,
             peers: Some(Arc::new(peers)),
             pages: Some(pages),
+            ..Handlers::default()
+        }))
+    }
+
+    /// A service for a process that is not a member yet.
+    pub fn router(router: Router) -> Self {
+        Self(Arc::new(Handlers {
+            router: Some(router),
+            ..Handlers::default()
         }))
     }
 
@@ -79,6 +92,12 @@ impl ListenerService {
                     async move { peers.answer(request).await.map(ResponseBody::Page) },
                 );
             }
+        }
+        if let Some(router) = self.0.router.clone() {
+            return Box::pin(async move {
+                let Ok(response) = router.oneshot(request).await;
+                response.map(ResponseBody::Page)
+            });
         }
         let Some(pages) = self.0.pages.clone() else {
             return ready_response(not_found());

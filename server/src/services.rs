@@ -129,7 +129,8 @@ impl Services {
         self.tasks.close();
     }
 
-    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+    /// Runs a task until the member stops.
+    pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let stopping = self.member.stopping.clone();
         self.tasks.spawn(async move {
             let task = AssertUnwindSafe(stopping.run_until_cancelled_owned(task));

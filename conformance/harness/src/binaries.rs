@@ -101,7 +101,9 @@ pub fn seaweedfs() -> Option<PathBuf> {
     installed("seaweedfs", "weed")
 }
 
-fn installed(dir: &str, name: &str) -> Option<PathBuf> {
+/// The path of a program in `conformance/DIR/bin` or on the `PATH`.
+#[must_use]
+pub fn installed(dir: &str, name: &str) -> Option<PathBuf> {
     let path = env::var_os("PATH").unwrap_or_default();
     let own = conformance_dir().join(dir).join("bin");
     let mut dirs = std::iter::once(own).chain(env::split_paths(&path));

@@ -5,6 +5,7 @@
 
 mod backup;
 mod check;
+mod cluster;
 mod completion;
 mod database;
 mod defrag;
@@ -84,6 +85,10 @@ fn answer(program: &'static str, arguments: Vec<OsString>) -> Result<String, Fai
         Some(Command::Backup(backup)) => match backup.command {
             Some(command) => command.run(form),
             None => Ok(line::help(program, &["backup"])),
+        },
+        Some(Command::Cluster(cluster)) => match cluster.command {
+            Some(cluster::ClusterCommand::Recover(command)) => command.run().map_err(Failure::Work),
+            None => Ok(line::help(program, &["cluster"])),
         },
         Some(Command::Hashkv(command)) => command.run(form),
         Some(Command::Defrag(command)) => command.run(),

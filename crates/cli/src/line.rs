@@ -5,8 +5,8 @@
 //! `--flag=false`, values that begin with a dash, and the last of several values wins.
 
 use super::{
-    backup::Backup, check::Check, completion::Completion, defrag::Defrag, migrate::Migrate,
-    snapshot, version::Version,
+    backup::Backup, check::Check, cluster::Cluster, completion::Completion, defrag::Defrag,
+    migrate::Migrate, snapshot, version::Version,
 };
 use clap::{Arg, ArgAction, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use std::ffi::OsString;
@@ -45,6 +45,7 @@ pub struct Line {
 pub enum Command {
     Snapshot(snapshot::Snapshot),
     Backup(Backup),
+    Cluster(Cluster),
     Hashkv(snapshot::HashKv),
     Defrag(Defrag),
     Check(Check),

@@ -55,8 +55,11 @@ impl SourceFlags {
     }
 }
 
-/// The value of a flag, or of etcdctl's variable if the flag isn't set; `None` if it is empty.
-fn given<T: Clone + From<String> + AsRef<OsStr>>(flag: &Option<T>, variable: &str) -> Option<T> {
+/// The value of a flag, or of a variable if the flag isn't set; `None` if it is empty.
+pub fn given<T: Clone + From<String> + AsRef<OsStr>>(
+    flag: &Option<T>,
+    variable: &str,
+) -> Option<T> {
     let value = flag.clone();
     let value = value.or_else(|| env::var(variable).ok().map(T::from));
     value.filter(|value| !value.as_ref().is_empty())

@@ -28,7 +28,10 @@ pub fn flags(
         ));
     }
     let is_given = |name: &str| given.contains(name);
-    if is_given("listen-client-urls") && !is_given("advertise-client-urls") {
+    if is_given("listen-client-urls")
+        && !is_given("advertise-client-urls")
+        && config.sternpost_join.is_empty()
+    {
         return Err(invalid_config(
             "--advertise-client-urls is required when --listen-client-urls is set explicitly",
         ));
@@ -158,7 +161,38 @@ fn bootstrap(config: &Config, is_given: &dyn Fn(&str) -> bool) -> Result<(), Str
     if config.discovery_token.is_empty() != config.discovery_endpoints.is_empty() {
         return Err("both --discovery-token and --discovery-endpoints must be set".to_owned());
     }
-    Ok(())
+    join(config, ways.contains(&true)).map_err(str::to_owned)
+}
+
+fn join(config: &Config, has_other_way: bool) -> Result<(), &'static str> {
+    if config.sternpost_join.is_empty() {
+        return match config.sternpost_replace_lost_members
+            || !config.sternpost_statefulset.is_empty()
+        {
+            true => Err(
+                "--sternpost-replace-lost-members and --sternpost-statefulset need --sternpost-join",
+            ),
+            false => Ok(()),
+        };
+    }
+    if has_other_way {
+        return Err(
+            "--sternpost-join replaces --initial-cluster and the --discovery flags: leave them out",
+        );
+    }
+    if config.sternpost_cluster_size == 0 {
+        return Err("--sternpost-cluster-size must be at least 1");
+    }
+    let mut urls = config
+        .sternpost_join
+        .iter()
+        .chain(&config.initial_advertise_peer_urls);
+    match urls.any(|url| url.scheme.is_file()) {
+        true => Err(
+            "--sternpost-join needs http:// or https:// URLs, also in --initial-advertise-peer-urls",
+        ),
+        false => Ok(()),
+    }
 }
 
 fn times(config: &Config) -> Result<(), String> {

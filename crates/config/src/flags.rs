@@ -267,6 +267,14 @@ flags! {
     initial_cluster_state: ClusterState as ClusterState = "new" => Built;
     /// Part of all IDs of a new cluster, to keep clusters with the same URLs apart.
     initial_cluster_token: String as Text = "etcd-cluster" => Built;
+    /// Form, join and scale the cluster automatically: the peer URLs of all members, or one URL whose host name resolves to all. Not in etcd.
+    sternpost_join: Vec<Url> as Urls = "" => Built;
+    /// Intended number of members with --sternpost-join; a new cluster waits for this many. Not in etcd.
+    sternpost_cluster_size: u64 as Uint = "3" => Built;
+    /// Take the intended number of members from this Kubernetes StatefulSet instead. Not in etcd.
+    sternpost_statefulset: String as Text = "" => Built;
+    /// With --sternpost-join, replace members whose data is lost or an older copy. Not in etcd.
+    sternpost_replace_lost_members: bool as Bool = "false" => Built;
     /// This member's client URLs, as advertised to clients.
     advertise_client_urls: Vec<Url> as Urls = "http://localhost:2379" => Built;
     /// Token of the new cluster in the discovery service.
@@ -367,6 +375,8 @@ flags! {
     host_whitelist: Vec<String> as List = "*" => Built;
 
     Auth:
+    /// Enable authentication before serving clients; a missing user root gets the password in this file. Not in etcd.
+    sternpost_root_password_file: PathBuf as Path = "" => Built;
     /// Type of token: "simple", or "jwt" with its options.
     auth_token: AuthToken as AuthToken = "simple" => Built;
     /// Cost of password hashes, from 4 to 31; each step doubles the time of a login.

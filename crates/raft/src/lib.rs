@@ -32,12 +32,12 @@ pub mod types;
 pub mod wal;
 
 pub use apply::{ChangeItem, ChangeReader, Changes, Feed, FeedItem, FeedReader, Published};
-pub use consensus::{MemberProgress, MembershipChange, Progress};
+pub use consensus::{MemberProgress, MembershipChange, Progress, roster};
 pub use node::{
     InitialCluster, Inspected, LogBuilder, LogReader, NodeOptions, NodeStatus, Prepared, RaftNode,
     Scrubber, inspect,
 };
-pub use state::Stores;
+pub use state::{Stores, is_older_copy};
 pub use types::{
     Bootstrap, Identity, Leadership, MembershipError, Observer, OpenError, ProposeError,
     ReadIndexError, TransferDirection, TransferError,

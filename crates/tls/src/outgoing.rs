@@ -33,6 +33,8 @@ pub struct ClientFiles {
 
 /// Opens TLS connections.
 pub struct TlsDialer {
+    /// Whether to offer no application protocol, so that the server speaks HTTP/1.
+    is_http1: bool,
     keeper: Arc<TlsReloader>,
     /// The name that server certificates must have, if it differs from the host in the URL.
     name: Option<String>,
@@ -45,6 +47,7 @@ impl TlsDialer {
     /// Uses the certificates and rules of `keeper`.
     pub fn new(keeper: Arc<TlsReloader>) -> Self {
         Self {
+            is_http1: false,
             keeper,
             name: None,
             from: None,
@@ -56,6 +59,14 @@ impl TlsDialer {
     pub fn for_name(self, name: String) -> Self {
         let name = Some(name);
         Self { name, ..self }
+    }
+
+    /// Connects for HTTP/1 instead of gRPC.
+    pub fn for_http1(self) -> Self {
+        Self {
+            is_http1: true,
+            ..self
+        }
     }
 
     /// Connects from this local address, if one is given.
@@ -101,10 +112,10 @@ impl TlsDialer {
         authority: &str,
     ) -> io::Result<TlsStream<MovableSocket<S>>> {
         let (keeper, authority) = (self.keeper.clone(), authority.to_owned());
-        let name = self.name.clone();
+        let (name, is_http1) = (self.name.clone(), self.is_http1);
         let work = async move {
             let socket = connecting.await?;
-            greet(&keeper, socket, &authority, name.as_deref()).await
+            greet(&keeper, socket, &authority, name.as_deref(), is_http1).await
         };
         let mut stream = self.threads.run(work).await?;
         stream.get_mut().0.move_here()?;
@@ -138,6 +149,7 @@ async fn greet<S: Socket>(
     socket: S,
     authority: &str,
     name: Option<&str>,
+    is_http1: bool,
 ) -> io::Result<TlsStream<MovableSocket<S>>> {
     let host = authority
         .rsplit_once(':')
@@ -148,7 +160,10 @@ async fn greet<S: Socket>(
         let why = format!("{host:?} is not a valid host name for TLS");
         io::Error::new(io::ErrorKind::InvalidInput, why)
     })?;
-    let config = keeper.current().await.outgoing();
+    let mut config = keeper.current().await.outgoing();
+    if is_http1 {
+        Arc::make_mut(&mut config).alpn_protocols.clear();
+    }
     let connected = TlsConnector::from(config).connect(host, MovableSocket::to_server(socket));
     connected
         .await

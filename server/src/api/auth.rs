@@ -87,7 +87,7 @@ where
     record_duration(&services.member, kind, started, looked)
 }
 
-async fn enable(
+pub(super) async fn enable(
     services: Arc<Services>,
     actor: Actor,
     _: pb::AuthEnableRequest,
@@ -231,7 +231,7 @@ async fn check_admin(services: &Services, actor: &Actor) -> Result<(), ApiError>
     admin()
 }
 
-async fn user_add(
+pub(super) async fn user_add(
     services: Arc<Services>,
     actor: Actor,
     request: pb::AuthUserAddRequest,
@@ -310,7 +310,7 @@ async fn user_delete(
     Ok(pb::AuthUserDeleteResponse { header })
 }
 
-async fn user_grant(
+pub(super) async fn user_grant(
     services: Arc<Services>,
     actor: Actor,
     request: pb::AuthUserGrantRoleRequest,

@@ -25,10 +25,13 @@ mod long_txn;
 mod maintenance;
 mod observe;
 mod queue;
+mod root_password;
 mod timing;
 mod txn;
 mod validate;
 mod watch;
+
+pub use root_password::RootPassword;
 
 use crate::{rpc::Methods, services::Services};
 use std::sync::Arc;

@@ -9,6 +9,7 @@ use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
     task::{Context, Poll, ready},
 };
+use sternpost_autojoin::Redirects;
 use sternpost_config::{Config, Url};
 use sternpost_raft::peer::{Connection, Dial, GrpcTransport};
 use sternpost_tls::TlsDialer;
@@ -21,10 +22,16 @@ use tokio::{
 const LOCAL_HOST: &str = "localhost";
 
 /// The transport for connections to other members, configured by the flags.
-pub fn transport(config: &Config, metrics: &Metrics, tls: Arc<TlsDialer>) -> GrpcTransport {
+pub fn transport(
+    config: &Config,
+    metrics: &Metrics,
+    tls: Arc<TlsDialer>,
+    redirects: Option<Arc<Redirects>>,
+) -> GrpcTransport {
     let dial = CountedDial {
         traffic: metrics.traffic.clone(),
         tls,
+        redirects,
     };
     GrpcTransport::new(Arc::new(dial), config.election_timeout)
 }
@@ -32,13 +39,20 @@ pub fn transport(config: &Config, metrics: &Metrics, tls: Arc<TlsDialer>) -> Grp
 /// Opens connections and counts the bytes for each URL.
 struct CountedDial {
     traffic: Arc<Traffic>,
+    redirects: Option<Arc<Redirects>>,
     tls: Arc<TlsDialer>,
 }
 
 impl Dial for CountedDial {
     fn dial<'a>(&'a self, url: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {
         Box::pin(async move {
-            let inner = match Url::parse(url) {
+            let route = self.redirects.clone().map(|redirects| Route {
+                target: redirects.get(url),
+                listed: url.to_owned(),
+                redirects,
+            });
+            let target = route.as_ref().and_then(|route| route.target.as_deref());
+            let inner = match Url::parse(target.unwrap_or(url)) {
                 Ok(parsed) if parsed.scheme.is_file() => self.dial_file(&parsed).await?,
                 Ok(parsed) => {
                     let scheme = if parsed.scheme.is_tls() {
@@ -54,7 +68,11 @@ impl Dial for CountedDial {
                 Err(_) => self.tls.dial(url).await?,
             };
             let bytes = self.traffic.of(RemoteEnd::Outgoing(url.to_owned()));
-            Ok(Box::new(Counted { inner, bytes }) as Box<dyn Connection>)
+            Ok(Box::new(Counted {
+                inner,
+                bytes,
+                route,
+            }) as Box<dyn Connection>)
         })
     }
 }
@@ -81,6 +99,14 @@ impl CountedDial {
 struct Counted {
     inner: Box<dyn Connection>,
     bytes: Arc<PeerBytes>,
+    route: Option<Route>,
+}
+
+/// The redirect that was in effect when a connection was opened.
+struct Route {
+    redirects: Arc<Redirects>,
+    listed: String,
+    target: Option<String>,
 }
 
 impl AsyncRead for Counted {
@@ -89,6 +115,12 @@ impl AsyncRead for Counted {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        // Another member may have the old address now, and would keep the connection open.
+        if let Some(route) = &self.route
+            && route.redirects.get(&route.listed) != route.target
+        {
+            return Poll::Ready(Err(io::Error::other("the member's address has changed")));
+        }
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.inner).poll_read(cx, buffer))?;
         let read = buffer.filled().len() - before;

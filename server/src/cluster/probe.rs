@@ -10,7 +10,6 @@
 use super::{
     backup_duty::{Answer, BackupDuty},
     leader::LeaderLink,
-    promote::is_near,
 };
 use crate::member::Member;
 use futures_util::future::join_all;
@@ -215,7 +214,7 @@ impl Prober {
         let others = view.members().iter().map(|(id, _)| id.0);
         let others: Vec<u64> = others.filter(|id| *id != own).collect();
         let near = others.iter().copied();
-        let near: Vec<u64> = near.filter(|id| is_near(&progress, *id)).collect();
+        let near: Vec<u64> = near.filter(|id| progress.has_caught_up(*id)).collect();
         let duty = &self.backup_duty;
         duty.choose(own, leads_since, &near, others.is_empty());
     }

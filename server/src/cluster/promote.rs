@@ -4,15 +4,10 @@
 use super::change::{Change, Membership};
 use crate::member::Member;
 use std::{sync::Arc, time::Duration};
-use sternpost_raft::Progress;
 use tokio::time::MissedTickBehavior;
 
 /// How often the leader looks for learners that have caught up.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-
-/// A learner has caught up if it lacks at most this many entries, which take about a tenth of a
-/// second to send. etcd's rule alone would accept a learner that lacks a tenth of the log.
-const LAG_MAX: u64 = 5000;
 
 /// Promotes learners while this member leads, until the server stops.
 pub async fn run(membership: Arc<Membership>) {
@@ -48,12 +43,6 @@ fn ready(member: &Member) -> Vec<u64> {
     }
     let progress = member.node.progress();
     let mut ready = waiting;
-    ready.retain(|id| is_near(&progress, *id));
+    ready.retain(|id| progress.has_caught_up(*id));
     ready
-}
-
-/// Whether a member has caught up with this leader.
-pub fn is_near(progress: &Progress, id: u64) -> bool {
-    let member = progress.members.get(&id);
-    member.is_some_and(|it| progress.last_index.saturating_sub(it.matched_index) <= LAG_MAX)
 }

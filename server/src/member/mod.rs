@@ -3,6 +3,7 @@
 
 mod leadership;
 mod observe;
+pub mod restart;
 mod role;
 
 pub use leadership::LeadershipView;

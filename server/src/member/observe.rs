@@ -1,11 +1,16 @@
 //! Receives events from the node's threads: updates the metrics, logs with etcd's messages, and
 //! ends the process after a fatal error.
 
-use crate::{member::MemberRole, metrics::Metrics};
+use crate::{
+    member::{MemberRole, restart},
+    metrics::Metrics,
+};
 use std::{
+    path::PathBuf,
     sync::Arc,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
+use sternpost_autojoin::Restart;
 use sternpost_config::Config;
 use sternpost_process::logging;
 use sternpost_proto::internal::command::Verb;
@@ -23,6 +28,8 @@ pub struct NodeObserver {
     metrics: Metrics,
     apply_warning: Duration,
     role: Arc<MemberRole>,
+    /// The member's directory, if an older copy in it is replaced automatically.
+    replaceable: Option<PathBuf>,
 }
 
 impl NodeObserver {
@@ -32,7 +39,21 @@ impl NodeObserver {
             metrics: metrics.clone(),
             apply_warning: config.warning_apply_duration,
             role: role.clone(),
+            replaceable: config
+                .sternpost_replace_lost_members
+                .then(|| config.data_dir.join("member")),
         })
+    }
+
+    /// Restarts as a new member if the node has failed because its data is an older copy, and the
+    /// flags allow that. Returns otherwise.
+    pub fn replace_older_copy(&self) {
+        if let Some(dir) = &self.replaceable
+            && sternpost_raft::is_older_copy(dir)
+        {
+            let error = restart::exec(Restart::Rejoin, dir);
+            tracing::error!(error, "membership: can't replace the older copy");
+        }
     }
 }
 
@@ -122,6 +143,7 @@ impl Observer for NodeObserver {
     }
 
     fn fatal(&self, text: &str) {
+        self.replace_older_copy();
         tracing::error!(target: logging::FATAL, error = text, "fatal error; exiting");
         // Exit without clean-up: the next start can only trust data that is on disk already.
         // SAFETY: the call ends the process and touches no memory.

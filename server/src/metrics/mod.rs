@@ -30,7 +30,7 @@ pub use traffic::{Bytes as PeerBytes, RemoteEnd, Traffic};
 use applied::ApplyDurations;
 use build::Builder;
 use parking_lot::Mutex;
-use prometheus::{IntCounterVec, IntGauge, Registry, TextEncoder};
+use prometheus::{IntCounterVec, IntGauge, Registry, TextEncoder, core::Collector};
 use std::{ops::Deref, sync::Arc, time::Duration};
 use sternpost_config::MetricsLevel;
 use sternpost_storage::{Applied, Entry};
@@ -134,9 +134,9 @@ impl Metrics {
         Self(Arc::new(families))
     }
 
-    /// Registers a gauge that another module owns and updates.
-    pub fn add(&self, gauge: &IntGauge) {
-        Builder(&self.registry).collector(gauge.clone());
+    /// Registers a metric that another module owns and updates.
+    pub fn add(&self, metric: &(impl Collector + Clone + 'static)) {
+        Builder(&self.registry).collector(metric.clone());
     }
 
     /// All metrics in text format. `mirror` first sets the gauges that mirror the node's state;

@@ -9,6 +9,7 @@ use axum::{BoxError, Router, body::Body};
 use bytes::Bytes;
 use http::{Request, Response};
 use std::sync::Arc;
+use sternpost_autojoin::Supervisor;
 use sternpost_proto::internal::duties_server::DutiesServer;
 use tower::Service as _;
 
@@ -23,11 +24,14 @@ pub struct PeerServices {
 }
 
 impl PeerServices {
-    /// Combines the consensus service and `Duties`.
-    pub fn new(services: &Arc<Services>) -> Self {
+    /// Combines the consensus service, `Duties` and, with automatic membership, `Join`.
+    pub fn new(services: &Arc<Services>, supervisor: Option<&Supervisor>) -> Self {
         let member = &services.member;
-        let services = tonic::service::Routes::new(member.node.peer_service())
+        let mut services = tonic::service::Routes::new(member.node.peer_service())
             .add_service(DutiesServer::new(DutiesService(services.clone())));
+        if let Some(supervisor) = supervisor {
+            services = services.add_service(supervisor.service.server());
+        }
         Self {
             router: services.into_axum_router(),
             metrics: member.metrics.clone(),

@@ -1,6 +1,6 @@
 //! `--check-config`: runs all checks of a start that need neither a socket nor the data directory.
 
-use crate::{auth::Tokens, backup::BackupPlan};
+use crate::{api::RootPassword, auth::Tokens, backup::BackupPlan};
 use std::{fs, os::unix::fs::DirBuilderExt as _, path::PathBuf};
 use sternpost_config::{Config, join_urls};
 use sternpost_datadir::bootstrap;
@@ -23,6 +23,7 @@ pub fn run(mut config: Config) -> Result<String, String> {
     Tls::open(&config)?;
     Tokens::load(&config)?;
     BackupPlan::new(&config)?;
+    RootPassword::read(&config)?;
     Ok(found)
 }
 

@@ -10,35 +10,34 @@
 //!    services, the node and the peer connections.
 
 mod check;
+mod join;
 mod report;
 mod signals;
+mod sockets;
 mod startup;
 
 use crate::{
-    api,
+    api::RootPassword,
     audit::Audit,
     auth::Tokens,
     backup::BackupPlan,
     cluster,
-    gateway::Gateway,
-    http::{OriginPolicy, Pages},
-    listener_service::ListenerService,
-    member::{Member, MemberRole, NodeObserver},
+    member::{Member, MemberRole, NodeObserver, restart},
     metrics::Metrics,
-    peer::PeerServices,
-    rpc::{RpcServer, SlowCallLog},
     services::Services,
-    transport::{Limits, Listener, PeerListeners, Transport, default_host},
+    transport::{Limits, PeerListeners, Transport, default_host},
 };
+use join::AutoJoin;
 use signals::{Signals, exit_by_signal};
-use std::{env, io, sync::Arc, time::Duration};
-use sternpost_config::{Config, EarlyExit, Loaded, LogFormat, Url};
+use sockets::{ListenerServices, Sockets};
+use std::{env, io, ops::ControlFlow, sync::Arc, time::Duration};
+use sternpost_autojoin::{Restart, Supervisor};
+use sternpost_config::{Config, EarlyExit, Loaded, LogFormat};
 use sternpost_datadir::bootstrap::{self, DataDir};
 use sternpost_process::descriptors::{self, ListenerClass};
 use sternpost_process::logging::{self, notify};
 use sternpost_process::priority::Background;
-use sternpost_raft::{RaftNode, peer::GrpcTransport};
-use sternpost_tls::{Tls, TlsAcceptor};
+use sternpost_tls::Tls;
 use tokio::signal::unix::SignalKind;
 
 /// The time that requests in flight get to finish at shutdown.
@@ -50,7 +49,7 @@ pub fn run(program: &str, arguments: &[String]) -> i32 {
     let variables: Vec<(String, String)> = env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .collect();
-    let (mut config, notices) = match sternpost_config::load(arguments, &variables) {
+    let (config, notices) = match sternpost_config::load(arguments, &variables) {
         Ok(loaded) if loaded.check_only => return check_config(loaded),
         Ok(loaded) => (loaded.config, loaded.notices),
         Err(EarlyExit::Print(text)) => {
@@ -83,22 +82,35 @@ pub fn run(program: &str, arguments: &[String]) -> i32 {
         report::fatal(&error);
         return 1;
     }
-    if let Some(host) = default_host() {
-        config.replace_localhost(host);
-    }
     #[cfg(feature = "testing")]
     if let Err(error) = crate::failpoints::start(&variables) {
         report::fatal(&error);
         return 1;
     }
-    match serve(config) {
+    let member_dir = config.data_dir.join("member");
+    match with_host(config).and_then(serve) {
         Ok(ExitReason::Told(signal)) => exit_by_signal(signal),
         Ok(ExitReason::Removed) => 0,
+        Ok(ExitReason::Restart(how)) => {
+            report::fatal(&restart::exec(how, &member_dir));
+            1
+        }
         Err(error) => {
             report::fatal(&error);
             1
         }
     }
+}
+
+/// Fills in the defaults that depend on this host.
+fn with_host(mut config: Config) -> Result<Config, String> {
+    if !config.sternpost_join.is_empty() {
+        sternpost_autojoin::complete(&mut config, default_host())?;
+        restart::resume(&mut config);
+    } else if let Some(host) = default_host() {
+        config.replace_localhost(host);
+    }
+    Ok(config)
 }
 
 /// Starts the log for a refused configuration. If it goes to a file only, stderr is added, because
@@ -127,10 +139,7 @@ fn check_config(loaded: Loaded) -> i32 {
         eprintln!("can't open the log: {error}");
     }
     report::notices(&loaded.notices);
-    if let Some(host) = default_host() {
-        config.replace_localhost(host);
-    }
-    match check::run(config) {
+    match with_host(config).and_then(check::run) {
         Ok(found) => {
             print!("{found}");
             0
@@ -156,84 +165,49 @@ fn lock_memory(config: &Config) -> Result<(), String> {
     ))
 }
 
-/// All listeners. They are bound before any data is touched.
-struct Sockets {
-    peer: Vec<Listener>,
-    client: Vec<Listener>,
-    client_http: Vec<Listener>,
-    metrics: Vec<Listener>,
-}
-
-impl Sockets {
-    fn bind(config: &Config, tls: &Tls) -> Result<Self, String> {
-        let each = |urls: &[Url], tls: &Option<Arc<TlsAcceptor>>| {
-            urls.iter()
-                .map(|url| Listener::bind(url, config, tls.as_ref()))
-                .collect::<Result<Vec<_>, _>>()
-        };
-        report::listening("peer", &config.listen_peer_urls);
-        let peer = each(&config.listen_peer_urls, &tls.members)?;
-        report::listening("client", &config.listen_client_urls);
-        let clients = tls.clients.as_ref();
-        Ok(Self {
-            peer,
-            client: shared(&config.listen_client_urls, config, clients)?,
-            client_http: shared(&config.listen_client_http_urls, config, clients)?,
-            metrics: each(&config.listen_metrics_urls, &tls.metrics)?,
-        })
-    }
-}
-
-/// Binds the client listeners. As in etcd, `http://` and `https://` URLs can share an address.
-fn shared(
-    urls: &[Url],
-    config: &Config,
-    tls: Option<&Arc<TlsAcceptor>>,
-) -> Result<Vec<Listener>, String> {
-    let mut all: Vec<Listener> = Vec::new();
-    for url in urls {
-        match all.iter_mut().find(|known| known.url.has_same_address(url)) {
-            Some(known) => known.add_scheme(url, tls),
-            None => all.push(Listener::bind(url, config, tls)?),
-        }
-    }
-    Ok(all)
-}
-
 /// Runs the server until it ends, and returns the reason.
 fn serve(mut config: Config) -> Result<ExitReason, String> {
     let tls = Tls::open(&config)?;
     let tokens = Tokens::load(&config)?;
     BackupPlan::new(&config)?;
     let audit = open_audit_log(&config)?;
+    let root_password = RootPassword::read(&config)?;
+    let metrics = Metrics::new(config.metrics);
+    tls.expiries.iter().for_each(|gauge| metrics.add(gauge));
+    let mut join = match AutoJoin::start(&config, &tls, &metrics)? {
+        ControlFlow::Continue(join) => join,
+        ControlFlow::Break(signal) => return Ok(ExitReason::Told(signal)),
+    };
     let sockets = Sockets::bind(&config, &tls)?;
     let dir = DataDir::open(&config)?;
     bootstrap::discover(&mut config, &dir)?;
-    let metrics = Metrics::new(config.metrics);
-    tls.expiries.iter().for_each(|gauge| metrics.add(gauge));
-    let members = cluster::transport(&config, &metrics, tls.outgoing);
+    let redirects = join.as_ref().map(|join| join.redirects.clone());
+    let members = cluster::transport(&config, &metrics, tls.outgoing.clone(), redirects);
     report::starting(&config, &dir);
     start_engine_threads();
-    let standing = Arc::new(MemberRole::default());
-    let observer = NodeObserver::new(&config, &metrics, &standing);
-    let node = bootstrap::open_node(&config, &dir, observer, &members)?;
+    let role = Arc::new(MemberRole::default());
+    let observer = NodeObserver::new(&config, &metrics, &role);
+    let node = match join.as_mut().and_then(|join| join.bootstrap.take()) {
+        Some(new) => bootstrap::open_node_as(new, &config, &dir, observer.clone(), &members),
+        None => bootstrap::open_node(&config, &dir, observer.clone(), &members),
+    };
+    let node = node.inspect_err(|_| observer.replace_older_copy())?;
     report::constants(&metrics, &config, node.identity());
+    let supervisor = join.map(|join| join.supervisor(&config, &node, &tls));
+    let ended = runtime()?.block_on(async {
+        let services = Services::start(config, node, metrics, role, tokens, members);
+        run_member(services, sockets, audit, supervisor, root_password).await
+    });
+    drop(dir);
+    ended.map_err(|error| error.to_string())
+}
+
+fn runtime() -> Result<tokio::runtime::Runtime, String> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .thread_name("member")
         .build();
-    let runtime = runtime.map_err(|error| error.to_string())?;
-    let ended = runtime
-        .block_on(run_member(
-            config,
-            (node, members),
-            (metrics, standing),
-            (tokens, audit),
-            sockets,
-        ))
-        .map_err(|error| error.to_string())?;
-    drop(dir);
-    Ok(ended)
+    runtime.map_err(|error| error.to_string())
 }
 
 fn open_audit_log(config: &Config) -> Result<Option<Arc<Audit>>, String> {
@@ -253,36 +227,70 @@ enum ExitReason {
     Told(SignalKind),
     /// The cluster has removed this member.
     Removed,
+    /// Automatic membership needs a new start.
+    Restart(Restart),
 }
 
 /// The time that a removed member keeps serving, as in etcd, so that a client that sent the removal
 /// to this member gets the response.
 const REMOVED_DELAY: Duration = Duration::from_secs(1);
 
-async fn ended(member: &Member, signals: &mut Signals) -> ExitReason {
+async fn ended(
+    member: &Member,
+    supervisor: Option<&Supervisor>,
+    signals: &mut Signals,
+) -> ExitReason {
     let removed = async {
-        member.role.removed().await;
+        let reason = match supervisor {
+            Some(supervisor) => tokio::select! {
+                how = supervisor.restart() => ExitReason::Restart(how),
+                () = member.role.removed() => ExitReason::Restart(Restart::Rejoin),
+            },
+            None => {
+                member.role.removed().await;
+                ExitReason::Removed
+            }
+        };
         tokio::time::sleep(REMOVED_DELAY).await;
+        reason
     };
     tokio::select! {
         signal = signals.next() => ExitReason::Told(signal),
-        () = removed => ExitReason::Removed,
+        reason = removed => reason,
+    }
+}
+
+/// Waits until the member may serve clients.
+async fn prepare(
+    services: &Arc<Services>,
+    supervisor: Option<&Supervisor>,
+    root_password: Option<RootPassword>,
+) {
+    services.wait_published().await;
+    if let Some(supervisor) = supervisor {
+        supervisor.may_serve().await;
+    }
+    if let Some(password) = root_password {
+        password.enable_authentication(services).await;
     }
 }
 
 async fn run_member(
-    config: Config,
-    (node, members): (RaftNode, GrpcTransport),
-    (metrics, standing): (Metrics, Arc<MemberRole>),
-    (tokens, audit): (Tokens, Option<Arc<Audit>>),
+    services: Arc<Services>,
     sockets: Sockets,
+    audit: Option<Arc<Audit>>,
+    supervisor: Option<Arc<Supervisor>>,
+    root_password: Option<RootPassword>,
 ) -> io::Result<ExitReason> {
-    let mut signals = Signals::new(config.log_level)?;
-    let mut transport = Transport::start(Limits::new(&config))?;
-    let mut peers = PeerListeners::on(node.peer_runtime(), Limits::new(&config));
-    let services = Services::start(config, node, metrics, standing, tokens, members);
     let member = &services.member;
-    let fronts = ListenerServices::new(&services, &transport, audit.clone());
+    let mut signals = Signals::new(member.config.log_level)?;
+    let mut transport = Transport::start(Limits::new(&member.config))?;
+    let mut peers = PeerListeners::on(member.node.peer_runtime(), Limits::new(&member.config));
+    if let Some(supervisor) = supervisor.clone() {
+        services.spawn(supervisor.run());
+    }
+    let supervisor = supervisor.as_deref();
+    let fronts = ListenerServices::new(&services, &transport, audit.clone(), supervisor);
     if member.config.feature_gates.enabled("InitialCorruptCheck")
         && let Err(why) = services.comparer.check_at_start().await
     {
@@ -298,8 +306,8 @@ async fn run_member(
         transport.listen(listener, fronts.metrics.clone(), ListenerClass::Probes)?;
     }
     let why = tokio::select! {
-        () = services.wait_published() => None,
-        why = ended(member, &mut signals) => Some(why),
+        () = prepare(&services, supervisor, root_password) => None,
+        why = ended(member, supervisor, &mut signals) => Some(why),
         never = startup::report_progress(member) => never,
     };
     let why = match why {
@@ -313,15 +321,17 @@ async fn run_member(
                 transport.listen(listener, fronts.client_http.clone(), ListenerClass::Clients)?;
             }
             notify::ready();
-            ended(member, &mut signals).await
+            ended(member, supervisor, &mut signals).await
         }
     };
     match &why {
         ExitReason::Told(signal) => report::signal(*signal),
         ExitReason::Removed => report::removed(),
+        ExitReason::Restart(_) => {}
     }
+    let leaving = supervisor.filter(|_| matches!(why, ExitReason::Told(_)));
     tokio::select! {
-        () = close(&services, transport, peers) => {}
+        () = close(&services, transport, peers, leaving) => {}
         // A second signal ends the process immediately. All acknowledged data is on disk.
         _ = signals.next() => {}
     }
@@ -332,7 +342,12 @@ async fn run_member(
 }
 
 /// Shuts down. Peer connections close last, because a new leader may need this member's vote.
-async fn close(services: &Services, mut transport: Transport, peers: PeerListeners) {
+async fn close(
+    services: &Services,
+    mut transport: Transport,
+    peers: PeerListeners,
+    leaving: Option<&Supervisor>,
+) {
     let member = &services.member;
     report::closing(&member.config, "closing etcd server");
     transport.stop();
@@ -345,50 +360,21 @@ async fn close(services: &Services, mut transport: Transport, peers: PeerListene
         ),
         Err(error) => tracing::warn!(%error, "shutdown: waiting for open requests failed"),
     }
+    if let Some(supervisor) = leaving
+        && supervisor.leave().await
+    {
+        match bootstrap::retire(&member.config.data_dir.join("member")) {
+            Ok(()) => tracing::info!("membership: left the cluster"),
+            Err(error) => tracing::warn!(
+                error,
+                "membership: left the cluster, but can't mark the data as retired"
+            ),
+        }
+    }
     services.stop().await;
     member.node.shutdown().await;
     peers.stop();
     report::closing(&member.config, "closed etcd server");
-}
-
-/// The services of each kind of listener.
-struct ListenerServices {
-    peer: ListenerService,
-    client: ListenerService,
-    client_http: ListenerService,
-    metrics: ListenerService,
-}
-
-impl ListenerServices {
-    fn new(services: &Arc<Services>, transport: &Transport, audit: Option<Arc<Audit>>) -> Self {
-        let member = &services.member;
-        let config = &member.config;
-        let calls = Arc::new(RpcServer {
-            methods: api::methods(services),
-            receive_max: config.grpc_receive_max(),
-            gate: member.clone(),
-            slow: SlowCallLog {
-                call: config.warning_unary_request_duration,
-                read: config.warning_apply_duration,
-            },
-            audit,
-            stopping: transport.stopping().clone(),
-        });
-        let gateway = || Arc::new(Gateway::new(calls.clone(), services));
-        let gateway = config.enable_grpc_gateway.then(gateway);
-        let pages = || {
-            let pages = Pages::client(services, OriginPolicy::new(config));
-            pages.with_gateway(gateway.clone())
-        };
-        // With `--listen-client-http-urls`, the other client URLs serve gRPC only.
-        let split = !config.listen_client_http_urls.is_empty();
-        Self {
-            peer: ListenerService::peer(PeerServices::new(services), Pages::peer(services)),
-            client: ListenerService::new(Some(calls.clone()), (!split).then(pages)),
-            client_http: ListenerService::new(None, Some(pages())),
-            metrics: ListenerService::new(None, Some(Pages::metrics(services))),
-        }
-    }
 }
 
 /// Starts RocksDB's threads with background priority. Otherwise a flush delays each put by some

@@ -78,7 +78,7 @@ fn started_with_tls(dir: &tempfile::TempDir) -> (Transport, GrpcTransport, [Stri
     transport
         .listen(listener, front, ListenerClass::Clients)
         .unwrap();
-    let way = cluster::transport(&config, &Metrics::default(), tls.outgoing);
+    let way = cluster::transport(&config, &Metrics::default(), tls.outgoing, None);
     (transport, way, reached)
 }
 
@@ -331,7 +331,7 @@ async fn a_refused_certificate_never_means_removed() {
         ..Config::default()
     };
     let tls = Tls::open(&caller).unwrap();
-    let way = cluster::transport(&caller, &Metrics::default(), tls.outgoing);
+    let way = cluster::transport(&caller, &Metrics::default(), tls.outgoing, None);
     let mut client = HealthClient::new(way.connection(&[reached]));
     let refusal = PeerError::from(client.check(ask()).await.unwrap_err());
     assert_ne!(refusal, PeerError::Removed);

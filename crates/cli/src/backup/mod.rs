@@ -268,7 +268,7 @@ fn scratch() -> Result<TempDir, String> {
     tempfile::tempdir().map_err(|error| format!("temporary directory: {error}"))
 }
 
-fn runtime() -> Result<Runtime, String> {
+pub fn runtime() -> Result<Runtime, String> {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_all().build();
     runtime.map_err(|error| format!("can't start a runtime: {error}"))

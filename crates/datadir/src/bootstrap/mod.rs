@@ -24,24 +24,26 @@ mod pending_takeover;
 mod restore;
 mod stopped;
 mod urls;
+mod vacant;
 
 pub use data_dir::DataDir;
 pub use discovery::discover;
 pub use ids::added_member_id;
 pub use restore::restore;
 pub use stopped::StoppedMember;
+pub use vacant::{VacantDir, retire};
 
 use std::sync::Arc;
 use sternpost_config::{ClusterState, Config};
 use sternpost_process::descriptors;
-use sternpost_raft::{NodeOptions, Observer, RaftNode, peer::GrpcTransport};
+use sternpost_raft::{Bootstrap, NodeOptions, Observer, RaftNode, peer::GrpcTransport};
 use sternpost_storage::{Durability, StorageOptions};
 
 /// Checks the flags about the initial cluster for a first start, without asking other members.
 pub fn check(config: &Config) -> Result<(), String> {
     let is_first = !config.data_dir.join("member").exists();
     let is_listed = config.discovery_srv.is_empty() && config.discovery_endpoints.is_empty();
-    if !(is_first && is_listed) {
+    if !(is_first && is_listed && config.sternpost_join.is_empty()) {
         return Ok(());
     }
     match config.initial_cluster_state {
@@ -63,6 +65,17 @@ pub fn open_node(
         ClusterState::New => first::new_cluster(config, members)?,
         ClusterState::Existing => join::existing_cluster(config, members)?,
     };
+    open_node_as(bootstrap, config, dir, observer, members)
+}
+
+/// Like [`open_node`], with an identity that doesn't come from the flags.
+pub fn open_node_as(
+    bootstrap: Bootstrap,
+    config: &Config,
+    dir: &DataDir,
+    observer: Arc<dyn Observer>,
+    members: &GrpcTransport,
+) -> Result<RaftNode, String> {
     let durability = if config.unsafe_no_fsync {
         Durability::UnsafeNoFsync
     } else {

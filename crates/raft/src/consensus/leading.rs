@@ -14,6 +14,10 @@ use tokio::sync::watch;
 /// during a transfer.
 const LAG_MAX: u64 = 1000;
 
+/// A member has caught up if it lacks at most this many entries, which take about a tenth of a
+/// second to send. etcd's rule alone would accept a learner that lacks a tenth of the log.
+const CAUGHT_UP_LAG_MAX: u64 = 5000;
+
 /// How often an unsuccessful transfer is tried again.
 const RETRY_EVERY: Duration = Duration::from_millis(100);
 
@@ -42,12 +46,19 @@ pub struct MemberProgress {
 
 impl MemberProgress {
     /// Whether it has answered within an election timeout.
-    fn is_near(&self, election_timeout: Duration) -> bool {
+    pub(super) fn is_near(&self, election_timeout: Duration) -> bool {
         self.heard_ago.is_some_and(|ago| ago < election_timeout)
     }
 }
 
 impl Progress {
+    /// Whether a member has caught up with this leader.
+    pub fn has_caught_up(&self, id: u64) -> bool {
+        let member = self.members.get(&id);
+        member
+            .is_some_and(|it| self.last_index.saturating_sub(it.matched_index) <= CAUGHT_UP_LAG_MAX)
+    }
+
     /// Selects the member that should lead instead: of the reachable voters whose disk writes are
     /// not stalled, the one with the longest log.
     pub(crate) fn transfer_target(&self, election_timeout: Duration) -> Option<u64> {

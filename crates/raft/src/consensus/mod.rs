@@ -22,6 +22,7 @@ mod joint;
 mod leadership_tracker;
 mod leading;
 mod read_rounds;
+pub mod roster;
 mod session;
 mod startup_check;
 mod tasks;

@@ -4,7 +4,9 @@
 use super::{assembly::Callers, scrubber::Scrubber, threads::Threads};
 use crate::{
     apply::{Feed, Raft},
-    consensus::{ChangeRequest, Context, Lead, MembershipChange, Opened, Progress},
+    consensus::{
+        ChangeRequest, Context, Lead, MembershipChange, Opened, Progress, roster::ListedMember,
+    },
     peer::{Endpoint, EndpointParts, PeerService},
     status::now_us,
     types::{
@@ -12,6 +14,7 @@ use crate::{
         TransferError,
     },
 };
+use openraft::async_runtime::watch::WatchReceiver as _;
 use parking_lot::Mutex;
 use prost::DecodeError;
 use std::{ops::Range, sync::Arc, time::Duration};
@@ -205,6 +208,25 @@ impl RaftNode {
     /// The replication progress of the other members. Empty if this member is not the leader.
     pub fn progress(&self) -> Progress {
         self.inner.lead().progress()
+    }
+
+    /// The last membership in the log, which consensus uses. It may be neither committed nor applied.
+    pub fn members(&self) -> Vec<ListedMember> {
+        let metrics = self.inner.raft.server_metrics().borrow_watched().clone();
+        let membership = metrics.membership_config.membership();
+        let view = self.reads().view();
+        let members = membership.nodes().map(|(id, node)| {
+            let published = view.members().iter().find(|(known, _)| known.0 == *id);
+            ListedMember {
+                id: *id,
+                name: published
+                    .map_or(&node.name, |(_, record)| &record.name)
+                    .clone(),
+                peer_urls: node.peer_urls.clone(),
+                is_voter: membership.voter_ids().any(|voter| voter == *id),
+            }
+        });
+        members.collect()
     }
 
     /// Transfers leadership to another voter, and waits until there is a new leader, but not longer

@@ -16,7 +16,6 @@ pub(crate) mod stores;
 
 #[cfg(any(test, feature = "testing"))]
 pub(crate) use self::slot::Sessions;
-pub use self::stores::Stores;
 pub(crate) use self::{
     log_pins::LogPurgedFlag,
     older_copy::DataPlace,
@@ -24,3 +23,4 @@ pub(crate) use self::{
     slot::Slot,
     snapshots::{OwnState, ReceivedSnapshot, SnapshotData, Snapshots},
 };
+pub use self::{older_copy::is_older_copy, stores::Stores};

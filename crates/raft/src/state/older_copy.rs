@@ -15,6 +15,11 @@ use std::{
 /// The file name of the note, next to the state machine's stores.
 const NOTE: &str = "acknowledged";
 
+/// Whether a node has refused the data in this directory of stores as an older copy.
+pub fn is_older_copy(dir: &Path) -> bool {
+    dir.join(NOTE).exists()
+}
+
 /// A member, and the location of its data.
 #[derive(Clone, Debug)]
 pub(crate) struct DataPlace {

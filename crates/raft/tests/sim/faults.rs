@@ -32,9 +32,11 @@ enum Fault {
     Copy,
     /// One member starts on the copy.
     PutBack,
+    /// Members restart with empty volumes.
+    LoseVolumes,
 }
 
-const FAULTS: [Fault; 29] = [
+const FAULTS: [Fault; 32] = [
     Fault::Crash,
     Fault::Crash,
     Fault::CrashMost,
@@ -64,6 +66,9 @@ const FAULTS: [Fault; 29] = [
     Fault::PutBack,
     Fault::PutBack,
     Fault::PutBack,
+    Fault::LoseVolumes,
+    Fault::LoseVolumes,
+    Fault::LoseVolumes,
 ];
 
 impl World {
@@ -157,6 +162,9 @@ impl World {
                 }
             }
             Fault::Stop => self.stop(target),
+            // An operator who adds to the loss could destroy the quorum for good.
+            Fault::Change | Fault::PutBack | Fault::LoseVolumes if self.replacement.is_some() => {}
+            Fault::LoseVolumes => self.lose_volumes(),
             Fault::Change => self.change_members(target),
             Fault::Copy => self.members.values_mut().for_each(Member::copy),
             Fault::PutBack => self.put_back(target),

@@ -28,6 +28,7 @@ mod member;
 mod net;
 mod older;
 mod plan;
+mod replacement;
 mod runner;
 mod trace;
 mod world;

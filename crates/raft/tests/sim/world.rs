@@ -14,12 +14,14 @@ use crate::{
     net::{Net, Said},
     older::{Counts, Older},
     plan::{Plan, Wire},
+    replacement::Replacement,
     trace::{Shown, Trace},
 };
 use std::{collections::BTreeMap, sync::atomic::Ordering};
 
 /// The length of a step, in microseconds.
 const STEP: u64 = 5000;
+const REPLACED_WITHIN: u64 = 30_000_000;
 
 pub struct World {
     pub plan: Plan,
@@ -38,6 +40,7 @@ pub struct World {
     /// The member that runs on an older copy of its data.
     pub older: Option<Older>,
     pub copies: Counts,
+    pub replacement: Option<Replacement>,
     /// When a membership change was last requested.
     pub changed_at: u64,
     pub is_calm: bool,
@@ -92,6 +95,7 @@ impl World {
             removals: BTreeMap::new(),
             highest_id: plan.members,
             older: None,
+            replacement: None,
             copies: Counts::default(),
             changed_at: 0,
             is_calm: false,
@@ -181,6 +185,7 @@ impl World {
         for id in down {
             self.starts.insert(id, self.now);
         }
+        self.finish_replacement()?;
         let election = self.plan.election_ms * 1000;
         let begun = self.now;
         let deadline = begun + 10 * election;
@@ -218,6 +223,18 @@ impl World {
         self.linearizable.check(&self.history)
     }
 
+    fn finish_replacement(&mut self) -> Checked {
+        let deadline = self.now + REPLACED_WITHIN;
+        while self.replacement.is_some() {
+            if self.now > deadline {
+                return Err("lost members are not replaced 30 s after the last fault".into());
+            }
+            self.start_due()?;
+            self.step()?;
+        }
+        Ok(())
+    }
+
     fn are_equal(&self) -> bool {
         let Some(membership) = self.committed.membership() else {
             return false;
@@ -236,6 +253,9 @@ impl World {
     /// Starts a member.
     pub fn start(&mut self, id: u64) -> Checked {
         self.starts.remove(&id);
+        if self.replacement.as_ref().is_some_and(|it| it.is_lost(id)) {
+            return Ok(());
+        }
         self.note(format_args!("member {id} starts"));
         let chance = self.chance.fork();
         let Some(member) = self.members.get_mut(&id) else {
@@ -269,6 +289,7 @@ impl World {
         self.hear()?;
         self.look()?;
         self.follow_membership()?;
+        self.follow_replacement()?;
         self.serve_clients()
     }
 

@@ -1,0 +1,17 @@
+//! A small stand-in for Kubernetes that runs the rendered chart.
+//!
+//! [`Manifests`] renders the chart with the real Helm. [`StatefulSet`] creates, restarts and deletes
+//! pods in the controller's order. A [`Kubelet`] runs each as process 1 in new network, mount and host
+//! name namespaces, as the pod's user and on a read-only root. [`Ledger`] writes to all of them, and
+//! checks what was acknowledged.
+
+mod kubelet;
+mod ledger;
+mod manifests;
+mod scale_api;
+mod stateful_set;
+
+pub use kubelet::Kubelet;
+pub use ledger::Ledger;
+pub use manifests::{DOMAIN, Manifests, NAME, chart_dir, helm};
+pub use stateful_set::{LIMIT, StatefulSet};

@@ -1,0 +1,125 @@
+//! Lost volumes, older copies and lost quorums.
+
+use super::{rounds, up_to, with_release};
+use rand::RngExt as _;
+use std::time::{Duration, Instant};
+use std::{fs, process::Command};
+use sternpost_chart::{Ledger, StatefulSet};
+
+const HEALED_WITHIN: Duration = Duration::from_secs(30);
+const RETIRED: &str = "removed a lost member";
+
+/// Copies a pod's volume, calls `meanwhile`, and puts the copy back.
+fn put_back(set: &mut StatefulSet, pod: usize, meanwhile: impl FnOnce(&mut StatefulSet)) {
+    set.kill(pod);
+    let copy = set.kubelet.dir("copies").join("volume");
+    let copied = Command::new("cp")
+        .args(["-a", "--sparse=always"])
+        .args([&set.volume(pod), &copy])
+        .status();
+    assert!(copied.expect("cp runs").success());
+    meanwhile(set);
+    set.wipe(pod);
+    fs::rename(copy, set.volume(pod)).expect("the volume is empty");
+}
+
+#[test]
+fn an_empty_or_older_volume_heals() {
+    with_release("", |set, ledger| {
+        let mut longest = Duration::ZERO;
+        for (round, mut random) in rounds(60) {
+            let pod = random.random_range(0..3);
+            match round % 2 {
+                0 => set.wipe(pod),
+                _ => put_back(set, pod, |set| drop(ledger.check(set))),
+            }
+            let begun = Instant::now();
+            set.roll_out();
+            longest = longest.max(begun.elapsed());
+            ledger.check(set);
+        }
+        println!(
+            "{} members replaced, within {longest:.1?}",
+            set.logged(RETIRED)
+        );
+        assert!(longest < HEALED_WITHIN);
+    });
+}
+
+/// Such a copy needs no other member for a quorum.
+#[test]
+fn a_copy_from_before_the_cluster_grew_serves_nothing() {
+    with_release("replicaCount=1", |set, ledger| {
+        put_back(set, 0, |set| {
+            set.scale(3);
+            ledger.check(set);
+        });
+        set.until("the copy is retired", |set| {
+            set.volume(0).join("data/retired").exists()
+        });
+        ledger.check(set);
+    });
+}
+
+#[test]
+fn a_partition_during_a_replacement_loses_nothing() {
+    with_release("", |set, ledger| {
+        for (_, mut random) in rounds(30) {
+            set.wipe(random.random_range(0..3));
+            set.run_for(up_to(2000, &mut random));
+            set.isolate(
+                random.random_range(0..3),
+                Duration::from_secs(1) + up_to(4000, &mut random),
+            );
+            ledger.check(set);
+        }
+    });
+}
+
+#[test]
+fn nothing_is_replaced_without_the_setting() {
+    with_release("replaceLostMembers=false", |set, _| {
+        set.wipe(1);
+        set.until("the pod says why it waits", |set| {
+            set.log(1).contains("has lost its data")
+        });
+        assert!(set.passes(1, "livenessProbe") && !set.passes(1, "readinessProbe"));
+        assert_eq!(set.logged(RETIRED), 0);
+    });
+}
+
+#[test]
+fn a_lost_quorum_waits_for_the_operator() {
+    with_release("", |set, ledger| {
+        let (recovered, log) = set.exec("sternpost cluster recover --yes");
+        assert!(!recovered && log.contains("nothing to recover"), "{log}");
+        lose_quorum(set, ledger);
+        let (recovered, log) = set.exec("sternpost cluster recover");
+        assert!(
+            !recovered && log.contains("my-etcd-2 has the newest data"),
+            "{log}"
+        );
+        assert!(log.contains("nothing was changed"), "{log}");
+        let (recovered, log) = set.exec("sternpost cluster recover --yes");
+        assert!(recovered, "{log}");
+        ledger.check(set);
+    });
+}
+
+/// Wipes the first two pods after the last one has received every acknowledged write.
+fn lose_quorum(set: &mut StatefulSet, ledger: &Ledger) {
+    set.delay(0, sternpost_chart::LIMIT);
+    set.wipe(0);
+    let before = ledger.count();
+    set.until("two members commit", |_| ledger.count() > before + 10);
+    set.wipe(1);
+    set.delay(0, Duration::ZERO);
+    let advice = |set: &StatefulSet| set.log(0).matches("sternpost cluster recover").count();
+    let earlier = advice(set);
+    set.until("the pod names the command", |set| advice(set) > earlier);
+    let before = ledger.count();
+    set.until("the pod still waits", |set| advice(set) > earlier + 1);
+    assert_eq!(ledger.count(), before, "writes have stopped");
+    assert_eq!(set.logged(RETIRED), 0);
+    assert!((0..3).all(|pod| set.passes(pod, "livenessProbe")));
+}

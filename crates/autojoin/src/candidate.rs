@@ -1,0 +1,119 @@
+//! A process without data, which waits until it is added to the cluster or may found one.
+
+use crate::{
+    founding::Founding,
+    service::{JoinService, random_id},
+    size::{Size, SizeSource},
+    steps::StepLog,
+    survey::{BUSY_PAUSE, Survey, Surveyor},
+};
+use std::{sync::Arc, time::Duration};
+use sternpost_config::Config;
+use sternpost_process::logging::notify;
+use sternpost_proto::internal::{Node, PeerStatus};
+use sternpost_raft::{Bootstrap, Identity};
+use sternpost_tls::TlsDialer;
+use tokio::time::{Instant, sleep};
+
+/// How often the reason for waiting is logged.
+const REPORT_EVERY: Duration = Duration::from_secs(5);
+
+/// A process that is not a member yet.
+pub struct Candidate {
+    /// Must be served on the peer listeners during [`Candidate::wait`].
+    pub service: Arc<JoinService>,
+    surveyor: Surveyor,
+    size: SizeSource,
+    founding: Founding,
+}
+
+impl Candidate {
+    /// Draws a new member ID.
+    pub fn new(config: &Config, tls: Arc<TlsDialer>, has_retired_data: bool) -> Self {
+        let service = JoinService::new(config, None);
+        service.own.lock().has_retired_data = has_retired_data;
+        Self {
+            service,
+            surveyor: Surveyor::new(config.sternpost_join.clone(), tls),
+            size: SizeSource::new(config),
+            founding: Founding::default(),
+        }
+    }
+
+    /// Waits, without a time limit, and returns how the member starts.
+    pub async fn wait(mut self, log: &StepLog) -> Bootstrap {
+        log.waiting.set(1);
+        tracing::info!("membership: this process has no usable data; looking for the cluster");
+        let mut reported = Instant::now();
+        loop {
+            match self.attempt(log).await {
+                Ok(bootstrap) => {
+                    log.waiting.set(0);
+                    return bootstrap;
+                }
+                Err(reason) if reported.elapsed() >= REPORT_EVERY => {
+                    reported = Instant::now();
+                    tracing::warn!(reason, "membership: still waiting to become a member");
+                    notify::starting("waiting to become a member");
+                }
+                Err(_) => {}
+            }
+            sleep(BUSY_PAUSE).await;
+        }
+    }
+
+    /// One survey. The error says why the process still waits.
+    async fn attempt(&mut self, log: &StepLog) -> Result<Bootstrap, String> {
+        let own = self.service.status();
+        let identity = |cluster_id| Identity {
+            member_id: own.member_id,
+            cluster_id,
+        };
+        let survey = self.surveyor.survey(Some(&self.service)).await;
+        if let Some(member) = survey.answers.values().find(|it| it.lists_us) {
+            return Ok(Bootstrap::Join {
+                identity: identity(member.status.cluster_id),
+            });
+        }
+        self.service.own.lock().founder = self.founding.observe(&own, &survey);
+        if survey.statuses().any(|it| it.cluster_id != 0) {
+            return Err(obstacle(&own, &survey).to_owned());
+        }
+        let size = self.size.get(&survey).await?;
+        if size == Size::Replicas(0) {
+            return Err("the StatefulSet is scaled to zero".to_owned());
+        }
+        self.founding.check(&own, &survey, size.count())?;
+        let identity = identity(random_id());
+        log.founded(identity.cluster_id);
+        let node = Node {
+            id: own.member_id,
+            name: own.name,
+            peer_urls: own.peer_urls,
+            ..Node::default()
+        };
+        Ok(Bootstrap::New {
+            identity,
+            members: vec![node],
+        })
+    }
+}
+
+/// Why an existing cluster has not added this process.
+fn obstacle(own: &PeerStatus, survey: &Survey) -> &'static str {
+    let Some(leader) = survey.statuses().find(|it| it.leads) else {
+        return "the cluster has no leader with --sternpost-join; if most members have lost their data, run `sternpost cluster recover`";
+    };
+    let mut members = leader.members.iter().filter_map(|it| it.node.as_ref());
+    match members.find(|member| member.name == own.name) {
+        Some(member) if survey.answers.contains_key(&member.id) => {
+            "a running member has the same --name"
+        }
+        Some(_) => {
+            "a member with this name has lost its data; the leader replaces one at a time if it has --sternpost-replace-lost-members, otherwise use `etcdctl member remove`"
+        }
+        None => {
+            "the leader has not added this process; it must be able to reach --initial-advertise-peer-urls"
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! Decides which candidate founds a new cluster. The founder starts alone, and adds the others.
+//!
+//! A quorum of empty processes is not enough: two of three members may have lost their volumes while
+//! the third is down. So the founder needs the support of as many candidates as the cluster is to
+//! have members, and an answer from every address. A candidate supports the one with the lowest name,
+//! and keeps that promise until that one withdraws or restarts. So two founders need twice as many
+//! processes as intended, in groups that don't see each other even in DNS.
+
+use crate::survey::Survey;
+use std::collections::{BTreeMap, BTreeSet};
+use sternpost_proto::internal::PeerStatus;
+
+/// A candidate's memory of the other processes.
+#[derive(Default)]
+pub struct Founding {
+    /// The last status under each name. A process that stops answering may still have a cluster.
+    seen: BTreeMap<String, PeerStatus>,
+}
+
+impl Founding {
+    /// Records a survey, and returns the founder to support from now on; 0 for none.
+    pub fn observe(&mut self, own: &PeerStatus, survey: &Survey) -> u64 {
+        // Of two processes with one name, the one with data or else the lower ID is inserted last.
+        let mut all: Vec<&PeerStatus> = survey.statuses().collect();
+        all.sort_by_key(|it| (has_data(it), std::cmp::Reverse(it.member_id)));
+        self.seen
+            .extend(all.into_iter().map(|it| (it.name.clone(), it.clone())));
+        if self.seen.values().chain([own]).any(has_data) {
+            return 0;
+        }
+        let stands = |it: &&PeerStatus| it.founder == it.member_id;
+        let mut others = self
+            .seen
+            .values()
+            .filter(|it| it.member_id != own.member_id);
+        if others.any(|it| it.member_id == own.founder && stands(&it)) {
+            return own.founder;
+        }
+        let standing = survey.statuses().filter(stands).chain([own]);
+        standing
+            .min_by_key(|it| (&it.name, it.member_id))
+            .map_or(0, |it| it.member_id)
+    }
+
+    /// Succeeds if this process may found the cluster. `own` is its status before the survey. The
+    /// error says why it waits.
+    pub fn check(&self, own: &PeerStatus, survey: &Survey, size: u64) -> Result<(), String> {
+        if let Some(member) = self.seen.values().chain([own]).find(|it| has_data(it)) {
+            return Err(format!(
+                "{} has the data of an existing cluster, but no running member answers",
+                member.name
+            ));
+        }
+        if let Some(error) = survey.errors.first() {
+            return Err(format!(
+                "a new cluster needs an answer from every address: {error}"
+            ));
+        }
+        let reached = survey.answers.values().filter(|it| it.reached_at.is_some());
+        let names: BTreeSet<&str> = reached.map(|it| it.status.name.as_str()).collect();
+        if (names.len() as u64) < size {
+            return Err(format!(
+                "a new cluster needs {size} members with different names; these answer at their advertised peer URLs: {names:?}"
+            ));
+        }
+        match survey
+            .statuses()
+            .chain([own])
+            .all(|it| it.founder == own.member_id)
+        {
+            true => Ok(()),
+            false => Err("the members are choosing the founder of a new cluster".to_owned()),
+        }
+    }
+}
+
+fn has_data(status: &PeerStatus) -> bool {
+    status.cluster_id != 0 || status.has_retired_data
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::survey::Answer;
+    use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
+
+    fn candidate(member_id: u64) -> PeerStatus {
+        PeerStatus {
+            name: format!("m{member_id}"),
+            member_id,
+            ..PeerStatus::default()
+        }
+    }
+
+    /// One round of a candidate that sees only some processes.
+    fn round(
+        all: &mut [PeerStatus],
+        nth: usize,
+        memory: &mut Founding,
+        mut sees: impl FnMut() -> bool,
+    ) {
+        let own = all[nth].clone();
+        let seen = all.iter().filter(|it| **it == own || sees()).map(|it| {
+            let answer = Answer {
+                status: it.clone(),
+                reached_at: Some(String::new()),
+                ..Answer::default()
+            };
+            (it.member_id, answer)
+        });
+        let survey = Survey {
+            answers: seen.collect(),
+            errors: Vec::new(),
+        };
+        all[nth].founder = memory.observe(&own, &survey);
+        if memory.check(&own, &survey, 3).is_ok() {
+            all[nth].cluster_id = own.member_id;
+        }
+    }
+
+    fn founders(mut all: Vec<PeerStatus>, seed: u64) -> usize {
+        let mut random = StdRng::seed_from_u64(seed);
+        let mut memories: Vec<Founding> = all.iter().map(|_| Founding::default()).collect();
+        for step in 0..200 {
+            let nth = random.random_range(0..all.len());
+            if all[nth].cluster_id == 0 {
+                round(&mut all, nth, &mut memories[nth], || {
+                    step > 100 || random.random_bool(0.4)
+                });
+            }
+        }
+        all.iter().filter(|it| it.cluster_id != 0).count()
+    }
+
+    #[test]
+    fn candidates_with_partial_views_found_one_cluster() {
+        for seed in 0..600 {
+            let all = (1..=3 + seed % 3).map(candidate).collect();
+            assert_eq!(founders(all, seed), 1, "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn a_quorum_is_not_enough_and_retired_data_prevents_it() {
+        let mut all = vec![candidate(1), candidate(2)];
+        assert_eq!(founders(all.clone(), 1), 0);
+        all.push(PeerStatus {
+            has_retired_data: true,
+            ..candidate(3)
+        });
+        assert_eq!(founders(all, 1), 0);
+    }
+}

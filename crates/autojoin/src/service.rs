@@ -1,0 +1,177 @@
+//! The gRPC service `Join`, and the status of this process that it reports.
+
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use sternpost_config::Config;
+use sternpost_proto::internal::{
+    self as pb, PeerStatus,
+    join_server::{Join, JoinServer},
+};
+use sternpost_raft::{RaftNode, peer::Caller};
+use sternpost_storage::MemberId;
+use tokio::{
+    sync::{Notify, watch},
+    time::Instant,
+};
+use tonic::{Request, Response, Status};
+
+/// A caller's URL is included in surveys for this long, even if `--sternpost-join` doesn't list it.
+const CALLERS_KEPT: Duration = Duration::from_secs(10);
+/// Far more than a cluster has members.
+pub const URLS_MAX: usize = 64;
+/// Far more than a status needs.
+pub const MESSAGE_BYTES_MAX: usize = 64 << 10;
+
+/// Why the process has to start again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Restart {
+    /// The member was removed, or its data is an older copy. It joins under a new ID.
+    Rejoin,
+    /// An operator has chosen this member to recover the cluster.
+    ForceNewCluster,
+}
+
+/// Answers other processes.
+pub struct JoinService {
+    /// The parts of the status that don't come from the node.
+    pub(crate) own: Mutex<PeerStatus>,
+    /// Notified when a caller waits for the leader to act.
+    pub(crate) called: Notify,
+    pub(crate) restart: watch::Sender<Option<Restart>>,
+    /// `None` while the process is a candidate.
+    node: Option<RaftNode>,
+    callers: Mutex<BTreeMap<String, Instant>>,
+}
+
+impl JoinService {
+    pub(crate) fn new(config: &Config, node: Option<RaftNode>) -> Arc<Self> {
+        let identity = node.as_ref().map(RaftNode::identity);
+        let urls = config.initial_advertise_peer_urls.iter();
+        let mut peer_urls: Vec<String> = urls.map(ToString::to_string).collect();
+        peer_urls.sort_unstable();
+        let own = PeerStatus {
+            token: config.initial_cluster_token.clone(),
+            name: config.name.clone(),
+            peer_urls,
+            member_id: identity.map_or_else(random_id, |it| it.member_id),
+            cluster_id: identity.map_or(0, |it| it.cluster_id),
+            size: config.sternpost_cluster_size,
+            ..PeerStatus::default()
+        };
+        Arc::new(Self {
+            own: Mutex::new(own),
+            called: Notify::new(),
+            restart: watch::Sender::new(None),
+            node,
+            callers: Mutex::default(),
+        })
+    }
+
+    /// The service for the peer listener.
+    pub fn server(self: &Arc<Self>) -> JoinServer<Self> {
+        JoinServer::from_arc(self.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    pub(crate) fn status(&self) -> PeerStatus {
+        let mut status = self.own.lock().clone();
+        if let Some(node) = &self.node {
+            status.leads = node.status().leadership.leads;
+            status.revision = node.reads().view().revision();
+            let members = node.members().into_iter().map(|member| pb::ClusterMember {
+                is_learner: !member.is_voter,
+                node: Some(pb::Node {
+                    id: member.id,
+                    name: member.name,
+                    peer_urls: member.peer_urls,
+                    ..pb::Node::default()
+                }),
+            });
+            status.members = members.collect();
+        }
+        status
+    }
+
+    /// The peer URLs of recent callers.
+    pub(crate) fn callers(&self) -> Vec<String> {
+        let mut callers = self.callers.lock();
+        callers.retain(|_, at| at.elapsed() < CALLERS_KEPT);
+        callers.keys().cloned().collect()
+    }
+
+    fn remember(&self, caller: PeerStatus) {
+        let mut callers = self.callers.lock();
+        let free = URLS_MAX.saturating_sub(callers.len());
+        callers.extend(
+            caller
+                .peer_urls
+                .into_iter()
+                .take(free)
+                .map(|url| (url, Instant::now())),
+        );
+        if caller.cluster_id == 0 || caller.is_leaving {
+            self.called.notify_one();
+        }
+    }
+}
+
+/// An ID for a member or a cluster. 0 means none.
+pub fn random_id() -> u64 {
+    rand::random::<u64>().max(1)
+}
+
+#[tonic::async_trait]
+impl Join for JoinService {
+    async fn exchange(
+        &self,
+        request: Request<pb::ExchangeRequest>,
+    ) -> Result<Response<pb::ExchangeResponse>, Status> {
+        let mut status = self.status();
+        let mut response = pb::ExchangeResponse::default();
+        if let Some(caller) = request.into_inner().caller {
+            if caller.token != status.token {
+                return Err(Status::failed_precondition(
+                    "it has another --initial-cluster-token",
+                ));
+            }
+            if let Some(node) = &self.node
+                && [0, status.cluster_id].contains(&caller.cluster_id)
+            {
+                let (view, id) = (node.reads().view(), MemberId(caller.member_id));
+                response.caller_is_member = view.members().iter().any(|(known, _)| *known == id);
+                response.caller_is_removed = view.is_removed_member(id);
+            }
+            self.remember(caller);
+        } else if let Some(node) = &self.node {
+            let anonymous = Caller::new(0, 0, 0);
+            status.last = node
+                .endpoint()
+                .members(&anonymous, pb::MembersRequest {})
+                .await?
+                .last;
+        }
+        response.status = Some(status);
+        Ok(Response::new(response))
+    }
+
+    async fn force_new_cluster(
+        &self,
+        request: Request<pb::ForceNewClusterRequest>,
+    ) -> Result<Response<pb::ForceNewClusterResponse>, Status> {
+        let id = request.into_inner().member_id;
+        let node = self
+            .node
+            .as_ref()
+            .filter(|it| it.identity().member_id == id);
+        let node = node.ok_or_else(|| {
+            Status::failed_precondition("another process answers at this URL now")
+        })?;
+        let read = tokio::time::timeout(crate::survey::ANSWER_MAX, node.read_index()).await;
+        if matches!(read, Ok(Ok(()))) {
+            return Err(Status::failed_precondition(
+                "the cluster has a quorum again",
+            ));
+        }
+        self.restart.send_replace(Some(Restart::ForceNewCluster));
+        Ok(Response::new(pb::ForceNewClusterResponse {}))
+    }
+}

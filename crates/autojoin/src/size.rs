@@ -1,0 +1,167 @@
+//! The intended size of the cluster: a flag, or the replicas of a Kubernetes StatefulSet.
+//!
+//! A pod gets the same signal for a restart and for a scale-down. Only the StatefulSet tells them
+//! apart.
+
+use crate::survey::{ANSWER_MAX, Survey};
+use std::{env, fs, io, path::Path, sync::OnceLock};
+use sternpost_config::Config;
+use sternpost_raft::roster::ListedMember;
+use sternpost_tls::{ClientFiles, TlsDialer};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+/// Kubernetes mounts the pod's credentials here.
+const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+const RESPONSE_BYTES_MAX: u64 = 1 << 20;
+
+/// The intended size.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Size {
+    /// Any members up to this number.
+    Members(u64),
+    /// The pods with an ordinal below this number.
+    Replicas(u64),
+}
+
+impl Size {
+    pub fn count(self) -> u64 {
+        let (Self::Members(count) | Self::Replicas(count)) = self;
+        count
+    }
+
+    /// The members of which the next one may be removed.
+    pub fn surplus(self, members: &[ListedMember]) -> Vec<u64> {
+        let is_surplus = |member: &&ListedMember| match self {
+            // Scaling to zero stops the cluster, which must be able to start again.
+            Self::Replicas(0) => false,
+            Self::Replicas(count) => {
+                let ordinal = member
+                    .name
+                    .rsplit_once('-')
+                    .and_then(|(_, it)| it.parse::<u64>().ok());
+                ordinal.is_some_and(|ordinal| ordinal >= count)
+            }
+            Self::Members(count) => {
+                let others = members
+                    .iter()
+                    .filter(|it| it.is_voter && it.id != member.id);
+                others.count() as u64 >= count
+            }
+        };
+        members.iter().filter(is_surplus).map(|it| it.id).collect()
+    }
+}
+
+/// Finds the intended size.
+pub struct SizeSource {
+    flag: u64,
+    stateful_set: String,
+    api_server: OnceLock<Result<TlsDialer, String>>,
+}
+
+impl SizeSource {
+    pub fn new(config: &Config) -> Self {
+        Self {
+            flag: config.sternpost_cluster_size,
+            stateful_set: config.sternpost_statefulset.clone(),
+            api_server: OnceLock::new(),
+        }
+    }
+
+    /// While the members have different flags, the largest size counts.
+    pub async fn get(&self, survey: &Survey) -> Result<Size, String> {
+        if self.stateful_set.is_empty() {
+            return Ok(Size::Members(
+                survey
+                    .statuses()
+                    .map(|it| it.size)
+                    .fold(self.flag, u64::max),
+            ));
+        }
+        let replicas = tokio::time::timeout(ANSWER_MAX, self.replicas()).await;
+        let replicas = replicas.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        replicas.map(Size::Replicas).map_err(|error| {
+            format!("--sternpost-statefulset: can't read the scale of {} from the Kubernetes API server: {error}", self.stateful_set)
+        })
+    }
+
+    async fn replicas(&self) -> io::Result<u64> {
+        let variable =
+            |name| env::var(name).map_err(|_| io::Error::other(format!("{name} is not set")));
+        let (host, port) = (
+            variable("KUBERNETES_SERVICE_HOST")?,
+            variable("KUBERNETES_SERVICE_PORT")?,
+        );
+        let authority = match host.contains(':') {
+            true => format!("[{host}]:{port}"),
+            false => format!("{host}:{port}"),
+        };
+        let account = Path::new(ACCOUNT);
+        let dialer = self.api_server.get_or_init(|| {
+            let files = ClientFiles {
+                authorities: Some(account.join("ca.crt")),
+                ..ClientFiles::default()
+            };
+            TlsDialer::of_client(files).map(TlsDialer::for_http1)
+        });
+        let dialer = dialer
+            .as_ref()
+            .map_err(|error| io::Error::other(error.clone()))?;
+        // With HTTP/1.0, the body is everything up to the end of the connection.
+        let request = format!(
+            "GET /apis/apps/v1/namespaces/{}/statefulsets/{}/scale HTTP/1.0\r\nHost: {authority}\r\nAuthorization: Bearer {}\r\n\r\n",
+            fs::read_to_string(account.join("namespace"))?.trim(),
+            self.stateful_set,
+            fs::read_to_string(account.join("token"))?.trim(),
+        );
+        let mut stream = dialer.call(&authority).await?;
+        stream.write_all(request.as_bytes()).await?;
+        stream.flush().await?;
+        let mut response = String::new();
+        stream
+            .take(RESPONSE_BYTES_MAX)
+            .read_to_string(&mut response)
+            .await?;
+        parse_scale(&response)
+    }
+}
+
+fn parse_scale(response: &str) -> io::Result<u64> {
+    let (_, body) = response.split_once("\r\n\r\n").unwrap_or_default();
+    let scale: serde_json::Value = serde_json::from_str(body).unwrap_or_default();
+    match scale["kind"] == "Scale" {
+        // The field is omitted if it is 0.
+        true => Ok(scale["spec"]["replicas"].as_u64().unwrap_or(0)),
+        false => Err(io::Error::other(
+            response.lines().next().unwrap_or("no response"),
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn surplus_members_depend_on_the_source() {
+        let members = [0, 1, 2].map(|id| ListedMember {
+            id,
+            name: format!("my-etcd-{id}"),
+            is_voter: true,
+            ..ListedMember::default()
+        });
+        assert_eq!(Size::Replicas(1).surplus(&members), [1, 2]);
+        assert_eq!(Size::Members(2).surplus(&members), [0, 1, 2]);
+        for size in [Size::Replicas(0), Size::Replicas(3), Size::Members(3)] {
+            assert!(size.surplus(&members).is_empty(), "{size:?}");
+        }
+    }
+
+    #[test]
+    fn an_error_is_not_zero_replicas() {
+        let parse = |status, body| parse_scale(&format!("HTTP/1.0 {status}\r\n\r\n{body}"));
+        assert_eq!(parse("200 OK", r#"{"kind":"Scale","spec":{}}"#).unwrap(), 0);
+        let refused = parse("403 Forbidden", r#"{"kind":"Status"}"#).unwrap_err();
+        assert_eq!(refused.to_string(), "HTTP/1.0 403 Forbidden");
+    }
+}

@@ -1,0 +1,267 @@
+//! The task of a running member. It notices when the member was removed and when others have moved.
+//! On the leader, it also changes the membership.
+
+use crate::{
+    redirects::Redirects,
+    service::{JoinService, Restart},
+    size::SizeSource,
+    steps::StepLog,
+    survey::{BUSY_PAUSE, Survey, Surveyor},
+};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use sternpost_config::Config;
+use sternpost_proto::internal::PeerStatus;
+use sternpost_raft::{
+    RaftNode,
+    roster::{LivePeer, PeerPhase, Roster, Step},
+};
+use sternpost_storage::MemberId;
+use sternpost_tls::TlsDialer;
+use tokio::time::{Instant, sleep, timeout};
+
+/// The pause between surveys while nothing changes.
+const IDLE_PAUSE: Duration = Duration::from_secs(5);
+/// A surplus member that has not answered for this long is removed.
+const GONE_AFTER: Duration = Duration::from_secs(60);
+/// The time that a member waits for its removal. Kubernetes kills a pod after 30 seconds.
+const LEAVE_MAX: Duration = Duration::from_secs(20);
+
+/// Automatic membership for one member.
+pub struct Supervisor {
+    /// Must be served on the peer listeners.
+    pub service: Arc<JoinService>,
+    config: Config,
+    node: RaftNode,
+    surveyor: Surveyor,
+    size: SizeSource,
+    redirects: Arc<Redirects>,
+    log: StepLog,
+}
+
+impl Supervisor {
+    /// Nothing happens before [`Supervisor::run`].
+    pub fn new(
+        config: &Config,
+        node: RaftNode,
+        tls: Arc<TlsDialer>,
+        redirects: Arc<Redirects>,
+        log: StepLog,
+    ) -> Self {
+        Self {
+            service: JoinService::new(config, Some(node.clone())),
+            surveyor: Surveyor::new(config.sternpost_join.clone(), tls),
+            size: SizeSource::new(config),
+            config: config.clone(),
+            node,
+            redirects,
+            log,
+        }
+    }
+
+    /// Runs until the future is dropped.
+    pub async fn run(self: Arc<Self>) {
+        let mut silent_since = BTreeMap::new();
+        let mut leadership = self.node.leadership();
+        loop {
+            let survey = self.survey().await;
+            let now = *leadership.borrow_and_update();
+            let is_busy = if now.leads {
+                let roster = self.roster(&survey, &mut silent_since).await;
+                let step = roster.next_step();
+                if let Some(step) = &step
+                    && self.take(step, &roster).await
+                {
+                    continue;
+                }
+                // A member that has just stopped answering may come back at another address.
+                let is_expected = |id| silent_since.contains_key(id) && !roster.gone.contains(id);
+                let mut members = roster.members.iter();
+                step.is_some()
+                    || members.any(|it| {
+                        is_expected(&it.id) || !it.is_voter && survey.answers.contains_key(&it.id)
+                    })
+            } else {
+                silent_since.clear();
+                !survey.statuses().any(|it| it.leads)
+            };
+            sleep(BUSY_PAUSE).await;
+            if !is_busy {
+                tokio::select! {
+                    () = sleep(IDLE_PAUSE) => {}
+                    () = self.service.called.notified() => {}
+                    _ = leadership.changed() => {}
+                }
+            }
+        }
+    }
+
+    /// Waits until the process has to start again.
+    pub async fn restart(&self) -> Restart {
+        let mut requests = self.service.restart.subscribe();
+        let request = requests.wait_for(Option::is_some).await.ok();
+        request
+            .and_then(|it| *it)
+            .expect("the service holds the sender")
+    }
+
+    /// Waits until this member, which has applied its log, may serve clients. Only a sole voter waits:
+    /// its data may be a copy from before the cluster grew, and a new cluster must not keep its first
+    /// writes on one disk.
+    pub async fn may_serve(&self) {
+        let is_sole = || self.node.members().iter().filter(|it| it.is_voter).count() == 1;
+        while is_sole() && !self.config.force_new_cluster {
+            let survey = self.survey().await;
+            let leads_alone = is_sole() && self.node.status().leadership.leads;
+            if leads_alone && survey.statuses().any(|it| self.is_other_voter(it)) {
+                tracing::error!(
+                    "membership: the data is an older copy, from when this was the only member"
+                );
+                self.service.restart.send_replace(Some(Restart::Rejoin));
+            }
+            let is_new = self.node.reads().view().revision() <= 1;
+            let grows = is_new && self.size.get(&survey).await.is_ok_and(|it| it.count() > 1);
+            if !grows && self.service.restart.borrow().is_none() {
+                return;
+            }
+            sleep(BUSY_PAUSE).await;
+        }
+    }
+
+    /// Leaves the cluster before a shutdown, if the intended size doesn't need this member. Returns
+    /// whether it has left.
+    pub async fn leave(&self) -> bool {
+        let leaving = async {
+            loop {
+                let survey = self.survey().await;
+                if *self.service.restart.borrow() == Some(Restart::Rejoin) {
+                    return true;
+                }
+                let id = self.node.identity().member_id;
+                let is_surplus = self.surplus(&survey).await.contains(&id);
+                let is_listed = self.node.members().iter().any(|it| it.id == id);
+                if is_listed && !is_surplus {
+                    return false;
+                }
+                self.service.own.lock().is_leaving = true;
+                self.service.called.notify_one();
+                sleep(BUSY_PAUSE).await;
+            }
+        };
+        timeout(LEAVE_MAX, leaving).await.unwrap_or_else(|_| {
+            tracing::warn!(
+                "membership: no leader removed this member in time; it stays in the member list"
+            );
+            false
+        })
+    }
+
+    /// Surveys the candidates and the members of this cluster.
+    async fn survey(&self) -> Survey {
+        let mut survey = self.surveyor.survey(Some(&self.service)).await;
+        let ours = [0, self.node.identity().cluster_id];
+        survey
+            .answers
+            .retain(|_, it| ours.contains(&it.status.cluster_id));
+        self.redirects.update(&self.node.members(), &survey);
+        if survey.answers.values().any(|it| it.has_removed_us) {
+            self.service.restart.send_replace(Some(Restart::Rejoin));
+        }
+        survey
+    }
+
+    fn is_other_voter(&self, peer: &PeerStatus) -> bool {
+        let id = peer.member_id;
+        let voters = peer.members.iter().filter(|it| !it.is_learner);
+        id != self.node.identity().member_id
+            && voters
+                .filter_map(|it| it.node.as_ref())
+                .any(|it| it.id == id)
+            && !self.node.reads().view().is_removed_member(MemberId(id))
+    }
+
+    async fn surplus(&self, survey: &Survey) -> Vec<u64> {
+        match self.size.get(survey).await {
+            Ok(size) => size.surplus(&self.node.members()),
+            Err(error) => {
+                tracing::warn!(
+                    error,
+                    "membership: the intended size is unknown; all members stay"
+                );
+                Vec::new()
+            }
+        }
+    }
+
+    async fn roster(&self, survey: &Survey, silent_since: &mut BTreeMap<u64, Instant>) -> Roster {
+        let election_timeout = self.config.election_timeout;
+        let silent = self
+            .node
+            .progress()
+            .members
+            .into_iter()
+            .filter(|(_, it)| it.heard_ago.is_none_or(|ago| ago > election_timeout));
+        let since = |id| silent_since.get(&id).copied().unwrap_or_else(Instant::now);
+        *silent_since = silent.map(|(id, _)| (id, since(id))).collect();
+        let gone = silent_since
+            .iter()
+            .filter(|(_, at)| at.elapsed() > GONE_AFTER);
+        let gone: Vec<u64> = gone.map(|(id, _)| *id).collect();
+        let surplus = match !gone.is_empty() || survey.statuses().any(|it| it.is_leaving) {
+            true => self.surplus(survey).await,
+            false => Vec::new(),
+        };
+        let reached = survey.answers.values().filter(|it| it.reached_at.is_some());
+        Roster {
+            leader: self.node.identity().member_id,
+            members: self.node.members(),
+            peers: reached.map(|it| live_peer(&it.status)).collect(),
+            progress: self.node.progress(),
+            election_timeout,
+            surplus,
+            gone,
+            replaces_voters: self.config.sternpost_replace_lost_members,
+        }
+    }
+
+    /// Takes a step, and returns whether it has succeeded.
+    async fn take(&self, step: &Step, roster: &Roster) -> bool {
+        let taking = async {
+            if let Step::Transfer(to) = step {
+                self.node
+                    .transfer_leader(*to)
+                    .await
+                    .map_err(|it| it.to_string())?;
+            } else if let Some(change) = step.change() {
+                self.node
+                    .change_membership(change)
+                    .await
+                    .map_err(|it| it.to_string())?;
+            }
+            Ok(())
+        };
+        let taken = timeout(self.config.request_timeout(), taking).await;
+        let taken: Result<(), String> = taken.unwrap_or_else(|it| Err(it.to_string()));
+        match &taken {
+            Ok(()) => self.log.taken(step, roster),
+            Err(error) => tracing::warn!(
+                step = format!("{step:x?}"),
+                error,
+                "membership: a step failed; retrying"
+            ),
+        }
+        taken.is_ok()
+    }
+}
+
+fn live_peer(status: &PeerStatus) -> LivePeer {
+    LivePeer {
+        id: status.member_id,
+        name: status.name.clone(),
+        peer_urls: status.peer_urls.clone(),
+        phase: match status.cluster_id {
+            0 => PeerPhase::Waiting,
+            _ if status.is_leaving => PeerPhase::Leaving,
+            _ => PeerPhase::Running,
+        },
+    }
+}

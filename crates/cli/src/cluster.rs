@@ -1,0 +1,90 @@
+//! `cluster recover`: brings back a cluster with `--sternpost-join` that has lost its quorum.
+
+use crate::{backup::runtime, source::given};
+use clap::{Args, Subcommand};
+use std::{env, io, path::PathBuf};
+use sternpost_autojoin::Recovery;
+use sternpost_config::Url;
+use sternpost_tls::{ClientFiles, TlsDialer};
+
+/// Repairs a cluster whose members run with --sternpost-join
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  {bin} cluster recover --join http://etcd.example.org:2380")]
+pub struct Cluster {
+    #[command(subcommand)]
+    pub command: Option<ClusterCommand>,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum ClusterCommand {
+    Recover(Recover),
+}
+
+/// Restarts a cluster that has lost its quorum, from the member with the newest data
+///
+/// Shows each member's data and the plan, and asks before it changes anything. The flags default to the server's variables
+/// ETCD_STERNPOST_JOIN and ETCD_PEER_*, so inside a member's container the command needs none.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  {bin} cluster recover --join http://etcd.example.org:2380
+  kubectl exec -it my-etcd-0 -- {bin} cluster recover")]
+pub struct Recover {
+    /// The members' --sternpost-join
+    #[arg(long, value_name = "URLS")]
+    join: Option<String>,
+    /// Don't ask
+    #[arg(long)]
+    yes: bool,
+    /// Continue without members that don't answer; if they still run elsewhere, the cluster splits
+    #[arg(long)]
+    missing_are_lost: bool,
+    /// CA bundle for the members' peer certificates
+    #[arg(long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
+    cacert: Option<PathBuf>,
+    /// A peer certificate
+    #[arg(long, value_name = "FILE", requires = "key", value_hint = clap::ValueHint::FilePath)]
+    cert: Option<PathBuf>,
+    /// Key of that certificate
+    #[arg(long, value_name = "FILE", requires = "cert", value_hint = clap::ValueHint::FilePath)]
+    key: Option<PathBuf>,
+    /// Don't verify the members' certificates, as with --peer-auto-tls
+    #[arg(long)]
+    insecure_skip_tls_verify: bool,
+}
+
+impl Recover {
+    pub fn run(&self) -> Result<String, String> {
+        let join = given(&self.join, "ETCD_STERNPOST_JOIN");
+        let join = join.ok_or("--join is required: use the members' --sternpost-join")?;
+        let urls: Result<Vec<Url>, String> =
+            join.split(',').map(str::trim).map(Url::parse).collect();
+        let urls = urls.map_err(|error| format!("--join: {error}"))?;
+        let pair =
+            given(&self.cert, "ETCD_PEER_CERT_FILE").zip(given(&self.key, "ETCD_PEER_KEY_FILE"));
+        let tls = TlsDialer::of_client(ClientFiles {
+            authorities: given(&self.cacert, "ETCD_PEER_TRUSTED_CA_FILE"),
+            shown: pair.map(Into::into),
+            believes_all: self.insecure_skip_tls_verify
+                || env::var("ETCD_PEER_AUTO_TLS").is_ok_and(|it| it == "true"),
+        })?;
+        runtime()?.block_on(async {
+            let recovery = Recovery::look(urls, tls).await;
+            eprintln!("{}", recovery.findings());
+            eprintln!("{}", recovery.plan(self.missing_are_lost)?);
+            // On another thread, so that the connections stay alive meanwhile.
+            if !self.yes && !tokio::task::spawn_blocking(confirm).await.unwrap_or(false) {
+                return Err("nothing was changed: answer yes, or add --yes".to_owned());
+            }
+            eprintln!("restarting the member");
+            let revision = recovery.run(self.missing_are_lost).await?;
+            Ok(format!("The cluster accepts writes again, at revision {revision}. The other members are joining.\n"))
+        })
+    }
+}
+
+fn confirm() -> bool {
+    eprint!("Recover the cluster? Type yes: ");
+    let answer = io::stdin().lines().next().and_then(Result::ok);
+    answer.is_some_and(|answer| answer.trim().eq_ignore_ascii_case("yes"))
+}

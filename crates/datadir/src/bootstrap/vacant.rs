@@ -1,0 +1,117 @@
+//! Data directories without a usable member, for `--sternpost-join`.
+//!
+//! The file `member/retired` marks the data of a member that was removed, or an older copy. The data
+//! stays in place until the cluster has admitted a successor. Then it moves to `<data-dir>/retired`,
+//! where it replaces the data that was retired before.
+
+use super::{
+    DataDir,
+    directory::{lock, make, path_error, remove},
+};
+use std::{
+    fs::{self, File},
+    io,
+    path::{Path, PathBuf},
+};
+use sternpost_config::Config;
+use sternpost_raft::wal::{Contents, move_log};
+
+const RETIRED: &str = "retired";
+/// Receives a log without entries, which a start left that was interrupted early.
+const UNFINISHED: &str = "unfinished";
+
+/// Marks the data in `<data-dir>/member` as retired.
+pub fn retire(member: &Path) -> Result<(), String> {
+    let marked = File::create(member.join(RETIRED)).and_then(|_| sync(member));
+    marked.map_err(|error| path_error(member, &error))
+}
+
+/// A locked data directory that is empty or has retired data.
+pub struct VacantDir {
+    /// Whether it has retired data.
+    pub is_retired: bool,
+    member: PathBuf,
+    _lock: File,
+}
+
+impl VacantDir {
+    /// Locks the directory; `None` if it has a member that can start. `--force-new-cluster` revives
+    /// retired data.
+    pub fn open(config: &Config) -> Result<Option<Self>, String> {
+        let member = config.data_dir.join("member");
+        let marker = member.join(RETIRED);
+        if config.force_new_cluster && marker.exists() {
+            fs::remove_file(&marker).map_err(|error| path_error(&marker, &error))?;
+        }
+        let is_retired = marker.exists();
+        if !is_retired && DataDir::open(config)?.initialized {
+            return Ok(None);
+        }
+        Ok(Some(Self {
+            is_retired,
+            _lock: lock(&member)?,
+            member,
+        }))
+    }
+
+    /// Moves all data aside, so that a new member can start. An interrupted call can be repeated.
+    pub fn clear(self, config: &Config) -> Result<(), String> {
+        let failed = |error| path_error(&self.member, &error);
+        let has_log = |dir: &Path| Contents::of(dir).map(|found| found.has_log).map_err(failed);
+        let has_separate_log =
+            has_log(&config.wal_dir)? && !config.wal_dir.starts_with(&self.member);
+        if !self.is_retired && !has_separate_log && !has_log(&self.member.join("wal"))? {
+            return Ok(());
+        }
+        let name = if self.is_retired { RETIRED } else { UNFINISHED };
+        if has_separate_log {
+            // Without the marker, a start refuses a store whose log has moved.
+            retire(&self.member)?;
+            let (wal, aside) = (&config.wal_dir, config.wal_dir.join(name));
+            remove(&aside).map_err(failed)?;
+            make(&aside)?;
+            let moved = move_log(wal, &aside).and_then(|()| sync(wal));
+            moved.map_err(|error| path_error(wal, &error))?;
+        }
+        let aside = config.data_dir.join(name);
+        remove(&aside).map_err(failed)?;
+        fs::rename(&self.member, &aside).map_err(failed)?;
+        tracing::info!(to = %aside.display(), "data directory: moved the previous member's data aside");
+        sync(&config.data_dir).map_err(failed)
+    }
+}
+
+fn sync(dir: &Path) -> io::Result<()> {
+    File::open(dir)?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retired_data_and_a_separate_log_are_kept() {
+        const SEGMENT: &str = "0000000000000002.log";
+        let dir = tempfile::tempdir().unwrap();
+        let config = Config {
+            data_dir: dir.path().join("data"),
+            wal_dir: dir.path().join("wal"),
+            ..Config::default()
+        };
+        for content in ["first", "second"] {
+            assert!(!VacantDir::open(&config).unwrap().unwrap().is_retired);
+            fs::write(config.wal_dir.join(SEGMENT), content).unwrap();
+            fs::write(config.data_dir.join("member/state/CURRENT"), content).unwrap();
+            retire(&config.data_dir.join("member")).unwrap();
+            let vacant = VacantDir::open(&config).unwrap().unwrap();
+            assert!(vacant.is_retired);
+            vacant.clear(&config).unwrap();
+            for file in [
+                "data/retired/state/CURRENT",
+                &format!("wal/retired/{SEGMENT}"),
+            ] {
+                assert_eq!(fs::read_to_string(dir.path().join(file)).unwrap(), content);
+            }
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! Members restart with empty volumes, and every leader follows the rules of automatic membership.
+//!
+//! If a minority is lost, it must be replaced while all other faults continue. If no quorum is left,
+//! no leader may retire a member, and the volumes come back after a while.
+
+use crate::{invariants::Checked, member::node_of, world::World};
+use std::time::Duration;
+use sternpost_raft::{
+    RaftNode,
+    roster::{ListedMember, LivePeer, PeerPhase, Roster, Step},
+};
+
+/// The time since the last membership change that must have passed.
+const CHANGES_REST: u64 = 5_000_000;
+/// How often leaders look at their rosters.
+const ROUND: u64 = 100_000;
+/// Volumes without which there is no quorum come back after this time.
+const BACK_AFTER: u64 = 4_000_000;
+
+/// Lost members that are not replaced yet.
+pub struct Replacement {
+    /// The old and the new ID of each.
+    ids: Vec<(u64, u64)>,
+    /// When the volumes come back, if there is no quorum without them.
+    back_at: Option<u64>,
+}
+
+impl Replacement {
+    pub fn is_lost(&self, id: u64) -> bool {
+        self.ids.iter().any(|(old, _)| *old == id)
+    }
+
+    /// A new member has the name of its predecessor.
+    fn name(&self, id: u64) -> String {
+        let pair = self.ids.iter().find(|(_, new)| *new == id);
+        pair.map_or(id, |(old, _)| *old).to_string()
+    }
+}
+
+impl World {
+    /// One or two voters lose their volumes, unless the membership is changing.
+    pub fn lose_volumes(&mut self) {
+        let Some(membership) = self.committed.membership() else {
+            return;
+        };
+        let voters: Vec<u64> = membership.voter_ids().collect();
+        let agrees = |id: &u64| {
+            let members = self
+                .members
+                .get(id)
+                .and_then(|it| it.node())
+                .map(RaftNode::members);
+            members.is_some_and(|all| {
+                all.iter()
+                    .map(|it| (it.id, it.is_voter))
+                    .eq(voters.iter().map(|id| (*id, true)))
+            })
+        };
+        if voters.len() < 3
+            || self.now < self.changed_at + CHANGES_REST
+            || !voters.iter().all(agrees)
+        {
+            return;
+        }
+        let count = self.chance.pick(&[1, 1, 2]);
+        let mut ids = Vec::new();
+        for id in self.chance.some(&voters, count) {
+            self.highest_id += 1;
+            ids.push((id, self.highest_id));
+            self.note(format_args!("member {id} loses its volume"));
+            self.crash(id);
+        }
+        let back_at = (2 * count >= voters.len()).then_some(self.now + BACK_AFTER);
+        self.replacement = Some(Replacement { ids, back_at });
+    }
+
+    /// Lets each leader take its next step.
+    pub fn follow_replacement(&mut self) -> Checked {
+        let Some(replacement) = self
+            .replacement
+            .as_ref()
+            .filter(|_| self.now.is_multiple_of(ROUND))
+        else {
+            return Ok(());
+        };
+        let membership = self.committed.membership();
+        let votes = |id| {
+            membership
+                .iter()
+                .any(|it| it.voter_ids().any(|voter| voter == id))
+        };
+        let are_back = replacement.back_at.is_some_and(|at| at <= self.now);
+        if are_back || replacement.ids.iter().all(|(_, new)| votes(*new)) {
+            if are_back {
+                self.starts
+                    .extend(replacement.ids.iter().map(|(old, _)| (*old, self.now)));
+            }
+            (self.replacement, self.changed_at) = (None, self.now);
+            return Ok(());
+        }
+        for member in self
+            .members
+            .values()
+            .filter(|it| it.paused_until <= self.now)
+        {
+            let Some((node, runtime)) = member.node().cloned().zip(member.runtime()) else {
+                continue;
+            };
+            let _clock = runtime.enter();
+            let leads = node.leadership().borrow().leads;
+            let step = self.roster(&node, replacement).next_step();
+            let Some(step) = step.filter(|_| leads) else {
+                continue;
+            };
+            self.note(format_args!("member {} decides: {step:?}", member.id));
+            if let Step::Retire(id) = step
+                && (replacement.back_at.is_some() || !replacement.is_lost(id))
+            {
+                return Err(format!(
+                    "member {id} is retired without a quorum, or has its data"
+                ));
+            }
+            if let Some(change) = step.change() {
+                let limit = Duration::from_micros(ROUND);
+                runtime.spawn(async move {
+                    tokio::time::timeout(limit, node.change_membership(change)).await
+                });
+            }
+        }
+        Ok(())
+    }
+
+    fn roster(&self, node: &RaftNode, replacement: &Replacement) -> Roster {
+        let peer = |id, phase| LivePeer {
+            id,
+            name: replacement.name(id),
+            peer_urls: node_of(id).peer_urls,
+            phase,
+        };
+        let running = self.members.values().filter(|it| it.node().is_some());
+        let running = running.map(|member| peer(member.id, PeerPhase::Running));
+        let waiting = replacement
+            .ids
+            .iter()
+            .filter(|(_, new)| !self.members.contains_key(new));
+        let waiting = waiting.map(|(_, new)| peer(*new, PeerPhase::Waiting));
+        let named = |member: ListedMember| ListedMember {
+            name: replacement.name(member.id),
+            ..member
+        };
+        Roster {
+            leader: node.identity().member_id,
+            members: node.members().into_iter().map(named).collect(),
+            peers: running.chain(waiting).collect(),
+            progress: node.progress(),
+            election_timeout: Duration::from_millis(self.plan.election_ms),
+            replaces_voters: true,
+            ..Roster::default()
+        }
+    }
+}

@@ -1,0 +1,110 @@
+{{- define "sternpost.name" -}}
+{{- $name := default "etcd" .Values.nameOverride -}}
+{{- $usual := ternary .Release.Name (printf "%s-%s" .Release.Name $name) (contains $name .Release.Name) -}}
+{{- default $usual .Values.fullnameOverride | trunc 52 | trimSuffix "-" -}}
+{{- end -}}
+
+{{/* The name that resolves to all pods. */}}
+{{- define "sternpost.domain" -}}
+{{ include "sternpost.name" . }}-headless.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end -}}
+
+{{- define "sternpost.selector" -}}
+app.kubernetes.io/name: {{ default "etcd" .Values.nameOverride | quote }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+app.kubernetes.io/component: etcd
+{{- end -}}
+
+{{/* Takes the root context and further labels. */}}
+{{- define "sternpost.labels" -}}
+{{- $root := first . -}}
+{{- $labels := merge (include "sternpost.selector" $root | fromYaml) (last .) $root.Values.commonLabels -}}
+{{- tpl (set $labels "app.kubernetes.io/managed-by" $root.Release.Service | toJson) $root -}}
+{{- end -}}
+
+{{/* Takes the root context, a suffix of the name, and further labels. */}}
+{{- define "sternpost.metadata" -}}
+metadata:
+  name: {{ include "sternpost.name" (first .) }}{{ index . 1 }}
+  namespace: {{ (first .).Release.Namespace | quote }}
+  labels: {{ include "sternpost.labels" (list (first .) (last .)) }}
+{{- end -}}
+
+{{- define "sternpost.account" -}}
+{{- .Values.serviceAccount.name | default (ternary (include "sternpost.name" .) "default" .Values.serviceAccount.create) -}}
+{{- end -}}
+
+{{/* The fields that the server's and the test's containers share. */}}
+{{- define "sternpost.container" -}}
+{{- $path := list (default .Values.image.registry .Values.global.imageRegistry) .Values.image.repository | compact | join "/" -}}
+image: "{{ $path }}:{{ default .Chart.AppVersion .Values.image.tag }}"
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+{{- if .Values.containerSecurityContext.enabled }}
+securityContext: {{ omit .Values.containerSecurityContext "enabled" | toJson }}
+{{- end }}
+{{- end -}}
+
+{{/* The fields that their pods share. */}}
+{{- define "sternpost.pod" -}}
+# Variables such as ETCD_PORT would be taken for flags.
+enableServiceLinks: false
+{{- if .Values.podSecurityContext.enabled }}
+securityContext: {{ omit .Values.podSecurityContext "enabled" | toJson }}
+{{- end }}
+{{- with concat .Values.global.imagePullSecrets .Values.image.pullSecrets | uniq }}
+imagePullSecrets:
+  {{- range . }}
+  - {{ ternary . (dict "name" .) (kindIs "map" .) | toJson }}
+  {{- end }}
+{{- end }}
+{{- end -}}
+
+{{/* The secret with the root password, as YAML. */}}
+{{- define "sternpost.password" -}}
+{{- $rbac := .Values.auth.rbac -}}
+name: {{ tpl $rbac.existingSecret . | default (include "sternpost.name" .) | quote }}
+key: {{ and $rbac.existingSecret $rbac.existingSecretPasswordKey | default "etcd-root-password" | quote }}
+{{- end -}}
+
+{{/* Scheme, secret and files, as YAML. Takes the root context, and "client" or "peer". */}}
+{{- define "sternpost.tls" -}}
+{{- $root := first . -}}
+{{- $tls := get $root.Values.auth (last .) -}}
+{{- $dir := printf "/opt/bitnami/etcd/certs/%s" (last .) -}}
+scheme: {{ ternary "https" "http" $tls.secureTransport }}
+{{- if and $tls.secureTransport (not $tls.useAutoTLS) }}
+dir: {{ $dir }}
+{{- if $tls.existingSecret }}
+secret: {{ tpl $tls.existingSecret $root | quote }}
+cert: {{ $dir }}/{{ $tls.certFilename }}
+key: {{ $dir }}/{{ $tls.certKeyFilename }}
+{{- else if $root.Values.certManager.issuerRef }}
+issued: true
+secret: {{ include "sternpost.name" $root }}-{{ last . }}-tls
+cert: {{ $dir }}/tls.crt
+key: {{ $dir }}/tls.key
+{{- else }}
+{{- fail (printf "auth.%s.secureTransport needs existingSecret, useAutoTLS or certManager.issuerRef" (last .)) }}
+{{- end }}
+{{- if or $tls.enableAuthentication $tls.caFilename (and (eq (last .) "peer") (not $tls.existingSecret)) }}
+ca: {{ $dir }}/{{ default "ca.crt" $tls.caFilename }}
+{{- end }}
+{{- end }}
+{{- end -}}
+
+{{/* Refuses values of Bitnami's chart that would do harm if they were ignored. */}}
+{{- define "sternpost.check" -}}
+{{- if or (contains "bitnami" .Values.image.repository) (contains "-debian-" (toString .Values.image.tag)) -}}
+{{- fail "image names Bitnami's etcd: set image.registry, image.repository and image.tag to a Sternpost image" -}}
+{{- else if and (.Values.disasterRecovery).enabled (not .Values.backup.url) -}}
+{{- fail "disasterRecovery takes no backups in this chart: set backup.url" -}}
+{{- else if (.Values.startFromSnapshot).enabled -}}
+{{- fail "startFromSnapshot is not supported: run `sternpost snapshot restore` on the first pod's volume" -}}
+{{- else if or .Values.configuration .Values.existingConfigmap .Values.command .Values.args -}}
+{{- fail "configuration, existingConfigmap, command and args are not supported: set ETCD_* variables in extraEnvVars" -}}
+{{- else if (.Values.statefulset).replicaCount -}}
+{{- fail "statefulset.replicaCount is now replicaCount" -}}
+{{- else if and (hasKey .Values.auth.rbac "enabled") (ne .Values.auth.rbac.enabled .Values.auth.rbac.create) -}}
+{{- fail "auth.rbac.enabled is now auth.rbac.create" -}}
+{{- end -}}
+{{- end -}}

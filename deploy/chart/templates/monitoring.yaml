@@ -1,0 +1,26 @@
+{{- if .Values.metrics.podMonitor.enabled }}
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+{{ include "sternpost.metadata" (list . "" .Values.metrics.podMonitor.additionalLabels) }}
+spec:
+  selector:
+    matchLabels: {{- include "sternpost.selector" . | nindent 6 }}
+  podMetricsEndpoints:
+    - port: metrics
+      interval: {{ .Values.metrics.podMonitor.interval }}
+{{- end }}
+{{- if .Values.metrics.prometheusRule.enabled }}
+{{- /* The Prometheus operator names the job after the PodMonitor. */}}
+{{- $job := printf "job=\"%s/%s\"" .Release.Namespace (include "sternpost.name" .) }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+{{ include "sternpost.metadata" (list . "" .Values.metrics.prometheusRule.additionalLabels) }}
+spec:
+  groups:
+    {{- (.Files.Get "alerts.yml" | replace "job=\"etcd\"" $job | fromYaml).groups | toYaml | nindent 4 }}
+    {{- with .Values.metrics.prometheusRule.rules }}
+    - name: additional
+      rules: {{- tpl (toYaml .) $ | nindent 8 }}
+    {{- end }}
+{{- end }}

@@ -1,0 +1,36 @@
+{{- $name := include "sternpost.name" . }}
+{{- if and .Values.auth.rbac.create (not .Values.auth.rbac.existingSecret) }}
+{{- $earlier := lookup "v1" "Secret" .Release.Namespace $name | dig "data" "etcd-root-password" "" | b64dec }}
+apiVersion: v1
+kind: Secret
+{{ include "sternpost.metadata" (list . "" dict) }}
+  annotations:
+    # The volumes outlive the release, and need this password.
+    helm.sh/resource-policy: keep
+data:
+  etcd-root-password: {{ coalesce .Values.auth.rbac.rootPassword $earlier (randAlphaNum 24) | toString | b64enc | quote }}
+{{- end }}
+{{- range $side := list "client" "peer" }}
+{{- $tls := include "sternpost.tls" (list $ $side) | fromYaml }}
+{{- if $tls.issued }}
+---
+apiVersion: cert-manager.io/v1
+kind: Certificate
+{{ include "sternpost.metadata" (list $ (print "-" $side) dict) }}
+spec:
+  secretName: {{ $tls.secret }}
+  issuerRef: {{ toJson $.Values.certManager.issuerRef }}
+  usages: [digital signature, key encipherment, server auth, client auth]
+  dnsNames:
+    - {{ include "sternpost.domain" $ }}
+    - "*.{{ include "sternpost.domain" $ }}"
+    {{- if eq $side "client" }}
+    - localhost
+    - {{ $name }}
+    - {{ $name }}.{{ $.Release.Namespace }}
+    - {{ $name }}.{{ $.Release.Namespace }}.svc
+    - {{ $name }}.{{ $.Release.Namespace }}.svc.{{ $.Values.clusterDomain }}
+  ipAddresses: [127.0.0.1]
+    {{- end }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,158 @@
+# Values have the names and defaults of Bitnami's etcd chart where they mean the same.
+
+global:
+  imageRegistry: ""
+  imagePullSecrets: []
+  defaultStorageClass: ""
+# Resources are named RELEASE-etcd.
+nameOverride: ""
+fullnameOverride: ""
+clusterDomain: cluster.local
+commonLabels: {}
+
+# `make image` builds the image. The tag defaults to the chart's appVersion.
+image:
+  registry: ""
+  repository: sternpost
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# Use 3 or 5 in production.
+replicaCount: 1
+# Replace a member whose volume is empty or an older copy.
+replaceLostMembers: true
+initialClusterToken: etcd-cluster-k8s
+logLevel: info
+autoCompactionMode: ""
+autoCompactionRetention: ""
+# Every server flag is also a variable, such as ETCD_QUOTA_BACKEND_BYTES.
+extraEnvVars: []
+extraEnvVarsCM: ""
+extraEnvVarsSecret: ""
+
+auth:
+  rbac:
+    # Enable authentication with the user root. An existing user keeps its password.
+    create: true
+    # Random if empty.
+    rootPassword: ""
+    existingSecret: ""
+    existingSecretPasswordKey: ""
+  client: &tls
+    secureTransport: false
+    # Certificates are self-signed, or from this secret, or else from cert-manager.
+    useAutoTLS: false
+    existingSecret: ""
+    # Require client certificates.
+    enableAuthentication: false
+    certFilename: cert.pem
+    certKeyFilename: key.pem
+    # Defaults to ca.crt. Setting it also makes client certificates mandatory.
+    caFilename: ""
+  # Peer certificates must be valid for NAME-headless.NAMESPACE.svc.DOMAIN and for *. before it.
+  peer: *tls
+
+certManager:
+  # For example {name: etcd-ca, kind: Issuer}. The issuer must provide ca.crt.
+  issuerRef: {}
+
+persistence:
+  enabled: true
+  storageClass: ""
+  accessModes: [ReadWriteOnce]
+  size: 8Gi
+  annotations: {}
+
+backup:
+  # For example s3://backups/etcd. Empty: no backups.
+  url: ""
+  schedule: ""
+  retention: ""
+  archiveInterval: ""
+  # Public keys of age.
+  recipients: []
+  # A secret with variables such as AWS_ACCESS_KEY_ID.
+  existingSecret: ""
+
+containerPorts:
+  client: 2379
+  peer: 2380
+  metrics: 9090
+service:
+  type: ClusterIP
+  ports:
+    client: 2379
+  annotations: {}
+networkPolicy:
+  # Admits only members to the peer port. Without peer certificates, that port gives full access.
+  enabled: true
+  # If false, only pods with the label NAME-client=true reach the client port.
+  allowExternal: true
+  extraIngress: []
+
+metrics:
+  # Adds the annotations prometheus.io/*.
+  enabled: false
+  podMonitor:
+    enabled: false
+    interval: 30s
+    additionalLabels: {}
+  prometheusRule:
+    enabled: false
+    additionalLabels: {}
+    # In addition to the rules in alerts.yml.
+    rules: []
+
+serviceAccount:
+  create: true
+  name: ""
+  annotations: {}
+rbac:
+  # Lets the pods read the number of replicas, so that they leave the cluster on a scale-down.
+  # Without it, scale down by one replica at a time, a few minutes apart, and never below two.
+  create: true
+pdb:
+  create: true
+  # If both are empty, one pod may be unavailable.
+  minAvailable: ""
+  maxUnavailable: ""
+
+podSecurityContext:
+  enabled: true
+  fsGroup: 1001
+  fsGroupChangePolicy: OnRootMismatch
+containerSecurityContext:
+  enabled: true
+  runAsUser: 1001
+  runAsGroup: 1001
+  runAsNonRoot: true
+  readOnlyRootFilesystem: true
+  allowPrivilegeEscalation: false
+  capabilities: {drop: [ALL]}
+  seccompProfile: {type: RuntimeDefault}
+
+# The first start on etcd's data converts it, which can take minutes.
+startupProbe: {enabled: true, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 900}
+livenessProbe: {enabled: true, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
+readinessProbe: {enabled: true, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 3}
+customStartupProbe: {}
+customLivenessProbe: {}
+customReadinessProbe: {}
+
+resources:
+  requests: {cpu: 100m, memory: 256Mi}
+# soft, hard or empty. Ignored if affinity is set.
+podAntiAffinityPreset: soft
+affinity: {}
+nodeSelector: {}
+tolerations: []
+topologySpreadConstraints: []
+priorityClassName: ""
+terminationGracePeriodSeconds: 45
+podLabels: {}
+podAnnotations: {}
+initContainers: []
+sidecars: []
+extraVolumes: []
+extraVolumeMounts: []

@@ -1,0 +1,97 @@
+//! `--sternpost-root-password-file`: enables authentication before the first client is served.
+
+use super::auth;
+use crate::{actor::Actor, auth::Passwords, services::Services};
+use std::{fs, sync::Arc, time::Duration};
+use sternpost_config::Config;
+use sternpost_proto::etcdserverpb as pb;
+use tonic::Status;
+
+const ROOT: &str = "root";
+const RETRY_EVERY: Duration = Duration::from_millis(200);
+
+/// The password for a missing user `root`. An existing user keeps its password.
+pub struct RootPassword(String);
+
+impl RootPassword {
+    /// Reads the file, without its line end; `None` if the flag is not set.
+    pub fn read(config: &Config) -> Result<Option<Self>, String> {
+        let path = &config.sternpost_root_password_file;
+        if path.as_os_str().is_empty() {
+            return Ok(None);
+        }
+        let failed =
+            |why: &str| format!("--sternpost-root-password-file {}: {why}", path.display());
+        let text = fs::read_to_string(path).map_err(|error| failed(&error.to_string()))?;
+        let password = text
+            .trim_start_matches('\u{feff}')
+            .trim_end_matches(['\r', '\n']);
+        if password.is_empty() || Passwords::check(password).is_err() {
+            return Err(failed("the password must have 1 to 72 bytes"));
+        }
+        Ok(Some(Self(password.to_owned())))
+    }
+
+    /// Returns once authentication is enabled. Other members may be doing the same.
+    pub async fn enable_authentication(&self, services: &Arc<Services>) {
+        while !services.member.node.reads().view().auth().is_enabled() {
+            if let Err(status) = self.next_step(services.clone()).await {
+                tracing::info!(
+                    error = status.message(),
+                    "authentication is not enabled yet; retrying"
+                );
+                tokio::time::sleep(RETRY_EVERY).await;
+            }
+        }
+    }
+
+    async fn next_step(&self, services: Arc<Services>) -> Result<(), Status> {
+        let view = services.member.node.reads().view();
+        let has_role = view
+            .auth()
+            .user(ROOT)
+            .map(|user| user.roles.iter().any(|role| role == ROOT));
+        let (name, actor) = (ROOT.to_owned(), Actor::System);
+        match has_role {
+            None => {
+                let request = pb::AuthUserAddRequest {
+                    name,
+                    password: self.0.clone(),
+                    ..Default::default()
+                };
+                auth::user_add(services, actor, request).await.map(drop)
+            }
+            Some(false) => {
+                let request = pb::AuthUserGrantRoleRequest {
+                    user: name.clone(),
+                    role: name,
+                };
+                auth::user_grant(services, actor, request).await.map(drop)
+            }
+            Some(true) => auth::enable(services, actor, pb::AuthEnableRequest {})
+                .await
+                .map(drop),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_file_may_come_from_any_editor() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let config = Config {
+            sternpost_root_password_file: file.path().into(),
+            ..Config::default()
+        };
+        let read = |text: &str| {
+            fs::write(file.path(), text).unwrap();
+            RootPassword::read(&config).map(|password| password.unwrap().0)
+        };
+        assert_eq!(read("\u{feff}a b \r\n").unwrap(), "a b ");
+        assert!(read("\n").unwrap_err().contains("1 to 72 bytes"));
+        assert!(!read(&"secret".repeat(20)).unwrap_err().contains("secret"));
+    }
+}

@@ -1,0 +1,46 @@
+//! Starts the program again in the same process, for automatic membership. Neither a service manager
+//! nor the kubelet sees an exit, so there is no back-off.
+
+use std::{
+    env,
+    os::unix::process::CommandExt as _,
+    path::{Path, PathBuf},
+    process::Command,
+};
+use sternpost_autojoin::Restart;
+use sternpost_config::Config;
+use sternpost_datadir::bootstrap;
+
+/// Overrides `--force-new-cluster` for one start, from whichever source the flags come.
+const FORCED: &str = "STERNPOST_RESTART_AS_NEW_CLUSTER";
+
+/// Applies the request of the previous start, if there was one.
+pub fn resume(config: &mut Config) {
+    if let Ok(forced) = env::var(FORCED) {
+        config.force_new_cluster = forced == "true";
+    }
+}
+
+/// Restarts the member in `<data-dir>/member`. Returns only with an error.
+pub fn exec(restart: Restart, member: &Path) -> String {
+    match restart {
+        Restart::Rejoin => match bootstrap::retire(member) {
+            Ok(()) => tracing::warn!(
+                "membership: retired this member's data; restarting to join under a new ID"
+            ),
+            Err(error) => return error,
+        },
+        Restart::ForceNewCluster => {
+            tracing::warn!("membership: recovery requested; restarting as the only member")
+        }
+    }
+    // The link also works after an upgrade has deleted the file, but changes the process's name.
+    let program = env::current_exe().ok().filter(|path| path.exists());
+    let mut arguments = env::args_os();
+    let error = Command::new(program.unwrap_or_else(|| PathBuf::from("/proc/self/exe")))
+        .arg0(arguments.next().unwrap_or_default())
+        .args(arguments)
+        .env(FORCED, (restart == Restart::ForceNewCluster).to_string())
+        .exec();
+    format!("can't restart the program: {error}")
+}

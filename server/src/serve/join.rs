@@ -1,0 +1,115 @@
+//! Connects automatic membership (`--sternpost-join`) to the life of the process.
+
+use super::{signals::Signals, sockets::Sockets};
+use crate::{
+    listener_service::ListenerService,
+    metrics::{self, Metrics},
+    transport::{Limits, PeerListeners},
+};
+use axum::{Router, routing::get};
+use http::{StatusCode, header::CONTENT_TYPE};
+use std::{io, ops::ControlFlow, sync::Arc};
+use sternpost_autojoin::{Candidate, Redirects, StepLog, Supervisor};
+use sternpost_config::Config;
+use sternpost_datadir::bootstrap::VacantDir;
+use sternpost_raft::{Bootstrap, RaftNode};
+use sternpost_tls::Tls;
+use tokio::{runtime::Handle, signal::unix::SignalKind};
+
+/// The state that is needed before the node is open.
+pub struct AutoJoin {
+    /// The current addresses of members that have moved.
+    pub redirects: Arc<Redirects>,
+    /// The identity of a new member.
+    pub bootstrap: Option<Bootstrap>,
+    log: StepLog,
+}
+
+impl AutoJoin {
+    /// If the data directory has no usable member, waits until this process is added to the cluster
+    /// or may found it, or until a signal arrives. `None` without `--sternpost-join`.
+    pub fn start(
+        config: &Config,
+        tls: &Tls,
+        metrics: &Metrics,
+    ) -> Result<ControlFlow<SignalKind, Option<Self>>, String> {
+        let mut join = Self {
+            redirects: Arc::default(),
+            bootstrap: None,
+            log: StepLog::default(),
+        };
+        metrics.add(&join.log.steps);
+        metrics.add(&join.log.waiting);
+        if config.sternpost_join.is_empty() {
+            return Ok(ControlFlow::Continue(None));
+        }
+        let sockets = Sockets::bind(config, tls)?;
+        if let Some(dir) = VacantDir::open(config)? {
+            let candidate = Candidate::new(config, tls.outgoing.clone(), dir.is_retired);
+            let runtime = super::runtime()?;
+            let waited = runtime.block_on(join.wait(candidate, config, sockets, metrics));
+            // A DNS lookup that hangs must not delay the start.
+            runtime.shutdown_background();
+            if let Some(signal) = waited.map_err(|error| error.to_string())? {
+                return Ok(ControlFlow::Break(signal));
+            }
+            dir.clear(config)?;
+        }
+        Ok(ControlFlow::Continue(Some(join)))
+    }
+
+    /// The task for the running member.
+    pub fn supervisor(self, config: &Config, node: &RaftNode, tls: &Tls) -> Arc<Supervisor> {
+        Arc::new(Supervisor::new(
+            config,
+            node.clone(),
+            tls.outgoing.clone(),
+            self.redirects,
+            self.log,
+        ))
+    }
+
+    async fn wait(
+        &mut self,
+        candidate: Candidate,
+        config: &Config,
+        sockets: Sockets,
+        metrics: &Metrics,
+    ) -> io::Result<Option<SignalKind>> {
+        // Clients are refused, so that they try another member at once.
+        drop((sockets.client, sockets.client_http));
+        let mut signals = Signals::new(config.log_level)?;
+        let mut listeners = PeerListeners::on(&Handle::current(), Limits::new(config));
+        let peers = tonic::service::Routes::new(candidate.service.server()).into_axum_router();
+        for (sockets, router) in [
+            (sockets.peer, peers),
+            (sockets.metrics, probes(metrics.clone())),
+        ] {
+            for socket in sockets {
+                listeners.listen(socket, ListenerService::router(router.clone()))?;
+            }
+        }
+        let signal = tokio::select! {
+            bootstrap = candidate.wait(&self.log) => {
+                self.bootstrap = Some(bootstrap);
+                None
+            }
+            signal = signals.next() => Some(signal),
+        };
+        listeners.stop();
+        Ok(signal)
+    }
+}
+
+/// A waiting process is alive, but not ready.
+fn probes(metrics: Metrics) -> Router {
+    let scrape =
+        move || std::future::ready(([(CONTENT_TYPE, metrics::CONTENT_TYPE)], metrics.text(|| {})));
+    Router::new()
+        .route("/livez", get("ok\n"))
+        .route("/metrics", get(scrape))
+        .fallback((
+            StatusCode::SERVICE_UNAVAILABLE,
+            "waiting to become a member\n",
+        ))
+}
