@@ -12,10 +12,10 @@ use sternpost_conformance::client::Client;
 use sternpost_proto::etcdserverpb as pb;
 use tokio::task::JoinHandle;
 
-/// Tasks for each client.
-const TASKS: usize = 4;
-/// The pause after each write.
-const PAUSE: Duration = Duration::from_millis(10);
+/// Tasks for all clients together.
+const TASKS: usize = 50;
+/// The interval between the writes of a task, for 500 writes a second in all.
+const WRITE_EVERY: Duration = Duration::from_millis(100);
 /// How exact the archived times are, on a busy machine.
 const EXACTNESS: Duration = Duration::from_secs(1);
 
@@ -43,16 +43,17 @@ impl Load {
             tasks: Vec::new(),
             writes: Arc::default(),
         };
-        for number in 0..clients.len() * TASKS {
-            let (client, stop) = (clients[number / TASKS].clone(), load.stop.clone());
+        for number in 0..TASKS {
+            let (client, stop) = (clients[number % clients.len()].clone(), load.stop.clone());
             let writes = load.writes.clone();
             load.tasks.push(tokio::spawn(async move {
                 let mut count = 0;
+                let mut ticks = tokio::time::interval(WRITE_EVERY);
                 while !stop.load(Ordering::Relaxed) {
                     let key = format!("load/{number}/{count:06}").into_bytes();
                     write(client.clone(), key, &writes).await;
                     count += 1;
-                    tokio::time::sleep(PAUSE).await;
+                    ticks.tick().await;
                 }
             }));
         }

@@ -46,6 +46,17 @@ fn was_found_out(member: &Member) -> bool {
     faults.iter().any(|fault| fault.contains(FOUND_OUT))
 }
 
+/// A newer term alone is not enough: the lost entries must be durable again, as applied ones are.
+fn has_caught_up(member: &Member, (term, last): Held) -> bool {
+    let Some((process, node)) = member.process.as_ref().zip(member.node()) else {
+        return false;
+    };
+    let applied = node.reads().view().applied();
+    held(process.log.log()).0 >= term
+        && applied.map(|mark| (mark.term, mark.index))
+            >= last.map(|id| (id.leader_id.term, id.index))
+}
+
 impl World {
     /// Restores the copy of `id`, if the cluster must survive that now.
     pub fn put_back(&mut self, id: u64) {
@@ -101,10 +112,7 @@ impl World {
         let found_out = self.members.get(&id).is_some_and(was_found_out);
         let removed = !self.members.contains_key(&id);
         let is_over = match self.members.get(&id) {
-            Some(member) if !found_out => {
-                let log = member.process.as_ref().map(|process| process.log.log());
-                log.is_some_and(|log| held(log) >= before)
-            }
+            Some(member) if !found_out => has_caught_up(member, before),
             _ => removed,
         };
         if is_over {
@@ -123,8 +131,29 @@ impl World {
         }
         if found_out {
             self.remove_older(id);
+        } else if self.now > since + STARTS_WITHIN / 2 {
+            self.wait_for_voters(id);
         }
         Ok(true)
+    }
+
+    /// Pauses the member while another voter is still opening its data. A copy can't be detected by
+    /// a voter that answers after the member's startup check (docs/reliability.md).
+    fn wait_for_voters(&mut self, id: u64) {
+        let is_opening = |voter| {
+            voter != id
+                && self
+                    .members
+                    .get(&voter)
+                    .is_some_and(|it| it.node().is_none())
+        };
+        let waits = self
+            .committed
+            .membership()
+            .is_some_and(|it| it.voter_ids().any(is_opening));
+        if waits && let Some(member) = self.members.get_mut(&id) {
+            member.paused_until = self.now + STARTS_WITHIN / 10;
+        }
     }
 
     /// Asks the leader to remove the member, after its process has ended.
