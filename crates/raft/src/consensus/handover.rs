@@ -13,7 +13,7 @@ use super::leading::Lead;
 use crate::{
     apply::Raft,
     housekeeping::{Disks, StalledData},
-    peer::StuckMembers,
+    peer::{ConsensusPermit, StuckMembers},
     status::{FaultReporter, now_us, stopped},
     types::{Leadership, Observer as _, membership::is_sole_voter},
 };
@@ -38,6 +38,7 @@ pub(crate) struct Handover {
     pub(crate) raft: Raft,
     pub(crate) disks: Disks,
     pub(crate) stuck: Arc<StuckMembers>,
+    pub(crate) clearance: Arc<ConsensusPermit>,
     pub(crate) faults: FaultReporter,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) stop: watch::Receiver<bool>,
@@ -94,7 +95,10 @@ impl Handover {
         let stuck = self.disks.stuck().map(|stuck| stuck.part);
         let leaderless = now.duration_since(since);
         let campaigns = is_sole || may_campaign(stuck, leaderless, election_timeout);
-        self.raft.runtime_config().elect(campaigns);
+        // The startup check uses the same switch, and a healthy disk must not overrule it.
+        self.raft
+            .runtime_config()
+            .elect(campaigns && self.clearance.may_campaign());
         let Some(part) = stuck else { return };
         let is_asked = |asked: Instant| now.duration_since(asked) < election_timeout / 2;
         if memory.asked.is_some_and(is_asked) {

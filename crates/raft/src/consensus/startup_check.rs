@@ -26,7 +26,7 @@ use sternpost_proto::internal as pb;
 use sternpost_storage::ReadHandle;
 use tokio::{
     sync::watch,
-    time::{Instant, sleep, timeout, timeout_at},
+    time::{Instant, Sleep, sleep, timeout, timeout_at},
 };
 
 /// A voter that does not answer delays this member by two fifths of an election timeout at most.
@@ -94,7 +94,7 @@ impl StartupCheck {
         self.clearance.give();
         let preferred = begun + self.election_timeout * PREFERENCE_ELECTIONS;
         while self.is_open(&voters) && Instant::now() < preferred {
-            let may_lead = !self.clearance.is_behind();
+            let may_lead = self.clearance.may_campaign();
             self.raft.runtime_config().elect(may_lead);
             self.rest().await;
             let asked = join_all(voters.iter_mut().map(|voter| self.ask(voter))).await;
@@ -111,8 +111,8 @@ impl StartupCheck {
         Some(())
     }
 
-    async fn rest(&self) {
-        sleep(self.election_timeout / ROUNDS_PER_ELECTION).await;
+    fn rest(&self) -> Sleep {
+        sleep(self.election_timeout / ROUNDS_PER_ELECTION)
     }
 
     /// Whether answers are still missing, or a running voter has a longer log.
@@ -141,11 +141,13 @@ impl StartupCheck {
 
     async fn until_answer(&self, voter: &mut Voter) -> Option<()> {
         loop {
+            // The pause begins now, so that a lost request is repeated before the wait ends.
+            let pause = self.rest();
             self.ask(voter).await?;
             if voter.first.is_some() {
                 return Some(());
             }
-            self.rest().await;
+            pause.await;
         }
     }
 

@@ -67,6 +67,7 @@ impl Tasks {
 
     fn handover(&self) -> Handover {
         Handover {
+            clearance: self.context.clearance.clone(),
             member: self.member,
             raft: self.raft.clone(),
             disks: self.context.disks.clone(),

@@ -128,6 +128,11 @@ impl ConsensusPermit {
         !self.ahead.lock().is_empty()
     }
 
+    /// Whether the startup check lets this member campaign.
+    pub(crate) fn may_campaign(&self) -> bool {
+        self.is_given() && !self.is_behind()
+    }
+
     /// Whether a running voter has a longer log than `candidate`, whose log ends at `last`. The
     /// additional entries may have been committed by an acknowledgement that this member has lost.
     pub(super) fn prefers_another(&self, candidate: u64, last: Option<LogId>) -> bool {
