@@ -23,6 +23,8 @@ use tokio::time::{Instant, sleep, timeout};
 const IDLE_PAUSE: Duration = Duration::from_secs(5);
 /// A surplus member that has not answered for this long is removed.
 const GONE_AFTER: Duration = Duration::from_secs(60);
+/// The time that a sole voter of a larger cluster waits for addresses that don't answer.
+const OTHERS_AWAITED: Duration = Duration::from_secs(30);
 /// The time that a member waits for its removal. Kubernetes kills a pod after 30 seconds.
 const LEAVE_MAX: Duration = Duration::from_secs(20);
 
@@ -109,6 +111,7 @@ impl Supervisor {
     /// writes on one disk.
     pub async fn may_serve(&self) {
         let is_sole = || self.node.members().iter().filter(|it| it.is_voter).count() == 1;
+        let begun = Instant::now();
         while is_sole() && !self.config.force_new_cluster {
             let survey = self.survey().await;
             let leads_alone = is_sole() && self.node.status().leadership.leads;
@@ -119,8 +122,10 @@ impl Supervisor {
                 self.service.restart.send_replace(Some(Restart::Rejoin));
             }
             let is_new = self.node.reads().view().revision() <= 1;
-            let grows = is_new && self.size.get(&survey).await.is_ok_and(|it| it.count() > 1);
-            if !grows && self.service.restart.borrow().is_none() {
+            let is_unsure = !survey.errors.is_empty() && begun.elapsed() < OTHERS_AWAITED;
+            let waits = (is_new || is_unsure)
+                && self.size.get(&survey).await.is_ok_and(|it| it.count() > 1);
+            if !waits && self.service.restart.borrow().is_none() {
                 return;
             }
             sleep(BUSY_PAUSE).await;
