@@ -16,7 +16,7 @@ BENCH ?=
 CLUSTER ?= default.cluster
 SEED ?= 1
 
-.PHONY: help run cluster test check lint fix build deps release dist deb image reference conformance mutants planted sim fuzz bench instructions
+.PHONY: help run cluster test check lint fix build deps release dist deb image reference conformance browser mutants planted sim fuzz bench instructions
 
 help:
 	@echo 'make run          build, then run a server on 127.0.0.1:2379 with data in ./$(DATA) (FLAGS="--name a ..." adds flags)'
@@ -29,6 +29,7 @@ help:
 	@echo 'make check        check format, lints and docs, and run unit and golden tests'
 	@echo 'make fix          format the code and apply automatic fixes of lints'
 	@echo 'make conformance  run the black-box suites at full length (takes hours)'
+	@echo 'make browser      test the console in Chromium (SCREENSHOTS=docs/console renews the pictures)'
 	@echo 'make mutants      change the code in many small ways and check that the unit tests detect it (SHARD=7/30 for another part)'
 	@echo 'make planted      plant known bugs one by one, and check that the named tests detect them (takes hours)'
 	@echo 'make sim          simulate a cluster with one seed and print every event (SEED=17)'
@@ -88,7 +89,7 @@ lint: deps
 	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps --quiet
 
 check: lint
-	cargo test --locked --workspace --exclude sternpost-conformance --exclude sternpost-bench --exclude sternpost-chart $(TESTING) --lib --bins
+	cargo test --locked --workspace --exclude sternpost-conformance --exclude sternpost-bench --exclude sternpost-chart --exclude sternpost-inspect-tests $(TESTING) --lib --bins
 	cargo test --locked -p sternpost-storage --test golden
 	cargo test --locked -p sternpost-conformance --test tidy --test mutants
 
@@ -96,7 +97,12 @@ fix:
 	cargo clippy --fix --allow-dirty --allow-staged --workspace --all-targets
 	cargo fmt --all
 
-conformance: build reference
+browser: reference
+	$(serve)
+	scripts/deps.sh browser
+	cd conformance/inspect/browser && npm ci --silent && STERNPOST_BIN=$(BIN) SCREENSHOTS=$(abspath $(SCREENSHOTS)) npm test
+
+conformance: build reference browser
 	scripts/conformance.sh
 
 mutants: deps

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Checks for the programs that a build needs. With the argument `clients` it also checks for those
-# that the client libraries of other languages need. As root it installs missing packages with apt;
-# otherwise it prints what to install.
+# that the client libraries of other languages need, with `browser` for those of the console's tests.
+# As root it installs missing packages with apt; otherwise it prints what to install.
 set -euo pipefail
 
 missing=()
@@ -19,6 +19,10 @@ if [ "${1:-}" = clients ]; then
   command -v npm >/dev/null || missing+=(npm)
   command -v protoc >/dev/null || missing+=(protobuf-compiler)
   python3 -c 'import ensurepip, venv' 2>/dev/null || missing+=(python3-venv)
+fi
+if [ "${1:-}" = browser ]; then
+  command -v npm >/dev/null || missing+=(npm)
+  command -v chromium >/dev/null || missing+=(chromium)
 fi
 
 # bindgen loads libclang at build time, and needs clang's headers as well.

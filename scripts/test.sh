@@ -9,7 +9,7 @@ cd "$(dirname "$0")/.."
 readonly BESIDE=robustness
 # The longest suites start first, so that none of them runs alone at the end. The first of these
 # tolerate a busy machine, which matters while three suites run.
-readonly FIRST=(differential etcdctl etcdctl_cluster failpoints sim takeover snapshot model cluster leases)
+readonly FIRST=(differential etcdctl etcdctl_cluster failpoints sim takeover snapshot model cluster leases archive chart tls_matrix)
 
 # The features of `make build`. Others would rebuild everything.
 : "${TESTING:?run this with: make test}"

@@ -3,7 +3,7 @@
 use prost::Message as _;
 use std::{env, fs, path::PathBuf};
 
-const FILES: [&str; 14] = [
+const FILES: [&str; 15] = [
     "proto/etcd/kv.proto",
     "proto/etcd/auth.proto",
     "proto/etcd/rpc.proto",
@@ -13,6 +13,7 @@ const FILES: [&str; 14] = [
     "proto/internal/archive.proto",
     "proto/internal/command.proto",
     "proto/internal/duties.proto",
+    "proto/internal/inspect.proto",
     "proto/internal/join.proto",
     "proto/internal/peer.proto",
     "proto/internal/raft.proto",

@@ -16,6 +16,7 @@ use crate::{
 };
 use serde_json::Value;
 use std::{fmt, net::SocketAddr, sync::Arc};
+use sternpost_inspect::ClientMeter;
 use sternpost_storage::{AuthInfo, AuthStore, ReadView, Rights};
 use tonic::Code;
 
@@ -55,6 +56,8 @@ pub struct Client {
     pub by_gateway: bool,
     /// The audit context for the single requests of a stream; `None` without an audit log.
     pub audit: Option<Arc<AuditContext>>,
+    /// Counts the call for its client, if enabled.
+    pub meter: Option<Arc<ClientMeter>>,
 }
 
 /// The part of an actor that permission checks need. Cheap to clone and to keep for work that
@@ -258,6 +261,7 @@ mod tests {
     #[test]
     fn a_line_of_the_log_tells_all_that_is_known() {
         let mut client = Client {
+            meter: None,
             credentials: None,
             connection: Connection::default(),
             by_gateway: false,

@@ -126,6 +126,15 @@ impl Services {
             self.tasks
                 .spawn_blocking(move || backup::run(plan, reader, prober));
         }
+        if let Some(usage) = member.usage.clone() {
+            usage.gauges().for_each(|gauge| member.metrics.add(gauge));
+            let (store, stopping) = (member.node.reads().clone(), member.stopping.clone());
+            self.tasks.spawn_blocking(move || {
+                if let Err(error) = usage.run(&store, || stopping.is_cancelled()) {
+                    tracing::error!(%error, "usage: reading the store failed; counting has stopped");
+                }
+            });
+        }
         self.tasks.close();
     }
 

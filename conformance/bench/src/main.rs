@@ -7,7 +7,7 @@
 //! for all of them, `objects`, `load-1m`, `load-1m-json`, `load-10m`, `quota`, `housekeeping`,
 //! `large-values` (or one of `values-1k`, `values-100k`, `values-1m`), `small-lists`, `neighbours`, `logins`,
 //! `handshakes`, `strangers`, `slow-watcher`, `many-watches`, `snapshot`, `cluster`, `catch-up`,
-//! `archive`.
+//! `archive`, `console`.
 //! `--keys`, `--secs`, `--rate` and `--rounds` change the size of a run, `--ours` skips etcd.
 //!
 //! As soon as a section is measured, its details are printed and appended to the file after
@@ -20,6 +20,7 @@ mod budget;
 mod catch_up;
 mod cluster;
 mod connection_load;
+mod console;
 mod housekeeping;
 mod large_values;
 mod load;
@@ -105,6 +106,7 @@ fn main() -> ExitCode {
     run.asynchronous("cluster", || cluster::section(&options));
     run.asynchronous("catch-up", || catch_up::section(&options));
     run.asynchronous("archive", || archive::section(&options));
+    run.asynchronous("console", || console::section(&options));
     run.end()
 }
 

@@ -152,6 +152,8 @@ pub async fn put_all(target: &Target, keys: u64) {
     done.await.expect("puts are answered");
 }
 
-fn key(number: u64) -> Vec<u8> {
+/// The key of the watch with this number.
+#[must_use]
+pub fn key(number: u64) -> Vec<u8> {
     format!("watched-{number:08}").into_bytes()
 }

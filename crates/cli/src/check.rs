@@ -13,7 +13,7 @@ use std::{
 use sternpost_datadir::bootstrap::StoppedMember;
 
 /// The advice that is added to errors about damaged data.
-const ADVICE: &str = "Do not start the member on it: remove it from the cluster and add it again with an empty data \
+pub const ADVICE: &str = "Do not start the member on it: remove it from the cluster and add it again with an empty data \
      directory, or restore it from a backup";
 
 /// Reads the whole log and store: checksums, rows, and whether the two fit together. Changes
@@ -42,17 +42,7 @@ impl Check {
         let dir = self.dir.as_ref().or(self.data_dir.as_ref());
         let dir = dir.map_or(Path::new(""), PathBuf::as_path);
         let stopped = StoppedMember::open(dir, self.wal_dir.as_deref()).map_err(Failure::Work)?;
-        let bytes = size_of(&stopped.store);
-        eprintln!(
-            "checking the log in {} and the store in {}: {}",
-            stopped.wal.display(),
-            stopped.store.display(),
-            print::length(size_of(&stopped.wal) + bytes)
-        );
-        let mut progress = progress("checked rows", bytes);
-        let mut told = |row| progress.add(row);
-        let found = sternpost_raft::inspect(&stopped.wal, &stopped.store, &mut told);
-        let found = found.map_err(|error| Failure::Work(advised(&error.to_string())))?;
+        let found = read_all(&stopped).map_err(|error| Failure::Work(advised(&error)))?;
         let id = |name, column, key, value: u64| Field {
             shown: format!("{value:x}"),
             ..Field::number(name, column, key, value)
@@ -73,6 +63,21 @@ impl Check {
             ],
         )
     }
+}
+
+/// Reads the log and the store, and shows the progress.
+pub fn read_all(stopped: &StoppedMember) -> Result<sternpost_raft::Inspected, String> {
+    let bytes = size_of(&stopped.store);
+    eprintln!(
+        "checking the log in {} and the store in {}: {}",
+        stopped.wal.display(),
+        stopped.store.display(),
+        print::length(size_of(&stopped.wal) + bytes)
+    );
+    let mut progress = progress("checked rows", bytes);
+    let mut told = |row| progress.add(row);
+    let found = sternpost_raft::inspect(&stopped.wal, &stopped.store, &mut told);
+    found.map_err(|error| error.to_string())
 }
 
 /// Adds the advice, unless the error already says what to do.

@@ -9,6 +9,8 @@ pub enum Failure {
     Format(String),
     /// The work failed or was interrupted.
     Work(String),
+    /// `doctor` has found problems. The text is its regular output.
+    Findings(String),
 }
 
 impl Failure {
@@ -17,14 +19,17 @@ impl Failure {
         match self {
             Self::Arguments(_) => 128,
             Self::Format(_) => 4,
-            Self::Work(_) => 1,
+            Self::Work(_) | Self::Findings(_) => 1,
         }
     }
 
     /// The text that follows `Error: `.
     pub fn text(&self) -> &str {
         match self {
-            Self::Arguments(text) | Self::Format(text) | Self::Work(text) => text,
+            Self::Arguments(text)
+            | Self::Format(text)
+            | Self::Work(text)
+            | Self::Findings(text) => text,
         }
     }
 }

@@ -9,6 +9,7 @@ mod cluster;
 mod completion;
 mod database;
 mod defrag;
+mod doctor;
 mod failure;
 mod line;
 mod log;
@@ -20,6 +21,7 @@ mod progress;
 mod refusal;
 mod snapshot;
 mod source;
+mod usage;
 mod version;
 
 use failure::Failure;
@@ -58,15 +60,21 @@ pub fn role(program: &OsStr, first: Option<&OsStr>) -> Role {
 
 /// Runs the offline tool; returns the exit code.
 pub fn run(program: &'static str, arguments: Vec<OsString>) -> i32 {
+    let is_doctor = line::names_command(program, &arguments, "doctor");
     let answered = answer(program, arguments).and_then(|text| {
         let written = io::stdout().write_all(text.as_bytes());
         written.map_err(|error| Failure::Work(format!("can't write the output: {error}")))
     });
     match answered {
         Ok(()) => 0,
+        Err(Failure::Findings(text)) => {
+            let _ = io::stdout().write_all(text.as_bytes());
+            1
+        }
         Err(failure) => {
             eprintln!("Error: {}", failure.text());
-            failure.code()
+            // For the doctor, 1 means findings.
+            if is_doctor { 2 } else { failure.code() }
         }
     }
 }
@@ -90,6 +98,8 @@ fn answer(program: &'static str, arguments: Vec<OsString>) -> Result<String, Fai
             Some(cluster::ClusterCommand::Recover(command)) => command.run().map_err(Failure::Work),
             None => Ok(line::help(program, &["cluster"])),
         },
+        Some(Command::Usage(command)) => command.run(form),
+        Some(Command::Doctor(command)) => command.run(form),
         Some(Command::Hashkv(command)) => command.run(form),
         Some(Command::Defrag(command)) => command.run(),
         Some(Command::Check(command)) => command.run(form),

@@ -6,7 +6,7 @@
 
 use super::{
     backup::Backup, check::Check, cluster::Cluster, completion::Completion, defrag::Defrag,
-    migrate::Migrate, snapshot, version::Version,
+    doctor::Doctor, migrate::Migrate, snapshot, usage::Usage, version::Version,
 };
 use clap::{Arg, ArgAction, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use std::ffi::OsString;
@@ -46,7 +46,11 @@ pub enum Command {
     Snapshot(snapshot::Snapshot),
     Backup(Backup),
     Cluster(Cluster),
+    Usage(Usage),
+    Doctor(Doctor),
     Hashkv(snapshot::HashKv),
+    // The abbreviation of etcdutl, which `doctor` would make ambiguous.
+    #[command(alias = "d")]
     Defrag(Defrag),
     Check(Check),
     Migrate(Migrate),
@@ -82,6 +86,14 @@ pub fn selects_tool(first: &str) -> bool {
         || is_flag("--write-out")
         || is_flag("--timeout")
         || Line::command().get_subcommands().any(is_command)
+}
+
+/// Whether the arguments select a command, even if they are invalid otherwise.
+pub fn names_command(program: &'static str, arguments: &[OsString], name: &str) -> bool {
+    let matches = definition(program)
+        .ignore_errors(true)
+        .try_get_matches_from(arguments);
+    matches.is_ok_and(|matches| matches.subcommand_name() == Some(name))
 }
 
 /// The help text of a command, with the program's name in its examples.

@@ -15,3 +15,14 @@ pub fn progress(what: &'static str, total: u64) -> Progress<impl Fn(u64, u64)> {
     };
     Progress::new(total, TELL_EVERY, tell)
 }
+
+/// Waits for a server's work, and says every few seconds that it goes on.
+pub async fn waiting<T>(what: &str, work: impl Future<Output = T>) -> T {
+    let (mut work, begun) = (std::pin::pin!(work), std::time::Instant::now());
+    loop {
+        match tokio::time::timeout(std::time::Duration::from_secs(5), &mut work).await {
+            Ok(result) => return result,
+            Err(_) => eprintln!("{what}: {} s", begun.elapsed().as_secs()),
+        }
+    }
+}

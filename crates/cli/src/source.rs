@@ -55,6 +55,27 @@ impl SourceFlags {
     }
 }
 
+/// The endpoints of a running cluster, and the credentials for it.
+#[derive(Args, Debug)]
+pub struct ClusterFlags {
+    /// Client URLs, separated by commas [default: ETCDCTL_ENDPOINTS, or 127.0.0.1:2379]
+    #[arg(long, value_name = "URLS")]
+    endpoints: Option<String>,
+    #[command(flatten)]
+    credentials: SourceFlags,
+}
+
+impl ClusterFlags {
+    /// The options for a connection.
+    pub fn options(&self) -> Result<SourceOptions, String> {
+        let endpoints = given(&self.endpoints, "ETCDCTL_ENDPOINTS");
+        self.credentials.options(
+            "--endpoints",
+            endpoints.as_deref().unwrap_or("127.0.0.1:2379"),
+        )
+    }
+}
+
 /// The value of a flag, or of a variable if the flag isn't set; `None` if it is empty.
 pub fn given<T: Clone + From<String> + AsRef<OsStr>>(
     flag: &Option<T>,

@@ -385,6 +385,10 @@ flags! {
     auth_token_ttl: Duration as Seconds = "300" => Built;
 
     Monitoring:
+    /// Console for browsers at /console/ on the client and metrics URLs; implies --sternpost-usage. Not in etcd.
+    sternpost_console: ConsoleMode as ConsoleMode = "off" => Built;
+    /// Count space and traffic by prefix and by client in the background, also as metrics. Not in etcd.
+    sternpost_usage: bool as Bool = "false" => Built;
     /// Serve profiles under /debug/pprof/.
     enable_pprof: bool as Bool = "false" => Ignored;
     /// Level of detail; "extensive" adds a latency histogram for each RPC.

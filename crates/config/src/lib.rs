@@ -38,7 +38,9 @@ pub use notice::ConfigMessage;
 pub use rotation::Rotation;
 pub use sources::{EarlyExit, Loaded, load};
 pub use urls::{Scheme, Url, join as join_urls};
-pub use values::{AutoCompactionMode, ClusterState, LogFormat, LogLevel, MetricsLevel, Retention};
+pub use values::{
+    AutoCompactionMode, ClusterState, ConsoleMode, LogFormat, LogLevel, MetricsLevel, Retention,
+};
 
 use std::{
     net::{IpAddr, SocketAddr},

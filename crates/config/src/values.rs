@@ -343,6 +343,19 @@ choice!(
     }
 );
 choice!(
+    /// The access that the console gives.
+    ConsoleMode {
+        /// There is no console.
+        Off = "off",
+        /// It changes nothing.
+        Read = "read",
+        /// It also puts and deletes keys.
+        Write = "write",
+    }
+    late: false, else |_| Err("it must be off, read or write".to_owned())
+);
+
+choice!(
     /// The format of a log line.
     LogFormat {
         /// One JSON object per line.

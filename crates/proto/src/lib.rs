@@ -35,6 +35,11 @@ pub mod v3electionpb {
     include!(concat!(env!("OUT_DIR"), "/v3electionpb.rs"));
 }
 
+/// Sternpost's own service for clients.
+pub mod sternpostpb {
+    include!(concat!(env!("OUT_DIR"), "/sternpostpb.rs"));
+}
+
 /// The contents of etcd's raft log and snapshot files.
 pub mod etcdlog {
     include!(concat!(env!("OUT_DIR"), "/etcdlog.rs"));

@@ -43,6 +43,7 @@ async fn range(
     let Services { member, reader, .. } = &*services;
     reader.check_learner(&request)?;
     validate::range(&request)?;
+    member.count_read(&request);
     let started = Instant::now();
     let encoder = reader.clone();
     let read =
@@ -59,6 +60,7 @@ async fn range_stream(
     request: pb::RangeRequest,
 ) -> Result<Body, Status> {
     validate::range_stream(&request)?;
+    services.member.count_read(&request);
     let stream = record_duration(
         &services.member,
         RequestKind::Range,

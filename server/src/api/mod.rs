@@ -17,6 +17,7 @@ mod framed;
 pub mod fuzz;
 pub mod health;
 mod in_process_client;
+mod inspect;
 mod keep_alive;
 mod kv;
 mod lease;
@@ -46,7 +47,7 @@ pub fn methods(services: &Arc<Services>) -> Methods {
     let methods = auth::add(methods, services);
     let methods = lock::add(methods, services);
     let methods = election::add(methods, services);
-    health::add(methods)
+    inspect::add(health::add(methods), services)
 }
 
 #[cfg(test)]

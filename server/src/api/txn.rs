@@ -35,6 +35,9 @@ pub async fn read(
     actor: &Actor,
     request: pb::TxnRequest,
 ) -> Result<Framed, Status> {
+    if let Some(usage) = &services.member.usage {
+        usage.read_txn(&request);
+    }
     let started = Instant::now();
     let reader = services.reader.clone();
     let read =

@@ -15,6 +15,7 @@ use crate::member::Member;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use sternpost_inspect::doctor::PeerStates;
 use sternpost_proto::internal::{self as pb, ProbeRequest, duties_client::DutiesClient};
 use sternpost_raft::peer::says_removed;
 use sternpost_storage::StateDigest;
@@ -87,6 +88,8 @@ pub struct Prober {
     pub member: Arc<Member>,
     /// The results.
     pub probes: Probes,
+    /// The answers, for reports.
+    pub states: PeerStates,
     /// Whether this member takes the cluster's backups.
     pub backup_duty: BackupDuty,
     leader_link: Arc<LeaderLink>,
@@ -115,6 +118,7 @@ impl Prober {
         Self {
             member,
             probes: Probes::default(),
+            states: PeerStates::default(),
             backup_duty: BackupDuty::new(takes_backups),
             leader_link,
             links: Mutex::default(),
@@ -264,9 +268,11 @@ impl Prober {
         let request = self.leader_link.request(id, message);
         let begun = Instant::now();
         let answered = timeout(ANSWER_MAX, client.probe(request)).await;
-        let active = matches!(answered, Ok(Ok(_)));
-        if let Ok(Ok(answer)) = &answered {
-            let answer = answer.get_ref();
+        let answer = answered.iter().flatten().next().map(|it| it.get_ref());
+        let applied = applied.map_or(0, |mark| mark.index + 1);
+        self.states.record(id, answer, begun.elapsed(), applied);
+        let active = answer.is_some();
+        if let Some(answer) = answer {
             let backups = Answer {
                 can: answer.can_take_backups,
                 takes: answer.takes_backups,

@@ -12,6 +12,7 @@
 //! protobuf descriptors, and all checks are left to the pipeline and the handlers.
 
 mod answers;
+mod console;
 mod errors;
 #[cfg(test)]
 pub mod fuzz;
@@ -21,10 +22,13 @@ mod translator;
 mod values;
 mod websocket;
 
+pub use console::Console;
+
 use crate::{actor::Connection, member::Member, rpc::RpcServer, services::Services};
 use axum::body::Body;
 use http::{Request, Response};
 use std::sync::Arc;
+use sternpost_proto::ROUTES;
 use translator::Translator;
 
 /// etcd's text for clients whose certificate would identify a user outside of the gateway.
@@ -41,7 +45,7 @@ impl Gateway {
     /// Creates a gateway that sends its calls to `calls`.
     pub fn new(calls: Arc<RpcServer>, services: &Services) -> Self {
         Self {
-            translator: Arc::new(Translator::new(calls, services)),
+            translator: Arc::new(Translator::new(calls, services, ROUTES)),
             member: services.member.clone(),
         }
     }

@@ -16,7 +16,6 @@ use axum::body::Body;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, Uri, header};
 use std::{iter, sync::Arc};
-use sternpost_proto::ROUTES;
 use sternpost_protojson::{Escapes, MessageId, Printer, Route, Schema};
 use tonic::Status;
 
@@ -34,16 +33,23 @@ pub struct Translator {
     pub calls: Arc<RpcServer>,
     /// Routes and message types.
     pub schema: Arc<Schema>,
+    /// Whether a client certificate identifies no user, as in etcd's gateway.
+    pub ignores_certificates: bool,
     reader: Arc<Reader>,
 }
 
 impl Translator {
     /// Creates a translator that sends its calls to `calls`.
-    pub fn new(calls: Arc<RpcServer>, services: &Services) -> Self {
+    pub fn new(
+        calls: Arc<RpcServer>,
+        services: &Services,
+        routes: &[(&'static str, &'static str)],
+    ) -> Self {
         Self {
             calls,
             reader: services.reader.clone(),
-            schema: Arc::new(Schema::new(ROUTES)),
+            schema: Arc::new(Schema::new(routes)),
+            ignores_certificates: true,
         }
     }
 
@@ -133,7 +139,9 @@ impl Translator {
         let mut request = Request::new(body);
         *request.uri_mut() = Uri::from_static(route.method);
         *request.headers_mut() = headers;
-        request.extensions_mut().insert(ByGateway);
+        if self.ignores_certificates {
+            request.extensions_mut().insert(ByGateway);
+        }
         ResponseMessages::of(self.calls.clone().answer(request, connection).await)
     }
 }

@@ -9,12 +9,17 @@ mod health;
 mod origin_policy;
 mod path;
 mod query;
-mod reply;
+pub mod reply;
 mod scrape;
 
 pub use origin_policy::OriginPolicy;
+pub use scrape::metrics_page;
 
-use crate::{actor::Connection, gateway::Gateway, services::Services};
+use crate::{
+    actor::Connection,
+    gateway::{Console, Gateway},
+    services::Services,
+};
 use axum::{Router, body::Body, extract::State, routing::any};
 use health::{LIVEZ, Probe, READYZ};
 use http::{Method, Request, Response, StatusCode, Uri};
@@ -29,6 +34,7 @@ pub struct Pages {
     router: Router,
     guard: Option<Arc<OriginPolicy>>,
     gateway: Option<Arc<Gateway>>,
+    console: Option<Arc<Console>>,
 }
 
 impl Pages {
@@ -41,6 +47,7 @@ impl Pages {
             router: finish(router, services),
             guard: Some(Arc::new(guard)),
             gateway: None,
+            console: None,
         }
     }
 
@@ -49,12 +56,18 @@ impl Pages {
         Self { gateway, ..self }
     }
 
+    /// Adds the console.
+    pub fn with_console(self, console: Option<Arc<Console>>) -> Self {
+        Self { console, ..self }
+    }
+
     /// The pages of a metrics URL.
     pub fn metrics(services: &Arc<Services>) -> Self {
         Self {
             router: finish(checks(), services),
             guard: None,
             gateway: None,
+            console: None,
         }
     }
 
@@ -67,11 +80,18 @@ impl Pages {
             router: finish(router, services),
             guard: None,
             gateway: None,
+            console: None,
         }
     }
 
     /// Answers a request that arrived on this connection.
     pub async fn answer(&self, request: Request<Body>, connection: &Connection) -> Response<Body> {
+        // The console's responses never get CORS headers.
+        if let Some(console) = &self.console
+            && request.uri().path().starts_with("/console")
+        {
+            return console.answer(request, connection).await;
+        }
         let Some(path) = Path::of(request.uri()) else {
             return reply::bad_request();
         };

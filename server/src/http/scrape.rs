@@ -18,7 +18,7 @@ use std::{
 pub async fn metrics(State(services): State<Arc<Services>>, headers: HeaderMap) -> Response<Body> {
     let is_short = wants_gzip(&headers);
     let page = move || {
-        let text = services.member.metrics.text(|| update_gauges(&services));
+        let text = metrics_page(&services);
         match is_short {
             true => gzip(&text),
             false => Ok(text.into_bytes()),
@@ -36,6 +36,11 @@ pub async fn metrics(State(services): State<Arc<Services>>, headers: HeaderMap) 
         response.headers_mut().insert(CONTENT_ENCODING, gzip);
     }
     response
+}
+
+/// All metrics as text.
+pub fn metrics_page(services: &Services) -> String {
+    services.member.metrics.text(|| update_gauges(services))
 }
 
 /// Whether the client prefers a compressed page, by the rules of Prometheus' Go library.
@@ -107,6 +112,7 @@ fn update_gauges(services: &Services) {
         let short = version.rsplit_once('.').map_or(version, |(short, _)| short);
         server.cluster_version.with_label_values(&[short]).set(1);
     }
+    member.usage.iter().for_each(|usage| usage.update_gauges());
     mirror_members(services);
     server.alarms.reset();
     for alarm in view.alarms() {

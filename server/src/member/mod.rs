@@ -21,7 +21,8 @@ use crate::{
 use futures_util::future::BoxFuture;
 use http::HeaderMap;
 use std::{sync::Arc, time::Duration};
-use sternpost_config::Config;
+use sternpost_config::{Config, ConsoleMode};
+use sternpost_inspect::Usage;
 use sternpost_proto::etcdserverpb as pb;
 use sternpost_raft::{Identity, RaftNode};
 use sternpost_storage::{MemberId, Rights};
@@ -49,6 +50,12 @@ pub struct Member {
     pub tokens: Arc<Tokens>,
     /// Cancelled when this member stops.
     pub stopping: CancellationToken,
+    /// The counts by prefix and by client, if they are enabled.
+    pub usage: Option<Arc<Usage>>,
+    /// When this member started.
+    pub started: Instant,
+    /// The size of the store at that time.
+    pub db_bytes_at_start: u64,
 }
 
 impl Member {
@@ -65,7 +72,11 @@ impl Member {
         let known = tokens.clone();
         node.feed()
             .on_login(move |index, login| known.record_login(index, login));
+        let counts = config.sternpost_usage || config.sternpost_console != ConsoleMode::Off;
         Self {
+            usage: counts.then(Arc::default),
+            started: Instant::now(),
+            db_bytes_at_start: node.reads().sizes().db_bytes,
             identity,
             role: standing,
             tokens,
@@ -106,6 +117,13 @@ impl Member {
         actor.check_permission(&self.node.reads().view(), ask)
     }
 
+    /// Counts a range request for the usage by prefix.
+    pub fn count_read(&self, request: &pb::RangeRequest) {
+        if let Some(usage) = &self.usage {
+            usage.read(&request.key);
+        }
+    }
+
     /// Updates this member's role after the state has changed.
     pub fn update_role(&self) {
         let own = MemberId(self.identity.member_id);
@@ -132,6 +150,10 @@ impl Member {
 }
 
 impl Admission for Member {
+    fn usage(&self) -> Option<&Usage> {
+        self.usage.as_deref()
+    }
+
     fn is_learner(&self) -> bool {
         self.role.is_learner()
     }

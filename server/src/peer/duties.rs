@@ -67,6 +67,10 @@ impl Duties for DutiesService {
             state,
             can_take_backups,
             takes_backups,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            unix_millis: sternpost_inspect::unix_millis(),
+            applied_index: self.0.member.node.status().applied_index,
+            last_backup_unix_secs: self.0.member.metrics.backup.last_saved.get(),
         }))
     }
 

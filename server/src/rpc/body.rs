@@ -253,7 +253,7 @@ impl CallBody {
                 if let Some(data) = frame.data_ref() {
                     let seen = self.frames.read(data);
                     self.ticket.method().sent.inc_by(seen.messages);
-                    self.ticket.method().sent_bytes.inc_by(seen.bytes);
+                    self.ticket.record_sent(seen.bytes);
                 } else if let Some(trailers) = frame.trailers_ref() {
                     self.end(status_in(trailers));
                 }

@@ -18,6 +18,7 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
+use sternpost_inspect::ClientMeter;
 use tonic::{Code, Status};
 
 /// A running call. Exactly one result is recorded for each: a call that is dropped without a
@@ -31,6 +32,8 @@ pub struct CallRecorder {
     finished: bool,
     /// Data for the audit log, if enabled.
     told: Option<Box<AuditEntry>>,
+    /// Counts the call for its client, if enabled.
+    pub meter: Option<Arc<ClientMeter>>,
 }
 
 /// The audit log entry, which is written when the call ends.
@@ -50,6 +53,7 @@ impl CallRecorder {
             message: Bytes::new(),
             finished: false,
             told: None,
+            meter: None,
         }
     }
 
@@ -68,6 +72,9 @@ impl CallRecorder {
         if let Some(told) = &mut self.told {
             told.what = describe_request(&self.method.path, message);
         }
+        if let Some(meter) = &self.meter {
+            meter.received(message.len());
+        }
         if message.len() <= MESSAGE_BYTES_MAX {
             self.message = message.clone();
         }
@@ -78,11 +85,17 @@ impl CallRecorder {
         &self.method
     }
 
+    /// Records the size of response messages.
+    pub fn record_sent(&self, bytes: u64) {
+        self.method.sent_bytes.inc_by(bytes);
+        if let Some(meter) = &self.meter {
+            meter.sent(bytes);
+        }
+    }
+
     /// Records success, with a single response frame of this size.
     pub fn finish_ok(&mut self, frame_bytes: usize) {
-        self.method
-            .sent_bytes
-            .inc_by(frame_bytes.saturating_sub(PREFIX_LEN) as u64);
+        self.record_sent(frame_bytes.saturating_sub(PREFIX_LEN) as u64);
         self.finish(Code::Ok);
     }
 
@@ -92,6 +105,11 @@ impl CallRecorder {
             return;
         }
         self.method.handled[code as usize].inc();
+        if let Some(meter) = &self.meter
+            && !matches!(code, Code::Ok | Code::Cancelled)
+        {
+            meter.failed();
+        }
         if !self.method.streams {
             // Also counted for a rejected call, as in grpc-go.
             self.method.sent.inc();
@@ -138,6 +156,7 @@ pub fn is_for_learners(path: &str) -> bool {
         "/etcdserverpb.Maintenance/Status"
             | "/etcdserverpb.Maintenance/Snapshot"
             | "/etcdserverpb.KV/Range"
+            | "/sternpostpb.Inspect/Report"
     )
 }
 

@@ -57,6 +57,7 @@ use std::{
     pin::{Pin, pin},
     sync::Arc,
 };
+use sternpost_inspect::Usage;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -87,6 +88,10 @@ pub trait Admission: Send + Sync {
     /// Waits until this member has applied what the issuer of a token had applied. `None` if it can
     /// verify the token already.
     fn catch_up(&self, _proof: &Credentials) -> Option<BoxFuture<'_, Result<(), ApiError>>> {
+        None
+    }
+    /// The counts by client, if they are enabled.
+    fn usage(&self) -> Option<&Usage> {
         None
     }
     /// Checks the policy of a method.
@@ -299,6 +304,11 @@ impl RpcServer {
             })
         });
         ticket.set_audit(trail.as_ref());
+        if let Some(usage) = self.gate.usage() {
+            let proof = proof.clone();
+            let user = Box::new(move || proof.as_ref()?.resolved_user().cloned());
+            ticket.meter = Some(usage.meter(connection.remote.map(|it| it.ip()), user));
+        }
         let checked = match connection.account.is_over_limit() {
             true => Err(ApiError::RequestTooManyRequests.into()),
             false => self.check(method, headers, deadline),
@@ -313,6 +323,7 @@ impl RpcServer {
             connection: connection.clone(),
             by_gateway,
             audit: trail,
+            meter: ticket.meter.clone(),
         });
         let admitted = Admitted {
             charge: connection.account.charge(CALL_BYTES),

@@ -23,6 +23,7 @@ pub fn method_policy(path: &str) -> MethodPolicy {
         ("/etcdserverpb.Lease", "LeaseRevoke") => MethodPolicy::AnyUser,
         ("/etcdserverpb.Maintenance", "Status") => MethodPolicy::AnyUser,
         ("/etcdserverpb.Maintenance", "Alarm") => MethodPolicy::PerRequest,
+        ("/sternpostpb.Inspect", "Browse" | "History" | "Session") => MethodPolicy::AnyUser,
         // For keys, leases, watches, members and users the permission depends on the request. Some
         // of these requests, such as `Authenticate`, come before authentication.
         ("/etcdserverpb.KV" | "/etcdserverpb.Watch" | "/etcdserverpb.Lease", _)

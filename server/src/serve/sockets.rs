@@ -4,7 +4,7 @@ use super::report;
 use crate::{
     api,
     audit::Audit,
-    gateway::Gateway,
+    gateway::{Console, Gateway},
     http::{OriginPolicy, Pages},
     listener_service::ListenerService,
     peer::PeerServices,
@@ -91,9 +91,12 @@ impl ListenerServices {
         });
         let gateway = || Arc::new(Gateway::new(calls.clone(), services));
         let gateway = config.enable_grpc_gateway.then(gateway);
+        let console = Console::new(&calls, services);
         let pages = || {
             let pages = Pages::client(services, OriginPolicy::new(config));
-            pages.with_gateway(gateway.clone())
+            pages
+                .with_gateway(gateway.clone())
+                .with_console(console.clone())
         };
         // With `--listen-client-http-urls`, the other client URLs serve gRPC only.
         let split = !config.listen_client_http_urls.is_empty();
@@ -104,7 +107,10 @@ impl ListenerServices {
             ),
             client: ListenerService::new(Some(calls.clone()), (!split).then(pages)),
             client_http: ListenerService::new(None, Some(pages())),
-            metrics: ListenerService::new(None, Some(Pages::metrics(services))),
+            metrics: ListenerService::new(
+                None,
+                Some(Pages::metrics(services).with_console(console)),
+            ),
         }
     }
 }

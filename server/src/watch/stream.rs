@@ -135,6 +135,11 @@ impl<R> WatchStream<R> {
         }
         let watches = self.hub.with(|delivery| delivery.watches(key));
         self.charge.set(watches * WATCH_BYTES);
+        if let Actor::Client(client) = &self.actor
+            && let Some(meter) = &client.meter
+        {
+            meter.set_watches(watches);
+        }
     }
 
     fn poll_response<E>(&mut self, cx: &Context<'_>) -> Option<Result<Framed, Ended<E>>> {

@@ -23,6 +23,7 @@ mod compare;
 mod errors;
 mod fetch;
 mod follow;
+mod inspect;
 mod journal;
 mod options;
 mod put_back;
@@ -32,6 +33,7 @@ mod source;
 mod stop_signal;
 
 pub use compare::Equal;
+pub use inspect::Inspector;
 pub use options::{MigrateOptions, SourceOptions};
 pub use put_back::{PutBack, put_back};
 pub use session::{MigrateProgress, Report};

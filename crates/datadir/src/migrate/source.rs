@@ -35,7 +35,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(12);
 /// The timeout of short requests.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// The timeout of requests that read the whole history, such as a hash.
-const HASH_WITHIN: Duration = Duration::from_secs(1800);
+pub const HASH_WITHIN: Duration = Duration::from_secs(1800);
 /// How long a failing request is repeated.
 const PATIENCE: Duration = Duration::from_secs(15);
 /// The pause between two attempts.
@@ -58,6 +58,8 @@ pub struct Login {
 
 /// A client of the source cluster.
 pub struct Source {
+    /// How long a failing request is repeated.
+    pub patience: Duration,
     transport: GrpcTransport,
     urls: Vec<String>,
     login: Option<Login>,
@@ -88,6 +90,7 @@ impl Source {
             login,
             line: Mutex::new(line),
             cluster: OnceLock::new(),
+            patience: PATIENCE,
         }
     }
 
@@ -372,7 +375,7 @@ impl Source {
         line.channel = self.transport.connection(&urls);
     }
 
-    async fn ask<Q, A, F>(
+    pub async fn ask<Q, A, F>(
         &self,
         within: Duration,
         message: Q,
@@ -382,7 +385,7 @@ impl Source {
         Q: Clone,
         F: Future<Output = Result<Response<A>, Status>>,
     {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + self.patience;
         loop {
             let status = match self.ask_once(within, message.clone(), &call).await {
                 Ok(answer) => return Ok(answer),

@@ -14,12 +14,14 @@
 
 mod journal;
 pub mod notify;
+mod recent;
 mod redact;
 mod rotate;
 
 use chrono::{DateTime, SecondsFormat, Utc};
 use journal::Journal;
 use parking_lot::Mutex;
+pub use recent::recent_lines;
 pub use redact::arguments;
 use rotate::Rotated;
 use serde_json::Value;
@@ -193,6 +195,9 @@ impl<S: Subscriber> Layer<S> for LineLayer {
             &caller,
             &fields,
         );
+        if *metadata.level() <= Level::INFO {
+            recent::keep(&line);
+        }
         let mut outputs = self.outputs.lock();
         for output in outputs.iter_mut() {
             output.put(level, &caller, &line);

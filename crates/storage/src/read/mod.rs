@@ -1,6 +1,7 @@
 //! The read side of the store. Each view is a consistent state with its revision.
 
 mod budget;
+mod changes;
 mod cursor;
 mod digests;
 mod handle;

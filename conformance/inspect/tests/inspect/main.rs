@@ -1,0 +1,88 @@
+//! `sternpost usage`, `sternpost doctor`, and the console's routes. `make browser` tests its pages.
+
+mod console;
+mod doctor_cluster;
+mod doctor_member;
+mod usage;
+
+use serde_json::Value;
+use std::time::Duration;
+use sternpost_conformance::snapshots::{self, ToolOutput};
+use sternpost_conformance::target::{Kind, Plan};
+use sternpost_conformance::{binaries, client::Client, wait};
+use sternpost_proto::etcdserverpb::{self as pb, request_op::Request};
+
+/// Limit for what takes seconds on an idle machine.
+const LIMIT: Duration = Duration::from_secs(90);
+
+fn server(flags: &str) -> Plan {
+    flags
+        .split_whitespace()
+        .fold(Plan::new(Kind::Sternpost), Plan::flag)
+}
+
+fn sternpost(line: &str) -> ToolOutput {
+    snapshots::tool(
+        Kind::Sternpost,
+        &line.split_whitespace().collect::<Vec<_>>(),
+    )
+}
+
+fn etcdctl(endpoint: &str, line: &str) -> String {
+    let words = [
+        "--endpoints",
+        endpoint,
+        "--command-timeout=30s",
+        "--dial-timeout=30s",
+    ]
+    .into_iter()
+    .chain(line.split(' '));
+    let output = snapshots::run(&binaries::etcdctl(), &words.collect::<Vec<_>>());
+    assert_eq!(output.code, 0, "{line}: {}", output.errors);
+    output.answer
+}
+
+fn json(text: &str) -> Value {
+    serde_json::from_str(text).unwrap_or_default()
+}
+
+/// Waits until the doctor, run with these arguments, names a condition.
+fn finds(check: &str, arguments: &str) {
+    wait::until(check, LIMIT, || {
+        let output = sternpost(&format!("doctor -w json {arguments}"));
+        println!("{check}: {}{}", output.answer, output.errors);
+        let findings = json(&output.answer)["findings"].take();
+        let finding = findings
+            .as_array()?
+            .iter()
+            .find(|it| it["check"] == check)?;
+        assert!(output.code == 1 && finding["advice"] != "" && finding["problem"] != "");
+        Some(())
+    });
+}
+
+/// Puts keys with values of these lengths, many in each transaction.
+async fn put_all(client: &Client, keys: impl IntoIterator<Item = (impl Into<Vec<u8>>, usize)>) {
+    let puts = keys.into_iter().map(|(key, bytes)| pb::PutRequest {
+        key: key.into().into(),
+        value: vec![b'v'; bytes].into(),
+        ..Default::default()
+    });
+    let operations: Vec<_> = puts
+        .map(|put| pb::RequestOp {
+            request: Some(Request::RequestPut(put)),
+        })
+        .collect();
+    for chunk in operations.chunks(128) {
+        let txn = pb::TxnRequest {
+            success: chunk.to_vec(),
+            ..Default::default()
+        };
+        client
+            .kv
+            .clone()
+            .txn(txn)
+            .await
+            .expect("the server accepts it");
+    }
+}

@@ -1,0 +1,49 @@
+//! Calls the service `Inspect` of a running member, with the login and the retries of a migration.
+
+use super::{
+    SourceOptions,
+    source::{HASH_WITHIN, Source},
+};
+use std::time::Duration;
+use sternpost_proto::sternpostpb::{self as pb, inspect_client::InspectClient};
+use sternpost_tls::TlsDialer;
+use tonic::{Code, Status};
+
+/// A member that is down is a result here, so there are few retries.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// A client for `sternpost usage` and `sternpost doctor`.
+pub struct Inspector(Source);
+
+impl Inspector {
+    /// Uses the first of `urls` that answers, with the credentials in `options`.
+    pub fn new(options: &SourceOptions, urls: Vec<String>) -> Result<Self, String> {
+        let tls = TlsDialer::of_client(options.tls.clone())?;
+        let mut source = Source::new(tls, urls, options.login.clone());
+        source.patience = PATIENCE;
+        Ok(Self(source))
+    }
+
+    /// The usage by prefix and by client.
+    pub async fn usage(&self, request: pb::UsageRequest) -> Result<pb::UsageResponse, String> {
+        let call = |channel, request| async { InspectClient::new(channel).usage(request).await };
+        self.0.ask(HASH_WITHIN, request, call).await.map_err(text)
+    }
+
+    /// The member's state and findings.
+    pub async fn report(&self, request: pb::ReportRequest) -> Result<pb::ReportResponse, String> {
+        let call = |channel, request| async { InspectClient::new(channel).report(request).await };
+        self.0.ask(HASH_WITHIN, request, call).await.map_err(text)
+    }
+}
+
+fn text(status: Status) -> String {
+    let message = status.message();
+    match status.code() {
+        Code::Unimplemented => "the server is etcd, or an older version of Sternpost".to_owned(),
+        Code::InvalidArgument | Code::PermissionDenied => {
+            format!("{message}: --user must have the role root")
+        }
+        _ => message.to_owned(),
+    }
+}

@@ -1,0 +1,83 @@
+// The overview: size, rates, members and the doctor's findings, as this member sees them.
+
+import { call } from "./api.js";
+import { card, fill, h, name, note, table, tableRow } from "./dom.js";
+import { id, number, size, visible } from "./text.js";
+
+const REPORT_EVERY_MS = 2000;
+const DIAGNOSE_EVERY_MS = 30_000;
+const REPORTS_KEPT = 90;
+
+const byName = (one, other) => (one.name ?? "").localeCompare(other.name ?? "");
+const figure = (title, value, ...more) => card(title, h("div", { class: "figure" }, value), more);
+
+function totals(state) {
+  const { db_bytes: used = 0, quota_bytes: quota, last_backup_unix_secs: backup } = state;
+  const meter = quota && [h("meter", { value: used / quota, high: 0.8, "aria-label": "Quota used" }), note(`of ${size(quota)}`)];
+  return [
+    figure("Keys", number(state.keys), note(`revision ${number(state.revision)}`)),
+    figure("Size", size(used), meter),
+    figure("Alarms", state.alarms ? h("span", { class: "critical" }, [...new Set(state.alarms)].join(", ")) : "none"),
+    figure("Last backup", backup ? `${number(Math.max(0, Math.round((Date.now() / 1000 - backup) / 60)))} min ago` : "none"),
+  ];
+}
+
+/** The growth of one total in relation to that of another, between consecutive reports. */
+function chart(title, unit, reports, total, per) {
+  const growth = (read, at) => Math.max(0, (read(reports[at + 1]) || 0) - (read(reports[at]) || 0));
+  const values = reports.slice(1).map((_, at) => growth(total, at) / (growth(per, at) || 1));
+  const peak = Math.max(0, ...values);
+  const points = values.map((value, at) => `${at / (values.length - 1 || 1)},${0.97 - (0.9 * value) / (peak || 1)}`);
+  const line = h("svg", { viewBox: "0 0 1 1", preserveAspectRatio: "none", "aria-hidden": true }, h("polyline", { points: points.join(" ") }));
+  return figure(title, values.length ? number(values.at(-1)) + unit : "…", line, note(`peak ${number(peak)}${unit}`));
+}
+
+function charts(reports) {
+  const seconds = (it) => it.uptime_millis / 1000;
+  return [
+    chart("Requests", "/s", reports, (it) => it.requests.count, seconds),
+    chart("Revisions", "/s", reports, (it) => it.revision, seconds),
+    chart("Mean latency", " ms", reports, (it) => it.requests.micros / 1000, (it) => it.requests.count),
+    chart("Mean disk sync", " ms", reports, (it) => it.log_syncs.micros / 1000, (it) => it.log_syncs.count),
+  ];
+}
+
+function memberRow(member, state) {
+  const role = member.id === state.leader ? "leader" : member.is_learner ? "learner" : "follower";
+  const trip = member.id === state.member_id ? "this member" : `${number((member.round_trip_micros ?? 0) / 1000)} ms`;
+  const live = member.is_reachable ? [role, number(member.lag), trip] : [h("span", { class: "critical" }, "unreachable"), "", ""];
+  return tableRow([name(member.name), ...live, member.version ?? "", id(member.id)]);
+}
+
+const finding = (it) =>
+  h("p", {}, h("strong", { class: it.severity }, `${it.severity}: ${it.check}`), ` (${it.subject}) `, visible(it.problem), h("br"), it.advice);
+
+/** Repeats a report until the page is left. While it fails, `status` says that the page is out of date. */
+async function poll(request, pause, signal, status, show) {
+  while (!signal.aborted) {
+    const failed = (error) => fill(status, h("p", { class: "critical" }, `Out of date: ${visible(error.message)}`));
+    await call("Report", request, signal).then(show, failed);
+    await new Promise((resolve) => setTimeout(resolve, pause));
+  }
+}
+
+export async function overview(_, __, signal) {
+  const [figures, rates] = [0, 1].map(() => h("div", { class: "cards" }));
+  const [status, findings] = [h("div", { role: "status" }), h("div", {}, note("Checking…"))];
+  const members = table(["Name", "Role", "Entries behind", "Round trip", "Version", "ID"], []);
+  let reports = [];
+  const show = (state) => {
+    fill(status);
+    fill(figures, totals(state));
+    fill(rates, charts(reports));
+    fill(members.querySelector("tbody"), state.members.sort(byName).map((member) => memberRow(member, state)));
+  };
+  show(await call("Report", {}, signal));
+  poll({}, REPORT_EVERY_MS, signal, status, (state) => {
+    // Behind a load balancer, another member may answer.
+    reports = [...reports.filter((it) => it.member_id === state.member_id).slice(-REPORTS_KEPT), state];
+    show(state);
+  });
+  poll({ diagnose: true }, DIAGNOSE_EVERY_MS, signal, findings, (state) => fill(findings, state.findings?.map(finding) ?? note("No findings.")));
+  return [h("h1", {}, "Overview"), status, figures, rates, card("Members", members), card("Doctor", findings)];
+}

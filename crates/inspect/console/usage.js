@@ -1,0 +1,79 @@
+// Space and traffic by prefix as a treemap and a table, the largest keys, and the clients.
+
+import { call } from "./api.js";
+import { button, card, crumbs, data, download, fill, h, link, note, reload, row, table } from "./dom.js";
+import { csv, escaped, number, size } from "./text.js";
+
+const TILES_MAX = 30;
+const ROWS_MAX = 100;
+// The treemap is about this much wider than high.
+const aspect = () => Math.min(innerWidth, 1100) / 320;
+const weight = (items) => items.reduce((sum, item) => sum + Number(item.held_bytes ?? 0), 0);
+
+/** Divides a rectangle among items, in halves of similar weight along its longer side. */
+function layout(items, [x, y, width, height]) {
+  if (items.length < 2) return items.map((item) => [item, [x, y, width, height]]);
+  let cut = 1;
+  while (weight(items.slice(0, cut + 1)) <= weight(items) / 2) cut++;
+  const share = weight(items.slice(0, cut)) / weight(items);
+  const [first, second] =
+    width * aspect() > height
+      ? [[x, y, width * share, height], [x + width * share, y, width * (1 - share), height]]
+      : [[x, y, width, height * share], [x, y + height * share, width, height * (1 - share)]];
+  return [...layout(items.slice(0, cut), first), ...layout(items.slice(cut), second)];
+}
+
+/** The table has the same links and figures, so keyboards and screen readers skip the picture. */
+function treemap(root, children, open) {
+  const largest = children.slice(0, TILES_MAX);
+  const rest = { held_bytes: weight([root]) - weight(largest) };
+  const items = [...largest, rest].filter((item) => item.held_bytes > 0);
+  const tiles = layout(items, [0, 0, 100, 100]).map(([item, box], at) => {
+    const label = [item === rest ? h("span", {}, "other keys") : data(item.prefix.slice(root.prefix.length)), h("span", {}, size(item.held_bytes))];
+    const tile = item === rest ? link("keys", root.prefix, label) : open(item, label);
+    ["left", "top", "width", "height"].forEach((side, nth) => tile.style.setProperty(side, `${box[nth]}%`));
+    tile.style.setProperty("--hue", 200 + at * 47);
+    tile.tabIndex = -1;
+    return tile;
+  });
+  return h("div", { class: "treemap", "aria-hidden": true }, tiles);
+}
+
+function prefixes(wanted, counted) {
+  const all = counted.prefixes.map((it) => ({ ...it, prefix: atob(it.prefix ?? "") }));
+  const childrenOf = ({ prefix }) => all.filter((it) => it.prefix.startsWith(prefix) && /^[^/]*\/$/.test(it.prefix.slice(prefix.length)));
+  let root = all.find((it) => it.prefix === wanted) ?? all[0];
+  // A level with one prefix shows nothing.
+  while (childrenOf(root).length === 1 && weight(childrenOf(root)) === weight([root])) [root] = childrenOf(root);
+  const open = (item, label) => link(childrenOf(item).length ? "usage" : "keys", item.prefix, label);
+  const rate = (count = 0) => number((count * 1000) / (counted.window_millis ?? 1));
+  const rows = childrenOf(root).slice(0, ROWS_MAX).map((it) => {
+    const resource = it.resource && !it.prefix.includes(it.resource) && ` ${it.resource}`;
+    return [[open(it, data(it.prefix.slice(root.prefix.length))), resource], size(it.held_bytes), number(it.revisions), size(it.bytes), number(it.keys), rate(it.writes), rate(it.reads)];
+  });
+  const columns = ["held_bytes", "revisions", "bytes", "keys"];
+  const save = () => download("usage.csv", csv([["prefix", ...columns], ...all.map((it) => [escaped(it.prefix), ...columns.map((name) => it[name] ?? 0)])]));
+  const recount = button("Count now", async () => {
+    fill(recount, "Counting…");
+    await call("Usage", { recount: true }).finally(() => fill(recount, "Count now"));
+    reload();
+  });
+  const age = `Counted at revision ${number(counted.revision)}, ${new Date(Number(counted.counted_unix_millis)).toLocaleTimeString()}.`;
+  const figures = table(["Prefix", "Held", "Revisions", "Size", "Keys", "Writes/s", "Reads/s"], rows);
+  const footer = row(recount, button("Download CSV", save), note(age, counted.truncated && " Small prefixes are not listed."));
+  return [crumbs("usage", root.prefix), card(`${size(root.held_bytes)} with old revisions`, treemap(root, childrenOf(root), open), figures, footer)];
+}
+
+export async function usage(prefix, _, signal) {
+  const counted = await call("Usage", {}, signal);
+  const largest = (counted.largest_keys ?? []).map((it) => [link("key", atob(it.key)), size(it.bytes)]);
+  const clients = (counted.clients ?? []).slice(0, ROWS_MAX).map((it) => {
+    return [h("bdi", {}, it.client), number(it.requests), number(it.errors), size(it.received_bytes), size(it.sent_bytes), number(it.watches)];
+  });
+  return [
+    h("h1", {}, "Usage"),
+    prefixes(prefix, counted),
+    card("Clients of this member", table(["Client", "Requests", "Errors", "Received", "Sent", "Watches"], clients)),
+    card("Largest keys", table(["Key", "Size"], largest)),
+  ];
+}

@@ -1,0 +1,163 @@
+//! Counts keys, revisions and bytes by prefix, in short steps.
+//!
+//! A first pass over the history selects the largest prefixes. If it had to drop some, a second pass
+//! counts the selected ones exactly. The last pass counts the current keys. The result is exact if
+//! all steps get the same view. With a new view for each step, a slow count pins no old data.
+
+use crate::{frequent::FrequentPrefixes, prefix, unix_millis};
+use bytes::Bytes;
+use std::{cmp::Reverse, collections::HashMap, ops::ControlFlow, sync::Arc};
+use sternpost_proto::{
+    etcdserverpb::RangeRequest,
+    sternpostpb::{KeySize, PrefixUsage, UsageResponse},
+};
+use sternpost_storage::{Fault, ReadError, ReadView, Revision};
+
+/// A step ends at one of these limits, after less than a millisecond.
+const STEP_ROWS: usize = 1000;
+const STEP_BYTES: usize = 512 << 10;
+/// The number of largest keys, and the length at which their names are cut.
+const LARGEST: usize = 10;
+const NAME_BYTES_MAX: usize = 500;
+
+enum Pass {
+    Select(Revision),
+    Recount(Revision),
+    Current(Bytes),
+}
+
+/// A count in progress.
+pub struct Census {
+    pass: Pass,
+    candidates: FrequentPrefixes,
+    prefixes: HashMap<Box<[u8]>, PrefixUsage>,
+    result: UsageResponse,
+}
+
+impl Census {
+    /// Begins at the revision of a view.
+    pub fn begin(view: &ReadView) -> Self {
+        Self {
+            pass: Pass::Select(Revision::new(0, 0)),
+            candidates: FrequentPrefixes::default(),
+            prefixes: HashMap::from([(Box::default(), PrefixUsage::default())]),
+            result: UsageResponse {
+                revision: view.revision(),
+                counted_unix_millis: unix_millis(),
+                ..UsageResponse::default()
+            },
+        }
+    }
+
+    /// Takes one step. The last one returns the result.
+    pub fn step(&mut self, view: &Arc<ReadView>) -> Result<Option<UsageResponse>, ReadError> {
+        let (to, first_key) = (self.result.revision, Bytes::from_static(b"\0"));
+        self.pass = match &self.pass {
+            Pass::Select(from) => match changes(view, *from, to, |key, bytes| {
+                self.candidates.add(key, bytes)
+            })? {
+                Some(next) => Pass::Select(next),
+                None => {
+                    self.adopt_candidates();
+                    match self.result.truncated {
+                        true => Pass::Recount(Revision::new(0, 0)),
+                        false => Pass::Current(first_key),
+                    }
+                }
+            },
+            &Pass::Recount(from) => {
+                let count = |key: &[u8], bytes| {
+                    self.count(key, bytes, |it| (&mut it.revisions, &mut it.held_bytes))
+                };
+                changes(view, from, to, count)?.map_or(Pass::Current(first_key), Pass::Recount)
+            }
+            Pass::Current(from) => match self.count_current(view, from.clone())? {
+                Some(next) => Pass::Current(next),
+                None => return Ok(Some(self.finish())),
+            },
+        };
+        Ok(None)
+    }
+
+    fn adopt_candidates(&mut self) {
+        self.result.truncated = self.candidates.is_truncated;
+        for (prefix, totals) in self.candidates.totals.drain() {
+            let usage = self.prefixes.entry(prefix).or_default();
+            if !self.result.truncated {
+                (usage.revisions, usage.held_bytes) = totals;
+            }
+        }
+    }
+
+    /// Adds a row to the two `fields` of each selected prefix.
+    fn count(
+        &mut self,
+        key: &[u8],
+        bytes: u64,
+        fields: fn(&mut PrefixUsage) -> (&mut u64, &mut u64),
+    ) {
+        for prefix in prefix::of(key) {
+            let Some((rows, total)) = self.prefixes.get_mut(prefix).map(fields) else {
+                return;
+            };
+            *rows += 1;
+            *total += bytes;
+        }
+    }
+
+    fn count_current(
+        &mut self,
+        view: &Arc<ReadView>,
+        key: Bytes,
+    ) -> Result<Option<Bytes>, ReadError> {
+        let rest = RangeRequest {
+            key,
+            range_end: Bytes::from_static(b"\0"),
+            ..RangeRequest::default()
+        };
+        let keys = view.cursor(&rest)?.next_chunk(STEP_ROWS, STEP_BYTES)?;
+        for kv in &keys {
+            let bytes = (kv.key.len() + kv.value.len()) as u64;
+            self.count(&kv.key, bytes, |it| (&mut it.keys, &mut it.bytes));
+            let largest = &mut self.result.largest_keys;
+            let rank = largest.partition_point(|it| it.bytes >= bytes);
+            if rank < LARGEST {
+                let key = Bytes::copy_from_slice(&kv.key[..kv.key.len().min(NAME_BYTES_MAX)]);
+                largest.insert(rank, KeySize { key, bytes });
+                largest.truncate(LARGEST);
+            }
+        }
+        Ok(keys.last().map(|kv| [&kv.key[..], b"\0"].concat().into()))
+    }
+
+    fn finish(&mut self) -> UsageResponse {
+        let named = self.prefixes.drain().map(|(prefix, usage)| PrefixUsage {
+            resource: prefix::resource(&prefix).unwrap_or_default(),
+            prefix: prefix.into(),
+            ..usage
+        });
+        self.result.prefixes = named.collect();
+        self.result
+            .prefixes
+            .sort_by_key(|it| (Reverse(it.held_bytes), it.prefix.clone()));
+        std::mem::take(&mut self.result)
+    }
+}
+
+/// Visits one step of changes with their keys and sizes. Returns where to continue.
+pub(crate) fn changes(
+    view: &ReadView,
+    from: Revision,
+    to: i64,
+    mut visit: impl FnMut(&[u8], u64),
+) -> Result<Option<Revision>, Fault> {
+    let (mut rows, mut bytes) = (0, 0);
+    view.change_sizes(from, to, &mut |key, value_bytes| {
+        visit(key, (key.len() + value_bytes) as u64);
+        (rows, bytes) = (rows + 1, bytes + key.len() + value_bytes);
+        match rows < STEP_ROWS && bytes < STEP_BYTES {
+            true => ControlFlow::Continue(()),
+            false => ControlFlow::Break(()),
+        }
+    })
+}

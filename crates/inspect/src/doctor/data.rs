@@ -1,0 +1,127 @@
+//! Checks of the stored data, and of the clients that use it.
+
+use super::{CLUSTER, Facts, critical, warning};
+use crate::{escape, unix_millis};
+use sternpost_proto::sternpostpb::Finding;
+use sternpost_storage::Fault;
+
+const QUOTA_PERCENT_MAX: u64 = 80;
+/// Below this, growth is usually history that the next compaction removes.
+const TREND_FROM_PERCENT: u64 = 50;
+const DAY_SECS: f64 = 86_400.;
+const OLD_REVISIONS_MAX: u64 = 100_000;
+/// Two thirds of the default request limit.
+const KEY_BYTES_MAX: u64 = 1 << 20;
+const LEASE_SECS_MAX: i64 = 365 * 86_400;
+const CLIENT_ERRORS_MIN: u64 = 100;
+const MAKE_SPACE: &str = "`sternpost usage` shows the largest prefixes. Delete keys, compact and defragment, or raise --quota-backend-bytes.";
+
+pub fn check(facts: &Facts<'_>) -> Result<Vec<Finding>, Fault> {
+    let name = &facts.config.name;
+    let mut found = Vec::from_iter(quota(facts).into_iter().chain(compaction(facts)));
+    let has_alarm = |name| facts.now.report.alarms.iter().any(|alarm| alarm == name);
+    if has_alarm("NOSPACE") {
+        found.push(critical(
+            "alarm-nospace",
+            CLUSTER,
+            "The alarm NOSPACE is active, so puts fail.",
+            &format!("{MAKE_SPACE} Then run `etcdctl alarm disarm`."),
+        ));
+    }
+    if has_alarm("CORRUPT") {
+        found.push(critical(
+            "alarm-corrupt",
+            CLUSTER,
+            "The alarm CORRUPT is active: a member's data differs, so writes fail.",
+            "Replace the member in `etcdctl alarm list`, then run `etcdctl alarm disarm`.",
+        ));
+    }
+    if let Some(key) = facts
+        .usage
+        .largest_keys
+        .first()
+        .filter(|it| it.bytes > KEY_BYTES_MAX)
+    {
+        found.push(warning(
+            "large-keys",
+            CLUSTER,
+            &format!(
+                "The key {} has {} KiB, and each change stores another copy.",
+                escape(&key.key),
+                key.bytes >> 10
+            ),
+            "Split the value, or keep it in an object store.",
+        ));
+    }
+    if let Some(lease) = facts
+        .view
+        .leases()?
+        .iter()
+        .find(|it| it.ttl_secs > LEASE_SECS_MAX)
+    {
+        found.push(warning("endless-leases", CLUSTER, &format!("The lease {:x} lasts {} days, so its keys outlive their owner.", lease.id.0, lease.ttl_secs / 86_400), "Check that the client gives the TTL in seconds. `etcdctl lease timetolive --keys` shows the keys."));
+    }
+    let [before, now] = [facts.before, facts.now]
+        .map(|it| it.metrics.sum("etcd_debugging_mvcc_slow_watcher_total"));
+    if before.min(now) > 0. {
+        found.push(warning("slow-watchers", name, &format!("Watchers that don't keep up with their events: {now}. A compaction will cancel them."), "Restart clients that have stopped reading. With --sternpost-usage, `sternpost usage --clients` lists those with watches."));
+    }
+    let mut clients = facts.usage.clients.iter();
+    if let Some(it) = clients.find(|it| it.errors >= CLIENT_ERRORS_MIN.max(it.requests / 2)) {
+        found.push(warning(
+            "failing-client",
+            name,
+            &format!(
+                "{} of {} requests by {} have failed.",
+                it.errors, it.requests, it.client
+            ),
+            "Check that client's log, credentials and permissions.",
+        ));
+    }
+    Ok(found)
+}
+
+fn quota(facts: &Facts<'_>) -> Option<Finding> {
+    let (report, name) = (&facts.now.report, &facts.config.name);
+    let percent = (report.db_bytes * 100).checked_div(report.quota_bytes)?;
+    if percent >= QUOTA_PERCENT_MAX {
+        return Some(critical(
+            "quota-near",
+            name,
+            &format!("The store takes {percent} % of its quota."),
+            MAKE_SPACE,
+        ));
+    }
+    let grown = report.db_bytes.saturating_sub(facts.db_bytes_at_start) as f64;
+    let secs =
+        (report.quota_bytes - report.db_bytes) as f64 / grown * report.uptime_millis as f64 / 1000.;
+    let problem = format!(
+        "The store takes {percent} % of its quota. At its growth since the start, it is full in {:.1} hours.",
+        secs / 3600.
+    );
+    (percent >= TREND_FROM_PERCENT && secs < 7. * DAY_SECS)
+        .then(|| warning("quota-trend", name, &problem, MAKE_SPACE))
+}
+
+fn compaction(facts: &Facts<'_>) -> Option<Finding> {
+    let all = facts.usage.prefixes.first()?;
+    let old = all.revisions.saturating_sub(all.keys);
+    // A client such as Kubernetes may compact. A member only knows the times since its start.
+    let since_last = unix_millis() as f64 / 1000.
+        - facts
+            .now
+            .metrics
+            .sum("etcd_debugging_mvcc_db_compaction_last");
+    let is_recent = since_last.min(facts.now.report.uptime_millis as f64 / 1000.) < DAY_SECS;
+    let is_compacted =
+        facts.config.auto_compaction().is_some() || facts.view.compact_revision() > 0 && is_recent;
+    let problem = format!("The store holds {old} old revisions, and nothing compacts them.");
+    (old > OLD_REVISIONS_MAX && !is_compacted).then(|| {
+        warning(
+            "no-compaction",
+            CLUSTER,
+            &problem,
+            "Set --auto-compaction-retention=1h.",
+        )
+    })
+}

@@ -1,0 +1,29 @@
+//! Reads values from the member's own page of metrics.
+
+use sternpost_proto::sternpostpb::Timed;
+
+/// A page in Prometheus' text format.
+pub struct Samples(pub String);
+
+impl Samples {
+    /// The labels and the value of each series of a metric.
+    pub(crate) fn series(&self, name: &str) -> impl Iterator<Item = (&str, f64)> {
+        self.0.lines().filter_map(move |line| {
+            let (labels, value) = line.strip_prefix(name)?.rsplit_once(' ')?;
+            (labels.is_empty() || labels.starts_with('{')).then_some((labels, value.parse().ok()?))
+        })
+    }
+
+    /// The sum of all series of a metric.
+    pub(crate) fn sum(&self, name: &str) -> f64 {
+        self.series(name).map(|(_, value)| value).sum()
+    }
+
+    /// The totals of a histogram of seconds.
+    pub fn timed(&self, name: &str) -> Timed {
+        Timed {
+            count: self.sum(&format!("{name}_count")) as u64,
+            micros: (self.sum(&format!("{name}_sum")) * 1e6) as u64,
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! Finds the heaviest prefixes in bounded memory, by the algorithm of Misra and Gries.
+
+use crate::prefix;
+use std::collections::HashMap;
+
+/// A prefix stays if it has more than about 0.3 % of the weight of all keys.
+const PREFIXES_MAX: usize = 4096;
+
+/// Counts and weights by prefix.
+#[derive(Default)]
+pub struct FrequentPrefixes {
+    /// The number of keys, and their weight. Both are too low if `is_truncated`.
+    pub totals: HashMap<Box<[u8]>, (u64, u64)>,
+    pub is_truncated: bool,
+}
+
+impl FrequentPrefixes {
+    /// Counts a key for all its prefixes. A prefix is at least as heavy as its children, so it is
+    /// never dropped before them.
+    pub fn add(&mut self, key: &[u8], weight: u64) {
+        for prefix in prefix::of(key) {
+            match self.totals.get_mut(prefix) {
+                Some(total) => *total = (total.0 + 1, total.1 + weight),
+                None => drop(self.totals.insert(prefix.into(), (1, weight))),
+            }
+        }
+        if self.totals.len() > PREFIXES_MAX {
+            let mut weights: Vec<u64> = self.totals.values().map(|total| total.1).collect();
+            let median = *weights.select_nth_unstable(PREFIXES_MAX / 2).1;
+            self.totals.retain(|_, (_, weight)| {
+                *weight = weight.saturating_sub(median);
+                *weight > 0
+            });
+            self.is_truncated = true;
+        }
+    }
+
+    pub fn count(&self, prefix: &[u8]) -> u64 {
+        self.totals.get(prefix).map_or(0, |total| total.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_late_and_sparse_prefix_survives_many_others() {
+        let mut prefixes = FrequentPrefixes::default();
+        for number in 0..50_000 {
+            prefixes.add(format!("many/{number}/key").as_bytes(), 10);
+            if number > 25_000 && number % 100 == 0 {
+                prefixes.add(b"late/key", 10);
+            }
+            assert!(prefixes.totals.len() <= PREFIXES_MAX);
+        }
+        assert!(prefixes.is_truncated && prefixes.count(b"late/") > 200);
+        assert_eq!(prefixes.count(b"many/"), 50_000);
+    }
+}

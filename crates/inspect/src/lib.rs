@@ -1,0 +1,32 @@
+//! Shows operators what is inside a member. The server's service `Inspect` calls this crate.
+//!
+//! - [`Census`] counts the space by prefix. [`Usage`] repeats that in the background, and counts the
+//!   traffic by prefix and by client.
+//! - [`doctor`] turns a member's state into findings.
+//! - [`browse`] and [`history`] read keys for the [`console`].
+//!
+//! Memory is bounded whatever the keys and clients are. Keys are users' bytes: [`escape`] them before
+//! they become part of a text.
+
+mod browse;
+mod census;
+mod clients;
+pub mod console;
+pub mod doctor;
+mod frequent;
+mod gauges;
+mod prefix;
+mod usage;
+
+pub use browse::{browse, history};
+pub use census::Census;
+pub use clients::ClientMeter;
+pub use prefix::{escape, parent, range_of};
+pub use usage::Usage;
+
+/// The wall clock, in milliseconds since 1970.
+pub fn unix_millis() -> u64 {
+    std::time::UNIX_EPOCH
+        .elapsed()
+        .map_or(0, |time| time.as_millis() as u64)
+}

@@ -1,0 +1,116 @@
+//! Keys as a tree along `/`.
+
+use std::fmt::Write as _;
+
+/// Longer prefixes are counted only as part of their parents.
+const DEPTH_MAX: usize = 6;
+const BYTES_MAX: usize = 200;
+
+/// The prefixes that a key counts for, from the empty one on.
+pub(crate) fn of(key: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let slashes = key
+        .iter()
+        .take(BYTES_MAX)
+        .enumerate()
+        .filter(|(_, byte)| **byte == b'/');
+    std::iter::once(&key[..0]).chain(slashes.take(DEPTH_MAX).map(|(at, _)| &key[..=at]))
+}
+
+/// The next shorter prefix; `None` for the empty one.
+pub fn parent(prefix: &[u8]) -> Option<&[u8]> {
+    of(prefix.split_last()?.1).last()
+}
+
+/// The key and the range end that select all keys with a prefix.
+pub fn range_of(prefix: &[u8]) -> (Vec<u8>, Vec<u8>) {
+    let end = match prefix.iter().rposition(|byte| *byte != 0xff) {
+        Some(at) => [&prefix[..at], &[prefix[at] + 1]].concat(),
+        None => vec![0],
+    };
+    (
+        if prefix.is_empty() {
+            vec![0]
+        } else {
+            prefix.to_vec()
+        },
+        end,
+    )
+}
+
+/// The Kubernetes resource that is stored under a prefix.
+pub(crate) fn resource(prefix: &[u8]) -> Option<String> {
+    let path = escape(prefix.strip_prefix(b"/registry/")?.strip_suffix(b"/")?);
+    Some(match path.split('/').collect::<Vec<_>>()[..] {
+        ["minions"] => "nodes".to_owned(),
+        ["services", "specs"] => "services".to_owned(),
+        ["services", "endpoints"] => "endpoints".to_owned(),
+        [name] if name != "services" && !name.contains('.') => name.to_owned(),
+        [group, name] if group.contains('.') => format!("{name}.{group}"),
+        _ => return None,
+    })
+}
+
+/// Whether a prefix is a Kubernetes resource, or else a first path segment. These never overlap.
+pub(crate) fn is_group(prefix: &[u8]) -> bool {
+    match prefix.starts_with(b"/registry/") {
+        true => resource(prefix).is_some(),
+        false => prefix != b"/" && matches!(parent(prefix), Some(b"" | b"/")),
+    }
+}
+
+/// Bytes as text that is safe for terminals: control characters, direction marks and invalid UTF-8
+/// become escapes.
+pub fn escape(bytes: &[u8]) -> String {
+    let mut text = String::new();
+    for chunk in bytes.utf8_chunks() {
+        for letter in chunk.valid().chars() {
+            match letter {
+                '"' | '\'' => text.push(letter),
+                _ => text.extend(letter.escape_debug()),
+            }
+        }
+        for byte in chunk.invalid() {
+            let _ = write!(text, "\\x{byte:02x}");
+        }
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_key_is_in_one_group_at_most() {
+        for (key, expected) in [
+            ("/registry/pods/shop/a", "pods"),
+            ("/registry/services/specs/shop/a", "services"),
+            (
+                "/registry/cert-manager.io/orders/shop/a",
+                "orders.cert-manager.io",
+            ),
+            ("/apisix/routes/1", "/apisix/"),
+            ("service/db/leader", "service/"),
+            ("/flat", ""),
+        ] {
+            let groups = of(key.as_bytes()).filter(|prefix| is_group(prefix));
+            let names: String = groups
+                .map(|it| resource(it).unwrap_or(escape(it)))
+                .collect();
+            assert_eq!(names, expected);
+        }
+    }
+
+    #[test]
+    fn a_range_covers_its_prefix() {
+        assert_eq!(range_of(b""), (vec![0], vec![0]));
+        assert_eq!(range_of(b"a\xff").1, b"b");
+        assert_eq!(range_of(b"\xff").1, [0]);
+    }
+
+    #[test]
+    fn escaped_text_cannot_control_a_terminal() {
+        let key = ["ä'\x1b[2J\n\u{202e}\\".as_bytes(), b"\xff"].concat();
+        assert_eq!(escape(&key), r"ä'\u{1b}[2J\n\u{202e}\\\xff");
+    }
+}

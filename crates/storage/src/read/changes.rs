@@ -1,0 +1,73 @@
+//! Reads of the history for operators: the sizes of all changes, and the changes of one key.
+
+use super::view::ReadView;
+use crate::{
+    error::Fault,
+    ids::Revision,
+    mvcc::history,
+    schema::{
+        Family,
+        rows::{self, LogChange, VerRow},
+    },
+};
+use bytes::Bytes;
+use std::ops::ControlFlow;
+use sternpost_proto::mvccpb::KeyValue;
+
+/// Called with the key and the value length of each change; `Break` ends the walk.
+pub type VisitSize<'v> = dyn FnMut(&[u8], usize) -> ControlFlow<()> + 'v;
+
+impl ReadView {
+    /// Visits the changes from `from` to the revision `to`. Returns where to continue after a `Break`.
+    pub fn change_sizes(
+        &self,
+        from: Revision,
+        to: i64,
+        visit: &mut VisitSize<'_>,
+    ) -> Result<Option<Revision>, Fault> {
+        let mut next = None;
+        history::walk(self.snapshot(), from, to, &mut |revision, row| {
+            let flow = match row.change {
+                LogChange::Put { value, .. } => visit(row.key, value.len()),
+                LogChange::Delete => visit(row.key, 0),
+                LogChange::Bump => ControlFlow::Continue(()),
+            };
+            next = flow
+                .is_break()
+                .then(|| Revision::new(revision.main, revision.sub + 1));
+            Ok(flow)
+        })?;
+        Ok(next)
+    }
+
+    /// The last change of a key up to a revision, unless it is compacted. A deletion has version 0.
+    pub fn last_change(&self, key: &[u8], revision: i64) -> Result<Option<KeyValue>, Fault> {
+        if revision < self.compact_revision().max(1) {
+            return Ok(None);
+        }
+        let read = self.snapshot();
+        let mut current = None;
+        read.get(Family::Cur, key, &mut |row| {
+            current = Some(rows::decode_current(key, row).map(|(header, _)| header.modified));
+        })?;
+        if let Some(modified) = current.transpose()?.filter(|it| it.main <= revision) {
+            return history::version_at(read, modified).map(Some);
+        }
+        let (mut from, mut until) = (Vec::new(), Vec::new());
+        rows::put_ver_seek(&mut from, key, revision);
+        rows::put_ver_seek(&mut until, key, 0);
+        let versions = read.scan(Family::Ver, &from, Some(&until))?;
+        let Some((name, row)) = versions.item() else {
+            return Ok(None);
+        };
+        let (_, modified) = rows::split_ver_key(name)?;
+        Ok(Some(match rows::decode_ver(name, row)? {
+            VerRow::Live { .. } => history::version_at(read, modified)?,
+            VerRow::Tombstone => KeyValue {
+                key: Bytes::copy_from_slice(key),
+                mod_revision: modified.main,
+                ..KeyValue::default()
+            },
+        }))
+    }
+}

@@ -1,0 +1,196 @@
+//! Sternpost's own service `Inspect`. The crate `inspect` does the counting and checking.
+
+use crate::{
+    actor::Actor,
+    error::ApiError,
+    http::metrics_page,
+    read::{ReadClass, throttle::Throttle},
+    rpc::Methods,
+    services::Services,
+};
+use std::{sync::Arc, time::Duration};
+use sternpost_config::ConsoleMode;
+use sternpost_inspect::{
+    self as inspect, Census,
+    doctor::{self, Facts, Observation, Samples},
+};
+use sternpost_proto::sternpostpb as pb;
+use sternpost_storage::{ReadError, ReadView};
+use tonic::Status;
+
+/// How long a diagnosis observes the member.
+const OBSERVATION: Duration = Duration::from_secs(1);
+/// A count gives up its reader thread after this many steps. It ends there if the client has left.
+const STEPS_AT_ONCE: usize = 100;
+
+/// Adds the service's methods.
+pub fn add(methods: Methods, services: &Arc<Services>) -> Methods {
+    methods
+        .with("/sternpostpb.Inspect/Usage", services, usage)
+        .with("/sternpostpb.Inspect/Report", services, report)
+        .with("/sternpostpb.Inspect/Browse", services, browse)
+        .with("/sternpostpb.Inspect/History", services, history)
+        .with("/sternpostpb.Inspect/Session", services, session)
+}
+
+async fn usage(
+    services: Arc<Services>,
+    _: Actor,
+    request: pb::UsageRequest,
+) -> Result<pb::UsageResponse, Status> {
+    let has_census = services
+        .member
+        .usage
+        .as_ref()
+        .is_some_and(|it| it.census().is_some());
+    Ok(counts(&services, request.recount || !has_census).await?)
+}
+
+/// A new census or the last one, which is empty if there is none, with the traffic.
+async fn counts(services: &Services, recount: bool) -> Result<pb::UsageResponse, ApiError> {
+    let new = if recount {
+        Some(count(services).await?)
+    } else {
+        None
+    };
+    let Some(usage) = &services.member.usage else {
+        return Ok(new.unwrap_or_default());
+    };
+    new.iter().for_each(|new| usage.keep(new.clone()));
+    Ok(usage.with_traffic(new.or_else(|| usage.census()).unwrap_or_default()))
+}
+
+/// Counts this member's state. That needs no quorum, so that it also works in an outage.
+async fn count(services: &Services) -> Result<pb::UsageResponse, ApiError> {
+    let view = services.member.node.reads().view();
+    let mut census = Census::begin(&view);
+    loop {
+        let (reader, view) = (services.reader.clone(), view.clone());
+        let steps = move || {
+            let mut throttle = Throttle::new(&reader);
+            let result = (0..STEPS_AT_ONCE).find_map(|_| {
+                throttle.pause();
+                census.step(&view).transpose()
+            });
+            (census, result)
+        };
+        match services.reader.pool.run(ReadClass::Hashes, steps).await? {
+            (_, Some(result)) => return Ok(result?),
+            (same, None) => census = same,
+        }
+    }
+}
+
+async fn report(
+    services: Arc<Services>,
+    _: Actor,
+    request: pb::ReportRequest,
+) -> Result<pb::ReportResponse, Status> {
+    let mut diagnosis = None;
+    if request.diagnose {
+        let usage = counts(&services, request.recount).await?;
+        services.prober.probe_all().await;
+        diagnosis = Some((usage, on_reader(&services, |it| Ok(observe(it))).await?));
+        tokio::time::sleep(OBSERVATION).await;
+        services.prober.probe_all().await;
+    }
+    on_reader(&services, move |services| {
+        let (member, mut now) = (&services.member, observe(services));
+        let (config, view) = (&member.config, &member.node.reads().view());
+        if let Some((usage, before)) = &diagnosis {
+            let db_bytes_at_start = member.db_bytes_at_start;
+            now.report.findings = doctor::diagnose(&Facts {
+                config,
+                view,
+                before,
+                now: &now,
+                db_bytes_at_start,
+                usage,
+            })?;
+        }
+        if request.details {
+            now.report.metrics = now.metrics.0;
+            now.report.configuration = doctor::configuration(config);
+            now.report.log = sternpost_process::logging::recent_lines();
+        }
+        Ok(now.report)
+    })
+    .await
+}
+
+fn observe(services: &Services) -> Observation {
+    let member = &services.member;
+    let (view, metrics) = (member.node.reads().view(), Samples(metrics_page(services)));
+    let alarms = view.alarms().iter().map(|it| it.alarm().as_str_name());
+    let mut report = pb::ReportResponse {
+        cluster_id: member.identity.cluster_id,
+        member_id: member.identity.member_id,
+        leader: member.node.status().leadership.leader.unwrap_or(0),
+        revision: view.revision(),
+        keys: view.keys_total(),
+        db_bytes: member.node.reads().sizes().db_bytes,
+        quota_bytes: member.config.effective_quota_bytes().unwrap_or(0),
+        alarms: alarms.map(str::to_owned).collect(),
+        last_backup_unix_secs: member.metrics.backup.last_saved.get(),
+        uptime_millis: member.started.elapsed().as_millis() as u64,
+        requests: Some(metrics.timed("etcd_server_request_duration_seconds")),
+        log_syncs: Some(metrics.timed("etcd_disk_wal_fsync_duration_seconds")),
+        ..Default::default()
+    };
+    services.prober.states.describe(&view, &mut report);
+    Observation { report, metrics }
+}
+
+async fn browse(
+    services: Arc<Services>,
+    actor: Actor,
+    request: pb::BrowseRequest,
+) -> Result<pb::BrowseResponse, Status> {
+    let (key, end) = inspect::range_of(&request.prefix);
+    let view = permitted_view(&services, &actor, &key, &end).await?;
+    on_reader(&services, move |_| inspect::browse(&view, &request)).await
+}
+
+async fn history(
+    services: Arc<Services>,
+    actor: Actor,
+    request: pb::HistoryRequest,
+) -> Result<pb::HistoryResponse, Status> {
+    let view = permitted_view(&services, &actor, &request.key, b"").await?;
+    on_reader(&services, move |_| inspect::history(&view, &request)).await
+}
+
+async fn session(
+    services: Arc<Services>,
+    actor: Actor,
+    _: pb::SessionRequest,
+) -> Result<pb::SessionResponse, Status> {
+    let member = &services.member;
+    Ok(pb::SessionResponse {
+        user: actor.proposal_identity(|| member.node.reads().view())?.0,
+        is_admin: member.check_permission(&actor, |it| it.admin()).is_ok(),
+        console_writes: member.config.sternpost_console == ConsoleMode::Write,
+    })
+}
+
+/// The view for a linearizable read of a range, if the caller may read it.
+async fn permitted_view(
+    services: &Services,
+    actor: &Actor,
+    key: &[u8],
+    end: &[u8],
+) -> Result<Arc<ReadView>, ApiError> {
+    services.reader.read_index().await?;
+    let view = services.member.node.reads().view();
+    actor.check_permission(&view, |rights| rights.range(key, end))?;
+    Ok(view)
+}
+
+async fn on_reader<T: Send + 'static>(
+    services: &Arc<Services>,
+    read: impl FnOnce(&Services) -> Result<T, ReadError> + Send + 'static,
+) -> Result<T, Status> {
+    let shared = services.clone();
+    let read = move || read(&shared).map_err(ApiError::from);
+    Ok(services.reader.pool.run(ReadClass::Short, read).await??)
+}
