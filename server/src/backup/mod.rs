@@ -3,7 +3,6 @@
 //! One member does this, which `cluster::backup_duty` decides. The work has a thread of its own with
 //! low priority.
 //!
-//! - `plan` is the configuration.
 //! - `session` is one term of the duty: it opens the location and runs the tasks below. `failures`
 //!   reports their errors and delays the next attempts.
 //! - `snapshots` takes full backups. `archive` uploads increments, which `increments` cuts from the
@@ -12,12 +11,11 @@
 mod archive;
 mod failures;
 mod increments;
-mod plan;
 mod session;
 mod snapshots;
 mod times;
 
-pub use plan::BackupPlan;
+pub use sternpost_backup::BackupPlan;
 
 use crate::{cluster::Prober, read::Reader};
 use session::Session;

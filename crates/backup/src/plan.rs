@@ -1,10 +1,10 @@
 //! The flags for backups.
 
+use crate::{Location, Recipients, Schedule};
 use std::time::Duration;
-use sternpost_backup::{Location, Recipients, Schedule};
 use sternpost_config::Config;
 
-/// What to back up, when and where.
+/// When and where a server takes backups.
 #[derive(Clone, Debug)]
 pub struct BackupPlan {
     /// Where the backups are.
