@@ -172,6 +172,18 @@ impl Kubelet {
     }
 }
 
+impl Drop for Kubelet {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.dir.disable_cleanup(true);
+            eprintln!(
+                "the pods' logs and volumes are in {}",
+                self.dir.path().display()
+            );
+        }
+    }
+}
+
 fn expand(text: &str, variables: &[(&str, String)]) -> String {
     variables
         .iter()

@@ -64,23 +64,7 @@ fn the_api_server_accepts_the_chart() {
         );
     }
 
-    let password = || {
-        run(
-            &kubectl,
-            "get secret my-etcd -o jsonpath={.data.etcd-root-password}",
-        )
-    };
-    run(&helm, &format!("install my {chart}"));
-    let first = password();
-    run(&helm, &format!("upgrade my {chart}"));
-    run(&helm, "uninstall my");
-    run(&helm, &format!("install my {chart}"));
-    assert_eq!(
-        password(),
-        first,
-        "the password lasts as long as the volumes"
-    );
-
+    keeps_its_password(run, &helm, &kubectl);
     let manifests = Manifests::parse(&run(&helm, "get manifest my"));
     let ca = fs::read_to_string(ca).expect("the file exists");
     let kubelet = Kubelet::new(
@@ -99,5 +83,26 @@ fn the_api_server_accepts_the_chart() {
     assert!(
         pod.wait_ready(LIMIT),
         "a pod founds the cluster only after it has read the scale"
+    );
+}
+
+/// Leaves the release installed.
+fn keeps_its_password(run: impl Fn(&Path, &str) -> String, helm: &Path, kubectl: &Path) {
+    let chart = chart_dir();
+    let password = || {
+        run(
+            kubectl,
+            "get secret my-etcd -o jsonpath={.data.etcd-root-password}",
+        )
+    };
+    run(helm, &format!("install my {chart}"));
+    let first = password();
+    run(helm, &format!("upgrade my {chart}"));
+    run(helm, "uninstall my");
+    run(helm, &format!("install my {chart}"));
+    assert_eq!(
+        password(),
+        first,
+        "the password lasts as long as the volumes"
     );
 }

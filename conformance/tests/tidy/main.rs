@@ -256,7 +256,7 @@ fn files(dir: &Path) -> Vec<PathBuf> {
             .to_string_lossy()
             .into_owned();
         if name.starts_with('.')
-            || ["target", "bin", "data", "default.etcd"].contains(&name.as_str())
+            || ["target", "bin", "data", "default.etcd", "node_modules"].contains(&name.as_str())
         {
             continue;
         }

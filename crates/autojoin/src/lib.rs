@@ -8,7 +8,7 @@
 //!   in the member list, or until all others support it as the founder (`founding`).
 //! - A member runs a [`Supervisor`]. On the leader, it compares the answers with the member list and
 //!   the intended size (`size`), and makes the change that `sternpost_raft::roster` selects.
-//! - [`Redirects`] let members reach each other at new addresses before there is a leader.
+//! - [`PeerRoutes`] let members reach each other at new addresses before there is a leader.
 //! - [`Recovery`] is the operator's way out of a lost quorum.
 //!
 //! A process without data never takes the ID of an earlier member, because that member may have voted.
@@ -17,9 +17,10 @@ mod candidate;
 mod defaults;
 mod founding;
 mod recovery;
-mod redirects;
+mod routes;
 mod service;
 mod size;
+mod sole_voter;
 mod steps;
 mod supervisor;
 mod survey;
@@ -27,7 +28,7 @@ mod survey;
 pub use candidate::Candidate;
 pub use defaults::complete;
 pub use recovery::Recovery;
-pub use redirects::Redirects;
+pub use routes::PeerRoutes;
 pub use service::{JoinService, Restart};
 pub use steps::StepLog;
 pub use supervisor::Supervisor;

@@ -2,9 +2,10 @@
 //! On the leader, it also changes the membership.
 
 use crate::{
-    redirects::Redirects,
+    routes::PeerRoutes,
     service::{JoinService, Restart},
-    size::SizeSource,
+    size::{Size, SizeSource},
+    sole_voter::{self, Verdict},
     steps::StepLog,
     survey::{BUSY_PAUSE, Survey, Surveyor},
 };
@@ -36,7 +37,8 @@ pub struct Supervisor {
     node: RaftNode,
     surveyor: Surveyor,
     size: SizeSource,
-    redirects: Arc<Redirects>,
+    /// Connections to and from other members must obey these.
+    pub routes: Arc<PeerRoutes>,
     log: StepLog,
 }
 
@@ -46,22 +48,30 @@ impl Supervisor {
         config: &Config,
         node: RaftNode,
         tls: Arc<TlsDialer>,
-        redirects: Arc<Redirects>,
+        routes: Arc<PeerRoutes>,
         log: StepLog,
     ) -> Self {
+        if !is_sole_voter(&node) || config.force_new_cluster {
+            routes.open();
+        }
         Self {
             service: JoinService::new(config, Some(node.clone())),
             surveyor: Surveyor::new(config.sternpost_join.clone(), tls),
             size: SizeSource::new(config),
             config: config.clone(),
             node,
-            redirects,
+            routes,
             log,
         }
     }
 
     /// Runs until the future is dropped.
     pub async fn run(self: Arc<Self>) {
+        if !self.routes.are_open() && !self.has_current_data().await {
+            self.service.restart.send_replace(Some(Restart::Rejoin));
+            return;
+        }
+        self.routes.open();
         let mut silent_since = BTreeMap::new();
         let mut leadership = self.node.leadership();
         loop {
@@ -106,28 +116,18 @@ impl Supervisor {
             .expect("the service holds the sender")
     }
 
-    /// Waits until this member, which has applied its log, may serve clients. Only a sole voter waits:
-    /// its data may be a copy from before the cluster grew, and a new cluster must not keep its first
-    /// writes on one disk.
+    /// Waits until this member, which has applied its log, may serve clients. A new cluster must not
+    /// keep its first writes on one disk.
     pub async fn may_serve(&self) {
-        let is_sole = || self.node.members().iter().filter(|it| it.is_voter).count() == 1;
-        let begun = Instant::now();
-        while is_sole() && !self.config.force_new_cluster {
-            let survey = self.survey().await;
-            let leads_alone = is_sole() && self.node.status().leadership.leads;
-            if leads_alone && survey.statuses().any(|it| self.is_other_voter(it)) {
-                tracing::error!(
-                    "membership: the data is an older copy, from when this was the only member"
-                );
-                self.service.restart.send_replace(Some(Restart::Rejoin));
-            }
-            let is_new = self.node.reads().view().revision() <= 1;
-            let is_unsure = !survey.errors.is_empty() && begun.elapsed() < OTHERS_AWAITED;
-            let waits = (is_new || is_unsure)
-                && self.size.get(&survey).await.is_ok_and(|it| it.count() > 1);
-            if !waits && self.service.restart.borrow().is_none() {
-                return;
-            }
+        self.routes.opened().await;
+        while is_sole_voter(&self.node)
+            && self.node.reads().view().revision() <= 1
+            && self
+                .size
+                .get(&Survey::default())
+                .await
+                .is_ok_and(|it| it.count() > 1)
+        {
             sleep(BUSY_PAUSE).await;
         }
     }
@@ -167,21 +167,34 @@ impl Supervisor {
         survey
             .answers
             .retain(|_, it| ours.contains(&it.status.cluster_id));
-        self.redirects.update(&self.node.members(), &survey);
+        self.routes.update(&self.node.members(), &survey);
         if survey.answers.values().any(|it| it.has_removed_us) {
             self.service.restart.send_replace(Some(Restart::Rejoin));
         }
         survey
     }
 
-    fn is_other_voter(&self, peer: &PeerStatus) -> bool {
-        let id = peer.member_id;
-        let voters = peer.members.iter().filter(|it| !it.is_learner);
-        id != self.node.identity().member_id
-            && voters
-                .filter_map(|it| it.node.as_ref())
-                .any(|it| it.id == id)
-            && !self.node.reads().view().is_removed_member(MemberId(id))
+    /// The check of a sole voter's data.
+    async fn has_current_data(&self) -> bool {
+        let _ = self.node.leadership().wait_for(|it| it.leads).await;
+        let begun = Instant::now();
+        loop {
+            let survey = self.survey().await;
+            let size = self.size.get(&survey).await.map_or(1, Size::count);
+            let is_removed = |id| self.node.reads().view().is_removed_member(MemberId(id));
+            match sole_voter::check(&self.service.status(), &survey, size, is_removed) {
+                Verdict::OlderCopy => {
+                    tracing::error!(
+                        "membership: the data is an older copy, from when this was the only member"
+                    );
+                    return false;
+                }
+                Verdict::Unknown if begun.elapsed() < OTHERS_AWAITED => sleep(BUSY_PAUSE).await,
+                Verdict::Unknown | Verdict::Current => {
+                    return self.service.restart.borrow().is_none();
+                }
+            }
+        }
     }
 
     async fn surplus(&self, survey: &Survey) -> Vec<u64> {
@@ -256,6 +269,12 @@ impl Supervisor {
         }
         taken.is_ok()
     }
+}
+
+/// Whether this member is the only voter.
+fn is_sole_voter(node: &RaftNode) -> bool {
+    let voters = node.members().into_iter().filter(|it| it.is_voter);
+    voters.map(|it| it.id).eq([node.identity().member_id])
 }
 
 fn live_peer(status: &PeerStatus) -> LivePeer {

@@ -19,7 +19,7 @@ app.kubernetes.io/component: etcd
 {{- define "sternpost.labels" -}}
 {{- $root := first . -}}
 {{- $labels := merge (include "sternpost.selector" $root | fromYaml) (last .) $root.Values.commonLabels -}}
-{{- tpl (set $labels "app.kubernetes.io/managed-by" $root.Release.Service | toJson) $root -}}
+{{- tpl (set $labels "app.kubernetes.io/managed-by" $root.Release.Service | toYaml) $root | fromYaml | toJson -}}
 {{- end -}}
 
 {{/* Takes the root context, a suffix of the name, and further labels. */}}

@@ -9,7 +9,7 @@ use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
     task::{Context, Poll, ready},
 };
-use sternpost_autojoin::Redirects;
+use sternpost_autojoin::PeerRoutes;
 use sternpost_config::{Config, Url};
 use sternpost_raft::peer::{Connection, Dial, GrpcTransport};
 use sternpost_tls::TlsDialer;
@@ -26,12 +26,12 @@ pub fn transport(
     config: &Config,
     metrics: &Metrics,
     tls: Arc<TlsDialer>,
-    redirects: Option<Arc<Redirects>>,
+    routes: Option<Arc<PeerRoutes>>,
 ) -> GrpcTransport {
     let dial = CountedDial {
         traffic: metrics.traffic.clone(),
         tls,
-        redirects,
+        routes,
     };
     GrpcTransport::new(Arc::new(dial), config.election_timeout)
 }
@@ -39,17 +39,20 @@ pub fn transport(
 /// Opens connections and counts the bytes for each URL.
 struct CountedDial {
     traffic: Arc<Traffic>,
-    redirects: Option<Arc<Redirects>>,
+    routes: Option<Arc<PeerRoutes>>,
     tls: Arc<TlsDialer>,
 }
 
 impl Dial for CountedDial {
     fn dial<'a>(&'a self, url: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {
         Box::pin(async move {
-            let route = self.redirects.clone().map(|redirects| Route {
-                target: redirects.get(url),
+            if let Some(routes) = &self.routes {
+                routes.opened().await;
+            }
+            let route = self.routes.clone().map(|routes| Route {
+                target: routes.redirect(url),
                 listed: url.to_owned(),
-                redirects,
+                routes,
             });
             let target = route.as_ref().and_then(|route| route.target.as_deref());
             let inner = match Url::parse(target.unwrap_or(url)) {
@@ -104,7 +107,7 @@ struct Counted {
 
 /// The redirect that was in effect when a connection was opened.
 struct Route {
-    redirects: Arc<Redirects>,
+    routes: Arc<PeerRoutes>,
     listed: String,
     target: Option<String>,
 }
@@ -117,7 +120,7 @@ impl AsyncRead for Counted {
     ) -> Poll<io::Result<()>> {
         // Another member may have the old address now, and would keep the connection open.
         if let Some(route) = &self.route
-            && route.redirects.get(&route.listed) != route.target
+            && route.routes.redirect(&route.listed) != route.target
         {
             return Poll::Ready(Err(io::Error::other("the member's address has changed")));
         }
@@ -174,6 +177,7 @@ mod tests {
 
     fn dial() -> CountedDial {
         CountedDial {
+            routes: None,
             traffic: Arc::default(),
             tls: Arc::new(TlsDialer::of_client(ClientFiles::default()).unwrap()),
         }

@@ -9,7 +9,7 @@ use axum::{BoxError, Router, body::Body};
 use bytes::Bytes;
 use http::{Request, Response};
 use std::sync::Arc;
-use sternpost_autojoin::Supervisor;
+use sternpost_autojoin::{PeerRoutes, Supervisor};
 use sternpost_proto::internal::duties_server::DutiesServer;
 use tower::Service as _;
 
@@ -21,6 +21,7 @@ const FROM: &str = "sternpost-from";
 pub struct PeerServices {
     router: Router,
     metrics: Metrics,
+    routes: Option<Arc<PeerRoutes>>,
 }
 
 impl PeerServices {
@@ -35,6 +36,7 @@ impl PeerServices {
         Self {
             router: services.into_axum_router(),
             metrics: member.metrics.clone(),
+            routes: supervisor.map(|it| it.routes.clone()),
         }
     }
 
@@ -44,6 +46,15 @@ impl PeerServices {
         B: http_body::Body<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Into<BoxError>,
     {
+        let is_isolated = self.routes.as_ref().is_some_and(|it| !it.are_open());
+        if is_isolated
+            && !request
+                .uri()
+                .path()
+                .starts_with("/sternpost.internal.Join/")
+        {
+            return tonic::Status::unavailable("it has just started").into_http();
+        }
         let caller = request.headers().get(FROM).and_then(|id| id.to_str().ok());
         let caller = caller.and_then(|id| u64::from_str_radix(id, 16).ok());
         let bytes = self

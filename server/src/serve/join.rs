@@ -9,7 +9,7 @@ use crate::{
 use axum::{Router, routing::get};
 use http::{StatusCode, header::CONTENT_TYPE};
 use std::{io, ops::ControlFlow, sync::Arc};
-use sternpost_autojoin::{Candidate, Redirects, StepLog, Supervisor};
+use sternpost_autojoin::{Candidate, PeerRoutes, StepLog, Supervisor};
 use sternpost_config::Config;
 use sternpost_datadir::bootstrap::VacantDir;
 use sternpost_raft::{Bootstrap, RaftNode};
@@ -18,8 +18,8 @@ use tokio::{runtime::Handle, signal::unix::SignalKind};
 
 /// The state that is needed before the node is open.
 pub struct AutoJoin {
-    /// The current addresses of members that have moved.
-    pub redirects: Arc<Redirects>,
+    /// Whether and where the other members are reached.
+    pub routes: Arc<PeerRoutes>,
     /// The identity of a new member.
     pub bootstrap: Option<Bootstrap>,
     log: StepLog,
@@ -34,7 +34,7 @@ impl AutoJoin {
         metrics: &Metrics,
     ) -> Result<ControlFlow<SignalKind, Option<Self>>, String> {
         let mut join = Self {
-            redirects: Arc::default(),
+            routes: Arc::default(),
             bootstrap: None,
             log: StepLog::default(),
         };
@@ -64,7 +64,7 @@ impl AutoJoin {
             config,
             node.clone(),
             tls.outgoing.clone(),
-            self.redirects,
+            self.routes,
             self.log,
         ))
     }

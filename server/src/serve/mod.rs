@@ -181,8 +181,8 @@ fn serve(mut config: Config) -> Result<ExitReason, String> {
     let sockets = Sockets::bind(&config, &tls)?;
     let dir = DataDir::open(&config)?;
     bootstrap::discover(&mut config, &dir)?;
-    let redirects = join.as_ref().map(|join| join.redirects.clone());
-    let members = cluster::transport(&config, &metrics, tls.outgoing.clone(), redirects);
+    let routes = join.as_ref().map(|join| join.routes.clone());
+    let members = cluster::transport(&config, &metrics, tls.outgoing.clone(), routes);
     report::starting(&config, &dir);
     start_engine_threads();
     let role = Arc::new(MemberRole::default());

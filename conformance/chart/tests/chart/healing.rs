@@ -57,6 +57,15 @@ fn a_copy_from_before_the_cluster_grew_serves_nothing() {
         set.until("the copy is retired", |set| {
             set.volume(0).join("data/retired").exists()
         });
+        // It has elected itself, and must not have followed the real leader with those entries.
+        let log = set.log(0);
+        let (_, isolated) = log
+            .split_once("the data is an older copy")
+            .expect("it is detected");
+        let (isolated, _) = isolated
+            .split_once("restarting to join")
+            .expect("it restarts");
+        assert!(!isolated.contains(r#""leader":"#), "{isolated}");
         ledger.check(set);
     });
 }

@@ -1,21 +1,41 @@
-//! The current addresses of members whose listed peer URLs are out of date.
+//! Whether, and at which addresses, consensus reaches the other members.
 //!
 //! If all members restart with new addresses, they need a leader to publish them, and the addresses
-//! to elect a leader. So connections follow these redirects until the member list is updated.
+//! to elect a leader. So connections follow redirects until the member list is updated.
 
 use crate::survey::Survey;
 use parking_lot::RwLock;
 use std::collections::BTreeMap;
 use sternpost_raft::roster::{ListedMember, parked_url};
+use tokio::sync::SetOnce;
 
-/// Maps listed URLs to current ones.
+/// Shared by the supervisor and the connections to other members.
 #[derive(Debug, Default)]
-pub struct Redirects(RwLock<BTreeMap<String, String>>);
+pub struct PeerRoutes {
+    /// Maps listed URLs to current ones.
+    redirects: RwLock<BTreeMap<String, String>>,
+    open: SetOnce<()>,
+}
 
-impl Redirects {
+impl PeerRoutes {
     /// The URL to dial instead of a listed one, if its member has moved.
-    pub fn get(&self, listed: &str) -> Option<String> {
-        self.0.read().get(listed).cloned()
+    pub fn redirect(&self, listed: &str) -> Option<String> {
+        self.redirects.read().get(listed).cloned()
+    }
+
+    /// Whether consensus may talk to other members. A sole voter is isolated until `sole_voter` has
+    /// checked its data.
+    pub fn are_open(&self) -> bool {
+        self.open.initialized()
+    }
+
+    /// Waits until they are open.
+    pub async fn opened(&self) {
+        self.open.wait().await;
+    }
+
+    pub(crate) fn open(&self) {
+        let _already = self.open.set(());
     }
 
     pub(crate) fn update(&self, members: &[ListedMember], survey: &Survey) {
@@ -33,6 +53,6 @@ impl Redirects {
                 );
             }
         }
-        *self.0.write() = redirects;
+        *self.redirects.write() = redirects;
     }
 }

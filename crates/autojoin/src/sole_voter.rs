@@ -1,0 +1,86 @@
+//! Checks whether a member that restarts as the only voter has a copy from before its cluster grew.
+//!
+//! Consensus can't tell, because such a member knows no voter to ask. It elects itself, possibly in a
+//! term that it has led before, and writes other entries under the same term and index. So it must not
+//! exchange any entry with other members until this check has passed.
+
+use crate::survey::Survey;
+use sternpost_proto::internal::PeerStatus;
+
+/// The result of one survey.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    Current,
+    Unknown,
+    OlderCopy,
+}
+
+/// `own` must have applied its whole log. `is_removed` looks at that state.
+pub fn check(
+    own: &PeerStatus,
+    survey: &Survey,
+    size: u64,
+    is_removed: impl Fn(u64) -> bool,
+) -> Verdict {
+    let others = survey
+        .statuses()
+        .filter(|it| it.member_id != own.member_id && !is_removed(it.member_id));
+    let voters = |peer: &PeerStatus| peer.members.iter().filter(|it| !it.is_learner).count();
+    // A second voter alone proves nothing: a learner can receive its promotion before the leader
+    // has written it.
+    let is_ahead = |it: &PeerStatus| it.leads || it.revision > own.revision || voters(it) > 2;
+    let mut voting = others.filter(|it| {
+        it.members.iter().any(|member| {
+            !member.is_learner
+                && member
+                    .node
+                    .as_ref()
+                    .is_some_and(|node| node.id == it.member_id)
+        })
+    });
+    if voting.clone().any(is_ahead) {
+        Verdict::OlderCopy
+    } else if voting.next().is_some() || size > 1 && !survey.errors.is_empty() {
+        Verdict::Unknown
+    } else {
+        Verdict::Current
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use sternpost_proto::internal::{ClusterMember, Node};
+
+    #[test]
+    fn only_committed_changes_prove_an_older_copy() {
+        let own = PeerStatus {
+            member_id: 1,
+            revision: 7,
+            ..PeerStatus::default()
+        };
+        for (voters, revision, is_removed, expected) in [
+            (1, 7, false, Verdict::Current),
+            (2, 7, false, Verdict::Unknown),
+            (2, 8, false, Verdict::OlderCopy),
+            (3, 1, false, Verdict::OlderCopy),
+            (3, 8, true, Verdict::Current),
+        ] {
+            let member = |id| ClusterMember {
+                node: Some(Node {
+                    id,
+                    ..Node::default()
+                }),
+                is_learner: id > voters,
+            };
+            let mut survey = Survey::default();
+            survey.answers.entry(2).or_default().status = PeerStatus {
+                member_id: 2,
+                revision,
+                members: [1, 2, 3].map(member).into(),
+                ..PeerStatus::default()
+            };
+            assert_eq!(check(&own, &survey, 3, |_| is_removed), expected);
+        }
+    }
+}
