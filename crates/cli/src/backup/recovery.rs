@@ -19,27 +19,35 @@ use tokio::runtime::Runtime;
 /// Flags that select a moment.
 #[derive(Args, Debug, Default)]
 pub struct MomentFlags {
-    /// The state at this revision; by default the newest one that is archived
-    #[arg(long, value_name = "REVISION", conflicts_with = "at_time",
-        value_parser = clap::value_parser!(i64).range(1..))]
-    at_revision: Option<i64>,
-    /// The state at this time, such as 2026-12-24T10:15:00Z
+    /// The state at this revision, or "latest" for the newest one that is archived [default: latest]
+    #[arg(long, value_name = "REVISION", conflicts_with = "at_time", value_parser = revision)]
+    at_revision: Option<Moment>,
+    /// The state at this time, such as 2026-12-24T10:15:00Z, or "latest"
     #[arg(long, value_name = "TIME", value_parser = time)]
-    at_time: Option<DateTime<Utc>>,
+    at_time: Option<Moment>,
 }
 
 impl MomentFlags {
     /// The moment; `None` if no flag is set.
     pub fn moment(&self) -> Option<Moment> {
-        let revision = self.at_revision.map(Moment::Revision);
-        revision.or_else(|| self.at_time.map(Moment::Time))
+        self.at_revision.or(self.at_time)
     }
 }
 
-fn time(text: &str) -> Result<DateTime<Utc>, String> {
-    let time = DateTime::parse_from_rfc3339(text.trim());
-    let time = time.map_err(|_| "write a time with its zone, such as 2026-12-24T10:15:00Z");
-    Ok(time?.with_timezone(&Utc))
+fn revision(text: &str) -> Result<Moment, &'static str> {
+    match text.parse() {
+        Ok(revision @ 1..) => Ok(Moment::Revision(revision)),
+        _ if text == "latest" => Ok(Moment::Latest),
+        _ => Err("write a revision from 1 on, or latest"),
+    }
+}
+
+fn time(text: &str) -> Result<Moment, &'static str> {
+    match DateTime::parse_from_rfc3339(text.trim()) {
+        Ok(time) => Ok(Moment::Time(time.with_timezone(&Utc))),
+        Err(_) if text == "latest" => Ok(Moment::Latest),
+        Err(_) => Err("write a time with its zone, such as 2026-12-24T10:15:00Z"),
+    }
 }
 
 /// The flag for encrypted backups.
@@ -194,7 +202,11 @@ mod tests {
     #[test]
     fn a_time_has_a_zone() {
         let utc = time("2026-12-24T11:15:00+01:00").unwrap();
-        assert_eq!(utc.to_rfc3339(), "2026-12-24T10:15:00+00:00");
+        assert_eq!(utc.to_string(), "2026-12-24T10:15:00Z");
+        assert_eq!(
+            [time("latest"), revision("latest")],
+            [Ok(Moment::Latest); 2]
+        );
         assert!(time("2026-12-24 10:15").unwrap_err().contains("zone"));
     }
 
