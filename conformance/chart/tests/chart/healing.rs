@@ -71,6 +71,26 @@ fn a_copy_from_before_the_cluster_grew_serves_nothing() {
 }
 
 #[test]
+fn one_restored_volume_brings_the_cluster_back() {
+    StatefulSet::run(|set| {
+        set.install("");
+        set.roll_out();
+        for command in [
+            "etcdctl --dial-timeout=20s role add restored",
+            "sternpost backup save --url /tmp/backups",
+            "sternpost snapshot restore /tmp/backups --data-dir /bitnami/etcd/data",
+        ] {
+            let (succeeded, log) = set.exec(command);
+            assert!(succeeded, "{log}");
+        }
+        (0..3).for_each(|pod| set.wipe(pod));
+        fs::rename(set.kubelet.dir("claims/data-job"), set.volume(0)).expect("the volume is empty");
+        Ledger::start(set).check(set);
+        assert!(set.exec("etcdctl --dial-timeout=20s role get restored").0);
+    });
+}
+
+#[test]
 fn a_partition_during_a_replacement_loses_nothing() {
     with_release("", |set, ledger| {
         for (_, mut random) in rounds(30) {

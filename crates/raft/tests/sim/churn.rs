@@ -72,7 +72,7 @@ impl World {
     }
 
     /// Starts a future member, which waits for messages from the leader.
-    fn join(&mut self, id: u64) {
+    pub fn join(&mut self, id: u64) {
         let rate = self.clock_rate();
         self.members.insert(id, Member::new(id, &[], rate));
         let at = self.now + self.chance.between(0, 2_000_000);

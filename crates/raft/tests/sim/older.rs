@@ -129,12 +129,26 @@ impl World {
                 "member {id} got an older copy back a minute ago, and is neither removed nor caught up"
             ));
         }
+        if self.now > since + PATIENCE / 2 {
+            self.start_added_members();
+        }
         if found_out {
             self.remove_older(id);
         } else if self.now > since + STARTS_WITHIN / 2 {
             self.wait_for_voters(id);
         }
         Ok(true)
+    }
+
+    /// A voter whose addition is not committed counts for the quorum, so the operator has to start it.
+    fn start_added_members(&mut self) {
+        let nodes = self.members.values().filter_map(Member::node);
+        let mut listed = nodes.flat_map(|node| node.members()).map(|it| it.id);
+        if let Some(id) =
+            listed.find(|id| !self.members.contains_key(id) && !self.committed.has_removed(*id))
+        {
+            self.join(id);
+        }
     }
 
     /// Pauses the member while another voter is still opening its data. A copy can't be detected by

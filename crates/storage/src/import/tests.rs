@@ -62,6 +62,9 @@ fn copy_resumed(view: &Arc<ReadView>, rows: usize, bump: Option<i64>) -> Store {
     fill(&mut interrupted, view, rows);
     interrupted.flush().unwrap();
     drop(interrupted);
+    let last = rows_of(view).into_iter().take(rows).next_back();
+    let last = last.map(|(key, _)| i64::from_be_bytes(*key.first_chunk().unwrap()));
+    assert_eq!(Importer::on(backend.clone()).unwrap().kept(), last);
     copy_on(backend, view, bump)
 }
 
