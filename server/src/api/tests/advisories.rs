@@ -100,6 +100,7 @@ async fn ghsa_q8m4_xhhv_38mg_no_method_serves_who_has_no_token() {
             "LeaseTimeToLive",
             "LeaseLeases",
             "LeaseKeepAlive",
+            "Session",
         ];
         let name = path.rsplit('/').next().unwrap();
         if for_any_user.contains(&name) {

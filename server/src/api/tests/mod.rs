@@ -323,7 +323,7 @@ async fn every_method_has_a_name_that_etcd_knows_and_stands_once() {
     let all = paths.len();
     paths.sort_unstable();
     paths.dedup();
-    assert_eq!((paths.len(), all), (52, 52));
+    assert_eq!((paths.len(), all), (57, 57));
     bench.stop().await;
 }
 
