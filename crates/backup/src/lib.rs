@@ -32,6 +32,7 @@ mod moment;
 mod name;
 mod partial;
 mod plan;
+mod recorded_upload;
 mod replay;
 mod repository;
 mod retention;

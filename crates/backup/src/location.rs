@@ -2,6 +2,7 @@
 
 use crate::{
     credentials::{self, Provider, variable},
+    recorded_upload::Bucket,
     s3::{self, S3Options},
 };
 use object_store::{
@@ -12,6 +13,30 @@ use std::{fs::DirBuilder, os::unix::fs::DirBuilderExt as _, sync::Arc};
 
 /// The forms of a location, for errors.
 const FORMS: &str = "a directory, file:///DIRECTORY, s3://BUCKET/FOLDER, gs://BUCKET/FOLDER or az://CONTAINER/FOLDER";
+
+/// An open store.
+pub(crate) struct Store {
+    pub(crate) objects: Arc<dyn ObjectStore>,
+    /// The same store, if it keeps unfinished uploads forever. Azure deletes them after a week.
+    pub(crate) bucket: Option<Arc<dyn Bucket>>,
+}
+
+impl Store {
+    fn plain(objects: impl ObjectStore) -> Self {
+        Self {
+            objects: Arc::new(objects),
+            bucket: None,
+        }
+    }
+
+    fn bucket(bucket: impl Bucket) -> Self {
+        let bucket = Arc::new(bucket);
+        Self {
+            objects: bucket.clone(),
+            bucket: Some(bucket),
+        }
+    }
+}
 
 /// A parsed URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,7 +103,7 @@ impl Location {
 
     /// Opens the store. Returns it with the folder inside of it. `create` creates a missing
     /// directory. Credentials and endpoints come from the variables of each provider.
-    pub(crate) fn open(&self, create: bool) -> Result<(Arc<dyn ObjectStore>, Path), String> {
+    pub(crate) fn open(&self, create: bool) -> Result<(Store, Path), String> {
         let text = |error: object_store::Error| error.to_string();
         match self {
             Self::Directory(directory) => {
@@ -93,7 +118,7 @@ impl Location {
                     return Err(format!("{directory}: there is no such directory"));
                 }
                 let store = LocalFileSystem::new_with_prefix(directory).map_err(text)?;
-                Ok((Arc::new(store.with_fsync(true)), Path::default()))
+                Ok((Store::plain(store.with_fsync(true)), Path::default()))
             }
             Self::Bucket {
                 provider,
@@ -102,17 +127,17 @@ impl Location {
                 options,
             } => {
                 let check = || credentials::check(*provider, |name| variable(name).is_some());
-                let store: Arc<dyn ObjectStore> = match provider {
-                    Provider::S3 => Arc::new(s3::open(bucket, options)?),
+                let store = match provider {
+                    Provider::S3 => Store::bucket(s3::open(bucket, options)?),
                     Provider::Google => {
                         check()?;
                         let store = GoogleCloudStorageBuilder::from_env().with_bucket_name(bucket);
-                        Arc::new(store.build().map_err(text)?)
+                        Store::bucket(store.build().map_err(text)?)
                     }
                     Provider::Azure => {
                         check()?;
                         let store = MicrosoftAzureBuilder::from_env().with_container_name(bucket);
-                        Arc::new(store.build().map_err(text)?)
+                        Store::plain(store.build().map_err(text)?)
                     }
                 };
                 Ok((store, Path::from(folder.as_str())))

@@ -8,6 +8,7 @@ use crate::{
     location::Location,
     name::{Backup, Name},
     partial,
+    recorded_upload::{Bucket, UploadTarget},
     retention::{self, Incomplete, UPLOAD_SECS_MAX},
     upload::Upload,
 };
@@ -28,12 +29,15 @@ const DOWNLOADS_AT_ONCE: usize = 16;
 const READ_BYTES: usize = 1 << 20;
 /// Follows the name of a backup in the name of its description.
 const DESCRIPTION: &str = ".json";
+/// Follows the name of a backup in the name of the object with the ID of its upload.
+const UPLOAD_RECORD: &str = ".upload";
 /// Digits of a cluster ID.
 const CLUSTER_DIGITS: usize = 16;
 
 /// An open location.
 pub struct Repository {
     store: Arc<dyn ObjectStore>,
+    bucket: Option<Arc<dyn Bucket>>,
     folder: Path,
     location: Location,
     keys: Keys,
@@ -64,7 +68,8 @@ impl Repository {
     fn of(location: &Location, create: bool) -> Result<Self, String> {
         let (store, folder) = location.open(create)?;
         Ok(Self {
-            store,
+            store: store.objects,
+            bucket: store.bucket,
             folder,
             location: location.clone(),
             keys: Keys::default(),
@@ -89,7 +94,7 @@ impl Repository {
         let mut fulls: BTreeMap<(i64, String, Name), (Option<u64>, bool)> = BTreeMap::new();
         while let Some(object) = objects.next().await {
             let object = object.map_err(text)?;
-            let Some((cluster, name, is_description)) = self.parse(&object.location) else {
+            let Some((cluster, name, suffix)) = self.parse(&object.location) else {
                 continue;
             };
             let bytes = object.size;
@@ -102,9 +107,10 @@ impl Repository {
                 continue;
             }
             let entry = fulls.entry((name.unix_secs, cluster, name)).or_default();
-            match is_description {
-                true => entry.1 = true,
-                false => entry.0 = Some(bytes),
+            match suffix {
+                DESCRIPTION => entry.1 = true,
+                UPLOAD_RECORD => {}
+                _ => entry.0 = Some(bytes),
             }
         }
         for ((_, cluster, name), (bytes, is_described)) in fulls {
@@ -123,11 +129,22 @@ impl Repository {
 
     /// Starts the upload of a snapshot. [`Self::describe_upload`] completes the backup.
     pub async fn upload(&self, cluster: &str, name: Name) -> Result<Upload, String> {
-        let target = self.path(cluster, &name.to_string());
-        let upload = self.store.put_multipart(&target).await.map_err(text)?;
         let cipher = self.keys.recipients.as_ref().map(Recipients::cipher);
         let cipher = cipher.transpose().map_err(|error| error.to_string())?;
-        Ok(Upload::new(upload, cipher))
+        let file = self.path(cluster, &name.to_string());
+        let upload = match self.upload_target(cluster, &name) {
+            Some(target) => target.begin().await,
+            None => self.store.put_multipart(&file).await,
+        };
+        Ok(Upload::new(upload.map_err(text)?, cipher))
+    }
+
+    fn upload_target(&self, cluster: &str, name: &Name) -> Option<UploadTarget> {
+        Some(UploadTarget {
+            bucket: self.bucket.clone()?,
+            file: self.path(cluster, &name.to_string()),
+            record: self.path(cluster, &format!("{name}{UPLOAD_RECORD}")),
+        })
     }
 
     /// Writes the description of a snapshot that was uploaded.
@@ -287,6 +304,9 @@ impl Repository {
             self.remove(&old.cluster, &old.name.to_string()).await?;
         }
         for left in retention::interrupted(&found.incomplete, now.timestamp()) {
+            if let Some(target) = self.upload_target(&left.cluster, &left.name) {
+                target.abort_recorded().await.map_err(text)?;
+            }
             self.delete(&left.cluster, &left.name).await?;
         }
         if let Location::Directory(directory) = &self.location {
@@ -300,9 +320,10 @@ impl Repository {
     /// Deletes a backup. The description goes first: an interrupted deletion leaves an incomplete
     /// backup.
     async fn delete(&self, cluster: &str, name: &Name) -> Result<(), String> {
-        self.remove(cluster, &format!("{name}{DESCRIPTION}"))
-            .await?;
-        self.remove(cluster, &name.to_string()).await
+        for suffix in [DESCRIPTION, "", UPLOAD_RECORD] {
+            self.remove(cluster, &format!("{name}{suffix}")).await?;
+        }
+        Ok(())
     }
 
     async fn remove(&self, cluster: &str, name: &str) -> Result<(), String> {
@@ -316,8 +337,8 @@ impl Repository {
         self.folder.clone().join(cluster).join(name)
     }
 
-    /// The cluster and the name of a backup's object, and whether it is the description.
-    fn parse(&self, path: &Path) -> Option<(String, Name, bool)> {
+    /// The cluster, the name and the suffix of a backup's object.
+    fn parse(&self, path: &Path) -> Option<(String, Name, &'static str)> {
         let parts: Vec<_> = path.prefix_match(&self.folder)?.collect();
         let [cluster, name] = &parts[..] else {
             return None;
@@ -326,11 +347,12 @@ impl Repository {
         let is_cluster = cluster.len() == CLUSTER_DIGITS
             && cluster.bytes().all(|digit| digit.is_ascii_hexdigit());
         let name = name.as_ref();
-        let stem = name.strip_suffix(DESCRIPTION);
-        let parsed: Name = stem.unwrap_or(name).parse().ok()?;
-        // Increments have no description.
-        (is_cluster && (parsed.is_full() || stem.is_none()))
-            .then(|| (cluster.to_owned(), parsed, stem.is_some()))
+        let mut suffixes = [DESCRIPTION, UPLOAD_RECORD, ""].into_iter();
+        let (stem, suffix) = suffixes.find_map(|it| Some((name.strip_suffix(it)?, it)))?;
+        let parsed: Name = stem.parse().ok()?;
+        // An increment is a single object.
+        (is_cluster && (parsed.is_full() || suffix.is_empty()))
+            .then(|| (cluster.to_owned(), parsed, suffix))
     }
 }
 

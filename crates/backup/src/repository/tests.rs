@@ -151,3 +151,40 @@ async fn retention_keeps_exactly_the_newest_of_300_backups() {
     assert_eq!(fs::read_dir(&cluster).unwrap().count(), expected.len());
     assert!(expected.iter().all(|file| cluster.join(file).exists()));
 }
+
+#[tokio::test]
+async fn the_parts_of_a_killed_upload_are_deleted_a_day_later() {
+    use object_store::{memory::InMemory, multipart::MultipartStore as _};
+    let bucket = Arc::new(InMemory::new());
+    let backups = Repository {
+        store: bucket.clone(),
+        bucket: Some(bucket.clone()),
+        folder: Path::default(),
+        location: Location::parse("s3://bucket").unwrap(),
+        keys: Keys::default(),
+    };
+    let mut finished = backups.upload(CLUSTER, name(1)).await.unwrap();
+    finished.send("data".into()).await.unwrap();
+    finished.finish().await.unwrap();
+    let saved = backups.describe_upload(name(1), &description(4)).await;
+    saved.unwrap();
+    backups
+        .upload(CLUSTER, name(2))
+        .await
+        .unwrap()
+        .abort()
+        .await;
+    assert_eq!(bucket.list(None).count().await, 2, "no record is left");
+
+    drop(backups.upload(CLUSTER, name(3)).await.unwrap());
+    let target = backups.upload_target(CLUSTER, &name(3)).unwrap();
+    let id = backups.read(&target.record).await.unwrap();
+    let id = String::from_utf8(id.into()).unwrap();
+    for (now, is_open) in [(UPLOAD_SECS_MAX, true), (UPLOAD_SECS_MAX + 4, false)] {
+        let now = chrono::DateTime::from_timestamp(now, 0).unwrap();
+        assert_eq!(backups.prune(None, 1, now).await.unwrap(), []);
+        let part = bucket.put_part(&target.file, &id, 0, "part".into()).await;
+        assert_eq!(part.is_ok(), is_open);
+    }
+    assert_eq!(bucket.list(None).count().await, 2, "no record is left");
+}
