@@ -120,6 +120,8 @@ async fn extracted(tool: &BackupTool, url: &str, target: &Target) {
         .filter(|(key, _)| key.starts_with(prefix.as_bytes()))
         .count();
     assert_eq!(printed.lines().count(), count);
+    let without_flag = [&words[..2], &words[3..]].concat();
+    assert_eq!(tool.done(&without_flag), printed);
     let into = [&words[..], &["--into", target.endpoint()]].concat();
     let planned = tool.done(&into);
     assert!(

@@ -24,11 +24,14 @@ use sternpost_proto::mvccpb::KeyValue;
 Examples:
   {bin} backup extract --url /backups/etcd --prefix /registry/deployments/shop/
   {bin} backup extract --url /backups/etcd --prefix /config/ --at-time 2026-12-24T10:15:00Z --to /tmp/config
-  {bin} backup extract --url s3://backups/etcd --prefix /config/ --into 127.0.0.1:2379 --dry-run=false")]
+  {bin} backup extract s3://backups/etcd --prefix /config/ --into 127.0.0.1:2379 --dry-run=false")]
 pub struct Extract {
     /// Where the backups are; append the ID of a cluster if there are several
-    #[arg(long, required = true)]
-    url: String,
+    #[arg(long, required_unless_present = "location")]
+    url: Option<String>,
+    /// The same as --url
+    #[arg(value_name = "URL", conflicts_with = "url")]
+    location: Option<String>,
     /// The beginning of the keys
     #[arg(long, required = true)]
     prefix: String,
@@ -67,7 +70,7 @@ impl Extract {
     /// Runs the command.
     pub fn run(&self) -> Result<String, Failure> {
         let argument = |error| Failure::Arguments(format!("--url: {error}"));
-        Location::parse(&self.url).map_err(argument)?;
+        Location::parse(self.url()).map_err(argument)?;
         let cluster = self
             .into
             .as_ref()
@@ -94,9 +97,14 @@ impl Extract {
         Ok(String::new())
     }
 
+    fn url(&self) -> &str {
+        let url = self.url.as_ref().or(self.location.as_ref());
+        url.expect("the parser requires one")
+    }
+
     /// The keys at the moment, in order.
     fn keys(&self) -> Result<Vec<KeyValue>, String> {
-        let mut recovery = Recovery::open(&self.url, self.moment.moment(), &self.identity)?;
+        let mut recovery = Recovery::open(self.url(), self.moment.moment(), &self.identity)?;
         let mut keys = BTreeMap::new();
         let prefix = self.prefix.as_bytes();
         let mut change = |row: &[u8], value: &[u8]| apply(&mut keys, prefix, row, value);
