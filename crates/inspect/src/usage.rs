@@ -20,8 +20,9 @@ use sternpost_proto::{
 };
 use sternpost_storage::{ReadError, ReadHandle, Revision};
 
-/// The pause after a step of the census, as a multiple of its duration: about 1 % of a core.
-const RESTS: u32 = 90;
+/// The pause after a step of the census, as a multiple of its duration: half a percent of a core. At
+/// one percent, the requests that meet a step would set the p99.
+const RESTS: u32 = 200;
 /// The pause between two counts.
 const CENSUS_PAUSE: Duration = Duration::from_secs(30);
 /// Rates are measured over this time.
