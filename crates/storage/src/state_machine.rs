@@ -317,7 +317,7 @@ impl Flusher {
         Ok(())
     }
 
-    /// Rewrites all files to reclaim the space of deleted rows. Reads and
+    /// Rewrites files to reclaim the space of deleted rows. Reads and
     /// writes continue. Should be called when the compaction is done and old
     /// views are dropped.
     pub fn compact_files(&self) -> Result<(), Fault> {

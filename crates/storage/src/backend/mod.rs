@@ -101,7 +101,7 @@ pub(crate) trait Backend: Read {
     /// Makes everything durable that was written before the call.
     fn flush(&self) -> Result<(), Fault>;
 
-    /// Rewrites all files to reclaim the space of deleted rows.
+    /// Rewrites the files that contain deleted rows, to reclaim their space.
     fn compact_files(&self) -> Result<(), Fault>;
 
     /// Whether so much of the files is garbage that [`Self::compact_values`]

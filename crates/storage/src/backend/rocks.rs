@@ -4,6 +4,8 @@
 //! after a crash. A crash resets all column families together to the last
 //! flush.
 
+mod defragment;
+
 use super::{
     Backend, EngineSizes, Read, Scan, WriteBatch,
     rocks_fault::{check_current, fault, fault_in, fault_of_text},
@@ -12,9 +14,8 @@ use super::{
 use crate::{error::Fault, options::StorageOptions, schema::Family};
 use librocksdb_sys as ffi;
 use rocksdb::{
-    AsRawPtr as _, BottommostLevelCompaction, Cache, ColumnFamily, CompactOptions, DB,
-    DBPinnableSlice, DBRawIterator, ErrorKind, FlushOptions, ReadOptions, Snapshot, WriteOptions,
-    checkpoint::Checkpoint, properties,
+    AsRawPtr as _, Cache, ColumnFamily, DB, DBPinnableSlice, DBRawIterator, ErrorKind,
+    FlushOptions, ReadOptions, Snapshot, WriteOptions, checkpoint::Checkpoint, properties,
 };
 use std::{
     ffi::CStr,
@@ -194,51 +195,6 @@ impl Database {
         let dead = self.property(Family::Log, LIVE_BLOB_FILE_GARBAGE_SIZE)?;
         Ok((total, dead.min(total)))
     }
-
-    /// Rewrites all files of some column families.
-    fn rewrite(&self, families: &[Family]) -> Result<(), Fault> {
-        let mut options = CompactOptions::default();
-        // By default, RocksDB skips the bottommost level, which contains most
-        // deleted rows. Not exclusive: automatic compactions continue
-        // meanwhile.
-        options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
-        options.set_exclusive_manual_compaction(false);
-        // RocksDB counts background errors for the whole database, under its default family.
-        let failed = || {
-            self.db
-                .property_int_value(properties::BACKGROUND_ERRORS)
-                .map_err(fault)
-        };
-        let failed_before = failed()?;
-        self.move_blobs(true)?;
-        for &family in families {
-            let handle = self.family(family);
-            self.db
-                .compact_range_cf_opt(handle, None::<&[u8]>, None::<&[u8]>, &options);
-        }
-        self.move_blobs(false)?;
-        // The compaction itself doesn't return errors.
-        if failed()? > failed_before {
-            let log = self.db.path().join("LOG");
-            let text = format!("compaction of the data files failed; see {}", log.display());
-            return Err(Fault::Backend(text));
-        }
-        Ok(())
-    }
-
-    /// Sets whether compactions copy live large values to new files, so that
-    /// files with garbage can be deleted. Enabled only during a rewrite:
-    /// otherwise each compaction would copy all large values that it finds.
-    fn move_blobs(&self, moved: bool) -> Result<(), Fault> {
-        let moved = if moved { "true" } else { "false" };
-        let options = [
-            ("enable_blob_garbage_collection", moved),
-            ("blob_garbage_collection_age_cutoff", "1.0"),
-        ];
-        self.db
-            .set_options_cf(self.family(Family::Log), &options)
-            .map_err(|error| self.fault(error))
-    }
 }
 
 impl Read for Rocks {
@@ -335,7 +291,7 @@ impl Backend for Rocks {
     }
 
     fn compact_files(&self) -> Result<(), Fault> {
-        self.database.rewrite(&Family::ALL)
+        self.database.defragment()
     }
 
     fn has_much_garbage(&self) -> Result<bool, Fault> {
@@ -344,7 +300,7 @@ impl Backend for Rocks {
     }
 
     fn compact_values(&self) -> Result<(), Fault> {
-        self.database.rewrite(&[Family::Log])
+        self.database.reclaim_large_values()
     }
 
     fn stop_compacting(&self) {

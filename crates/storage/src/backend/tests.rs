@@ -149,6 +149,71 @@ fn deleted_rows_give_their_space_back() {
     assert!(empty.data_in_use_bytes <= empty.data_bytes);
 }
 
+/// Writes and flushes rows of 1 KiB each. Deletes them if `seed` is `None`.
+fn write_file(backend: &Rocks, family: Family, numbers: std::ops::Range<u32>, seed: Option<u64>) {
+    let mut batch = WriteBatch::default();
+    for number in numbers {
+        let key = number.to_be_bytes();
+        match seed {
+            Some(seed) => {
+                batch.put(family, &key, &noise(1024, seed + u64::from(number)));
+            }
+            None => batch.delete(family, &key),
+        }
+    }
+    backend.write(&batch).unwrap();
+    backend.flush().unwrap();
+}
+
+#[test]
+fn a_defragmentation_leaves_files_without_garbage_alone() {
+    let directory = TempDir::new().unwrap();
+    let backend = Rocks::open(&options(directory.path())).unwrap();
+    for family in [Family::Cur, Family::Log, Family::Ver] {
+        write_file(&backend, family, 0..1000, Some(1));
+    }
+    backend.compact_files().unwrap();
+    let before = backend.file_names();
+    // The history grows, and a few keys change.
+    write_file(&backend, Family::Log, 1000..1010, Some(1));
+    write_file(&backend, Family::Cur, 0..10, Some(2));
+    backend.compact_files().unwrap();
+    let after = backend.file_names();
+    assert_eq!(before.len(), 3);
+    assert!(before.is_subset(&after), "{before:?} {after:?}");
+}
+
+#[test]
+fn a_defragmentation_reclaims_replaced_and_deleted_current_rows() {
+    for (changed, seed, left) in [(0..600, Some(2), 1000), (0..40, None, 960)] {
+        let directory = TempDir::new().unwrap();
+        let backend = Rocks::open(&options(directory.path())).unwrap();
+        write_file(&backend, Family::Cur, 0..1000, Some(1));
+        let before = backend.sizes().unwrap().current_copy_bytes;
+        write_file(&backend, Family::Cur, changed, seed);
+        backend.compact_files().unwrap();
+        let after = backend.sizes().unwrap().current_copy_bytes;
+        assert!(after < before * (left + 10) / 1000, "{before} {after}");
+    }
+}
+
+#[test]
+fn a_defragmentation_reclaims_rows_that_a_snapshot_had_pinned() {
+    for family in [Family::Log, Family::Ver] {
+        let directory = TempDir::new().unwrap();
+        let backend = Rocks::open(&options(directory.path())).unwrap();
+        write_file(&backend, family, 0..1000, Some(1));
+        let snapshot = backend.snapshot();
+        write_file(&backend, family, 0..30, None);
+        backend.compact_files().unwrap();
+        let pinned = backend.sizes().unwrap().data_bytes;
+        drop(snapshot);
+        backend.compact_files().unwrap();
+        let freed = pinned - backend.sizes().unwrap().data_bytes;
+        assert!(freed > 25 << 10, "{family:?}: {freed}");
+    }
+}
+
 /// Writes rows of 1 MiB each. Deletes them if `seed` is `None`.
 fn write_large(backend: &dyn Backend, numbers: std::ops::Range<u32>, seed: Option<u64>) {
     for number in numbers {

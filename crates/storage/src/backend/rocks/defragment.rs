@@ -1,0 +1,143 @@
+//! Reclaims the space of deleted rows on request.
+//!
+//! Compactions are rate-limited, so the time depends on how many files are read. The families that
+//! count towards the quota lose all their garbage, but files without any are left alone. `cur`
+//! doesn't count, and is rewritten only if that frees a good part of it.
+
+use super::{Database, fault};
+use crate::{error::Fault, schema::Family};
+use rocksdb::{BottommostLevelCompaction, CompactOptions, properties};
+
+/// `cur` is rewritten if one in this many bytes is in a file that overlaps an older one. Automatic
+/// compactions leave about one in ten.
+const REPLACED_BYTES_SHARE: u64 = 4;
+/// `cur` is also rewritten if one in this many rows is a tombstone.
+const TOMBSTONE_SHARE: u64 = 64;
+
+/// The rows in the files of a family.
+struct RowCounts {
+    all: u64,
+    tombstones: u64,
+}
+
+impl Database {
+    /// Rewrites the files that contain garbage.
+    pub(super) fn defragment(&self) -> Result<(), Fault> {
+        self.reporting_errors(|| {
+            if self.cur_has_much_garbage()? {
+                self.rewrite(Family::Cur);
+            }
+            let (blobs, dead_blobs) = self.blobs()?;
+            if dead_blobs > 0 || blobs > 0 && self.row_counts(Family::Log)?.tombstones > 0 {
+                self.rewrite_large_values()?;
+            } else {
+                self.drop_tombstones(Family::Log)?;
+            }
+            self.drop_tombstones(Family::Ver)?;
+            self.rewrite(Family::Meta);
+            Ok(())
+        })
+    }
+
+    /// Rewrites the history with its large values.
+    pub(super) fn reclaim_large_values(&self) -> Result<(), Fault> {
+        self.reporting_errors(|| self.rewrite_large_values())
+    }
+
+    /// Runs manual compactions, which don't return their errors.
+    fn reporting_errors(&self, compact: impl FnOnce() -> Result<(), Fault>) -> Result<(), Fault> {
+        // RocksDB counts background errors for the whole database, under its default family.
+        let errors = || {
+            self.db
+                .property_int_value(properties::BACKGROUND_ERRORS)
+                .map_err(fault)
+        };
+        let errors_before = errors()?;
+        compact()?;
+        if errors()? > errors_before {
+            let log = self.db.path().join("LOG");
+            let text = format!("compaction of the data files failed; see {}", log.display());
+            return Err(Fault::Backend(text));
+        }
+        Ok(())
+    }
+
+    fn cur_has_much_garbage(&self) -> Result<bool, Fault> {
+        let bytes = self.property(Family::Cur, properties::LIVE_SST_FILES_SIZE)?;
+        let live = self.property(Family::Cur, properties::ESTIMATE_LIVE_DATA_SIZE)?;
+        let rows = self.row_counts(Family::Cur)?;
+        Ok(bytes.saturating_sub(live) * REPLACED_BYTES_SHARE >= bytes
+            || rows.tombstones * TOMBSTONE_SHARE >= rows.all)
+    }
+
+    /// For a family whose rows are written once: merges the newer files with those of the
+    /// bottommost level that they overlap.
+    fn drop_tombstones(&self, family: Family) -> Result<(), Fault> {
+        self.compact(family, BottommostLevelCompaction::Skip);
+        // A snapshot has kept them during an earlier compaction, or a file was only moved.
+        if self.row_counts(family)?.tombstones > 0 {
+            self.rewrite(family);
+        }
+        Ok(())
+    }
+
+    /// Copies the live large values to new files, so that files with garbage can be deleted.
+    fn rewrite_large_values(&self) -> Result<(), Fault> {
+        self.set_blob_collection("true")?;
+        self.rewrite(Family::Log);
+        // Otherwise each compaction would copy all large values that it finds.
+        self.set_blob_collection("false")
+    }
+
+    fn set_blob_collection(&self, enabled: &str) -> Result<(), Fault> {
+        let options = [
+            ("enable_blob_garbage_collection", enabled),
+            ("blob_garbage_collection_age_cutoff", "1.0"),
+        ];
+        self.db
+            .set_options_cf(self.family(Family::Log), &options)
+            .map_err(|error| self.fault(error))
+    }
+
+    /// Rewrites all files of a family.
+    fn rewrite(&self, family: Family) {
+        self.compact(family, BottommostLevelCompaction::ForceOptimized);
+    }
+
+    fn compact(&self, family: Family, bottommost: BottommostLevelCompaction) {
+        let mut options = CompactOptions::default();
+        options.set_bottommost_level_compaction(bottommost);
+        // Automatic compactions continue meanwhile.
+        options.set_exclusive_manual_compaction(false);
+        let (from, to) = (None::<&[u8]>, None::<&[u8]>);
+        self.db
+            .compact_range_cf_opt(self.family(family), from, to, &options);
+    }
+
+    /// Reads the counts from the files. RocksDB's numeric properties only sample some of them.
+    fn row_counts(&self, family: Family) -> Result<RowCounts, Fault> {
+        let text = self
+            .db
+            .property_value_cf(self.family(family), properties::AGGREGATED_TABLE_PROPERTIES)
+            .map_err(|error| self.fault(error))?
+            .unwrap_or_default();
+        let count = |name| {
+            let mut fields = text.split("; ");
+            fields.find_map(|field| field.strip_prefix(name)?.parse().ok())
+        };
+        // If a file is unreadable, the rewrite reports why.
+        Ok(RowCounts {
+            all: count("# entries=").unwrap_or(1),
+            tombstones: count("# deletions=").unwrap_or(1),
+        })
+    }
+}
+
+#[cfg(test)]
+impl super::Rocks {
+    /// The names of the live data files.
+    pub(crate) fn file_names(&self) -> std::collections::BTreeSet<String> {
+        let files = self.database.db.live_files().unwrap();
+        files.into_iter().map(|file| file.name).collect()
+    }
+}
