@@ -19,8 +19,11 @@ use tokio::sync::{mpsc, oneshot};
 /// little.
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// The maximum rate of a transfer, for the disk and the network. A store of 8 GiB takes a minute
-/// and a half, and the leader's own writes are hardly affected.
+/// Bytes that are sent at full speed. That takes a few seconds at most, and most stores are smaller.
+const BURST_BYTES: u64 = 512 << 20;
+
+/// The rate of the rest, for the disk and the network. A store of 8 GiB takes 80 seconds, and the
+/// leader's own writes are hardly affected.
 const BYTES_PER_SEC: u64 = 96 << 20;
 
 /// Why the receiver does not install a snapshot that was sent completely.
@@ -170,7 +173,8 @@ impl Pieces {
 
     /// Sleeps while the transfer is ahead of its rate limit.
     fn rest(&self) {
-        let due = Duration::from_secs_f64(self.sent as f64 / BYTES_PER_SEC as f64);
+        let limited = self.sent.saturating_sub(BURST_BYTES);
+        let due = Duration::from_secs_f64(limited as f64 / BYTES_PER_SEC as f64);
         std::thread::sleep(due.saturating_sub(self.begun.elapsed()));
     }
 }
