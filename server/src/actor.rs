@@ -98,9 +98,9 @@ impl Actor {
     /// Writes one request of a stream and its result to the audit log, if there is one.
     pub fn audit(&self, what: impl FnOnce() -> Value, code: Code) {
         if let Self::Client(client) = self
-            && let Some(trail) = &client.audit
+            && let Some(audit_context) = &client.audit
         {
-            trail.write_line(what(), code, None);
+            audit_context.write_line(what(), code, None);
         }
     }
 
@@ -132,7 +132,7 @@ impl Actor {
         view: impl FnOnce() -> Arc<ReadView>,
     ) -> Result<(String, u64), ApiError> {
         let Self::Client(Client {
-            credentials: Some(proof),
+            credentials: Some(credentials),
             ..
         }) = self
         else {
@@ -142,7 +142,7 @@ impl Actor {
         if !view.auth().is_enabled() {
             return Ok((String::new(), 0));
         }
-        let login = proof.authenticate(view.auth())?;
+        let login = credentials.authenticate(view.auth())?;
         Ok((login.user.to_string(), login.revision))
     }
 }
@@ -159,8 +159,8 @@ impl Principal {
         ApiError: From<E>,
     {
         match self {
-            Self::Client(proof) if view.auth().is_enabled() => {
-                check_with_rights(proof.as_deref(), Credentials::authenticate, view, ask)
+            Self::Client(credentials) if view.auth().is_enabled() => {
+                check_with_rights(credentials.as_deref(), Credentials::authenticate, view, ask)
             }
             _ => Ok(()),
         }
@@ -177,8 +177,8 @@ impl Principal {
         ApiError: From<E>,
     {
         match self {
-            Self::Client(proof) if view.auth().is_enabled() => check_with_rights(
-                proof.as_deref(),
+            Self::Client(credentials) if view.auth().is_enabled() => check_with_rights(
+                credentials.as_deref(),
                 Credentials::authenticate_ongoing,
                 view,
                 ask,
@@ -191,7 +191,7 @@ impl Principal {
 /// Not inlined, to keep callers small: with authentication disabled, this function never runs.
 #[inline(never)]
 fn check_with_rights<E>(
-    proof: Option<&Credentials>,
+    credentials: Option<&Credentials>,
     login: impl FnOnce(&Credentials, &AuthStore) -> Result<AuthenticatedUser, ApiError>,
     view: &ReadView,
     ask: impl FnOnce(&Rights<'_>) -> Result<(), E>,
@@ -199,7 +199,9 @@ fn check_with_rights<E>(
 where
     ApiError: From<E>,
 {
-    let login = proof.map(|proof| login(proof, view.auth())).transpose()?;
+    let login = credentials
+        .map(|credentials| login(credentials, view.auth()))
+        .transpose()?;
     let who = login
         .as_ref()
         .map_or(AuthInfo::default(), |login| AuthInfo {
@@ -227,7 +229,7 @@ impl fmt::Display for Actor {
         if let Some(user) = client
             .credentials
             .as_ref()
-            .and_then(|proof| proof.resolved_user())
+            .and_then(|credentials| credentials.resolved_user())
         {
             write!(f, ", user {user}")?;
         }
@@ -272,23 +274,24 @@ mod tests {
         client.connection.remote = Some(([10, 0, 0, 1], 5000).into());
         assert_eq!(told(&client), "10.0.0.1:5000");
         client.connection.certificate = Some("ops".into());
-        let proof = Arc::new(Credentials::new(
+        let credentials = Arc::new(Credentials::new(
             RawCredential::Token("root".into()),
             Arc::new(Believes),
         ));
-        client.credentials = Some(proof.clone());
+        client.credentials = Some(credentials.clone());
         client.by_gateway = true;
         assert_eq!(
             told(&client),
             "10.0.0.1:5000, certificate ops, by the gateway",
             "nobody has asked yet"
         );
-        proof.authenticate(&AuthStore::default()).unwrap();
+        credentials.authenticate(&AuthStore::default()).unwrap();
         assert_eq!(
             told(&client),
             "10.0.0.1:5000, user root, certificate ops, by the gateway"
         );
-        let proof = Credentials::new(RawCredential::Token("canary".into()), Arc::new(Believes));
-        assert!(!format!("{proof:?}").contains("canary"));
+        let credentials =
+            Credentials::new(RawCredential::Token("canary".into()), Arc::new(Believes));
+        assert!(!format!("{credentials:?}").contains("canary"));
     }
 }

@@ -65,7 +65,7 @@ impl MemoryBudget {
     /// Creates the memory counter of a new connection.
     pub fn account(self: &Arc<Self>) -> ConnectionMemory {
         ConnectionMemory(Some(Arc::new(Entry {
-            ledger: self.clone(),
+            budget: self.clone(),
             bytes: AtomicU64::new(0),
             told: AtomicU64::new(0),
             moved: AtomicU64::new(0),
@@ -103,7 +103,7 @@ impl MemoryBudget {
 }
 
 struct Entry {
-    ledger: Arc<MemoryBudget>,
+    budget: Arc<MemoryBudget>,
     bytes: AtomicU64,
     /// The number of bytes last reported to the shared budget.
     told: AtomicU64,
@@ -122,7 +122,7 @@ impl Entry {
 
     fn tell(&self, now: u64) {
         let told = self.told.swap(now, Ordering::Relaxed);
-        self.ledger.add(now.wrapping_sub(told));
+        self.budget.add(now.wrapping_sub(told));
     }
 }
 
@@ -170,7 +170,7 @@ impl ConnectionMemory {
     /// Whether all connections together exceed the budget.
     pub fn is_budget_exceeded(&self) -> bool {
         let entry = self.0.as_ref();
-        entry.is_some_and(|entry| entry.ledger.excess() > 0)
+        entry.is_some_and(|entry| entry.budget.excess() > 0)
     }
 }
 
@@ -245,35 +245,35 @@ mod tests {
 
     #[test]
     fn what_is_kept_is_counted_until_it_has_gone() {
-        let ledger = MemoryBudget::with(BOUND);
-        let (one, other) = (ledger.account(), ledger.account());
+        let budget = MemoryBudget::with(BOUND);
+        let (one, other) = (budget.account(), budget.account());
         let mut charge = one.charge(100_000);
         let second = other.charge(50_000);
         charge.moved(7);
         assert_eq!(one.load(), (100_000, 7));
-        assert_eq!(ledger.bytes(), 150_000);
+        assert_eq!(budget.bytes(), 150_000);
         charge.set(40_000);
-        assert_eq!(ledger.bytes(), 90_000);
+        assert_eq!(budget.bytes(), 90_000);
         // The budget sees small changes later, at the latest when the connection closes.
         charge.set(39_999);
-        assert_eq!((ledger.bytes(), one.load()), (90_000, (39_999, 7)));
+        assert_eq!((budget.bytes(), one.load()), (90_000, (39_999, 7)));
         drop((charge, second, one, other));
-        assert_eq!(ledger.bytes(), 0);
+        assert_eq!(budget.bytes(), 0);
         // The default account counts nothing.
         assert_eq!(ConnectionMemory::default().charge(10_000).bytes, 0);
     }
 
     #[test]
     fn only_whoever_keeps_much_has_to_wait() {
-        let ledger = MemoryBudget::with(BOUND);
-        let (greedy, modest) = (ledger.account(), ledger.account());
-        assert!(ledger.wait_for_pressure().now_or_never().is_none());
+        let budget = MemoryBudget::with(BOUND);
+        let (greedy, modest) = (budget.account(), budget.account());
+        assert!(budget.wait_for_pressure().now_or_never().is_none());
         let small = modest.charge(SMALL_BYTES as usize);
         let mut large = greedy.charge((BOUND / LOOK_FROM) as usize);
-        assert!(ledger.wait_for_pressure().now_or_never().is_some());
-        assert_eq!(ledger.excess(), 0);
+        assert!(budget.wait_for_pressure().now_or_never().is_some());
+        assert_eq!(budget.excess(), 0);
         large.set(BOUND as usize);
-        assert_eq!(ledger.excess(), SMALL_BYTES);
+        assert_eq!(budget.excess(), SMALL_BYTES);
         assert!(large.is_overdrawn() && !small.is_overdrawn());
         assert!(!greedy.charge(0).is_overdrawn());
     }

@@ -44,7 +44,7 @@ pub struct Services {
     /// Executes membership changes.
     pub membership: Arc<Membership>,
     /// Compares the data of the members to detect corruption.
-    pub comparer: Arc<ConsistencyChecker>,
+    pub consistency: Arc<ConsistencyChecker>,
     published: CancellationToken,
     tasks: TaskTracker,
 }
@@ -71,9 +71,9 @@ impl Services {
             election_timeout: member.config.election_timeout,
         };
         let hubs = Hubs::new(member.node.clone(), member.metrics.clone(), hub_options);
-        let comparer = ConsistencyChecker::new(reader.clone(), proposer.clone(), prober.clone());
+        let consistency = ConsistencyChecker::new(reader.clone(), proposer.clone(), prober.clone());
         let services = Arc::new(Self {
-            comparer: Arc::new(comparer),
+            consistency: Arc::new(consistency),
             hubs,
             streams: Streams::new(reader.clone()),
             snapshots: Snapshots::new(reader.clone()),
@@ -111,7 +111,7 @@ impl Services {
         self.spawn(cluster::follow(self.prober.clone()));
         self.spawn(cluster::probe(self.prober.clone()));
         self.spawn(scrub::run(self.reader.clone()));
-        self.spawn(cluster::compare(self.comparer.clone()));
+        self.spawn(cluster::compare(self.consistency.clone()));
         self.spawn(cluster::promote(self.membership.clone()));
         self.spawn(lease::run(self.leases.clone()));
         self.spawn(compactor::run(self.proposer.clone()));

@@ -44,8 +44,8 @@ impl Reader {
                     return Err(late(format!("{path}: {key}: {why}")));
                 }
                 Kind::Unknown => match deprecated::find(&key) {
-                    Some(relic) => {
-                        self.set_from_file((path, &key), (&key, in_file(&relic)), value)?
+                    Some(deprecated_flag) => {
+                        self.set_from_file((path, &key), (&key, in_file(&deprecated_flag)), value)?
                     }
                     None => self.notices.push(unknown(path, &key)),
                 },
@@ -81,9 +81,9 @@ impl Reader {
 }
 
 /// How a config file writes the value of a deprecated flag.
-fn in_file(relic: &DeprecatedFlag) -> FileFormat {
+fn in_file(deprecated_flag: &DeprecatedFlag) -> FileFormat {
     let flag = |name: &str| FLAGS.iter().find(|flag| flag.name == name);
-    match relic {
+    match deprecated_flag {
         DeprecatedFlag::Renamed(new) => flag(new).map_or(FileFormat::Plain, |flag| flag.in_file),
         DeprecatedFlag::Gate(_) => FileFormat::Switch,
         DeprecatedFlag::Ignored | DeprecatedFlag::Refused(_) => FileFormat::Plain,

@@ -199,7 +199,7 @@ async fn a_reader_that_falls_behind_is_told_where_to_go_on() {
 }
 
 #[tokio::test]
-async fn compaction_is_scrubbed_beside_the_traffic() {
+async fn compaction_runs_during_traffic() {
     let dir = tempfile::tempdir().unwrap();
     let node = leading(options(dir.path())).await;
     let (_, mut reader) = node.feed().subscribe();
@@ -222,7 +222,7 @@ async fn compaction_is_scrubbed_beside_the_traffic() {
 }
 
 #[tokio::test]
-async fn a_scrub_that_a_stop_cut_off_goes_on_after_the_start() {
+async fn an_interrupted_compaction_continues_after_the_start() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = options(dir.path());
     options.compaction_sleep = std::time::Duration::from_secs(3600);

@@ -134,9 +134,9 @@ impl StateMachine {
     /// existing handles and flushers. The new view is published before this
     /// returns. Views that are still in use continue to read the old store.
     pub fn switch_to(&mut self, other: Self) -> ReplacedStore {
-        let wait_for_room = std::mem::replace(&mut self.writer.on_disk_full, Box::new(|_| false));
+        let wait_for_space = std::mem::replace(&mut self.writer.on_disk_full, Box::new(|_| false));
         let old = std::mem::replace(&mut self.writer, other.writer);
-        self.writer.on_disk_full = wait_for_room;
+        self.writer.on_disk_full = wait_for_space;
         self.faulted = other.faulted;
         self.unmeasured_bytes = 0;
         self.incomplete_results.clear();

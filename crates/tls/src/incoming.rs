@@ -33,7 +33,7 @@ const TOLD_EVERY: Duration = Duration::from_secs(1);
 
 /// Accepts TLS connections for one kind of listener.
 pub struct TlsAcceptor {
-    keeper: Arc<TlsReloader>,
+    reloader: Arc<TlsReloader>,
     side: Side,
     checks_address: bool,
     threads: HandshakeThreads,
@@ -56,18 +56,18 @@ pub struct AcceptedTls<S> {
 
 impl TlsAcceptor {
     /// Accepts clients.
-    pub fn of_clients(keeper: Arc<TlsReloader>, checks_address: bool) -> Self {
-        Self::of(Side::Clients, keeper, checks_address)
+    pub fn of_clients(reloader: Arc<TlsReloader>, checks_address: bool) -> Self {
+        Self::of(Side::Clients, reloader, checks_address)
     }
 
     /// Accepts other members.
-    pub fn of_members(keeper: Arc<TlsReloader>, checks_address: bool) -> Self {
-        Self::of(Side::Members, keeper, checks_address)
+    pub fn of_members(reloader: Arc<TlsReloader>, checks_address: bool) -> Self {
+        Self::of(Side::Members, reloader, checks_address)
     }
 
-    fn of(side: Side, keeper: Arc<TlsReloader>, checks_address: bool) -> Self {
+    fn of(side: Side, reloader: Arc<TlsReloader>, checks_address: bool) -> Self {
         Self {
-            keeper,
+            reloader,
             side,
             checks_address,
             threads: HandshakeThreads::of(side),
@@ -119,7 +119,7 @@ impl TlsAcceptor {
         if let Some(host) = begun.client_hello().server_name() {
             host.clone_into(asked_for);
         }
-        let state = self.keeper.current().await;
+        let state = self.reloader.current().await;
         let config = state.incoming(&begun.client_hello(), begun.io.is_masked());
         let config = config.ok_or_else(|| io::Error::other("no server certificate"))?;
         let stream = match begun.into_stream(config).into_fallible().await {

@@ -35,7 +35,7 @@ pub struct ClientFiles {
 pub struct TlsDialer {
     /// Whether to offer no application protocol, so that the server speaks HTTP/1.
     is_http1: bool,
-    keeper: Arc<TlsReloader>,
+    reloader: Arc<TlsReloader>,
     /// The name that server certificates must have, if it differs from the host in the URL.
     name: Option<String>,
     /// The local address; `None` lets the system choose.
@@ -44,11 +44,11 @@ pub struct TlsDialer {
 }
 
 impl TlsDialer {
-    /// Uses the certificates and rules of `keeper`.
-    pub fn new(keeper: Arc<TlsReloader>) -> Self {
+    /// Uses the certificates and rules of `reloader`.
+    pub fn new(reloader: Arc<TlsReloader>) -> Self {
         Self {
             is_http1: false,
-            keeper,
+            reloader,
             name: None,
             from: None,
             threads: HandshakeThreads::of(Side::Members),
@@ -77,8 +77,8 @@ impl TlsDialer {
     /// A connector for the discovery service, from the flags.
     pub fn to_discovery(config: &Config) -> Result<Self, String> {
         let settings = Settings::of_discovery(config)?;
-        let keeper = TlsReloader::open(settings, Suites::new(config)?)?;
-        Ok(Self::new(Arc::new(keeper)))
+        let reloader = TlsReloader::open(settings, Suites::new(config)?)?;
+        Ok(Self::new(Arc::new(reloader)))
     }
 
     /// A connector for a client with these options. Invalid files are an error.
@@ -91,8 +91,8 @@ impl TlsDialer {
         let shown = shown.map(|[cert, key]| [source("--cert", cert), source("--key", key)]);
         let authorities = files.authorities.map(|path| source("--cacert", path));
         let settings = Settings::of_client(shown, authorities, files.believes_all);
-        let keeper = TlsReloader::open(settings, Suites::new(&Config::default())?)?;
-        Ok(Self::new(Arc::new(keeper)))
+        let reloader = TlsReloader::open(settings, Suites::new(&Config::default())?)?;
+        Ok(Self::new(Arc::new(reloader)))
     }
 
     /// Connects to `host:port`. The connection belongs to the current runtime. The caller sets the
@@ -111,11 +111,11 @@ impl TlsDialer {
         connecting: impl Future<Output = io::Result<S>> + Send + 'static,
         authority: &str,
     ) -> io::Result<TlsStream<MovableSocket<S>>> {
-        let (keeper, authority) = (self.keeper.clone(), authority.to_owned());
+        let (reloader, authority) = (self.reloader.clone(), authority.to_owned());
         let (name, is_http1) = (self.name.clone(), self.is_http1);
         let work = async move {
             let socket = connecting.await?;
-            greet(&keeper, socket, &authority, name.as_deref(), is_http1).await
+            greet(&reloader, socket, &authority, name.as_deref(), is_http1).await
         };
         let mut stream = self.threads.run(work).await?;
         stream.get_mut().0.move_here()?;
@@ -145,7 +145,7 @@ impl Dial for TlsDialer {
 /// Performs a handshake. The server certificate must be valid for `name`, or else for the host in
 /// `authority`.
 async fn greet<S: Socket>(
-    keeper: &TlsReloader,
+    reloader: &TlsReloader,
     socket: S,
     authority: &str,
     name: Option<&str>,
@@ -160,7 +160,7 @@ async fn greet<S: Socket>(
         let why = format!("{host:?} is not a valid host name for TLS");
         io::Error::new(io::ErrorKind::InvalidInput, why)
     })?;
-    let mut config = keeper.current().await.outgoing();
+    let mut config = reloader.current().await.outgoing();
     if is_http1 {
         Arc::make_mut(&mut config).alpn_protocols.clear();
     }

@@ -43,13 +43,13 @@ impl Tls {
         let keepers = clients.iter().chain([&members]);
         Ok(Self {
             expiries: keepers
-                .filter_map(|keeper| keeper.expires.clone())
+                .filter_map(|reloader| reloader.expires.clone())
                 .collect(),
             clients: clients
                 .clone()
-                .map(|keeper| Arc::new(TlsAcceptor::of_clients(keeper, false))),
+                .map(|reloader| Arc::new(TlsAcceptor::of_clients(reloader, false))),
             // As in etcd, the addresses of callers are checked on metrics URLs, as for members.
-            metrics: clients.map(|keeper| Arc::new(TlsAcceptor::of_clients(keeper, true))),
+            metrics: clients.map(|reloader| Arc::new(TlsAcceptor::of_clients(reloader, true))),
             members: url.map(|_| incoming()),
             outgoing: Arc::new(outgoing(config, members)),
         })

@@ -24,7 +24,7 @@ pub struct AuditContext {
     /// The common name of the client's certificate.
     pub certificate: Option<Arc<str>>,
     /// The client's credentials. Their user is logged if it has been resolved.
-    pub proof: Option<Arc<Credentials>>,
+    pub credentials: Option<Arc<Credentials>>,
     /// Whether the call came through the JSON gateway.
     pub by_gateway: bool,
 }
@@ -36,7 +36,10 @@ impl AuditContext {
         let mut line = Map::new();
         let mut put = |name: &str, value: Value| line.insert(name.to_owned(), value);
         put("ts", timestamp(SystemTime::now()).into());
-        let user = self.proof.as_ref().and_then(|proof| proof.resolved_user());
+        let user = self
+            .credentials
+            .as_ref()
+            .and_then(|credentials| credentials.resolved_user());
         put("user", user.map(|user| user.to_string()).into());
         put("from", self.remote.map(|remote| remote.to_string()).into());
         if let Some(name) = &self.certificate {

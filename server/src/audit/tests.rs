@@ -4,13 +4,13 @@ use serde_json::Value;
 use sternpost_proto::etcdserverpb as pb;
 use tonic::Code;
 
-fn trail(audit: &Arc<Audit>, method: &str) -> AuditContext {
+fn audit_context(audit: &Arc<Audit>, method: &str) -> AuditContext {
     AuditContext {
         audit: audit.clone(),
         method: method.to_owned(),
         remote: Some(([10, 0, 0, 1], 5000).into()),
         certificate: None,
-        proof: None,
+        credentials: None,
         by_gateway: false,
     }
 }
@@ -37,7 +37,7 @@ fn a_line_tells_who_did_what_and_no_value() {
     let method = "/etcdserverpb.KV/Put";
     let what = describe_request(method, &put.encode_to_vec().into());
     let took = std::time::Duration::from_millis(1);
-    trail(&audit, method).write_line(what, Code::PermissionDenied, Some(took));
+    audit_context(&audit, method).write_line(what, Code::PermissionDenied, Some(took));
     audit.finish();
     let line = &lines(&path)[0];
     assert_eq!(line["from"], "10.0.0.1:5000");

@@ -64,8 +64,8 @@ pub struct ConsistencyChecker {
 }
 
 /// Compares the members' data until the server stops.
-pub async fn run(comparer: Arc<ConsistencyChecker>) {
-    let period = comparer.reader.member.config.corrupt_check_time;
+pub async fn run(consistency: Arc<ConsistencyChecker>) {
+    let period = consistency.reader.member.config.corrupt_check_time;
     let by_hashes = async {
         if period.is_zero() {
             std::future::pending::<()>().await;
@@ -75,13 +75,13 @@ pub async fn run(comparer: Arc<ConsistencyChecker>) {
         ticks.tick().await;
         loop {
             ticks.tick().await;
-            comparer.compare_hashes().await;
+            consistency.compare_hashes().await;
         }
     };
     let by_digests = async {
         loop {
-            comparer.prober.difference().await;
-            comparer.compare_digests().await;
+            consistency.prober.difference().await;
+            consistency.compare_digests().await;
         }
     };
     tokio::join!(by_hashes, by_digests);
@@ -205,8 +205,8 @@ impl ConsistencyChecker {
             }
         }
         if verdict.wrong.contains(&member.identity.member_id)
-            && let Some(heir) = verdict.right.iter().find(|id| voters.contains(id))
-            && let Err(error) = member.node.transfer_leader(*heir).await
+            && let Some(transfer_target) = verdict.right.iter().find(|id| voters.contains(id))
+            && let Err(error) = member.node.transfer_leader(*transfer_target).await
         {
             tracing::warn!(%error, "leadership transfer failed; this corrupt member still leads");
         }

@@ -21,7 +21,7 @@ fn calls(services: &Arc<Services>, methods: Methods) -> Arc<RpcServer> {
     Arc::new(RpcServer {
         methods,
         receive_max: member.config.grpc_receive_max(),
-        gate: member.clone(),
+        admission: member.clone(),
         slow: SlowCallLog::NEVER,
         audit: None,
         stopping: CancellationToken::new(),
@@ -177,7 +177,7 @@ async fn a_stream_that_breaks_off_ends_with_its_error() {
         let mut calls = calls(&bench.services, api::methods(&bench.services));
         let door = Arc::get_mut(&mut calls).unwrap();
         match leader_goes {
-            true => door.gate = Arc::new(Forsaken(end.clone())),
+            true => door.admission = Arc::new(Forsaken(end.clone())),
             false => door.stopping = end.clone(),
         }
         let request = Request::post("/v3/watch").header("grpc-metadata-hasleader", "true");

@@ -26,17 +26,17 @@ impl World {
         };
         let dir = DataDir::open(&config).unwrap();
         let metrics = Metrics::default();
-        let standing = Arc::default();
+        let role = Arc::default();
         let members = GrpcTransport::plain(config.election_timeout);
         let node = open_node(
             &config,
             &dir,
-            NodeObserver::new(&config, &metrics, &standing),
+            NodeObserver::new(&config, &metrics, &role),
             &members,
         )
         .unwrap();
         let tokens = Tokens::load(&config).unwrap();
-        let services = Services::start(config, node, metrics, standing, tokens, members);
+        let services = Services::start(config, node, metrics, role, tokens, members);
         services.wait_published().await;
         let pages = Pages::client(&services, OriginPolicy::new(&services.member.config));
         Self {

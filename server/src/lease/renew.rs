@@ -66,9 +66,9 @@ impl Leases {
             return Ok(self.renew_known(id));
         }
         // A lease can have any number of keys. Only a few are checked here.
-        let brief = view.with_budget(RENEWAL_CHECK);
-        let permitted = actor.check_permission(&brief, |rights| may_renew(rights, id));
-        if brief.budget_exceeded() {
+        let bounded = view.with_budget(RENEWAL_CHECK);
+        let permitted = actor.check_permission(&bounded, |rights| may_renew(rights, id));
+        if bounded.budget_exceeded() {
             return Ok(None);
         }
         permitted.map(|()| self.renew_known(id))

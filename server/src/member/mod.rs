@@ -166,7 +166,7 @@ impl Admission for Member {
         self.leadership.absence()
     }
 
-    fn proof(
+    fn credentials(
         &self,
         headers: &HeaderMap,
         connection: &Connection,
@@ -181,8 +181,8 @@ impl Admission for Member {
         Some(Arc::new(Credentials::new(shown, self.tokens.clone())))
     }
 
-    fn catch_up(&self, proof: &Credentials) -> Option<BoxFuture<'_, Result<(), ApiError>>> {
-        let token = proof.token()?;
+    fn catch_up(&self, credentials: &Credentials) -> Option<BoxFuture<'_, Result<(), ApiError>>> {
+        let token = credentials.token()?;
         let auth_revision = || self.node.reads().view().auth().revision();
         let applied = self.node.status().applied_index;
         let is_ahead = self.tokens.needs_catch_up(token, applied, auth_revision);

@@ -90,12 +90,12 @@ impl<T, F: Fn(&ReadView) -> Read<T>> Task<F> {
     /// Runs the read with a limit. `None` if it exceeds the limit.
     fn within(&self, view: &ReadView, effort: ReadBudget) -> Option<Read<T>> {
         let started = std::time::Instant::now();
-        let brief = view.with_budget(effort);
-        let result = (self.read)(&brief);
-        if brief.hit_tombstones() {
+        let bounded = view.with_budget(effort);
+        let result = (self.read)(&bounded);
+        if bounded.hit_tombstones() {
             self.node.hit_tombstones();
         }
-        if brief.budget_exceeded() {
+        if bounded.budget_exceeded() {
             return None;
         }
         (self.observe)(&self.metrics, result.is_ok(), started.elapsed());
@@ -293,8 +293,8 @@ impl Reader {
                 let (result, bytes) = tried.map(sized).unzip();
                 ((result, task), bytes.unwrap_or(0))
             };
-            let (lane, bytes_max) = (ReadClass::Short, SHORT_READ.bytes);
-            let tried = self.pool.run_reserved(&account, lane, bytes_max, short);
+            let (class, bytes_max) = (ReadClass::Short, SHORT_READ.bytes);
+            let tried = self.pool.run_reserved(&account, class, bytes_max, short);
             let ((result, again), held) = tried.await?;
             if let Some(result) = result {
                 return Ok((result?, held));

@@ -1,7 +1,7 @@
 //! The thread pool for long reads, and the memory budget for their responses.
 //!
 //! Before a read starts, it reserves memory for its response. If the budget is used up, it waits,
-//! and fails after [`ROOM_WAIT_MAX`]. Short and long reads have separate budgets. A response that
+//! and fails after [`BUDGET_WAIT_MAX`]. Short and long reads have separate budgets. A response that
 //! alone is larger than its budget is allowed.
 //!
 //! The reservation lasts until the client has received the response, but a slow client must not
@@ -38,7 +38,7 @@ const SENDING_MAX: Duration = Duration::from_secs(1);
 const SLOW_LOOK_EVERY: Duration = Duration::from_millis(50);
 /// How long a read waits for memory before it fails. The time is long, because if many clients list
 /// everything at once, the last one has to wait for all others.
-const ROOM_WAIT_MAX: Duration = Duration::from_secs(300);
+const BUDGET_WAIT_MAX: Duration = Duration::from_secs(300);
 
 /// The class of a read. Each class has its own threads, so that the classes don't delay each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +59,7 @@ pub enum ReadClass {
 /// responses.
 pub struct ReadPool {
     threads: usize,
-    lanes: [Arc<Semaphore>; 5],
+    classes: [Arc<Semaphore>; 5],
     short: ResponseBudget,
     long: ResponseBudget,
 }
@@ -79,7 +79,7 @@ impl ReadPool {
         let threads = available_parallelism().map_or(1, usize::from);
         Self {
             threads,
-            lanes: [(); 5].map(|()| Arc::new(Semaphore::new(threads))),
+            classes: [(); 5].map(|()| Arc::new(Semaphore::new(threads))),
             short: ResponseBudget::new(SHORT_BYTES_MAX),
             long: ResponseBudget::new(LONG_BYTES_MAX),
         }
@@ -87,17 +87,21 @@ impl ReadPool {
 
     /// Whether reads use at least as many threads as there are cores.
     pub fn is_crowded(&self) -> bool {
-        let free: usize = self.lanes.iter().map(|lane| lane.available_permits()).sum();
-        self.lanes.len() * self.threads - free >= self.threads
+        let free: usize = self
+            .classes
+            .iter()
+            .map(|class| class.available_permits())
+            .sum();
+        self.classes.len() * self.threads - free >= self.threads
     }
 
     /// Runs a read with a small result.
     pub async fn run<T: Send + 'static>(
         &self,
-        lane: ReadClass,
+        class: ReadClass,
         read: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, ApiError> {
-        let thread = self.lanes[lane as usize].clone().acquire_owned();
+        let thread = self.classes[class as usize].clone().acquire_owned();
         let thread = thread.await.expect(NEVER_CLOSED);
         // If the caller is dropped, the read continues and keeps its permit until the end.
         let done = spawn_blocking(move || {
@@ -116,14 +120,14 @@ impl ReadPool {
     pub async fn run_reserved<T: Send + 'static>(
         &self,
         account: &ConnectionMemory,
-        lane: ReadClass,
+        class: ReadClass,
         bytes: u64,
         read: impl FnOnce() -> (T, u64) + Send + 'static,
     ) -> Result<(T, ResponseReservation), ApiError> {
         // Reserve memory first, so that a waiting read doesn't occupy a thread.
-        let charge = self.room(lane).charge(bytes, account).await?;
-        let (result, bytes) = self.run(lane, read).await?;
-        Ok((result, self.room(lane).sending(charge, bytes)))
+        let charge = self.room(class).charge(bytes, account).await?;
+        let (result, bytes) = self.run(class, read).await?;
+        Ok((result, self.room(class).sending(charge, bytes)))
     }
 
     /// Reserves memory for a response that already exists, or returns `None` if the budget is used
@@ -134,8 +138,8 @@ impl ReadPool {
         Some(self.short.sending(charge.ok()?, bytes))
     }
 
-    fn room(&self, lane: ReadClass) -> &ResponseBudget {
-        match lane {
+    fn room(&self, class: ReadClass) -> &ResponseBudget {
+        match class {
             ReadClass::Short => &self.short,
             ReadClass::Long | ReadClass::Hashes | ReadClass::Snapshots | ReadClass::Leases => {
                 &self.long
@@ -171,7 +175,7 @@ impl ResponseBudget {
     ) -> Result<OwnedSemaphorePermit, ApiError> {
         let charge = self.free.clone();
         let mut charge = std::pin::pin!(charge.acquire_many_owned(units(bytes, self.bytes_max)));
-        let refused_at = Instant::now() + ROOM_WAIT_MAX;
+        let refused_at = Instant::now() + BUDGET_WAIT_MAX;
         loop {
             tokio::select! {
                 biased;

@@ -112,7 +112,7 @@ impl Streams {
         }
         let reads = reader.member.node.reads().clone();
         // Counting keys at an old revision may take long.
-        let lane = match request.revision > 0 {
+        let class = match request.revision > 0 {
             true => ReadClass::Long,
             false => ReadClass::Short,
         };
@@ -136,7 +136,7 @@ impl Streams {
             };
             Ok((cursor, ready, current, revision))
         };
-        let (cursor, ready, current, revision) = reader.pool.run(lane, opened).await??;
+        let (cursor, ready, current, revision) = reader.pool.run(class, opened).await??;
         let kept = actor.account().charge(bytes(&ready));
         let parts = ChunkedRange {
             bytes_max,

@@ -157,7 +157,7 @@ const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 pub struct CallBody {
     body: axum::body::Body,
     frames: Frames,
-    ticket: CallRecorder,
+    recorder: CallRecorder,
     deadline: Option<Pin<Box<Sleep>>>,
     stopping: Option<Pin<Box<WaitForCancellationFutureOwned>>>,
     absence: Option<Pin<Box<WaitForCancellationFutureOwned>>>,
@@ -179,8 +179,8 @@ pub struct StreamLimits<'a> {
 
 impl CallBody {
     /// The body for a stream of encoded messages.
-    pub fn new(body: axum::body::Body, ticket: CallRecorder, ends: StreamLimits<'_>) -> Self {
-        let method = ticket.method();
+    pub fn new(body: axum::body::Body, recorder: CallRecorder, ends: StreamLimits<'_>) -> Self {
+        let method = recorder.method();
         let deadline = ends
             .deadline
             .filter(|_| method.streams)
@@ -194,7 +194,7 @@ impl CallBody {
         Self {
             body,
             frames: Frames::default(),
-            ticket,
+            recorder,
             deadline,
             stopping,
             absence,
@@ -205,7 +205,7 @@ impl CallBody {
 
     fn end(&mut self, code: Code) {
         self.ended = true;
-        self.ticket.finish(code);
+        self.recorder.finish(code);
     }
 
     /// Whether an external event ends the stream.
@@ -252,8 +252,8 @@ impl CallBody {
             Some(Ok(frame)) => {
                 if let Some(data) = frame.data_ref() {
                     let seen = self.frames.read(data);
-                    self.ticket.method().sent.inc_by(seen.messages);
-                    self.ticket.record_sent(seen.bytes);
+                    self.recorder.method().sent.inc_by(seen.messages);
+                    self.recorder.record_sent(seen.bytes);
                 } else if let Some(trailers) = frame.trailers_ref() {
                     self.end(status_in(trailers));
                 }

@@ -31,14 +31,14 @@ pub struct CallRecorder {
     message: Bytes,
     finished: bool,
     /// Data for the audit log, if enabled.
-    told: Option<Box<AuditEntry>>,
+    audit_entry: Option<Box<AuditEntry>>,
     /// Counts the call for its client, if enabled.
     pub meter: Option<Arc<ClientMeter>>,
 }
 
 /// The audit log entry, which is written when the call ends.
 struct AuditEntry {
-    trail: Arc<AuditContext>,
+    audit_context: Arc<AuditContext>,
     what: Value,
 }
 
@@ -52,16 +52,16 @@ impl CallRecorder {
             slow,
             message: Bytes::new(),
             finished: false,
-            told: None,
+            audit_entry: None,
             meter: None,
         }
     }
 
     /// Enables the audit log entry of this call, if there is an audit log.
-    pub fn set_audit(&mut self, trail: Option<&Arc<AuditContext>>) {
-        self.told = trail.map(|trail| {
+    pub fn set_audit(&mut self, audit_context: Option<&Arc<AuditContext>>) {
+        self.audit_entry = audit_context.map(|audit_context| {
             Box::new(AuditEntry {
-                trail: trail.clone(),
+                audit_context: audit_context.clone(),
                 what: Value::Null,
             })
         });
@@ -69,8 +69,8 @@ impl CallRecorder {
 
     /// Records the request message.
     pub fn record_request(&mut self, message: &Bytes) {
-        if let Some(told) = &mut self.told {
-            told.what = describe_request(&self.method.path, message);
+        if let Some(audit_entry) = &mut self.audit_entry {
+            audit_entry.what = describe_request(&self.method.path, message);
         }
         if let Some(meter) = &self.meter {
             meter.received(message.len());
@@ -115,8 +115,10 @@ impl CallRecorder {
             self.method.sent.inc();
         }
         let took = self.started.elapsed();
-        if let Some(told) = self.told.take() {
-            told.trail.write_line(told.what, code, Some(took));
+        if let Some(audit_entry) = self.audit_entry.take() {
+            audit_entry
+                .audit_context
+                .write_line(audit_entry.what, code, Some(took));
         }
         if let Some(handling) = &self.method.handling {
             handling.observe(took.as_secs_f64());

@@ -76,7 +76,7 @@ pub trait Admission: Send + Sync {
     fn absence(&self) -> CancellationToken;
     /// The credentials of a call. `None` if it has none, or if they will never be checked. Streams
     /// keep their credentials, since they can be checked much later.
-    fn proof(
+    fn credentials(
         &self,
         _headers: &HeaderMap,
         _connection: &Connection,
@@ -87,7 +87,7 @@ pub trait Admission: Send + Sync {
     }
     /// Waits until this member has applied what the issuer of a token had applied. `None` if it can
     /// verify the token already.
-    fn catch_up(&self, _proof: &Credentials) -> Option<BoxFuture<'_, Result<(), ApiError>>> {
+    fn catch_up(&self, _credentials: &Credentials) -> Option<BoxFuture<'_, Result<(), ApiError>>> {
         None
     }
     /// The counts by client, if they are enabled.
@@ -107,7 +107,7 @@ pub struct RpcServer {
     /// The largest message accepted, in bytes.
     pub receive_max: usize,
     /// The member state that admission checks.
-    pub gate: Arc<dyn Admission>,
+    pub admission: Arc<dyn Admission>,
     /// When a call is logged as slow.
     pub slow: SlowCallLog,
     /// The audit log, if enabled.
@@ -129,7 +129,7 @@ pub fn ready_response(response: Response<ResponseBody>) -> ResponseFuture {
 struct Admitted {
     /// The memory reserved until the call ends.
     charge: MemoryReservation,
-    ticket: CallRecorder,
+    recorder: CallRecorder,
     deadline: Option<Instant>,
     absence: Option<CancellationToken>,
 }
@@ -173,7 +173,7 @@ impl RpcServer {
                             let message =
                                 requests::read_message(&mut body, encoding, self.receive_max)
                                     .await?;
-                            call.ticket.record_request(&message);
+                            call.recorder.record_request(&message);
                             if needs != MethodPolicy::PerRequest || actor.credentials().is_some() {
                                 self.identify(&actor, needs).await?;
                             }
@@ -229,20 +229,20 @@ impl RpcServer {
     fn is_behind(&self, actor: &Actor) -> bool {
         actor
             .credentials()
-            .is_some_and(|proof| self.gate.catch_up(proof).is_some())
+            .is_some_and(|credentials| self.admission.catch_up(credentials).is_some())
     }
 
     /// Waits until this member can verify the caller's token, then checks the policy of the method.
     /// The permission for particular keys is checked when the request is executed.
     async fn identify(&self, actor: &Actor, needs: MethodPolicy) -> Result<(), ApiError> {
-        if let Some(proof) = actor.credentials()
-            && let Some(caught_up) = self.gate.catch_up(proof)
+        if let Some(credentials) = actor.credentials()
+            && let Some(caught_up) = self.admission.catch_up(credentials)
         {
             caught_up.await?;
         }
         match needs {
             MethodPolicy::PerRequest => Ok(()),
-            needs => self.gate.check(actor, needs),
+            needs => self.admission.check(actor, needs),
         }
     }
 
@@ -253,14 +253,14 @@ impl RpcServer {
     ) -> Response<ResponseBody> {
         let Admitted {
             charge,
-            mut ticket,
+            mut recorder,
             deadline,
             absence,
         } = call;
         match answered {
             Ok(HandlerResponse::Single(mut answer)) => {
                 answer.charge(charge);
-                ticket.finish_ok(answer.len());
+                recorder.finish_ok(answer.len());
                 response(ResponseBody::Framed(answer))
             }
             Ok(HandlerResponse::Stream(answers)) => {
@@ -270,10 +270,10 @@ impl RpcServer {
                     absence,
                     charge,
                 };
-                response(ResponseBody::Call(CallBody::new(answers, ticket, ends)))
+                response(ResponseBody::Call(CallBody::new(answers, recorder, ends)))
             }
             Err(status) => {
-                ticket.finish(status.code());
+                recorder.finish(status.code());
                 status.into_http().map(ResponseBody::Page)
             }
         }
@@ -287,47 +287,48 @@ impl RpcServer {
         connection: &Connection,
     ) -> Result<(Admitted, Actor), Status> {
         let headers = request.headers();
-        let mut ticket = CallRecorder::new(method.clone(), self.slow);
+        let mut recorder = CallRecorder::new(method.clone(), self.slow);
         let deadline = call::timeout(headers).map(|time| Instant::now() + time);
         let by_gateway = request.extensions().get::<ByGateway>().is_some();
-        let proof = self
-            .gate
-            .proof(headers, connection, by_gateway, method.streams);
-        let trail = self.audit.as_ref().map(|audit| {
+        let credentials =
+            self.admission
+                .credentials(headers, connection, by_gateway, method.streams);
+        let audit_context = self.audit.as_ref().map(|audit| {
             Arc::new(AuditContext {
                 audit: audit.clone(),
                 method: method.path.clone(),
                 remote: connection.remote,
                 certificate: connection.certificate.clone(),
-                proof: proof.clone(),
+                credentials: credentials.clone(),
                 by_gateway,
             })
         });
-        ticket.set_audit(trail.as_ref());
-        if let Some(usage) = self.gate.usage() {
-            let proof = proof.clone();
-            let user = Box::new(move || proof.as_ref()?.resolved_user().cloned());
-            ticket.meter = Some(usage.meter(connection.remote.map(|it| it.ip()), user));
+        recorder.set_audit(audit_context.as_ref());
+        if let Some(usage) = self.admission.usage() {
+            let credentials = credentials.clone();
+            let user = Box::new(move || credentials.as_ref()?.resolved_user().cloned());
+            recorder.meter = Some(usage.meter(connection.remote.map(|it| it.ip()), user));
         }
         let checked = match connection.account.is_over_limit() {
             true => Err(ApiError::RequestTooManyRequests.into()),
             false => self.check(method, headers, deadline),
         };
         if let Err(status) = checked {
-            ticket.finish(status.code());
+            recorder.finish(status.code());
             return Err(status);
         }
-        let absence = (method.streams && call::wants_leader(headers)).then(|| self.gate.absence());
+        let absence =
+            (method.streams && call::wants_leader(headers)).then(|| self.admission.absence());
         let actor = Actor::Client(Client {
-            credentials: proof,
+            credentials,
             connection: connection.clone(),
             by_gateway,
-            audit: trail,
-            meter: ticket.meter.clone(),
+            audit: audit_context,
+            meter: recorder.meter.clone(),
         });
         let admitted = Admitted {
             charge: connection.account.charge(CALL_BYTES),
-            ticket,
+            recorder,
             deadline,
             absence,
         };
@@ -340,11 +341,11 @@ impl RpcServer {
         headers: &HeaderMap,
         deadline: Option<Instant>,
     ) -> Result<(), Status> {
-        if self.gate.is_learner() && !call::is_for_learners(&method.path) {
+        if self.admission.is_learner() && !call::is_for_learners(&method.path) {
             return Err(ApiError::NotSupportedForLearner.into());
         }
         call::count_client(&self.methods.metrics, method, headers)?;
-        if call::wants_leader(headers) && !self.gate.has_leader() {
+        if call::wants_leader(headers) && !self.admission.has_leader() {
             return Err(ApiError::NoLeader.into());
         }
         // The timer counts whole milliseconds, so it would let a call start whose deadline has

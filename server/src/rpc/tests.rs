@@ -37,7 +37,7 @@ impl Admission for Gated {
     }
 }
 
-fn gate(learner: bool, leader: bool) -> Arc<Gated> {
+fn admission(learner: bool, leader: bool) -> Arc<Gated> {
     Arc::new(Gated {
         learner,
         leader: Arc::new(AtomicBool::new(leader)),
@@ -49,7 +49,7 @@ fn calls(methods: Methods) -> RpcServer {
     RpcServer {
         methods,
         receive_max: 1000,
-        gate: gate(false, true),
+        admission: admission(false, true),
         slow: SlowCallLog::NEVER,
         audit: None,
         stopping: CancellationToken::new(),
@@ -227,10 +227,10 @@ async fn a_server_that_goes_ends_its_dialogues() {
 
 #[tokio::test]
 async fn a_stream_that_wants_a_leader_ends_when_there_is_none_for_long() {
-    let gate = gate(false, true);
-    let absence = gate.absence.clone();
+    let admission = admission(false, true);
+    let absence = admission.absence.clone();
     let calls = RpcServer {
-        gate,
+        admission,
         ..calls(silent_stream())
     };
     let front = ListenerService::new(Some(calls.into()), None);
@@ -247,10 +247,10 @@ async fn a_stream_that_wants_a_leader_ends_when_there_is_none_for_long() {
 
 #[tokio::test]
 async fn who_wants_a_leader_is_refused_without_one() {
-    let gate = gate(false, false);
-    let has_leader = gate.leader.clone();
+    let admission = admission(false, false);
+    let has_leader = admission.leader.clone();
     let calls = RpcServer {
-        gate,
+        admission,
         ..calls(echo())
     };
     let front = ListenerService::new(Some(calls.into()), None);
@@ -279,7 +279,7 @@ async fn a_learner_answers_little() {
         all.with_bytes(path, &nothing, |_, _, _| async { Framed::of(&()) })
     });
     let calls = RpcServer {
-        gate: gate(true, true),
+        admission: admission(true, true),
         ..calls(methods)
     };
     let front = ListenerService::new(Some(calls.into()), None);

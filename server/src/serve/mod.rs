@@ -292,7 +292,7 @@ async fn run_member(
     let supervisor = supervisor.as_deref();
     let fronts = ListenerServices::new(&services, &transport, audit.clone(), supervisor);
     if member.config.feature_gates.enabled("InitialCorruptCheck")
-        && let Err(why) = services.comparer.check_at_start().await
+        && let Err(why) = services.consistency.check_at_start().await
     {
         services.stop().await;
         member.node.shutdown().await;

@@ -81,7 +81,7 @@ impl ListenerServices {
         let calls = Arc::new(RpcServer {
             methods: api::methods(services),
             receive_max: config.grpc_receive_max(),
-            gate: member.clone(),
+            admission: member.clone(),
             slow: SlowCallLog {
                 call: config.warning_unary_request_duration,
                 read: config.warning_apply_duration,

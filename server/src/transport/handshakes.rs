@@ -93,15 +93,15 @@ mod tests {
 
     #[test]
     fn the_oldest_makes_room() {
-        let greetings = TlsHandshakes::default();
+        let handshakes = TlsHandshakes::default();
         let mut all: Vec<_> = (0..=UNDER_WAY_MAX as u64)
-            .map(|number| greetings.begin(number))
+            .map(|number| handshakes.begin(number))
             .collect();
         let cut = all.iter().map(|(cut, _)| cut.is_cancelled());
         assert_eq!(cut.collect::<Vec<_>>()[..2], [true, false]);
         all.truncate(7);
-        assert_eq!(greetings.0.lock().len(), 6);
+        assert_eq!(handshakes.0.lock().len(), 6);
         drop(all);
-        assert!(greetings.0.lock().is_empty());
+        assert!(handshakes.0.lock().is_empty());
     }
 }

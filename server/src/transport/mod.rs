@@ -64,21 +64,21 @@ pub struct Transport {
 impl Transport {
     /// Starts the RPC threads, without a listener.
     pub fn start(limits: Limits) -> std::io::Result<Self> {
-        let ledger = MemoryBudget::new();
+        let budget = MemoryBudget::new();
         let (stopping, killed) = (CancellationToken::new(), CancellationToken::new());
         let cores = thread::available_parallelism().map_or(WORKERS_MIN, usize::from);
         let count = cores.min(descriptors::threads_max()).max(WORKERS_MIN);
         let (mut workers, mut threads) = (Vec::new(), Vec::new());
         for number in 0..count {
             let ends = (stopping.clone(), killed.clone());
-            let (worker, thread) = Worker::start(number, limits, &ledger, ends)?;
+            let (worker, thread) = Worker::start(number, limits, &budget, ends)?;
             workers.push(worker);
             threads.push(thread);
         }
         let workers: Arc<[Worker]> = workers.into();
         Ok(Self {
             acceptors: Vec::new(),
-            _guard: MemoryWatchdog::start(ledger, workers.clone())?,
+            _guard: MemoryWatchdog::start(budget, workers.clone())?,
             workers,
             threads,
             stopping,

@@ -38,7 +38,7 @@ fn front(stopping: &CancellationToken) -> ListenerService {
     let calls = RpcServer {
         methods: health::add(Methods::new(&Metrics::default())),
         receive_max: 1 << 20,
-        gate: Arc::new(Leading),
+        admission: Arc::new(Leading),
         slow: SlowCallLog::NEVER,
         audit: None,
         stopping: stopping.clone(),

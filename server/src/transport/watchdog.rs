@@ -26,7 +26,7 @@ pub struct MemoryWatchdog {
 
 impl MemoryWatchdog {
     /// Starts to watch the connections of these RPC threads.
-    pub fn start(ledger: Arc<MemoryBudget>, workers: Arc<[Worker]>) -> std::io::Result<Self> {
+    pub fn start(budget: Arc<MemoryBudget>, workers: Arc<[Worker]>) -> std::io::Result<Self> {
         let runtime = runtime::Builder::new_current_thread()
             .enable_time()
             .build()?;
@@ -35,7 +35,7 @@ impl MemoryWatchdog {
         thread::Builder::new()
             .name("memory".to_owned())
             .spawn(move || {
-                runtime.block_on(ended.run_until_cancelled(watch(&ledger, &workers)));
+                runtime.block_on(ended.run_until_cancelled(watch(&budget, &workers)));
             })?;
         Ok(Self {
             _end: end.drop_guard(),
@@ -43,13 +43,13 @@ impl MemoryWatchdog {
     }
 }
 
-async fn watch(ledger: &MemoryBudget, workers: &[Worker]) {
+async fn watch(budget: &MemoryBudget, workers: &[Worker]) {
     loop {
-        ledger.wait_for_pressure().await;
+        budget.wait_for_pressure().await;
         let mut seen = Seen::new();
-        while ledger.is_under_pressure() {
+        while budget.is_under_pressure() {
             let idle = idle(workers, &mut seen);
-            relieve(ledger.excess(), idle);
+            relieve(budget.excess(), idle);
             sleep(LOOK_EVERY).await;
         }
     }

@@ -87,15 +87,15 @@ struct Connections {
     count: AtomicUsize,
     /// By number, in the order of their arrival.
     open: Mutex<BTreeMap<u64, OpenConnection>>,
-    ledger: Arc<MemoryBudget>,
+    budget: Arc<MemoryBudget>,
 }
 
 impl Connections {
-    fn new(ledger: &Arc<MemoryBudget>) -> Arc<Self> {
+    fn new(budget: &Arc<MemoryBudget>) -> Arc<Self> {
         Arc::new(Self {
             count: AtomicUsize::new(0),
             open: Mutex::default(),
-            ledger: ledger.clone(),
+            budget: budget.clone(),
         })
     }
 }
@@ -114,11 +114,11 @@ impl Worker {
     pub fn start(
         number: usize,
         limits: Limits,
-        ledger: &Arc<MemoryBudget>,
+        budget: &Arc<MemoryBudget>,
         (stopping, killed): (CancellationToken, CancellationToken),
     ) -> io::Result<(Self, thread::JoinHandle<()>)> {
         let (queue, incoming) = mpsc::unbounded_channel();
-        let live = Connections::new(ledger);
+        let live = Connections::new(budget);
         // `on_thread_start` applies only to the runtime's blocking pool. The RPC thread itself is
         // started below and keeps its priority.
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -205,7 +205,7 @@ async fn serve_all(
     stopping: &CancellationToken,
 ) {
     let builder = Arc::new(builder(limits));
-    let greetings = Arc::<TlsHandshakes>::default();
+    let handshakes = Arc::<TlsHandshakes>::default();
     // Each connection has its own task, so that a panic affects only one.
     let tasks = TaskTracker::new();
     let mut number = 0;
@@ -222,7 +222,7 @@ async fn serve_all(
             all: stopping.clone(),
             this: stopping.child_token(),
         };
-        let account = all.ledger.account();
+        let account = all.budget.account();
         let open = OpenConnection {
             account: account.clone(),
             cut: stops.this.clone(),
@@ -233,7 +233,7 @@ async fn serve_all(
             number,
             all: all.clone(),
         };
-        let (builder, greetings) = (builder.clone(), greetings.clone());
+        let (builder, handshakes) = (builder.clone(), handshakes.clone());
         tasks.spawn(async move {
             let _live = live;
             let opened = match wire.tls {
@@ -242,7 +242,7 @@ async fn serve_all(
                 // Boxed to keep the task small: the state of the handshake is needed only for a
                 // short time.
                 Some(incoming) => {
-                    let greeted = greetings.open(number, (wire.plain, incoming), socket, remote);
+                    let greeted = handshakes.open(number, (wire.plain, incoming), socket, remote);
                     let greeted = stops.this.run_until_cancelled(Box::pin(greeted)).await;
                     greeted.flatten()
                 }

@@ -167,7 +167,7 @@ impl Delivery {
     }
 
     /// Whether the client has read enough responses to send another request.
-    pub fn has_room(&self, key: SessionKey) -> bool {
+    pub fn has_capacity(&self, key: SessionKey) -> bool {
         self.sessions[key as usize].queued_bytes() < self.queue_limit()
     }
 

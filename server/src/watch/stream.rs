@@ -178,7 +178,7 @@ where
         let Some(requests) = &mut self.requests else {
             return Ok(false);
         };
-        if !self.hub.with(|delivery| delivery.has_room(self.key)) {
+        if !self.hub.with(|delivery| delivery.has_capacity(self.key)) {
             return Ok(false);
         }
         match Pin::new(requests).poll_next(cx) {

@@ -22,7 +22,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const FREE_PART: u64 = 10;
 
 /// Whether a store of this size is far enough below its limit.
-fn has_room(db_bytes: u64, limit: Option<u64>) -> bool {
+fn has_free_quota(db_bytes: u64, limit: Option<u64>) -> bool {
     limit.is_none_or(|limit| db_bytes <= limit - limit / FREE_PART)
 }
 
@@ -66,7 +66,7 @@ impl Quota {
         let alarms = view.alarms().iter();
         let full = alarms.filter(|alarm| alarm.alarm() == AlarmType::Nospace);
         let ends = |id: &u64| match *id == own {
-            true => has_room(member.node.reads().sizes().db_bytes, self.limit()),
+            true => has_free_quota(member.node.reads().sizes().db_bytes, self.limit()),
             false => leads && view.is_removed_member(MemberId(*id)),
         };
         full.map(|alarm| alarm.member_id).filter(ends).collect()
@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn a_tenth_must_be_free() {
-        assert!(has_room(900, Some(1000)) && !has_room(901, Some(1000)));
-        assert!(has_room(u64::MAX, None));
+        assert!(has_free_quota(900, Some(1000)) && !has_free_quota(901, Some(1000)));
+        assert!(has_free_quota(u64::MAX, None));
     }
 }

@@ -11,8 +11,8 @@ use std::{
 };
 
 /// Applied entries or bytes after which the housekeeper checks whether a flush is due.
-const NUDGE_ENTRIES: u64 = 256;
-const NUDGE_BYTES: u64 = 2 << 20;
+const WAKE_ENTRIES: u64 = 256;
+const WAKE_BYTES: u64 = 2 << 20;
 
 /// Wakes the housekeeper. The apply worker and the node hold it.
 #[derive(Clone)]
@@ -24,7 +24,7 @@ pub(crate) struct HousekeeperSignal {
 #[derive(Default)]
 struct Notes {
     stop: AtomicBool,
-    scrub_wanted: AtomicBool,
+    compaction_wanted: AtomicBool,
     /// A read had to skip a long run of tombstones.
     deleted_met: AtomicBool,
     entries: AtomicU64,
@@ -42,7 +42,7 @@ impl HousekeeperSignal {
         shared.bytes.fetch_add(bytes, Ordering::AcqRel);
         let entries = shared.entries_quiet.fetch_add(entries, Ordering::Relaxed) + entries;
         let bytes = shared.bytes_quiet.fetch_add(bytes, Ordering::Relaxed) + bytes;
-        if entries >= NUDGE_ENTRIES || bytes >= NUDGE_BYTES {
+        if entries >= WAKE_ENTRIES || bytes >= WAKE_BYTES {
             shared.entries_quiet.store(0, Ordering::Relaxed);
             shared.bytes_quiet.store(0, Ordering::Relaxed);
             self.wake();
@@ -51,7 +51,7 @@ impl HousekeeperSignal {
 
     /// The compact revision has changed, so there are dead rows to remove.
     pub(crate) fn compacted(&self) {
-        self.shared.scrub_wanted.store(true, Ordering::Release);
+        self.shared.compaction_wanted.store(true, Ordering::Release);
         self.wake();
     }
 
@@ -93,8 +93,8 @@ impl HousekeeperWakeups {
     }
 
     /// Whether a compaction has left new dead rows. Resets the flag.
-    pub(crate) fn take_scrub_wanted(&self) -> bool {
-        self.shared.scrub_wanted.swap(false, Ordering::AcqRel)
+    pub(crate) fn take_compaction_wanted(&self) -> bool {
+        self.shared.compaction_wanted.swap(false, Ordering::AcqRel)
     }
 
     /// Whether reads have skipped long runs of tombstones since the last flush.

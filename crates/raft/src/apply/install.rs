@@ -9,10 +9,10 @@ impl ApplyWorker {
     /// Replaces this member's store by a received snapshot; false after a fault. If the process
     /// dies before the copy is renamed, the member continues with the old store, otherwise with the
     /// new one. The log is purged up to the snapshot later, at the next start at the latest.
-    pub(super) fn install(&mut self, arrival: ReceivedSnapshot) -> bool {
+    pub(super) fn install(&mut self, received_snapshot: ReceivedSnapshot) -> bool {
         let begun = Instant::now();
         failpoint!("raftBeforeApplySnap");
-        if let Err(fault) = self.switch(arrival) {
+        if let Err(fault) = self.switch(received_snapshot) {
             self.faults.raise(&fault.to_string());
             return false;
         }
@@ -28,23 +28,29 @@ impl ApplyWorker {
         true
     }
 
-    fn switch(&mut self, arrival: ReceivedSnapshot) -> Result<(), Fault> {
-        if self.machine.applied() >= Some(arrival.state.applied) {
+    fn switch(&mut self, received_snapshot: ReceivedSnapshot) -> Result<(), Fault> {
+        if self.machine.applied() >= Some(received_snapshot.state.applied) {
             return Err(Fault::Backend(format!(
                 "can't install a snapshot up to {:?}, because {:?} has been applied",
-                arrival.state.applied,
+                received_snapshot.state.applied,
                 self.machine.applied()
             )));
         }
-        let at = |error: io::Error| Fault::Backend(format!("{}: {error}", arrival.dir.display()));
-        let placed = self.snapshots.stores.place(&arrival.dir).map_err(at)?;
+        let at = |error: io::Error| {
+            Fault::Backend(format!("{}: {error}", received_snapshot.dir.display()))
+        };
+        let placed = self
+            .snapshots
+            .stores
+            .place(&received_snapshot.dir)
+            .map_err(at)?;
         let options = StorageOptions {
             path: placed,
             ..self.storage.clone()
         };
         failpoint!("applyBeforeOpenSnapshot");
         let machine = StateMachine::open(&options)?;
-        if machine.describe()? != arrival.state {
+        if machine.describe()? != received_snapshot.state {
             return Err(Fault::Corrupt {
                 place: options.path.display().to_string(),
                 detail: "the store does not match the verified snapshot".to_owned(),
@@ -70,13 +76,13 @@ impl ApplyWorker {
         *self.positions.flushed.lock() = position.clone();
         *self.positions.applied.lock() = position;
         if let Some(mark) = view.applied() {
-            self.flow.set_applied(mark.index);
+            self.counters.set_applied(mark.index);
         }
         // Forwarded proposals may be among the skipped entries, so their outcome is unknown.
-        self.pending.give_up(&self.flow);
+        self.pending.give_up(&self.counters);
         if !view.compaction_finished() {
-            self.nudge.compacted();
+            self.housekeeper_signal.compacted();
         }
-        self.nudge.wake();
+        self.housekeeper_signal.wake();
     }
 }

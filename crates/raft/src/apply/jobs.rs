@@ -35,7 +35,7 @@ const JOBS_MAX: usize = 8;
 
 /// How long chunks may delay a waiting compaction step, which takes a millisecond. So even if there
 /// is always a chunk to apply, compaction gets a fifth of the thread, and dead rows don't pile up.
-const CHUNKS_BEFORE_SCRUB: Duration = Duration::from_millis(4);
+const CHUNKS_BEFORE_COMPACTION: Duration = Duration::from_millis(4);
 
 /// Keys that entries may access to be applied on the caller's thread. For so few, two thread
 /// switches cost more than the work.
@@ -60,7 +60,7 @@ pub(crate) struct CompactionStep {
 
 enum Job {
     Chunk(Chunk),
-    Scrub(CompactionStep),
+    Compact(CompactionStep),
     PublishView(SyncSender<Vec<OldView>>),
     Install(ReceivedSnapshot, oneshot::Sender<()>),
     Stop,
@@ -90,7 +90,7 @@ impl JobSender {
             return None;
         }
         let mut worker = self.worker.try_lock()?;
-        if worker.flow.has_failed() {
+        if worker.counters.has_failed() {
             return None;
         }
         worker.run(entries, bytes, StateMachine::try_apply_batch)
@@ -113,18 +113,18 @@ impl JobSender {
     /// Installs a snapshot from another member, after the chunks that were sent before.
     pub(crate) fn install(
         &self,
-        arrival: ReceivedSnapshot,
+        received_snapshot: ReceivedSnapshot,
         done: oneshot::Sender<()>,
     ) -> io::Result<()> {
-        let sent = self.jobs.try_send(Job::Install(arrival, done));
+        let sent = self.jobs.try_send(Job::Install(received_snapshot, done));
         sent.map_err(|_| io::Error::other("the state machine has stopped"))
     }
 
     /// Runs one compaction step and waits for it. `None` if the apply thread has ended.
-    pub(crate) fn scrub(&self, rows_max: usize) -> Option<CompactionResult> {
+    pub(crate) fn compaction_step(&self, rows_max: usize) -> Option<CompactionResult> {
         let (done, progress) = sync_channel(1);
         self.jobs
-            .send(Job::Scrub(CompactionStep { rows_max, done }))
+            .send(Job::Compact(CompactionStep { rows_max, done }))
             .ok()?;
         progress.recv().ok()
     }
@@ -146,7 +146,7 @@ impl JobSender {
 /// Makes the job queue of a worker: the sending side, and the loop that the apply
 /// thread runs.
 pub(crate) fn jobs_of(mut worker: ApplyWorker) -> (JobSender, ApplyLoop) {
-    let mut disk = FullDisk::new(worker.snapshots.parent().into(), worker.flow.clone());
+    let mut disk = FullDisk::new(worker.snapshots.parent().into(), worker.counters.clone());
     worker.machine.on_disk_full(move |full| disk.wait(full));
     let (jobs, receiver) = sync_channel(JOBS_MAX);
     let sender = JobSender {
@@ -220,14 +220,14 @@ impl ApplyLoop {
                 let _ = done.send(());
                 self.passed += begun.elapsed();
             }
-            Job::Scrub(step) => self.deferred = Some(step),
+            Job::Compact(step) => self.deferred = Some(step),
             Job::PublishView(done) => {
                 let newest = worker.reads.view();
                 worker.feed.publish_view(newest.clone());
                 let _ = done.send(worker.views.older_than(&newest));
             }
-            Job::Install(arrival, done) => {
-                if !worker.install(arrival) {
+            Job::Install(received_snapshot, done) => {
+                if !worker.install(received_snapshot) {
                     return false;
                 }
                 let _ = done.send(());
@@ -235,13 +235,13 @@ impl ApplyLoop {
             Job::Stop => return false,
         }
         let free = self.chunks_waiting.load(Ordering::Acquire) == 0;
-        let due = free || self.passed >= CHUNKS_BEFORE_SCRUB;
+        let due = free || self.passed >= CHUNKS_BEFORE_COMPACTION;
         if let Some(step) = self.deferred.take_if(|_| due) {
             self.passed = Duration::ZERO;
-            let Some(scrubbed) = worker.scrub(step.rows_max) else {
+            let Some(result) = worker.compaction_step(step.rows_max) else {
                 return false;
             };
-            let _ = step.done.send(scrubbed);
+            let _ = step.done.send(result);
         }
         true
     }

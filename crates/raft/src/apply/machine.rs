@@ -56,7 +56,7 @@ fn snapshot_at(
 pub(crate) struct Applier {
     pub(crate) worker: JobSender,
     pub(crate) durable: Durable,
-    pub(crate) flow: Arc<NodeCounters>,
+    pub(crate) counters: Arc<NodeCounters>,
     pub(crate) positions: Arc<Positions>,
     pub(crate) snapshots: Arc<Snapshots>,
 }
@@ -113,7 +113,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
                 .wait(last.index)
                 .await
                 .map_err(io::Error::other)?;
-            self.flow.applying().begin();
+            self.counters.applying().begin();
             // The worker reports why it has ended.
             let stopped = || io::Error::other("the state machine has stopped");
             match self.worker.try_apply_inline(&ready.entries, ready.bytes) {
@@ -129,7 +129,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
                     applied.await.map_err(|_| stopped())?;
                 }
             }
-            self.flow.applying().done(false);
+            self.counters.applying().done(false);
             for responder in ready.responders {
                 responder.send(());
             }
@@ -149,12 +149,12 @@ impl RaftStateMachine<TypeConfig> for Applier {
         meta: &SnapshotMetaOf<TypeConfig>,
         snapshot: SnapshotData,
     ) -> Result<(), io::Error> {
-        let SnapshotData::Arrived(arrival) = snapshot else {
+        let SnapshotData::Arrived(received_snapshot) = snapshot else {
             // openraft does not install our own snapshot, because that is never ahead.
             return Err(io::Error::other(format!("snapshot {meta}: it is our own")));
         };
         let (done, installed) = oneshot::channel();
-        self.worker.install(arrival, done)?;
+        self.worker.install(received_snapshot, done)?;
         // The worker reports why it has ended.
         let stopped = |_| io::Error::other("the state machine has stopped");
         installed.await.map_err(stopped)

@@ -22,7 +22,7 @@ use sternpost_storage::{
     Fault, LogMark, ReadHandle, StateChange, StateMachine, StorageOptions, failpoint,
 };
 
-/// The result of a scrub step.
+/// The result of a compaction step.
 pub(crate) struct CompactionResult {
     pub(crate) progress: CompactionProgress,
     /// The worker's time for it.
@@ -37,11 +37,11 @@ pub(crate) struct ApplyWorker {
     pub(crate) machine: StateMachine,
     pub(crate) reads: ReadHandle,
     pub(crate) feed: Feed,
-    pub(crate) flow: Arc<NodeCounters>,
+    pub(crate) counters: Arc<NodeCounters>,
     pub(crate) positions: Arc<Positions>,
     pub(crate) returns: Arc<CompletionChannels>,
     pub(crate) pending: Arc<Forwarded>,
-    pub(crate) nudge: HousekeeperSignal,
+    pub(crate) housekeeper_signal: HousekeeperSignal,
     pub(crate) faults: FaultReporter,
     pub(crate) views: Views,
     pub(crate) snapshots: Arc<Snapshots>,
@@ -77,7 +77,7 @@ impl ApplyWorker {
                 return Some(false);
             }
         };
-        if self.flow.has_failed() {
+        if self.counters.has_failed() {
             return Some(false);
         }
         self.announce(&stored, &batch);
@@ -85,7 +85,8 @@ impl ApplyWorker {
         self.faults.chunk_applied(&stored, &batch.outcomes, took);
         failpoint!("applyBeforeAnswer");
         self.answer(entries, batch.outcomes);
-        self.nudge.applied(entries.len() as u64, bytes as u64);
+        self.housekeeper_signal
+            .applied(entries.len() as u64, bytes as u64);
         Some(true)
     }
 
@@ -106,7 +107,7 @@ impl ApplyWorker {
             .iter()
             .any(|change| matches!(change, StateChange::Compacted(_)))
         {
-            self.nudge.compacted();
+            self.housekeeper_signal.compacted();
         }
         self.views.note(&batch.view);
         for change in &changes {
@@ -129,7 +130,7 @@ impl ApplyWorker {
             };
         }
         drop(applied);
-        self.flow.set_applied(last.mark.index);
+        self.counters.set_applied(last.mark.index);
     }
 
     fn tell_login(&self, entries: &[StoredEntry], index: u64) {
@@ -182,14 +183,14 @@ impl ApplyWorker {
         if let Some(last) = entries.last() {
             self.pending.applied(last.log_id.leader_id.term);
         }
-        self.flow.remove_in_flight(answered, bytes);
+        self.counters.remove_in_flight(answered, bytes);
         for (thread, answers) in threads {
             self.returns.send(thread, CompletionBatch::Answers(answers));
         }
     }
 
     /// Runs one compaction step, which removes up to `rows_max` rows; `None` after a fault.
-    pub(super) fn scrub(&mut self, rows_max: usize) -> Option<CompactionResult> {
+    pub(super) fn compaction_step(&mut self, rows_max: usize) -> Option<CompactionResult> {
         let started = Instant::now();
         let progress = match self.machine.compaction_step(rows_max) {
             Ok(progress) => progress,

@@ -52,7 +52,7 @@ type Results = BoxStream<'static, Result<WriteResult<TypeConfig>, Fatal<TypeConf
 /// The task that passes proposals to openraft.
 pub(crate) struct Batcher {
     pub(crate) raft: Raft,
-    pub(crate) flow: Arc<NodeCounters>,
+    pub(crate) counters: Arc<NodeCounters>,
     pub(crate) proposals: mpsc::Receiver<Vec<Data>>,
     /// Receives the proposals that this member can't append to its log.
     pub(crate) forward: mpsc::Sender<Vec<Data>>,
@@ -76,8 +76,8 @@ impl Batcher {
                     if received == 0 {
                         break;
                     }
-                    if self.flow.follows() {
-                        batches.drain(..).for_each(|batch| forward(&self.forward, &self.flow, batch));
+                    if self.counters.follows() {
+                        batches.drain(..).for_each(|batch| forward(&self.forward, &self.counters, batch));
                     }
                     batches.iter_mut().for_each(|batch| large.hold_back(batch));
                     batches.retain(|batch| !batch.is_empty());
@@ -95,10 +95,10 @@ impl Batcher {
                 }
             }
         }
-        refuse(&self.flow, large.waiting, ProposeError::Stopped);
+        refuse(&self.counters, large.waiting, ProposeError::Stopped);
         self.proposals.close();
         while let Some(batch) = self.proposals.recv().await {
-            refuse(&self.flow, batch, ProposeError::Stopped);
+            refuse(&self.counters, batch, ProposeError::Stopped);
         }
         // Proposals that remain in `pending` end with `OutcomeUnknown` when they are dropped.
         let _ = tokio::time::timeout(DRAIN_MAX, async { while pending.next().await.is_some() {} })
@@ -107,11 +107,11 @@ impl Batcher {
 
     /// Passes a batch to openraft. The returned future watches its results for errors.
     async fn submit(&self, batch: Vec<Data>) -> Option<impl Future<Output = ()> + use<>> {
-        if self.flow.is_stalled() {
+        if self.counters.is_stalled() {
             tokio::time::sleep(STALL_PAUSE).await;
         }
         let pending = Submitted {
-            flow: self.flow.clone(),
+            counters: self.counters.clone(),
             forward: self.forward.clone(),
             proposals: batch.clone().into_iter(),
         };
@@ -182,7 +182,7 @@ fn join(batches: impl Iterator<Item = Vec<Data>>) -> Vec<Vec<Data>> {
 
 /// Proposals that were submitted to openraft and have no result yet.
 struct Submitted {
-    flow: Arc<NodeCounters>,
+    counters: Arc<NodeCounters>,
     forward: mpsc::Sender<Vec<Data>>,
     proposals: std::vec::IntoIter<Data>,
 }
@@ -198,16 +198,16 @@ impl Submitted {
                 // The proposal is not in the log. Another member leads now, or this one may lead
                 // later.
                 Err(ClientWriteError::ForwardToLeader(_)) => {
-                    forward(&self.forward, &self.flow, vec![proposal]);
+                    forward(&self.forward, &self.counters, vec![proposal]);
                 }
                 // The entry was in the log of a former leader. A later leader may still commit it.
-                Err(_) => refuse(&self.flow, [proposal], ProposeError::OutcomeUnknown),
+                Err(_) => refuse(&self.counters, [proposal], ProposeError::OutcomeUnknown),
             }
         }
     }
 
     fn refuse(mut self, error: ProposeError) {
-        refuse(&self.flow, &mut self.proposals, error);
+        refuse(&self.counters, &mut self.proposals, error);
     }
 }
 
@@ -215,7 +215,7 @@ impl Submitted {
 impl Drop for Submitted {
     fn drop(&mut self) {
         refuse(
-            &self.flow,
+            &self.counters,
             &mut self.proposals,
             ProposeError::OutcomeUnknown,
         );
@@ -223,14 +223,14 @@ impl Drop for Submitted {
 }
 
 /// Passes a batch to the forwarder, whose queue is bounded.
-fn forward(to: &mpsc::Sender<Vec<Data>>, flow: &NodeCounters, batch: Vec<Data>) {
+fn forward(to: &mpsc::Sender<Vec<Data>>, counters: &NodeCounters, batch: Vec<Data>) {
     match to.try_send(batch) {
         Ok(()) => {}
         Err(mpsc::error::TrySendError::Full(batch)) => {
-            refuse(flow, batch, ProposeError::Overloaded);
+            refuse(counters, batch, ProposeError::Overloaded);
         }
         Err(mpsc::error::TrySendError::Closed(batch)) => {
-            refuse(flow, batch, ProposeError::Stopped);
+            refuse(counters, batch, ProposeError::Stopped);
         }
     }
 }

@@ -88,7 +88,7 @@ pub(crate) struct ChangeRequest {
 pub(crate) struct Changer {
     pub(crate) member: u64,
     pub(crate) raft: Raft,
-    pub(crate) flow: Arc<NodeCounters>,
+    pub(crate) counters: Arc<NodeCounters>,
     pub(crate) log: LogStore,
     pub(crate) reads: ReadHandle,
     pub(crate) leadership: watch::Receiver<Leadership>,
@@ -148,7 +148,7 @@ impl Changer {
         let only_if_last = [Precondition::LastMembershipLogId {
             last_membership_log_id: *last.log_id(),
         }];
-        let others = has_others(&next).then(|| SoleLeaderPause::expect(&self.flow, &self.log));
+        let others = has_others(&next).then(|| SoleLeaderPause::expect(&self.counters, &self.log));
         let written = if let MembershipChange::Update { id, .. } = change {
             let node = next.get_node(id).cloned().unwrap_or_default();
             let nodes = ChangeMembers::SetNodes(BTreeMap::from([(*id, node)]));
@@ -201,9 +201,9 @@ impl Changer {
 struct SoleLeaderPause<'a>(&'a NodeCounters);
 
 impl<'a> SoleLeaderPause<'a> {
-    fn expect(flow: &'a NodeCounters, log: &LogStore) -> Self {
-        flow.hold_off_sole(|alone| log.set_alone(alone));
-        Self(flow)
+    fn expect(counters: &'a NodeCounters, log: &LogStore) -> Self {
+        counters.hold_off_sole(|alone| log.set_alone(alone));
+        Self(counters)
     }
 
     /// Waits until openraft's metrics, which lag behind its state, contain the last membership.

@@ -18,7 +18,7 @@ use sternpost_storage::ReadHandle;
 pub(crate) struct Context {
     pub(crate) identity: Identity,
     pub(crate) election_timeout: Duration,
-    pub(crate) flow: Arc<NodeCounters>,
+    pub(crate) counters: Arc<NodeCounters>,
     pub(crate) faults: FaultReporter,
     pub(crate) log: LogStore,
     pub(crate) disks: Disks,
@@ -34,8 +34,8 @@ pub(crate) struct Context {
     pub(crate) stuck: Arc<StuckMembers>,
     /// The last term and entry that each other member has acknowledged.
     pub(crate) acknowledged: Arc<Acknowledgements>,
-    pub(crate) clearance: Arc<ConsensusPermit>,
-    pub(crate) nudge: HousekeeperSignal,
+    pub(crate) permit: Arc<ConsensusPermit>,
+    pub(crate) housekeeper_signal: HousekeeperSignal,
 }
 
 impl Context {

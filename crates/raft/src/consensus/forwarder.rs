@@ -35,7 +35,7 @@ const SWEEP_EVERY: Duration = Duration::from_millis(500);
 pub(crate) struct Forwarder {
     pub(crate) member: u64,
     pub(crate) raft: Raft,
-    pub(crate) flow: Arc<NodeCounters>,
+    pub(crate) counters: Arc<NodeCounters>,
     pub(crate) peers: Peers,
     pub(crate) pending: Arc<Forwarded>,
     pub(crate) leadership: watch::Receiver<Leadership>,
@@ -117,11 +117,11 @@ impl Forwarder {
         }
         self.refuse(hand.ready, ProposeError::Stopped);
         self.refuse(hand.resting, ProposeError::Stopped);
-        self.pending.give_up(&self.flow);
+        self.pending.give_up(&self.counters);
     }
 
     fn refuse(&self, proposals: impl IntoIterator<Item = Data>, error: ProposeError) {
-        refuse(&self.flow, proposals, error);
+        refuse(&self.counters, proposals, error);
     }
 
     /// Takes new proposals from the batcher. If this member is the leader, it has just failed to
@@ -197,7 +197,7 @@ impl Forwarder {
 
     /// Drops the commands whose callers have stopped waiting.
     fn sweep(&self, hand: &mut ForwardQueue) {
-        self.pending.sweep(&self.flow);
+        self.pending.sweep(&self.counters);
         let unsent = hand.ready.drain(..).chain(hand.resting.drain(..));
         let (gone, kept): (Vec<Data>, Vec<Data>) = unsent.partition(Data::is_abandoned);
         hand.ready.extend(kept);

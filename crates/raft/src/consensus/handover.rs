@@ -38,7 +38,7 @@ pub(crate) struct Handover {
     pub(crate) raft: Raft,
     pub(crate) disks: Disks,
     pub(crate) stuck: Arc<StuckMembers>,
-    pub(crate) clearance: Arc<ConsensusPermit>,
+    pub(crate) permit: Arc<ConsensusPermit>,
     pub(crate) faults: FaultReporter,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) stop: watch::Receiver<bool>,
@@ -85,7 +85,7 @@ impl Handover {
             is_sole_voter(&metrics.membership_config, self.member)
         };
         self.disks
-            .flow
+            .counters
             .set_turned(if is_sole { 0 } else { now_us() });
         let now = Instant::now();
         let is_leaderless = self.leadership.borrow().leader.is_none();
@@ -98,20 +98,20 @@ impl Handover {
         // The startup check uses the same switch, and a healthy disk must not overrule it.
         self.raft
             .runtime_config()
-            .elect(campaigns && self.clearance.may_campaign());
+            .elect(campaigns && self.permit.may_campaign());
         let Some(part) = stuck else { return };
         let is_asked = |asked: Instant| now.duration_since(asked) < election_timeout / 2;
         if memory.asked.is_some_and(is_asked) {
             return;
         }
-        if let Some(heir) = self.transfer_target(part) {
+        if let Some(transfer_target) = self.transfer_target(part) {
             memory.asked = Some(now);
             tracing::warn!(
-                to = format!("{heir:x}"),
+                to = format!("{transfer_target:x}"),
                 "disk writes stalled; transferring leadership"
             );
             // An error means that openraft has ended.
-            let _ = self.raft.trigger().transfer_leader(heir).await;
+            let _ = self.raft.trigger().transfer_leader(transfer_target).await;
         }
     }
 
@@ -125,7 +125,7 @@ impl Handover {
         let lead = Lead {
             member: self.member,
             raft: &self.raft,
-            flow: &self.disks.flow,
+            counters: &self.disks.counters,
             stuck: &self.stuck,
             leadership: self.leadership.clone(),
             election_timeout: self.disks.election_timeout,

@@ -27,10 +27,10 @@ type ServerMetrics = WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>;
 pub(crate) struct LeadershipTracker {
     pub(crate) raft: Raft,
     pub(crate) member: u64,
-    pub(crate) flow: Arc<NodeCounters>,
+    pub(crate) counters: Arc<NodeCounters>,
     pub(crate) log: LogStore,
     pub(crate) faults: FaultReporter,
-    pub(crate) standing: watch::Sender<RaftStatus>,
+    pub(crate) raft_status: watch::Sender<RaftStatus>,
     pub(crate) leadership: watch::Sender<Leadership>,
     /// When this follower last received a message from its leader.
     pub(crate) heard: Arc<LeaderContact>,
@@ -63,16 +63,16 @@ impl LeadershipTracker {
                 _ = silence.tick() => {}
             }
         }
-        self.flow.set_sole_leader(false, |_| {});
+        self.counters.set_sole_leader(false, |_| {});
     }
 
     /// Publishes the leadership and the role of this member. Returns whether it is about to lead,
     /// or about to lead as the sole member.
     fn look(&self, data: &DataMetrics, server: &ServerMetrics) -> bool {
-        let (standing, is_coming) = self.standing(data, server);
-        self.standing
-            .send_if_modified(|last| std::mem::replace(last, standing) != standing);
-        let leadership = standing.leadership;
+        let (raft_status, is_coming) = self.raft_status(data, server);
+        self.raft_status
+            .send_if_modified(|last| std::mem::replace(last, raft_status) != raft_status);
+        let leadership = raft_status.leadership;
         let changed = self
             .leadership
             .send_if_modified(|last| std::mem::replace(last, leadership) != leadership);
@@ -88,19 +88,19 @@ impl LeadershipTracker {
         is_coming
     }
 
-    fn standing(&self, data: &DataMetrics, server: &ServerMetrics) -> (RaftStatus, bool) {
+    fn raft_status(&self, data: &DataMetrics, server: &ServerMetrics) -> (RaftStatus, bool) {
         let (server, data) = (server.borrow_watched(), data.borrow_watched());
         let term = server.vote.leader_id.term;
-        self.flow.set_term(term);
+        self.counters.set_term(term);
         let sole = is_sole_voter(&server.membership_config, self.member)
             && is_sole_voter(&server.committed_membership_config, self.member);
         let acked = data.last_quorum_acked.as_ref();
         let is_leader = server.state == ServerState::Leader;
         if sole && is_leader {
-            self.flow.set_confirmed(now_us());
+            self.counters.set_confirmed(now_us());
         } else if let Some(acked) = acked {
             let ago = u64::try_from(acked.elapsed().as_micros()).unwrap_or(u64::MAX);
-            self.flow.set_confirmed(now_us().saturating_sub(ago));
+            self.counters.set_confirmed(now_us().saturating_sub(ago));
         }
         let confirmed = sole || acked.is_some_and(|acked| acked.elapsed() < self.lost_after);
         let applied_own = data
@@ -112,8 +112,8 @@ impl LeadershipTracker {
             && is_only_member(&server.committed_membership_config, self.member);
         // Entries before the membership entry may have been acknowledged by the removed members.
         let alone = only && leads && data.last_applied >= *server.membership_config.log_id();
-        if self.flow.is_sole_leader() != alone {
-            self.flow
+        if self.counters.is_sole_leader() != alone {
+            self.counters
                 .set_sole_leader(alone, |alone| self.log.set_alone(alone));
         }
         let leader = server.current_leader.filter(|leader| {
@@ -124,11 +124,11 @@ impl LeadershipTracker {
             }
         });
         let follows = leader.is_some_and(|leader| leader != self.member);
-        if self.flow.follows() != follows {
-            self.flow.set_follows(follows);
+        if self.counters.follows() != follows {
+            self.counters.set_follows(follows);
             self.log.set_follows(follows);
         }
-        let standing = RaftStatus {
+        let raft_status = RaftStatus {
             leadership: Leadership {
                 term,
                 leader,
@@ -137,11 +137,11 @@ impl LeadershipTracker {
             is_learner: is_learner(&server.membership_config, self.member),
         };
         let is_coming = is_leader && (!leads || only && !alone);
-        (standing, is_coming)
+        (raft_status, is_coming)
     }
 
     fn ended(self) {
-        self.flow.set_sole_leader(false, |_| {});
+        self.counters.set_sole_leader(false, |_| {});
         let metrics = self.raft.metrics();
         let state = metrics.borrow_watched().running_state.clone();
         match state {

@@ -76,7 +76,7 @@ impl Progress {
 pub(crate) struct Lead<'a> {
     pub(crate) member: u64,
     pub(crate) raft: &'a Raft,
-    pub(crate) flow: &'a Arc<NodeCounters>,
+    pub(crate) counters: &'a Arc<NodeCounters>,
     pub(crate) stuck: &'a StuckMembers,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) election_timeout: Duration,
@@ -118,7 +118,7 @@ impl Lead<'_> {
     /// Confirms the leadership with a quorum, and returns the term.
     pub(crate) async fn confirm(&self) -> Result<u64, ReadIndexError> {
         let term = self.leads().ok_or(ReadIndexError::NoLeader)?;
-        if !self.flow.is_sole_leader() {
+        if !self.counters.is_sole_leader() {
             read_position(self.raft).await?;
         }
         if self.leads() == Some(term) {
@@ -195,7 +195,7 @@ mod tests {
         }
     }
 
-    fn heir(members: &[MemberProgress]) -> Option<u64> {
+    fn transfer_target(members: &[MemberProgress]) -> Option<u64> {
         let progress = Progress {
             last_index: 10,
             members: (1..).zip(members.iter().copied()).collect(),
@@ -204,9 +204,12 @@ mod tests {
     }
 
     #[test]
-    fn the_nearest_voter_that_can_write_is_the_heir() {
-        assert_eq!(heir(&[]), None);
-        assert_eq!(heir(&[member(9), member(10), member(8)]), Some(2));
+    fn the_nearest_voter_that_can_write_is_the_transfer_target() {
+        assert_eq!(transfer_target(&[]), None);
+        assert_eq!(
+            transfer_target(&[member(9), member(10), member(8)]),
+            Some(2)
+        );
         let stuck = MemberProgress {
             is_stuck: true,
             ..member(10)
@@ -219,7 +222,10 @@ mod tests {
             is_voter: false,
             ..member(10)
         };
-        assert_eq!(heir(&[stuck, silent, learner, member(3)]), Some(4));
-        assert_eq!(heir(&[stuck, silent, learner]), None);
+        assert_eq!(
+            transfer_target(&[stuck, silent, learner, member(3)]),
+            Some(4)
+        );
+        assert_eq!(transfer_target(&[stuck, silent, learner]), None);
     }
 }

@@ -49,7 +49,7 @@ pub(crate) struct StartupCheck {
     pub(crate) raft: Raft,
     pub(crate) peers: Peers,
     pub(crate) log: LogStore,
-    pub(crate) clearance: Arc<ConsensusPermit>,
+    pub(crate) permit: Arc<ConsensusPermit>,
     pub(crate) reads: ReadHandle,
     pub(crate) heard: Arc<LeaderContact>,
     pub(crate) election_timeout: Duration,
@@ -91,10 +91,10 @@ impl StartupCheck {
             answers.into_iter().collect::<Option<()>>()?;
         }
         self.adopt(&voters).await?;
-        self.clearance.give();
+        self.permit.give();
         let preferred = begun + self.election_timeout * PREFERENCE_ELECTIONS;
         while self.is_open(&voters) && Instant::now() < preferred {
-            let may_lead = self.clearance.may_campaign();
+            let may_lead = self.permit.may_campaign();
             self.raft.runtime_config().elect(may_lead);
             self.rest().await;
             let asked = join_all(voters.iter_mut().map(|voter| self.ask(voter))).await;
@@ -102,10 +102,10 @@ impl StartupCheck {
             self.adopt(&voters).await?;
         }
         for voter in &voters {
-            self.clearance.set_ahead(voter.id, None);
+            self.permit.set_ahead(voter.id, None);
         }
         if voters.iter().all(|voter| voter.first.is_some()) {
-            self.clearance.settle();
+            self.permit.settle();
         }
         self.raft.runtime_config().elect(true);
         Some(())
@@ -118,7 +118,7 @@ impl StartupCheck {
     /// Whether answers are still missing, or a running voter has a longer log.
     fn is_open(&self, voters: &[Voter]) -> bool {
         let silent = voters.iter().any(|voter| voter.first.is_none());
-        self.clearance.is_behind() || silent && !self.heard.lately()
+        self.permit.is_behind() || silent && !self.heard.lately()
     }
 
     /// The other voters.
@@ -157,13 +157,13 @@ impl StartupCheck {
         let answer = timeout(self.election_timeout / ANSWERS_PER_ELECTION, answer).await;
         let Ok(Ok(answer)) = answer else {
             // A voter that does not answer can't be elected either.
-            self.clearance.set_ahead(voter.id, None);
+            self.permit.set_ahead(voter.id, None);
             return Some(());
         };
         let own = acknowledged::own(&self.log).await.ok()?;
         if let Some(acknowledged) = &answer.caller_acknowledged {
             let acknowledged = Acknowledged::from_message(acknowledged);
-            self.clearance.compare(own, acknowledged).ok()?;
+            self.permit.compare(own, acknowledged).ok()?;
         }
         self.check_takeover(answer.etcd_term).ok()?;
         let first = voter.first.get_or_insert(VoterLog {
@@ -171,7 +171,7 @@ impl StartupCheck {
             end: answer.last.as_ref().map(log_id_from_message),
         });
         let end = first.end.filter(|end| Some(*end) > own.last);
-        self.clearance.set_ahead(voter.id, end);
+        self.permit.set_ahead(voter.id, end);
         Some(())
     }
 
@@ -184,7 +184,7 @@ impl StartupCheck {
         let own = view.taken_over().filter(|_| view.digest_is_comparable());
         match own {
             Some(own) if own.last_term < theirs => {
-                Err(self.clearance.refuse_takeover(own.last_term, theirs))
+                Err(self.permit.refuse_takeover(own.last_term, theirs))
             }
             _ => Ok(()),
         }

@@ -33,7 +33,7 @@ pub(crate) struct Inboxes {
     pub(crate) reads: mpsc::Receiver<ReadGroup>,
     pub(crate) changes: mpsc::Receiver<ChangeRequest>,
     pub(crate) purges: watch::Receiver<Option<Purge>>,
-    pub(crate) standing: watch::Sender<RaftStatus>,
+    pub(crate) raft_status: watch::Sender<RaftStatus>,
     pub(crate) leadership: watch::Sender<Leadership>,
 }
 
@@ -55,7 +55,7 @@ impl Tasks {
         tasks.spawn(self.handover().run());
         tasks.spawn(take_turns(self.context.log.clone(), self.stop.clone()));
         tasks.spawn(self.changer(inboxes.changes).run());
-        tasks.spawn(self.follow(inboxes.standing, inboxes.leadership).run());
+        tasks.spawn(self.follow(inboxes.raft_status, inboxes.leadership).run());
         tasks.spawn(self.batcher(inboxes.proposals, forward).run());
         tasks.spawn(self.forwarder(forwarding, inboxes.resubmit).run());
         tasks.spawn(self.joint_end().run());
@@ -67,7 +67,7 @@ impl Tasks {
 
     fn handover(&self) -> Handover {
         Handover {
-            clearance: self.context.clearance.clone(),
+            permit: self.context.permit.clone(),
             member: self.member,
             raft: self.raft.clone(),
             disks: self.context.disks.clone(),
@@ -82,7 +82,7 @@ impl Tasks {
         Changer {
             member: self.member,
             raft: self.raft.clone(),
-            flow: self.context.flow.clone(),
+            counters: self.context.counters.clone(),
             log: self.context.log.clone(),
             reads: self.context.reads.clone(),
             leadership: self.leadership.clone(),
@@ -93,16 +93,16 @@ impl Tasks {
 
     fn follow(
         &self,
-        standing: watch::Sender<RaftStatus>,
+        raft_status: watch::Sender<RaftStatus>,
         leadership: watch::Sender<Leadership>,
     ) -> LeadershipTracker {
         LeadershipTracker {
             raft: self.raft.clone(),
             member: self.member,
-            flow: self.context.flow.clone(),
+            counters: self.context.counters.clone(),
             log: self.context.log.clone(),
             faults: self.context.faults.clone(),
-            standing,
+            raft_status,
             leadership,
             heard: self.context.heard.clone(),
             lost_after: self.context.election_timeout,
@@ -117,7 +117,7 @@ impl Tasks {
     ) -> Batcher {
         Batcher {
             raft: self.raft.clone(),
-            flow: self.context.flow.clone(),
+            counters: self.context.counters.clone(),
             proposals,
             forward,
             stop: self.stop.clone(),
@@ -132,7 +132,7 @@ impl Tasks {
         Forwarder {
             member: self.member,
             raft: self.raft.clone(),
-            flow: self.context.flow.clone(),
+            counters: self.context.counters.clone(),
             peers: self.peers.clone(),
             pending: self.context.forwarded.clone(),
             leadership: self.leadership.clone(),
@@ -156,7 +156,7 @@ impl Tasks {
             raft: self.raft.clone(),
             peers: self.peers.clone(),
             log: self.context.log.clone(),
-            clearance: self.context.clearance.clone(),
+            permit: self.context.permit.clone(),
             reads: self.context.reads.clone(),
             heard: self.context.heard.clone(),
             election_timeout: self.context.election_timeout,

@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 /// The time that a compaction step may take from the apply thread.
-const SCRUB_STEP_MAX: Duration = Duration::from_millis(1);
+const STEP_TIME_MAX: Duration = Duration::from_millis(1);
 
 /// Rows of the first compaction step, when its speed is unknown, and of the shortest one.
-const SCRUB_ROWS_MIN: usize = 16;
+const STEP_ROWS_MIN: usize = 16;
 
 /// The pauses are this many times longer while the storage engine delays writes.
 const STALLED_REST_FACTOR: u32 = 10;
@@ -30,7 +30,7 @@ impl CompactionPace {
         Self {
             rows_max,
             sleep,
-            rows: SCRUB_ROWS_MIN.min(rows_max),
+            rows: STEP_ROWS_MIN.min(rows_max),
             due: Instant::now(),
             wanted_since: None,
         }
@@ -45,12 +45,12 @@ impl CompactionPace {
     /// The rows that fit the time a step may take.
     fn fitting(&self, took: Duration) -> usize {
         let fitting =
-            SCRUB_STEP_MAX.as_nanos().saturating_mul(self.rows as u128) / took.as_nanos().max(1);
+            STEP_TIME_MAX.as_nanos().saturating_mul(self.rows as u128) / took.as_nanos().max(1);
         // At most double: one quick step says little about the next.
         let fitting = usize::try_from(fitting)
             .unwrap_or(usize::MAX)
             .min(self.rows * 2);
-        fitting.clamp(SCRUB_ROWS_MIN.min(self.rows_max), self.rows_max)
+        fitting.clamp(STEP_ROWS_MIN.min(self.rows_max), self.rows_max)
     }
 
     fn rest(&self, rows_deleted: u64, stalled: bool) -> Duration {
@@ -67,33 +67,33 @@ impl CompactionPace {
 mod tests {
     use super::*;
 
-    fn scrub() -> CompactionPace {
+    fn compaction() -> CompactionPace {
         CompactionPace::new(1000, Duration::from_millis(10))
     }
 
     #[test]
     fn steps_grow_while_they_are_quick_and_never_above_the_batch() {
-        let mut scrub = scrub();
+        let mut compaction = compaction();
         for _ in 0..20 {
-            scrub.pace(scrub.rows as u64, Duration::from_micros(10), false);
+            compaction.pace(compaction.rows as u64, Duration::from_micros(10), false);
         }
-        assert_eq!(scrub.rows, 1000);
+        assert_eq!(compaction.rows, 1000);
     }
 
     #[test]
     fn a_slow_step_makes_the_next_one_short() {
-        let mut scrub = scrub();
-        scrub.rows = 1000;
-        scrub.pace(1000, Duration::from_millis(10), false);
-        assert_eq!(scrub.rows, 100);
-        scrub.pace(100, Duration::from_secs(1), false);
-        assert_eq!(scrub.rows, SCRUB_ROWS_MIN);
+        let mut compaction = compaction();
+        compaction.rows = 1000;
+        compaction.pace(1000, Duration::from_millis(10), false);
+        assert_eq!(compaction.rows, 100);
+        compaction.pace(100, Duration::from_secs(1), false);
+        assert_eq!(compaction.rows, STEP_ROWS_MIN);
     }
 
     #[test]
     fn rests_shrink_with_the_rows_and_grow_with_stalls() {
-        assert_eq!(scrub().rest(1000, false), Duration::from_millis(10));
-        assert_eq!(scrub().rest(100, false), Duration::from_millis(1));
-        assert_eq!(scrub().rest(100, true), Duration::from_millis(100));
+        assert_eq!(compaction().rest(1000, false), Duration::from_millis(10));
+        assert_eq!(compaction().rest(100, false), Duration::from_millis(1));
+        assert_eq!(compaction().rest(100, true), Duration::from_millis(100));
     }
 }

@@ -39,7 +39,7 @@ pub(crate) struct Stuck {
 #[derive(Clone)]
 pub(crate) struct Disks {
     pub(crate) log: LogStore,
-    pub(crate) flow: Arc<NodeCounters>,
+    pub(crate) counters: Arc<NodeCounters>,
     pub(crate) election_timeout: Duration,
 }
 
@@ -48,13 +48,13 @@ impl Disks {
     pub(crate) fn stuck(&self) -> Option<Stuck> {
         let of = |part, wait| stuck(part, wait, self.election_timeout);
         of(StalledData::Log, self.log.writing().waits())
-            .or_else(|| of(StalledData::State, self.flow.applying().waits()))
+            .or_else(|| of(StalledData::State, self.counters.applying().waits()))
     }
 
     /// Whether no other member should transfer leadership to this one. This becomes true earlier
     /// than [`Disks::stuck`], so that two members don't transfer leadership back and forth.
     pub(crate) fn may_get_stuck(&self) -> bool {
-        let waits = [self.log.writing().waits(), self.flow.applying().waits()];
+        let waits = [self.log.writing().waits(), self.counters.applying().waits()];
         let is_long =
             |wait: Wait| wait.full.is_some() || wait.since.elapsed() >= self.election_timeout;
         waits.into_iter().flatten().any(is_long)
@@ -64,14 +64,14 @@ impl Disks {
     /// has a quorum without this disk.
     pub(crate) fn cluster_goes_on(&self) -> bool {
         let durable = self.log.durable().index().map_or(0, |last| last + 1);
-        self.flow.committed() > durable
+        self.counters.committed() > durable
     }
 
     /// Why this member refuses further entries, if it does.
     pub(crate) fn overfull(&self) -> Option<String> {
         let long = |wait: Option<Wait>| wait.filter(|wait| wait.since.elapsed() >= PILES_UP_AFTER);
         let log = long(self.log.writing().waits());
-        let state = long(self.flow.applying().waits()).filter(|_| self.flow.has_backlog());
+        let state = long(self.counters.applying().waits()).filter(|_| self.counters.has_backlog());
         let why = |part| move |wait: Wait| self::why(part, &wait);
         log.map(why(StalledData::Log))
             .or_else(|| state.map(why(StalledData::State)))

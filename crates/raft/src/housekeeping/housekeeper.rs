@@ -77,12 +77,12 @@ pub(crate) struct Housekeeper {
     pub(crate) positions: Arc<Positions>,
     pub(crate) snapshots: Arc<Snapshots>,
     pub(crate) purger: Purger,
-    pub(crate) flow: Arc<NodeCounters>,
+    pub(crate) counters: Arc<NodeCounters>,
     pub(crate) faults: FaultReporter,
     pub(crate) defragments: mpsc::Receiver<DefragmentWaiter>,
     /// The compact revision up to which all dead rows are removed.
-    pub(crate) scrubbed: watch::Sender<i64>,
-    pub(crate) nudge: HousekeeperSignal,
+    pub(crate) removed_up_to: watch::Sender<i64>,
+    pub(crate) housekeeper_signal: HousekeeperSignal,
     pub(crate) wakes: HousekeeperWakeups,
 }
 
@@ -103,12 +103,15 @@ impl Housekeeper {
     /// The state of the thread's loop.
     pub(crate) fn keeping(self) -> HousekeeperLoop {
         HousekeeperLoop {
-            scrub: CompactionPace::new(self.rules.compaction_batch, self.rules.compaction_sleep),
+            compaction: CompactionPace::new(
+                self.rules.compaction_batch,
+                self.rules.compaction_sleep,
+            ),
             flush_retry: None,
             wasteful: false,
             flushed_at: None,
             defragmenting: None,
-            house: self,
+            housekeeper: self,
         }
     }
 }
@@ -123,8 +126,8 @@ struct Defragmenting {
 }
 
 pub(crate) struct HousekeeperLoop {
-    house: Housekeeper,
-    scrub: CompactionPace,
+    housekeeper: Housekeeper,
+    compaction: CompactionPace,
     /// When to repeat a flush that has failed because the disk was full.
     flush_retry: Option<Instant>,
     /// After the last flush, dead large values took too much disk space.
@@ -137,16 +140,16 @@ pub(crate) struct HousekeeperLoop {
 impl HousekeeperLoop {
     fn run(mut self) -> Result<(), Fault> {
         // Continue a compaction that a stop or a crash has interrupted.
-        self.scrub.wanted_since =
-            (!self.house.reads.view().compaction_finished()).then(Instant::now);
+        self.compaction.wanted_since =
+            (!self.housekeeper.reads.view().compaction_finished()).then(Instant::now);
         while !self.is_ending() {
-            self.house
-                .flow
-                .set_stalled(self.house.flusher.write_stalled());
+            self.housekeeper
+                .counters
+                .set_stalled(self.housekeeper.flusher.write_stalled());
             self.flush_if_due()?;
-            self.house.purger.look();
-            if self.scrub_is_due() {
-                self.scrub_once();
+            self.housekeeper.purger.look();
+            if self.compaction_is_due() {
+                self.run_compaction_step();
             }
             self.defragment()?;
             self.tidy();
@@ -160,27 +163,30 @@ impl HousekeeperLoop {
     #[cfg(any(test, feature = "testing"))]
     pub(crate) fn turn(&mut self) -> Result<(), Fault> {
         self.flush_if_due()?;
-        self.house.purger.look();
+        self.housekeeper.purger.look();
         Ok(())
     }
 
     /// Cleans up after the installation of a snapshot.
     fn tidy(&self) {
-        self.house.snapshots.tidy();
-        if self.house.snapshots.take_installed() {
+        self.housekeeper.snapshots.tidy();
+        if self.housekeeper.snapshots.take_installed() {
             // The view of the new state shows whether it contains dead rows.
-            self.house.scrubbed.send_replace(-1);
+            self.housekeeper.removed_up_to.send_replace(-1);
         }
     }
 
     /// Sleeps until a wake-up, or until the next compaction step is due.
     fn rest(&self) {
-        let rest = match self.scrub.wanted_since {
-            Some(_) => self.scrub.due.saturating_duration_since(Instant::now()),
+        let rest = match self.compaction.wanted_since {
+            Some(_) => self
+                .compaction
+                .due
+                .saturating_duration_since(Instant::now()),
             None => IDLE_TICK,
         };
         if !rest.is_zero() {
-            self.house.wakes.sleep(rest);
+            self.housekeeper.wakes.sleep(rest);
         }
     }
 
@@ -202,28 +208,28 @@ impl HousekeeperLoop {
             return retry <= Instant::now();
         }
         let entries_max = self
-            .house
+            .housekeeper
             .rules
             .snapshot_entries
             .clamp(1, FLUSH_ENTRIES_MAX);
-        let (entries, bytes) = self.house.wakes.unflushed();
+        let (entries, bytes) = self.housekeeper.wakes.unflushed();
         entries >= entries_max
             || bytes >= FLUSH_LOG_BYTES
-            || self.house.flusher.unflushed_bytes() >= FLUSH_MEMTABLE_BYTES
+            || self.housekeeper.flusher.unflushed_bytes() >= FLUSH_MEMTABLE_BYTES
             || self.deleted_are_in_the_way()
-            || entries > 0 && self.log_needs_room()
+            || entries > 0 && self.log_needs_space()
     }
 
     /// Whether the disk has no space for the log, and a flush would allow a purge.
-    fn log_needs_room(&self) -> bool {
+    fn log_needs_space(&self) -> bool {
         let is_recent = |flushed: Instant| flushed.elapsed() < FULL_DISK_RETRY;
-        self.house.purger.log.is_short() && !self.flushed_at.is_some_and(is_recent)
+        self.housekeeper.purger.log.is_short() && !self.flushed_at.is_some_and(is_recent)
     }
 
     /// Whether reads have to skip tombstones that a flush would begin to remove.
     fn deleted_are_in_the_way(&self) -> bool {
-        self.house.wakes.has_met_deleted()
-            && self.house.flusher.unflushed_bytes() > 0
+        self.housekeeper.wakes.has_met_deleted()
+            && self.housekeeper.flusher.unflushed_bytes() > 0
             && self
                 .flushed_at
                 .is_none_or(|flushed| flushed.elapsed() >= FLUSH_DELETED_EVERY)
@@ -234,16 +240,16 @@ impl HousekeeperLoop {
     fn flush(&mut self) -> Result<(), Fault> {
         let started = Instant::now();
         self.flushed_at = Some(started);
-        self.house.wakes.begin_flush();
+        self.housekeeper.wakes.begin_flush();
         // Read the position first: the flush covers it, and maybe more.
-        let applied = self.house.positions.applied.lock().clone();
-        let flushed = self.house.flusher.flush();
+        let applied = self.housekeeper.positions.applied.lock().clone();
+        let flushed = self.housekeeper.flusher.flush();
         let is_owed = matches!(flushed, Err(Fault::DiskFull(_)));
         self.flush_retry = is_owed.then(|| Instant::now() + FULL_DISK_RETRY);
         flushed?;
-        self.house.faults.state_flushed(started.elapsed());
-        self.wasteful = self.house.flusher.has_much_garbage()?;
-        let mut flushed = self.house.positions.flushed.lock();
+        self.housekeeper.faults.state_flushed(started.elapsed());
+        self.wasteful = self.housekeeper.flusher.has_much_garbage()?;
+        let mut flushed = self.housekeeper.positions.flushed.lock();
         // A snapshot with a later position may have been installed meanwhile.
         if flushed.mark < applied.mark {
             *flushed = applied;
@@ -251,33 +257,44 @@ impl HousekeeperLoop {
         Ok(())
     }
 
-    fn scrub_is_due(&mut self) -> bool {
-        if self.house.wakes.take_scrub_wanted() {
-            self.scrub.wanted_since.get_or_insert_with(Instant::now);
+    fn compaction_is_due(&mut self) -> bool {
+        if self.housekeeper.wakes.take_compaction_wanted() {
+            self.compaction
+                .wanted_since
+                .get_or_insert_with(Instant::now);
         }
-        self.scrub.wanted_since.is_some() && self.scrub.due <= Instant::now()
+        self.compaction.wanted_since.is_some() && self.compaction.due <= Instant::now()
     }
 
     /// Runs one compaction step.
-    fn scrub_once(&mut self) {
-        let since = *self.scrub.wanted_since.get_or_insert_with(Instant::now);
-        let Some(step) = self.house.worker.scrub(self.scrub.rows) else {
+    fn run_compaction_step(&mut self) {
+        let since = *self
+            .compaction
+            .wanted_since
+            .get_or_insert_with(Instant::now);
+        let Some(step) = self
+            .housekeeper
+            .worker
+            .compaction_step(self.compaction.rows)
+        else {
             return;
         };
-        self.scrub.pace(
+        self.compaction.pace(
             step.progress.rows_deleted,
             step.took,
-            self.house.flow.is_stalled(),
+            self.housekeeper.counters.is_stalled(),
         );
         if !step.progress.done {
             return;
         }
-        self.house.scrubbed.send_replace(step.compact_revision);
-        if self.house.reads.view().compaction_finished() {
-            self.scrub.wanted_since = None;
-            self.house.faults.compaction_finished(since.elapsed());
+        self.housekeeper
+            .removed_up_to
+            .send_replace(step.compact_revision);
+        if self.housekeeper.reads.view().compaction_finished() {
+            self.compaction.wanted_since = None;
+            self.housekeeper.faults.compaction_finished(since.elapsed());
             // Readers of the feed still hold views from before the removal.
-            self.house.worker.publish_view();
+            self.housekeeper.worker.publish_view();
         }
     }
 
@@ -289,7 +306,7 @@ impl HousekeeperLoop {
             return Ok(());
         }
         let mut waiters = Vec::new();
-        while let Ok(waiter) = self.house.defragments.try_recv() {
+        while let Ok(waiter) = self.housekeeper.defragments.try_recv() {
             waiters.push(waiter);
         }
         if waiters.is_empty() {
@@ -299,7 +316,7 @@ impl HousekeeperLoop {
             return Ok(());
         }
         let begun = Instant::now();
-        self.scrub_all()?;
+        self.finish_compaction()?;
         self.drop_old_views()?;
         match self.flush() {
             Err(full @ Fault::DiskFull(_)) => {
@@ -319,13 +336,16 @@ impl HousekeeperLoop {
         waiters: Vec<DefragmentWaiter>,
         rewrite: fn(&Flusher) -> Result<(), Fault>,
     ) {
-        let (flusher, nudge) = (self.house.flusher.clone(), self.house.nudge.clone());
+        let (flusher, housekeeper_signal) = (
+            self.housekeeper.flusher.clone(),
+            self.housekeeper.housekeeper_signal.clone(),
+        );
         let (done, result) = sync_channel(1);
         let thread = std::thread::Builder::new()
             .name("defragment".into())
             .spawn(move || {
                 let _ = done.send(rewrite(&flusher));
-                nudge.wake();
+                housekeeper_signal.wake();
             });
         match thread {
             Ok(thread) => {
@@ -350,7 +370,7 @@ impl HousekeeperLoop {
             return;
         };
         if wait && under_way.waiters.is_empty() {
-            self.house.flusher.stop_compacting();
+            self.housekeeper.flusher.stop_compacting();
         }
         let result = match wait {
             true => under_way
@@ -382,13 +402,13 @@ impl HousekeeperLoop {
 
     /// Removes all rows that are dead at the current compact revision, without pauses: a step takes
     /// a millisecond, and chunks of entries go first.
-    fn scrub_all(&mut self) -> Result<(), Fault> {
-        let target = self.house.reads.view().compact_revision();
-        while !self.house.reads.view().compaction_finished()
-            && *self.house.scrubbed.borrow() < target
+    fn finish_compaction(&mut self) -> Result<(), Fault> {
+        let target = self.housekeeper.reads.view().compact_revision();
+        while !self.housekeeper.reads.view().compaction_finished()
+            && *self.housekeeper.removed_up_to.borrow() < target
             && !self.is_ending()
         {
-            self.scrub_once();
+            self.run_compaction_step();
             self.flush_if_due()?;
         }
         Ok(())
@@ -397,14 +417,14 @@ impl HousekeeperLoop {
     /// Waits until no reader holds a view from before the removal. Slow readers of the feed get a
     /// moment, then they are made to lag.
     fn drop_old_views(&mut self) -> Result<(), Fault> {
-        let Some(older) = self.house.worker.publish_view() else {
+        let Some(older) = self.housekeeper.worker.publish_view() else {
             return Ok(());
         };
         let begun = Instant::now();
         let is_held = |view: &OldView| view.strong_count() > 0;
         while older.iter().any(is_held) && begun.elapsed() < OLD_VIEWS_WAIT && !self.is_ending() {
             if begun.elapsed() >= FEED_READERS_WAIT {
-                self.house.feed.forget();
+                self.housekeeper.feed.forget();
             }
             std::thread::sleep(OLD_VIEWS_LOOK);
             self.flush_if_due()?;
@@ -413,7 +433,7 @@ impl HousekeeperLoop {
     }
 
     fn is_ending(&self) -> bool {
-        self.house.wakes.is_stopping() || self.house.flow.has_failed()
+        self.housekeeper.wakes.is_stopping() || self.housekeeper.counters.has_failed()
     }
 }
 

@@ -33,7 +33,7 @@ pub(crate) struct Purger {
     /// [`PURGE_ENTRIES_MIN`], except in tests.
     pub(crate) entries_min: u64,
     pub(crate) log: LogStore,
-    pub(crate) flow: Arc<NodeCounters>,
+    pub(crate) counters: Arc<NodeCounters>,
     pub(crate) reads: ReadHandle,
     pub(crate) positions: Arc<Positions>,
     pub(crate) snapshots: Arc<Snapshots>,
@@ -82,7 +82,7 @@ impl Purger {
     fn purgeable(&self, flushed: LogMark) -> u64 {
         let retention = &self.retention;
         let older = self
-            .flow
+            .counters
             .applied()
             .saturating_sub(retention.catchup_entries());
         let beyond_bytes = self.log.first_within(retention.bytes());

@@ -39,7 +39,7 @@ impl Watchdog {
 /// The disks to check, and the channels on which a lost leader is published.
 pub(crate) struct Watch {
     pub(crate) disks: Disks,
-    pub(crate) standing: watch::Sender<RaftStatus>,
+    pub(crate) raft_status: watch::Sender<RaftStatus>,
     pub(crate) leadership: watch::Sender<Leadership>,
 }
 
@@ -66,7 +66,7 @@ impl Watch {
                 _ => {}
             }
             was_stuck = stuck.is_some();
-            if is_silent(self.disks.flow.turned_us(), now_us(), election_timeout) {
+            if is_silent(self.disks.counters.turned_us(), now_us(), election_timeout) {
                 self.lose_the_leader();
             }
         }
@@ -78,8 +78,8 @@ impl Watch {
             leadership.leads = false;
             leadership.leader.take().is_some()
         };
-        self.standing
-            .send_if_modified(|standing| lose(&mut standing.leadership));
+        self.raft_status
+            .send_if_modified(|raft_status| lose(&mut raft_status.leadership));
         self.leadership.send_if_modified(lose);
     }
 }

@@ -41,12 +41,12 @@ pub(crate) struct Assembly {
 
 /// The callers' ends of the channels to the threads.
 pub(crate) struct Callers {
-    pub(crate) lanes: ProposalQueues,
+    pub(crate) proposal_queues: ProposalQueues,
     pub(crate) changes: mpsc::Sender<ChangeRequest>,
     pub(crate) defragments: mpsc::Sender<DefragmentWaiter>,
-    pub(crate) standing: watch::Receiver<RaftStatus>,
+    pub(crate) raft_status: watch::Receiver<RaftStatus>,
     pub(crate) leadership: watch::Receiver<Leadership>,
-    pub(crate) scrubbed: watch::Receiver<i64>,
+    pub(crate) removed_up_to: watch::Receiver<i64>,
 }
 
 /// Connects the parts of the member that owns `log` and `state`.
@@ -64,8 +64,8 @@ pub(crate) fn assemble(
     let (changes, changing) = mpsc::channel(CHANGES_MAX);
     let (defragments, defragmenting) = mpsc::channel(DEFRAGMENT_WAITERS_MAX);
     let (purges, purging) = watch::channel(None);
-    let (scrubbed, scrubbing) = watch::channel(-1);
-    let (standing, following) = watch::channel(RaftStatus::default());
+    let (removed_up_to, removal_progress) = watch::channel(-1);
+    let (raft_status, following) = watch::channel(RaftStatus::default());
     let (leadership, leading) = watch::channel(Leadership::default());
     let retention = Retention::new(options.catchup_entries);
     let lag = LagRule {
@@ -82,11 +82,11 @@ pub(crate) fn assemble(
         positions: context.positions.clone(),
         snapshots: context.snapshots.clone(),
         purger: purger(&context, retention, purges),
-        flow: context.flow.clone(),
+        counters: context.counters.clone(),
         faults: context.faults.clone(),
         defragments: defragmenting,
-        scrubbed,
-        nudge: context.nudge.clone(),
+        removed_up_to,
+        housekeeper_signal: context.housekeeper_signal.clone(),
         wakes,
     };
     let inboxes = Inboxes {
@@ -95,18 +95,18 @@ pub(crate) fn assemble(
         reads: reading,
         changes: changing,
         purges: purging,
-        standing,
+        raft_status,
         leadership,
     };
-    let (flow, returns) = (context.flow.clone(), context.returns.clone());
+    let (counters, returns) = (context.counters.clone(), context.returns.clone());
     Assembly {
         callers: Callers {
-            lanes: ProposalQueues::new(flow, proposals, reads, returns),
+            proposal_queues: ProposalQueues::new(counters, proposals, reads, returns),
             changes,
             defragments,
-            standing: following,
+            raft_status: following,
             leadership: leading,
-            scrubbed: scrubbing,
+            removed_up_to: removal_progress,
         },
         setup: setup(options, &context, worker.clone(), lag, inboxes),
         context,
@@ -125,24 +125,24 @@ fn context(
     faults: FaultReporter,
 ) -> (Context, HousekeeperWakeups) {
     let machine = &state.machine;
-    let (nudge, wakes) = housekeeper_signal();
-    let (flow, reads) = (faults.flow().clone(), machine.read_handle());
+    let (housekeeper_signal, wakes) = housekeeper_signal();
+    let (counters, reads) = (faults.counters().clone(), machine.read_handle());
     if let Some(mark) = machine.applied() {
-        flow.set_applied(mark.index);
+        counters.set_applied(mark.index);
     }
     let observer = Arc::new(faults.clone());
     let place = DataPlace::new(identity.member_id, &options.wal_dir, &options.storage.path);
-    let clearance = ConsensusPermit::new(place, faults.clone());
+    let permit = ConsensusPermit::new(place, faults.clone());
     let snapshots = Snapshots::new(state.stores.clone(), machine.flusher(), observer);
     let context = Context {
         identity,
         election_timeout: options.election_timeout,
         disks: Disks {
             log: log.clone(),
-            flow: flow.clone(),
+            counters: counters.clone(),
             election_timeout: options.election_timeout,
         },
-        flow,
+        counters,
         faults,
         log,
         positions: Arc::new(Positions::found(machine)),
@@ -154,8 +154,8 @@ fn context(
         heard: Arc::new(LeaderContact::new(options.election_timeout)),
         stuck: Arc::default(),
         acknowledged: Arc::default(),
-        clearance: Arc::new(clearance),
-        nudge,
+        permit: Arc::new(permit),
+        housekeeper_signal,
     };
     (context, wakes)
 }
@@ -165,11 +165,11 @@ fn apply_worker(context: &Context, state: State) -> ApplyWorker {
         machine: state.machine,
         reads: context.reads.clone(),
         feed: context.feed.clone(),
-        flow: context.flow.clone(),
+        counters: context.counters.clone(),
         positions: context.positions.clone(),
         returns: context.returns.clone(),
         pending: context.forwarded.clone(),
-        nudge: context.nudge.clone(),
+        housekeeper_signal: context.housekeeper_signal.clone(),
         faults: context.faults.clone(),
         views: Views::default(),
         snapshots: context.snapshots.clone(),
@@ -182,7 +182,7 @@ fn purger(context: &Context, retention: Retention, purges: watch::Sender<Option<
         retention,
         entries_min: PURGE_ENTRIES_MIN,
         log: context.log.clone(),
-        flow: context.flow.clone(),
+        counters: context.counters.clone(),
         reads: context.reads.clone(),
         positions: context.positions.clone(),
         snapshots: context.snapshots.clone(),
@@ -208,7 +208,7 @@ fn setup(
     let applier = Applier {
         worker,
         durable: context.log.durable(),
-        flow: context.flow.clone(),
+        counters: context.counters.clone(),
         positions: context.positions.clone(),
         snapshots: context.snapshots.clone(),
     };

@@ -89,7 +89,7 @@ impl RaftNode {
             identity: context.identity,
             raft: opened.raft.clone(),
             reads: context.reads.clone(),
-            flow: context.flow.clone(),
+            counters: context.counters.clone(),
             leadership: callers.leadership.clone(),
             snapshots: context.snapshots.clone(),
             log: context.log.clone(),
@@ -97,7 +97,7 @@ impl RaftNode {
             heard: context.heard.clone(),
             disks: context.disks.clone(),
             acknowledged: context.acknowledged.clone(),
-            clearance: context.clearance.clone(),
+            permit: context.permit.clone(),
         });
         let inner = Inner {
             context,
@@ -147,37 +147,37 @@ impl RaftNode {
         &self,
         make: impl FnOnce(Reply) -> Result<Data, DecodeError>,
     ) -> Result<Outcome, ProposeError> {
-        self.inner.context.flow.admit()?;
+        self.inner.context.counters.admit()?;
         let (sender, outcome) = oneshot::channel();
-        let lane = self.inner.callers.lanes.here();
+        let proposal_queue = self.inner.callers.proposal_queues.here();
         let reply = Reply {
-            thread: lane.thread(),
+            thread: proposal_queue.thread(),
             sender,
         };
         let proposal = make(reply).map_err(|_| ProposeError::TooDeep)?;
-        lane.propose(proposal);
+        proposal_queue.propose(proposal);
         Ok(outcome)
     }
 
     /// Waits until this member has applied everything that any member had acknowledged before the
     /// call. This is the barrier of a linearizable read.
     pub async fn read_index(&self) -> Result<(), ReadIndexError> {
-        if !self.inner.context.flow.is_running() {
+        if !self.inner.context.counters.is_running() {
             return Err(ReadIndexError::Stopped);
         }
         // A sole member has applied everything that it has acknowledged.
-        if self.inner.context.flow.is_sole_leader() {
+        if self.inner.context.counters.is_sole_leader() {
             return Ok(());
         }
         let (sender, outcome) = oneshot::channel();
-        self.inner.callers.lanes.here().read(sender);
+        self.inner.callers.proposal_queues.here().read(sender);
         outcome.await.unwrap_or(Err(ReadIndexError::Stopped))
     }
 
     /// Confirms with a quorum that this member is still the leader, and returns its term. All that
     /// it decided as the leader of that term before the call is valid.
     pub async fn confirm_leadership(&self) -> Result<u64, ReadIndexError> {
-        if !self.inner.context.flow.is_running() {
+        if !self.inner.context.counters.is_running() {
             return Err(ReadIndexError::Stopped);
         }
         self.inner.lead().confirm().await
@@ -186,16 +186,16 @@ impl RaftNode {
     /// Whether this member is the leader and the only member. Then no other member can have
     /// acknowledged a write that is not applied here.
     pub fn is_alone(&self) -> bool {
-        self.inner.context.flow.is_sole_leader()
+        self.inner.context.counters.is_sole_leader()
     }
 
     /// Whether a quorum has confirmed this leader within the last `time`. A promise that the leader
     /// makes within an election timeout of the confirmation, such as a lease renewal, is safe: the
     /// next leader has it in its state or can still keep it. Cheap.
     pub fn is_confirmed_within(&self, time: Duration) -> bool {
-        let flow = &self.inner.context.flow;
+        let counters = &self.inner.context.counters;
         let limit = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-        flow.is_sole_leader() || now_us().saturating_sub(flow.confirmed_us()) < limit
+        counters.is_sole_leader() || now_us().saturating_sub(counters.confirmed_us()) < limit
     }
 
     /// The reason why this member can't write, if a disk has delayed its log or its store for an
@@ -274,7 +274,7 @@ impl RaftNode {
     /// Reports that a read had to skip a long run of tombstones. The housekeeper then flushes the
     /// store soon, which starts their removal. Cheap.
     pub fn hit_tombstones(&self) {
-        self.inner.context.nudge.hit_tombstones();
+        self.inner.context.housekeeper_signal.hit_tombstones();
     }
 
     /// The feed of applied changes.
@@ -284,17 +284,17 @@ impl RaftNode {
 
     /// The current term; cheap, for response headers.
     pub fn term(&self) -> u64 {
-        self.inner.context.flow.term()
+        self.inner.context.counters.term()
     }
 
     /// Leadership, indexes and role of this member.
     pub fn status(&self) -> NodeStatus {
-        let standing = *self.inner.callers.standing.borrow();
+        let raft_status = *self.inner.callers.raft_status.borrow();
         NodeStatus {
-            leadership: standing.leadership,
-            committed_index: self.inner.context.flow.committed(),
-            applied_index: self.inner.context.flow.applied(),
-            is_learner: standing.is_learner,
+            leadership: raft_status.leadership,
+            committed_index: self.inner.context.counters.committed(),
+            applied_index: self.inner.context.counters.applied(),
+            is_learner: raft_status.is_learner,
         }
     }
 
@@ -321,11 +321,11 @@ impl RaftNode {
     /// early only if the node stops.
     pub async fn wait_compacted(&self) {
         let target = self.inner.context.reads.view().compact_revision();
-        let mut scrubbed = self.inner.callers.scrubbed.clone();
+        let mut removed_up_to = self.inner.callers.removed_up_to.clone();
         while !self.inner.context.reads.view().compaction_finished()
-            && *scrubbed.borrow_and_update() < target
+            && *removed_up_to.borrow_and_update() < target
         {
-            if scrubbed.changed().await.is_err() {
+            if removed_up_to.changed().await.is_err() {
                 return;
             }
         }
@@ -341,14 +341,14 @@ impl RaftNode {
             .send(waiter)
             .await
             .map_err(|_| stopped())?;
-        self.inner.context.nudge.wake();
+        self.inner.context.housekeeper_signal.wake();
         outcome.await.unwrap_or_else(|_| Err(stopped()))
     }
 
     /// Transfers leadership to another member if one is ready, flushes the store and stops all
     /// threads. Proposals in flight end with `OutcomeUnknown`.
     pub async fn shutdown(&self) {
-        if self.inner.context.flow.is_running() {
+        if self.inner.context.counters.is_running() {
             self.hand_over().await;
         }
         let mut stopped = self.inner.stopped.subscribe();
@@ -362,13 +362,13 @@ impl RaftNode {
     /// election.
     async fn hand_over(&self) {
         let lead = self.inner.lead();
-        let Some(heir) = lead.transfer_target() else {
+        let Some(transfer_target) = lead.transfer_target() else {
             return;
         };
         let limit = 2 * self.inner.context.election_timeout;
-        if let Err(error) = lead.transfer(heir, limit).await {
+        if let Err(error) = lead.transfer(transfer_target, limit).await {
             tracing::warn!(
-                to = format!("{heir:x}"),
+                to = format!("{transfer_target:x}"),
                 "leadership transfer before shutdown failed: {error}"
             );
         }
@@ -380,7 +380,7 @@ impl Inner {
         Lead {
             member: self.context.identity.member_id,
             raft: &self.raft,
-            flow: &self.context.flow,
+            counters: &self.context.counters,
             stuck: &self.context.stuck,
             leadership: self.callers.leadership.clone(),
             election_timeout: self.context.election_timeout,
@@ -389,7 +389,7 @@ impl Inner {
 
     /// Stops the threads, once. Joining them blocks, so a new thread does it.
     fn stop(&self) {
-        self.context.flow.stop();
+        self.context.counters.stop();
         let Some(threads) = self.threads.lock().take() else {
             return;
         };

@@ -37,7 +37,7 @@ impl Threads {
     pub(super) fn start(state: StateThreads, setup: Setup) -> Result<(Self, Opened), OpenError> {
         let watch = Watch {
             disks: setup.context.disks.clone(),
-            standing: setup.inboxes.standing.clone(),
+            raft_status: setup.inboxes.raft_status.clone(),
             leadership: setup.inboxes.leadership.clone(),
         };
         let watchdog = match watch.start() {
@@ -99,7 +99,7 @@ impl StateThreads {
     /// Stops the housekeeper first, because it waits for steps of the apply worker. Then flushes
     /// the store a last time, so that the next start replays nothing.
     fn stop(self) {
-        self.context.nudge.stop();
+        self.context.housekeeper_signal.stop();
         // Panics have been reported as faults already.
         let _ = self.housekeeper.join();
         self.worker.stop();
@@ -111,7 +111,7 @@ impl StateThreads {
 /// Flushes the store and closes the log and the feeds. Call it after the threads have ended.
 pub(crate) fn finish(context: &Context) {
     let begun = Instant::now();
-    if !context.flow.has_failed() {
+    if !context.counters.has_failed() {
         match context.snapshots.flusher.flush() {
             Ok(()) => context.faults.state_flushed(begun.elapsed()),
             Err(fault) => context.faults.raise(&fault.to_string()),

@@ -4,10 +4,10 @@
 use super::{
     acknowledged::{self, Acknowledgements},
     caller::{Caller, PROTOCOL_MAX, PROTOCOL_MIN},
-    clearance::ConsensusPermit,
     codec::{Convert, transfer_to_message},
     deferred_acks::{self, DeferrableAcks},
     leader_contact::LeaderContact,
+    permit::ConsensusPermit,
     propose::{Intake, Proposals},
     read_index::read_position,
     transport::{Incoming, PeerError},
@@ -48,7 +48,7 @@ pub(crate) struct EndpointParts {
     pub(crate) identity: Identity,
     pub(crate) raft: Raft,
     pub(crate) reads: ReadHandle,
-    pub(crate) flow: Arc<NodeCounters>,
+    pub(crate) counters: Arc<NodeCounters>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) snapshots: Arc<Snapshots>,
     pub(crate) log: LogStore,
@@ -56,11 +56,11 @@ pub(crate) struct EndpointParts {
     pub(crate) heard: Arc<LeaderContact>,
     pub(crate) disks: Disks,
     pub(crate) acknowledged: Arc<Acknowledgements>,
-    pub(crate) clearance: Arc<ConsensusPermit>,
+    pub(crate) permit: Arc<ConsensusPermit>,
 }
 
 impl EndpointParts {
-    fn has_room(&self) -> Result<(), PeerError> {
+    fn has_capacity(&self) -> Result<(), PeerError> {
         let refused = |why| Err(PeerError::Unreachable(format!("it can't write: {why}")));
         self.disks.overfull().map_or(Ok(()), refused)
     }
@@ -141,7 +141,7 @@ impl Endpoint {
     /// them if this member's disk writes have been stalled for long.
     fn admit_to_log(&self, caller: &Caller) -> Result<(), PeerError> {
         self.admit(caller)?;
-        self.parts.has_room()
+        self.parts.has_capacity()
     }
 
     /// Replicates entries. The stream ends with the first response that is not a match, or with the
@@ -163,7 +163,7 @@ impl Endpoint {
                     *term = vote.term;
                     parts.note(&caller, vote.term, None);
                 }
-                parts.has_room()?;
+                parts.has_capacity()?;
                 asked.push(request.answer_may_wait);
                 AppendEntriesRequest::<TypeConfig>::from_message(request).map_err(invalid)
             });
@@ -195,11 +195,11 @@ impl Endpoint {
         &self,
         requests: Incoming<'static, pb::AppendRequest>,
     ) -> Incoming<'static, pb::AppendRequest> {
-        let clearance = self.parts.clearance.clone();
-        if clearance.is_given() {
+        let permit = self.parts.permit.clone();
+        if permit.is_given() {
             return requests;
         }
-        let refusal = stream::once(async move { clearance.given().await.err() });
+        let refusal = stream::once(async move { permit.given().await.err() });
         let refusal = refusal.filter_map(|refusal| std::future::ready(refusal.map(Err)));
         refusal.chain(requests).boxed()
     }
@@ -214,7 +214,7 @@ impl Endpoint {
         self.admit_to_log(caller)?;
         let term = own_vote(request.vote.as_ref(), caller)?.term;
         self.parts.note(caller, term, request.leader_holds.as_ref());
-        self.parts.clearance.given().await?;
+        self.parts.permit.given().await?;
         self.heartbeat.notify_waiters();
         let request = AppendEntriesRequest::<TypeConfig>::from_message(request).map_err(invalid)?;
         let first = request.prev_log_id;
@@ -227,7 +227,7 @@ impl Endpoint {
         {
             let own = self.parts.own().await?;
             let acknowledged = Acknowledged { term, last: first };
-            return Err(self.parts.clearance.refuse(own, acknowledged));
+            return Err(self.parts.permit.refuse(own, acknowledged));
         }
         self.parts.heard.note(&result);
         failpoint!("raftBeforeFollowerSend");
@@ -251,9 +251,9 @@ impl Endpoint {
         if let Some(acknowledged) = &request.addressee_acknowledged {
             let own = self.parts.own().await?;
             let acknowledged = Acknowledged::from_message(acknowledged);
-            self.parts.clearance.compare(own, acknowledged)?;
+            self.parts.permit.compare(own, acknowledged)?;
         }
-        self.parts.clearance.given().await?;
+        self.parts.permit.given().await?;
         let pre_vote = request.pre_vote;
         if !pre_vote {
             self.parts.note(caller, term, None);
@@ -261,7 +261,7 @@ impl Endpoint {
         let request = VoteRequest::<TypeConfig>::from_message(request).map_err(invalid)?;
         if self
             .parts
-            .clearance
+            .permit
             .prefers_another(caller.from, request.last_log_id)
         {
             return Err(PeerError::Unreachable(
@@ -303,7 +303,7 @@ impl Endpoint {
     ) -> Result<pb::TransferLeaderResponse, PeerError> {
         self.admit_to_log(caller)?;
         own_vote(request.from.as_ref(), caller)?;
-        self.parts.clearance.given().await?;
+        self.parts.permit.given().await?;
         if request.to != self.parts.identity.member_id {
             return Err(PeerError::Refused("leadership for another member".into()));
         }
@@ -320,7 +320,7 @@ impl Endpoint {
         upload: Incoming<'static, pb::SnapshotUpload>,
     ) -> Result<Incoming<'static, pb::SnapshotProgress>, PeerError> {
         self.admit_to_log(caller)?;
-        if !self.parts.clearance.is_given() {
+        if !self.parts.permit.is_given() {
             return Err(PeerError::Unreachable("it has just started".into()));
         }
         let receiver = Receiver {
@@ -342,7 +342,7 @@ impl Endpoint {
         self.admit(caller)?;
         let intake = Intake {
             raft: self.parts.raft.clone(),
-            flow: self.parts.flow.clone(),
+            counters: self.parts.counters.clone(),
             leadership: self.parts.leadership.clone(),
         };
         Ok(Proposals::new(intake, proposals).answers())
@@ -390,7 +390,7 @@ impl Endpoint {
             from: 0,
             ..*caller
         })?;
-        let (vote, last) = self.standing().await?;
+        let (vote, last) = self.raft_status().await?;
         let acknowledged = self.parts.acknowledged.of(caller.from);
         let leadership = *self.parts.leadership.borrow();
         let view = self.parts.reads.view();
@@ -417,9 +417,9 @@ impl Endpoint {
     }
 
     /// The vote and the last entry of this member, or nothing if a disk keeps it from leading.
-    async fn standing(&self) -> Result<(Option<pb::Vote>, Option<pb::LogId>), PeerError> {
+    async fn raft_status(&self) -> Result<(Option<pb::Vote>, Option<pb::LogId>), PeerError> {
         let parts = &self.parts;
-        if parts.has_room().is_err() || parts.disks.may_get_stuck() {
+        if parts.has_capacity().is_err() || parts.disks.may_get_stuck() {
             return Ok((None, None));
         }
         let last = parts.own().await?.last;

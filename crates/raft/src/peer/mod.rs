@@ -11,12 +11,11 @@
 //! - Encoding: `codec`, `caller`, `errors`.
 //! - `leader_contact`: when the leader last sent a message. `stuck`: members whose disk writes are
 //!   stalled. `lag`: how far a member may lag before it gets a snapshot.
-//! - `acknowledged`, `recording`: track what the other members have acknowledged. `clearance`:
+//! - `acknowledged`, `recording`: track what the other members have acknowledged. `permit`:
 //!   whether this member may take part in consensus after a start.
 
 pub(crate) mod acknowledged;
 mod caller;
-mod clearance;
 mod client;
 mod codec;
 mod deferred_acks;
@@ -28,6 +27,7 @@ pub(crate) mod fuzz;
 mod lag;
 mod leader_contact;
 mod network;
+mod permit;
 mod propose;
 mod read_index;
 mod recording;
@@ -37,9 +37,9 @@ mod transport;
 mod unanswered;
 
 pub(crate) use self::{
-    acknowledged::Acknowledgements, clearance::ConsensusPermit, endpoint::EndpointParts,
-    lag::LagRule, leader_contact::LeaderContact, network::Peers, read_index::read_position,
-    recording::RecordingTransport, stuck::StuckMembers,
+    acknowledged::Acknowledgements, endpoint::EndpointParts, lag::LagRule,
+    leader_contact::LeaderContact, network::Peers, permit::ConsensusPermit,
+    read_index::read_position, recording::RecordingTransport, stuck::StuckMembers,
 };
 pub use self::{
     caller::{Caller, PROTOCOL_MAX, PROTOCOL_MIN},

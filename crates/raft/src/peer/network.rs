@@ -420,7 +420,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let SnapshotData::Own(own) = snapshot.snapshot else {
             return Err(failed("it belongs to another member".to_owned().into()));
         };
-        let transit =
+        let transfer =
             SnapshotTransfer::begin(own.snapshots.observer(), TransferDirection::To(self.id));
         let call = |upload| self.channel.snapshot(upload);
         let sent = send(own, vote_to_message(&vote), call);
@@ -429,7 +429,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             closed = cancel => return Err(closed.into()),
             vote = sent => vote.map_err(failed)?,
         };
-        transit.arrived();
+        transfer.arrived();
         Ok(SnapshotResponse::new(vote_from_message(&vote)))
     }
 

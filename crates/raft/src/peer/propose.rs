@@ -27,7 +27,7 @@ type Settling = Pin<Box<dyn Future<Output = Vec<ForwardedRefusal>> + Send>>;
 /// The handles that a leader needs to accept a follower's proposals.
 pub(super) struct Intake {
     pub(super) raft: Raft,
-    pub(super) flow: Arc<NodeCounters>,
+    pub(super) counters: Arc<NodeCounters>,
     pub(super) leadership: watch::Receiver<Leadership>,
 }
 
@@ -105,7 +105,7 @@ async fn propose(intake: Arc<Intake>, batch: ForwardedProposals) -> Vec<Forwarde
     if !leadership.leads || leadership.term != batch.term {
         return all(ids(&batch), ForwardedReason::NotLeader);
     }
-    if intake.flow.admit().is_err() {
+    if intake.counters.admit().is_err() {
         return all(ids(&batch), ForwardedReason::Overloaded);
     }
     let (mut accepted, mut refusals) = (Vec::new(), Vec::new());
@@ -116,7 +116,7 @@ async fn propose(intake: Arc<Intake>, batch: ForwardedProposals) -> Vec<Forwarde
         }
     }
     let (ids, commands): (Vec<u64>, Vec<Data>) = accepted.into_iter().unzip();
-    let _in_flight = InFlight::new(&intake.flow, &commands);
+    let _in_flight = InFlight::new(&intake.counters, &commands);
     let mut ids = ids.into_iter();
     let Ok(mut results) = intake.raft.client_write_many(commands).await else {
         refusals.extend(all(ids, ForwardedReason::NotLeader));
@@ -134,17 +134,17 @@ async fn propose(intake: Arc<Intake>, batch: ForwardedProposals) -> Vec<Forwarde
 
 /// Counts proposals as in flight until it is dropped.
 struct InFlight {
-    flow: Arc<NodeCounters>,
+    counters: Arc<NodeCounters>,
     proposals: usize,
     bytes: usize,
 }
 
 impl InFlight {
-    fn new(flow: &Arc<NodeCounters>, commands: &[Data]) -> Self {
+    fn new(counters: &Arc<NodeCounters>, commands: &[Data]) -> Self {
         let bytes = commands.iter().map(|data| data.encoded().len()).sum();
-        flow.add_in_flight(commands.len(), bytes);
+        counters.add_in_flight(commands.len(), bytes);
         Self {
-            flow: flow.clone(),
+            counters: counters.clone(),
             proposals: commands.len(),
             bytes,
         }
@@ -153,6 +153,6 @@ impl InFlight {
 
 impl Drop for InFlight {
     fn drop(&mut self) {
-        self.flow.remove_in_flight(self.proposals, self.bytes);
+        self.counters.remove_in_flight(self.proposals, self.bytes);
     }
 }

@@ -156,16 +156,16 @@ impl Forwarded {
 
     /// Answers all commands with `OutcomeUnknown`. This is needed when a snapshot was installed,
     /// because the skipped entries may contain the commands, and at the end of the node.
-    pub(crate) fn give_up(&self, flow: &NodeCounters) {
-        self.remove(flow, |_| true);
+    pub(crate) fn give_up(&self, counters: &NodeCounters) {
+        self.remove(counters, |_| true);
     }
 
     /// Removes the commands whose callers have stopped waiting.
-    pub(crate) fn sweep(&self, flow: &NodeCounters) {
-        self.remove(flow, Data::is_abandoned);
+    pub(crate) fn sweep(&self, counters: &NodeCounters) {
+        self.remove(counters, Data::is_abandoned);
     }
 
-    fn remove(&self, flow: &NodeCounters, which: impl Fn(&Data) -> bool) {
+    fn remove(&self, counters: &NodeCounters, which: impl Fn(&Data) -> bool) {
         let mut table = self.table.lock();
         let gone: Vec<Data> = table
             .sent
@@ -174,7 +174,7 @@ impl Forwarded {
             .collect();
         self.count(&table);
         drop(table);
-        refuse(flow, gone, ProposeError::OutcomeUnknown);
+        refuse(counters, gone, ProposeError::OutcomeUnknown);
     }
 }
 
@@ -277,11 +277,11 @@ mod tests {
             "refused by another leader"
         );
         assert!(!pending.is_empty());
-        let flow = NodeCounters::default();
-        flow.add_in_flight(1, proposal(3).0.encoded().len());
+        let counters = NodeCounters::default();
+        counters.add_in_flight(1, proposal(3).0.encoded().len());
         drop(outcomes);
-        pending.sweep(&flow);
+        pending.sweep(&counters);
         assert!(pending.is_empty());
-        assert_eq!(flow.admit(), Ok(()));
+        assert_eq!(counters.admit(), Ok(()));
     }
 }

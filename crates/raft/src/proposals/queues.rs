@@ -71,7 +71,7 @@ impl CompletionBatch {
 /// The proposal queues of one node.
 pub(crate) struct ProposalQueues {
     node: u64,
-    flow: Arc<NodeCounters>,
+    counters: Arc<NodeCounters>,
     proposals: mpsc::Sender<Vec<Data>>,
     reads: mpsc::Sender<ReadGroup>,
     returns: Arc<CompletionChannels>,
@@ -127,7 +127,7 @@ thread_local! {
 impl ProposalQueues {
     /// Queues that feed the two channels and receive outcomes through `returns`.
     pub(crate) fn new(
-        flow: Arc<NodeCounters>,
+        counters: Arc<NodeCounters>,
         proposals: mpsc::Sender<Vec<Data>>,
         reads: mpsc::Sender<ReadGroup>,
         returns: Arc<CompletionChannels>,
@@ -136,7 +136,7 @@ impl ProposalQueues {
         let node = NODES_EVER.fetch_add(1, Ordering::Relaxed);
         Self {
             node,
-            flow,
+            counters,
             proposals,
             reads,
             returns,
@@ -145,23 +145,25 @@ impl ProposalQueues {
 
     /// Returns this thread's queue. Must be called on a task of a Tokio runtime.
     pub(crate) fn here(&self) -> Arc<ProposalQueue> {
-        LANES.with_borrow_mut(|lanes| {
-            if let Some((_, lane)) = lanes
+        LANES.with_borrow_mut(|proposal_queues| {
+            if let Some((_, proposal_queue)) = proposal_queues
                 .iter()
-                .find(|(node, lane)| *node == self.node && lane.is_alive())
+                .find(|(node, proposal_queue)| *node == self.node && proposal_queue.is_alive())
             {
-                return lane.clone();
+                return proposal_queue.clone();
             }
-            lanes.retain(|(node, lane)| {
-                *node != self.node && lane.is_alive() && !lane.proposals.is_closed()
+            proposal_queues.retain(|(node, proposal_queue)| {
+                *node != self.node
+                    && proposal_queue.is_alive()
+                    && !proposal_queue.proposals.is_closed()
             });
-            let lane = self.open_lane();
-            lanes.push((self.node, lane.clone()));
-            lane
+            let proposal_queue = self.open_queue();
+            proposal_queues.push((self.node, proposal_queue.clone()));
+            proposal_queue
         })
     }
 
-    fn open_lane(&self) -> Arc<ProposalQueue> {
+    fn open_queue(&self) -> Arc<ProposalQueue> {
         let (sender, receiver) = mpsc::channel(HANDBACKS_MAX);
         let alive = Arc::new(AtomicBool::new(true));
         // The task ends when the node closes its channel, or with its runtime.
@@ -169,7 +171,7 @@ impl ProposalQueues {
         Arc::new(ProposalQueue {
             thread: self.returns.register(sender),
             alive,
-            flow: self.flow.clone(),
+            counters: self.counters.clone(),
             proposals: self.proposals.clone(),
             reads: self.reads.clone(),
             outbox: Mutex::default(),
@@ -196,7 +198,7 @@ impl Drop for Alive {
 pub(crate) struct ProposalQueue {
     thread: usize,
     alive: Arc<AtomicBool>,
-    flow: Arc<NodeCounters>,
+    counters: Arc<NodeCounters>,
     proposals: mpsc::Sender<Vec<Data>>,
     reads: mpsc::Sender<ReadGroup>,
     /// A lock, because tasks of a multi-threaded runtime may change threads. On a request thread it
@@ -265,7 +267,7 @@ impl ProposalQueue {
             .iter()
             .map(|proposal| proposal.encoded().len())
             .sum();
-        self.flow.add_in_flight(proposals.len(), bytes);
+        self.counters.add_in_flight(proposals.len(), bytes);
         let (proposals, error) = match self.proposals.try_send(proposals) {
             Ok(()) => return,
             Err(mpsc::error::TrySendError::Full(proposals)) => {
@@ -273,7 +275,7 @@ impl ProposalQueue {
             }
             Err(mpsc::error::TrySendError::Closed(proposals)) => (proposals, ProposeError::Stopped),
         };
-        refuse(&self.flow, proposals, error);
+        refuse(&self.counters, proposals, error);
     }
 
     fn ship_readers(&self, readers: Vec<ReadSender>) {
@@ -291,13 +293,13 @@ impl ProposalQueue {
 
 /// Answers proposals with an error.
 pub(crate) fn refuse(
-    flow: &NodeCounters,
+    counters: &NodeCounters,
     proposals: impl IntoIterator<Item = Data>,
     error: ProposeError,
 ) {
     for proposal in proposals {
         if let Some(reply) = proposal.take_reply() {
-            flow.remove_in_flight(1, proposal.encoded().len());
+            counters.remove_in_flight(1, proposal.encoded().len());
             let _ = reply.sender.send(Err(error));
         }
     }

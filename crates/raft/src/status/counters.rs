@@ -233,23 +233,23 @@ mod tests {
 
     #[test]
     fn a_backlog_above_the_limit_is_refused_until_it_shrinks() {
-        let flow = NodeCounters::default();
-        flow.set_committed(BACKLOG_MAX - 1);
-        assert_eq!(flow.admit(), Ok(()));
-        flow.set_committed(BACKLOG_MAX);
-        assert_eq!(flow.admit(), Err(ProposeError::Overloaded));
-        flow.set_applied(0);
-        assert_eq!(flow.admit(), Ok(()));
+        let counters = NodeCounters::default();
+        counters.set_committed(BACKLOG_MAX - 1);
+        assert_eq!(counters.admit(), Ok(()));
+        counters.set_committed(BACKLOG_MAX);
+        assert_eq!(counters.admit(), Err(ProposeError::Overloaded));
+        counters.set_applied(0);
+        assert_eq!(counters.admit(), Ok(()));
     }
 
     #[test]
     fn proposals_in_flight_are_bounded_in_number_and_bytes() {
-        let flow = NodeCounters::default();
-        flow.add_in_flight(IN_FLIGHT_MAX, 0);
-        assert_eq!(flow.admit(), Err(ProposeError::Overloaded));
-        flow.remove_in_flight(1, 0);
-        assert_eq!(flow.admit(), Ok(()));
-        flow.add_in_flight(0, IN_FLIGHT_BYTES_MAX);
-        assert_eq!(flow.admit(), Err(ProposeError::Overloaded));
+        let counters = NodeCounters::default();
+        counters.add_in_flight(IN_FLIGHT_MAX, 0);
+        assert_eq!(counters.admit(), Err(ProposeError::Overloaded));
+        counters.remove_in_flight(1, 0);
+        assert_eq!(counters.admit(), Ok(()));
+        counters.add_in_flight(0, IN_FLIGHT_BYTES_MAX);
+        assert_eq!(counters.admit(), Err(ProposeError::Overloaded));
     }
 }

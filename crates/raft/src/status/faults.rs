@@ -8,25 +8,25 @@ use sternpost_storage::{Applied, Entry};
 /// Reports the first fatal fault, and stops the node. Later faults are ignored.
 #[derive(Clone)]
 pub(crate) struct FaultReporter {
-    flow: Arc<NodeCounters>,
+    counters: Arc<NodeCounters>,
     observer: Arc<dyn Observer>,
 }
 
 impl FaultReporter {
-    /// Reports to `observer`, and stops `flow`.
-    pub(crate) fn new(flow: Arc<NodeCounters>, observer: Arc<dyn Observer>) -> Self {
-        Self { flow, observer }
+    /// Reports to `observer`, and stops `counters`.
+    pub(crate) fn new(counters: Arc<NodeCounters>, observer: Arc<dyn Observer>) -> Self {
+        Self { counters, observer }
     }
 
     /// The node's counters, which this stops.
-    pub(crate) fn flow(&self) -> &Arc<NodeCounters> {
-        &self.flow
+    pub(crate) fn counters(&self) -> &Arc<NodeCounters> {
+        &self.counters
     }
 
     /// Stops the node: nothing is acknowledged after this. The observer gets the text of the first
     /// fault.
     pub(crate) fn raise(&self, text: &str) {
-        if self.flow.fail() {
+        if self.counters.fail() {
             tracing::error!("fatal: {text}");
             self.observer.fatal(text);
         }
@@ -118,16 +118,16 @@ mod tests {
                 self.0.lock().push(text.to_owned());
             }
         }
-        let (flow, texts) = (
+        let (counters, texts) = (
             Arc::new(NodeCounters::default()),
             Arc::new(Texts::default()),
         );
-        let line = FaultReporter::new(flow.clone(), texts.clone());
+        let line = FaultReporter::new(counters.clone(), texts.clone());
         line.raise("one");
         line.raise("two");
-        flow.stop();
+        counters.stop();
         assert_eq!(*texts.0.lock(), ["one"]);
-        assert_eq!(flow.admit(), Err(ProposeError::Stopped));
-        assert!(flow.has_failed());
+        assert_eq!(counters.admit(), Err(ProposeError::Stopped));
+        assert!(counters.has_failed());
     }
 }

@@ -19,7 +19,7 @@ use sternpost_storage::Fault;
 pub(crate) const FULL_DISK_RETRY: Duration = Duration::from_secs(1);
 
 /// Free space that is sufficient for a flush of all memtables.
-const ROOM_BYTES: u64 = 128 << 20;
+const FREE_BYTES_MIN: u64 = 128 << 20;
 
 /// How long the engine may take to notice free space. It checks every five seconds.
 const ENGINE_PATIENCE: Duration = Duration::from_secs(20);
@@ -27,19 +27,19 @@ const ENGINE_PATIENCE: Duration = Duration::from_secs(20);
 /// Waits for disk space on behalf of one store.
 pub(crate) struct FullDisk {
     dir: PathBuf,
-    flow: Arc<NodeCounters>,
+    counters: Arc<NodeCounters>,
     /// Since when there has been enough space, although the engine still reports none.
-    roomy_since: Option<Instant>,
+    has_space_since: Option<Instant>,
     /// When the last wait was. A wait much later is about another full disk.
     waited: Option<Instant>,
 }
 
 impl FullDisk {
-    pub(crate) fn new(dir: PathBuf, flow: Arc<NodeCounters>) -> Self {
+    pub(crate) fn new(dir: PathBuf, counters: Arc<NodeCounters>) -> Self {
         Self {
             dir,
-            flow,
-            roomy_since: None,
+            counters,
+            has_space_since: None,
             waited: None,
         }
     }
@@ -47,10 +47,10 @@ impl FullDisk {
     /// Waits before the next attempt. Returns whether to try again.
     pub(crate) fn wait(&mut self, full: &Fault) -> bool {
         tracing::warn!(error = %full, "state directory: no space left on device; writes are blocked");
-        self.flow.applying().no_room(full.to_string());
+        self.counters.applying().no_space(full.to_string());
         std::thread::sleep(FULL_DISK_RETRY);
         let free = free_bytes(&self.dir);
-        self.flow.is_running() && self.is_patient(free, Instant::now())
+        self.counters.is_running() && self.is_patient(free, Instant::now())
     }
 
     /// Whether the disk may still be full, or the engine may still notice that it is not.
@@ -60,14 +60,14 @@ impl FullDisk {
             .waited
             .is_none_or(|waited| now.duration_since(waited) > again)
         {
-            self.roomy_since = None;
+            self.has_space_since = None;
         }
         self.waited = Some(now);
-        if free.is_some_and(|free| free < ROOM_BYTES) {
-            self.roomy_since = None;
+        if free.is_some_and(|free| free < FREE_BYTES_MIN) {
+            self.has_space_since = None;
             return true;
         }
-        let since = *self.roomy_since.get_or_insert(now);
+        let since = *self.has_space_since.get_or_insert(now);
         now.duration_since(since) < ENGINE_PATIENCE
     }
 }
@@ -97,13 +97,14 @@ mod tests {
         let at = |secs| begun + Duration::from_secs(secs);
         assert!((0..600).all(|second| disk.is_patient(Some(5), at(second))));
         // There is space now, and the engine has some time to notice.
-        let patience = (600..).position(|second| !disk.is_patient(Some(ROOM_BYTES), at(second)));
+        let patience =
+            (600..).position(|second| !disk.is_patient(Some(FREE_BYTES_MIN), at(second)));
         assert_eq!(patience, Some(20));
         // A wait much later is about another full disk.
-        assert!(disk.is_patient(Some(ROOM_BYTES), at(700)));
-        assert!((701..719).all(|second| disk.is_patient(Some(ROOM_BYTES), at(second))));
+        assert!(disk.is_patient(Some(FREE_BYTES_MIN), at(700)));
+        assert!((701..719).all(|second| disk.is_patient(Some(FREE_BYTES_MIN), at(second))));
         assert!(disk.is_patient(Some(0), at(719)));
-        assert!(disk.is_patient(Some(ROOM_BYTES), at(720)));
+        assert!(disk.is_patient(Some(FREE_BYTES_MIN), at(720)));
         assert!(free_bytes(Path::new("/")).is_some());
         assert_eq!(free_bytes(Path::new("/no/such")), None);
     }

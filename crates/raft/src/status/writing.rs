@@ -36,7 +36,7 @@ impl Writing {
     }
 
     /// Records that the write waits for disk space.
-    pub(crate) fn no_room(&self, text: String) {
+    pub(crate) fn no_space(&self, text: String) {
         if let Some(wait) = &mut *self.0.lock() {
             wait.full = Some(text);
         }
@@ -55,12 +55,12 @@ mod tests {
     #[test]
     fn what_comes_after_a_write_has_not_waited_with_it() {
         let writing = Writing::default();
-        writing.no_room("nothing waits".into());
+        writing.no_space("nothing waits".into());
         assert!(writing.waits().is_none());
         writing.begin();
         let first = writing.waits().unwrap().since;
         writing.begin();
-        writing.no_room("full".into());
+        writing.no_space("full".into());
         let wait = writing.waits().unwrap();
         assert_eq!((wait.since, wait.full.as_deref()), (first, Some("full")));
         writing.done(true);

@@ -46,7 +46,7 @@ pub struct Parts {
     /// The apply worker.
     pub apply: ApplyTurns,
     /// The housekeeper.
-    pub house: HouseTurns,
+    pub housekeeper: HousekeeperTurns,
     /// Becomes the node.
     pub opening: Opening,
     /// Stops the node in an orderly way.
@@ -86,7 +86,7 @@ pub fn open(options: NodeOptions, ground: Ground) -> Result<Parts, OpenError> {
         recovered,
         log: LogTurns(log),
         apply: ApplyTurns(apply_loop),
-        house: HouseTurns(housekeeper.keeping()),
+        housekeeper: HousekeeperTurns(housekeeper.keeping()),
         opening: Opening {
             opened: opening,
             context: context.clone(),
@@ -123,9 +123,9 @@ impl ApplyTurns {
 }
 
 /// Runs the housekeeper, which only checks whether to flush and to purge.
-pub struct HouseTurns(HousekeeperLoop);
+pub struct HousekeeperTurns(HousekeeperLoop);
 
-impl HouseTurns {
+impl HousekeeperTurns {
     /// Flushes the store if that is due, and lets the log be purged up to that point.
     pub fn turn(&mut self) -> Result<(), Fault> {
         self.0.turn()

@@ -22,7 +22,7 @@ const CHUNK_BYTES_MAX: usize = 1 << 20;
 const WORKING_BYTES: u64 = 1 << 20;
 
 /// Free space that must remain on the disk after the transfer.
-const ROOM_LEFT_BYTES: u64 = 64 << 20;
+const FREE_BYTES_LEFT: u64 = 64 << 20;
 
 fn invalid(detail: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, detail.into())
@@ -105,14 +105,14 @@ impl IncomingState {
             open: None,
             working,
         };
-        incoming.check_room()?;
+        incoming.check_free_space()?;
         Ok(incoming)
     }
 
-    fn check_room(&self) -> io::Result<()> {
+    fn check_free_space(&self) -> io::Result<()> {
         let wanted: u64 = self.files.iter().map(|file| file.bytes).sum();
         let here: u64 = self.received.iter().map(|received| received.bytes).sum();
-        let wanted = wanted.saturating_sub(here).saturating_add(ROOM_LEFT_BYTES);
+        let wanted = wanted.saturating_sub(here).saturating_add(FREE_BYTES_LEFT);
         match free_bytes(&self.dir) {
             Some(free) if free < wanted => Err(io::Error::new(
                 io::ErrorKind::StorageFull,
@@ -204,12 +204,12 @@ impl IncomingState {
         let files: Vec<_> = self.files.into_iter().zip(crcs).collect();
         self.slot.nothing_left();
         // From here on, the directory is removed if the verification fails.
-        let arrival = ReceivedSnapshot::new(self.dir, state, self.slot);
+        let received_snapshot = ReceivedSnapshot::new(self.dir, state, self.slot);
         let did = &mut |bytes| self.working.did(bytes);
-        snapshot::verify(&arrival.dir, &files, did)
-            .and_then(|()| snapshot::prepare(&arrival.dir, &arrival.state))
+        snapshot::verify(&received_snapshot.dir, &files, did)
+            .and_then(|()| snapshot::prepare(&received_snapshot.dir, &received_snapshot.state))
             .map_err(io::Error::other)?;
-        Ok(arrival)
+        Ok(received_snapshot)
     }
 }
 

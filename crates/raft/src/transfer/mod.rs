@@ -4,18 +4,18 @@
 //! to the store's own, and streams the files. The receiver (`receive`, `incoming`) keeps
 //! them even if the connection breaks, checks all of them, and passes the snapshot to
 //! openraft, which decides whether it is still needed. Then the apply thread installs
-//! it (`apply/install`). `transit` reports transfers to the observer.
+//! it (`apply/install`). `report` reports transfers to the observer.
 
 #[cfg(any(test, feature = "testing"))]
 pub(crate) mod fuzz;
 mod incoming;
 mod receive;
+mod report;
 mod send;
-mod transit;
 mod upload;
 
 pub(crate) use self::{
     receive::Receiver,
+    report::SnapshotTransfer,
     send::{SendError, send},
-    transit::SnapshotTransfer,
 };

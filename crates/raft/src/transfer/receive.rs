@@ -3,7 +3,7 @@
 
 use super::{
     incoming::{IncomingState, Working},
-    transit::SnapshotTransfer,
+    report::SnapshotTransfer,
 };
 use crate::{
     apply::Raft,
@@ -174,7 +174,7 @@ impl Receiver {
         if let Some(vote) = self.refusal(announced).await? {
             return Ok(vote);
         }
-        let transit = SnapshotTransfer::begin(
+        let transfer = SnapshotTransfer::begin(
             self.snapshots.observer(),
             TransferDirection::From(self.from),
         );
@@ -184,10 +184,10 @@ impl Receiver {
             slot,
             working: Working { progress, bytes: 0 },
         };
-        let arrival = tokio::select! {
+        let received_snapshot = tokio::select! {
             biased;
             _ = newer.changed() => return Err("a newer transfer has begun".into()),
-            arrival = writing.take(uploads) => arrival?,
+            received_snapshot = writing.take(uploads) => received_snapshot?,
         };
         // The state may have changed during the transfer.
         if let Some(vote) = self.refusal(announced).await? {
@@ -195,11 +195,11 @@ impl Receiver {
         }
         let snapshot = SnapshotOf::<TypeConfig, SnapshotData> {
             meta: announced.meta(),
-            snapshot: SnapshotData::Arrived(arrival),
+            snapshot: SnapshotData::Arrived(received_snapshot),
         };
         let installed = self.raft.install_full_snapshot(announced.vote, snapshot);
         let response = installed.await.map_err(|error| error.to_string())?;
-        transit.arrived();
+        transfer.arrived();
         Ok(response.vote)
     }
 

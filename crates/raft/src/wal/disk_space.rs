@@ -67,7 +67,7 @@ impl Writer {
     pub(super) fn wait_for_space(&mut self, error: &io::Error) -> Result<(), Halt> {
         let shared = self.shared.clone();
         let dir = shared.files.path_of("");
-        self.shared.writing.no_room(format!("{dir}: {error}"));
+        self.shared.writing.no_space(format!("{dir}: {error}"));
         if self.here {
             return Err(Halt::Full);
         }
@@ -158,7 +158,7 @@ impl Writer {
     }
 
     /// Whether the disk still has no space for another segment, if it had none before.
-    pub(super) fn look_for_room(&self) -> bool {
+    pub(super) fn look_for_space(&self) -> bool {
         let mut inner = self.shared.inner.lock();
         let is_enough = |free| free >= self.segment_bytes;
         inner.is_short = inner.is_short && !self.shared.files.free_bytes().is_none_or(is_enough);
@@ -170,7 +170,7 @@ impl Writer {
     /// would take it.
     fn give_back(&mut self, upto: u64) -> Result<(), Halt> {
         let files = self.shared.files.clone();
-        while !(self.spare.is_some() && self.look_for_room())
+        while !(self.spare.is_some() && self.look_for_space())
             && self.shared.inner.lock().index.removable(upto) > 0
         {
             failpoint!("raftBeforeWALRelease");

@@ -76,7 +76,7 @@ pub struct Recovered {
 #[derive(Clone)]
 pub struct LogStore {
     wal: Arc<Wal>,
-    flow: Option<Arc<NodeCounters>>,
+    counters: Option<Arc<NodeCounters>>,
 }
 
 impl LogStore {
@@ -131,15 +131,15 @@ impl LogStore {
         };
         let log = Self {
             wal: Arc::new(wal),
-            flow: None,
+            counters: None,
         };
         (log, recovered)
     }
 
-    /// Returns the same log, which also reports the committed index to `flow`. openraft saves that
+    /// Returns the same log, which also reports the committed index to `counters`. openraft saves that
     /// index here before it reports it anywhere else.
-    pub(crate) fn telling(mut self, flow: Arc<NodeCounters>) -> Self {
-        self.flow = Some(flow);
+    pub(crate) fn telling(mut self, counters: Arc<NodeCounters>) -> Self {
+        self.counters = Some(counters);
         self
     }
 
@@ -363,8 +363,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        if let (Some(flow), Some(committed)) = (&self.flow, &committed) {
-            flow.set_committed(committed.index);
+        if let (Some(counters), Some(committed)) = (&self.counters, &committed) {
+            counters.set_committed(committed.index);
         }
         self.wal.save_committed(committed)
     }

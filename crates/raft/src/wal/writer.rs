@@ -156,7 +156,7 @@ impl Writer {
 
     /// Prepares the next segment while nothing is queued. Returns when to try again.
     fn idle(&mut self) -> Option<Instant> {
-        if self.look_for_room() {
+        if self.look_for_space() {
             return Some(Instant::now() + FULL_DISK_RETRY);
         }
         if !(self.wants_spare() || self.is_single()) || self.shared.inner.lock().urgent {

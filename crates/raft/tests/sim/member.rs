@@ -21,7 +21,7 @@ use std::{
 use sternpost_proto::internal::Node;
 use sternpost_raft::{
     Bootstrap, Identity, LogStore, NodeOptions, Observer, RaftNode, Recovered,
-    testing::turns::{self, ApplyTurns, Ground, HouseTurns, LogTurns, Stop},
+    testing::turns::{self, ApplyTurns, Ground, HousekeeperTurns, LogTurns, Stop},
     types::{Entry, LogId},
 };
 use sternpost_storage::{StorageOptions, testing::MemoryDisk};
@@ -32,7 +32,7 @@ use tokio::{
 
 const CLUSTER: u64 = 7;
 const SEGMENT_BYTES: u64 = 64 << 10;
-const HOUSE_EVERY: Duration = Duration::from_millis(50);
+const HOUSEKEEPING_EVERY: Duration = Duration::from_millis(50);
 const PURGE_ENTRIES_MIN: u64 = 8;
 
 /// Fatal errors that a member has reported.
@@ -184,7 +184,7 @@ impl Member {
         tokio::spawn(write(log, disk.clone(), chance.fork(), stuck.clone()));
         let store = self.store.clone();
         tokio::spawn(apply(parts.apply, store, disk, chance.fork(), stuck));
-        tokio::spawn(keep(parts.house, self.faults.clone()));
+        tokio::spawn(keep(parts.housekeeper, self.faults.clone()));
         let slot: Arc<Mutex<_>> = Arc::default();
         let (filled, opening) = (slot.clone(), parts.opening);
         tokio::spawn(async move {
@@ -400,9 +400,9 @@ async fn apply(
     }
 }
 
-async fn keep(mut turns: HouseTurns, faults: Arc<Faults>) {
+async fn keep(mut turns: HousekeeperTurns, faults: Arc<Faults>) {
     loop {
-        sleep(HOUSE_EVERY).await;
+        sleep(HOUSEKEEPING_EVERY).await;
         if let Err(fault) = turns.turn() {
             faults.fatal(&fault.to_string());
             return;

@@ -14,7 +14,7 @@ use std::{
 };
 use sternpost_raft::{
     NodeOptions, RaftNode,
-    testing::turns::{self, ApplyTurns, Ground, HouseTurns, LogTurns, Stop},
+    testing::turns::{self, ApplyTurns, Ground, HousekeeperTurns, LogTurns, Stop},
 };
 use sternpost_storage::testing::MemoryDisk;
 use tokio::time::sleep;
@@ -28,7 +28,7 @@ struct Member {
     apply: Arc<Mutex<ApplyTurns>>,
     /// Whether a task applies the entries.
     applies: Arc<AtomicBool>,
-    house: HouseTurns,
+    housekeeper: HousekeeperTurns,
     _stop: Stop,
 }
 
@@ -70,7 +70,7 @@ impl Member {
             log: parts.log,
             apply,
             applies,
-            house: parts.house,
+            housekeeper: parts.housekeeper,
             _stop: parts.stop,
         }
     }
@@ -101,7 +101,7 @@ fn what_was_applied_during_a_flush_stays_in_the_log() {
             apply.lock().turn();
         });
         let before = member.log.log().range().start;
-        member.house.turn().unwrap();
+        member.housekeeper.turn().unwrap();
         late.await.unwrap().unwrap();
         sleep(10 * TURN).await;
         assert!(

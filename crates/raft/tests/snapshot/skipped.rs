@@ -63,9 +63,9 @@ async fn open(may_write: &Arc<AtomicBool>) -> (RaftNode, LogTurns) {
     tokio::spawn(write(parts.log.clone(), may_write.clone()));
     tokio::spawn(apply(parts.apply));
     // Runs as long as the node.
-    let (house, stop) = (parts.house, parts.stop);
+    let (housekeeper, stop) = (parts.housekeeper, parts.stop);
     tokio::spawn(async move {
-        let _kept = (house, stop);
+        let _kept = (housekeeper, stop);
         std::future::pending::<()>().await;
     });
     (parts.opening.opened().await.unwrap(), parts.log)

@@ -5,7 +5,7 @@ use crate::error::Fault;
 use std::path::Path;
 
 /// The prefix of RocksDB's errors for ENOSPC.
-const NO_ROOM: &str = "IO error: No space left on device";
+const NO_SPACE: &str = "IO error: No space left on device";
 /// The prefix of RocksDB's errors for corrupt data.
 const CORRUPTION: &str = "Corruption";
 /// RocksDB appends this to all errors when it opens a store. The cause is the
@@ -21,7 +21,7 @@ pub(super) fn fault(error: rocksdb::Error) -> Fault {
 }
 
 fn of_text(mut text: String) -> Fault {
-    if text.starts_with(NO_ROOM) {
+    if text.starts_with(NO_SPACE) {
         return Fault::DiskFull(text);
     }
     if text.starts_with(CORRUPTION) {

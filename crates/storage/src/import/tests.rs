@@ -98,7 +98,7 @@ enum Step {
     /// Deletes one key and puts others, in one revision.
     Txn(u8),
     Compact(u8),
-    Scrub,
+    CompactionStep,
 }
 
 fn key(number: u8) -> String {
@@ -111,7 +111,7 @@ fn any_step() -> impl Strategy<Value = Step> {
         3 => (0u8..6).prop_map(Step::Delete),
         2 => (0u8..6).prop_map(Step::Txn),
         1 => any::<u8>().prop_map(Step::Compact),
-        1 => Just(Step::Scrub),
+        1 => Just(Step::CompactionStep),
     ]
 }
 
@@ -139,7 +139,7 @@ fn take(store: &mut Store, step: &Step) {
                 store.compact(revision).unwrap();
             }
         }
-        Step::Scrub => {
+        Step::CompactionStep => {
             store.machine.compaction_step(4).unwrap();
         }
     }
@@ -307,9 +307,9 @@ fn a_bumped_revision_is_hashed_and_seen_by_nobody() {
     assert_eq!(again.hash(13), (3_039_882_684, 13));
     let mut twice = copy(&again.view(), Some(7));
     twice.put("a", "2");
-    let unscrubbed = twice.hash(21);
+    let before_removal = twice.hash(21);
     twice.run_compaction();
-    assert_eq!(twice.hash(21), unscrubbed);
+    assert_eq!(twice.hash(21), before_removal);
     assert_eq!(rows_of(&twice.view()).len(), 2, "the older bump is gone");
 }
 

@@ -394,7 +394,7 @@ fn a_quota_of_a_few_pages_has_room() {
 }
 
 #[test]
-fn scrub_steps_are_bounded_and_end() {
+fn compaction_steps_are_bounded_and_end() {
     let mut store = Store::memory();
     for round in 0..50 {
         store.put("k", &round.to_string());
@@ -542,7 +542,7 @@ fn a_chunk_that_may_not_wait_is_begun_and_ended_later() {
     let all = entries(&mut Store::memory());
     let mut roomy = StateMachine::in_memory();
     let expected = roomy.apply_batch(&all).unwrap();
-    for scrubs in [false, true] {
+    for compacts in [false, true] {
         let backend = Arc::new(Full::default());
         let mut full = StateMachine::on(backend.clone()).unwrap();
         let reads = full.read_handle();
@@ -556,7 +556,7 @@ fn a_chunk_that_may_not_wait_is_begun_and_ended_later() {
                 None => {
                     // The batch isn't published before it is written.
                     assert_eq!(reads.view().applied(), before);
-                    if scrubs {
+                    if compacts {
                         full.compaction_step(1).unwrap();
                         // It isn't published before its events are returned, either.
                         assert_eq!(reads.view().applied(), before);

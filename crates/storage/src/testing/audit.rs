@@ -22,7 +22,7 @@ pub(crate) fn audit(view: &ReadView) {
     check_listed(view, keys);
     check_meta(view);
     if view.compaction_finished() {
-        check_scrubbed(view);
+        check_compacted(view);
     }
 }
 
@@ -69,7 +69,7 @@ fn check_meta(view: &ReadView) {
 
 /// At or before its revision, a finished compaction leaves only the newest row
 /// of each key, and no deletions before that revision.
-fn check_scrubbed(view: &ReadView) {
+fn check_compacted(view: &ReadView) {
     let mut seen = BTreeSet::new();
     for (key, row) in scan(view, Family::Log) {
         let revision = rows::decode_log_key(&key).expect("a key of log");

@@ -301,13 +301,13 @@ impl Engine for Machine {
         let rows_max = u64::try_from(rows_max.max(4)).expect("a 64-bit machine");
         assert!(
             progress.rows_deleted <= rows_max,
-            "a scrub step deleted {} rows of {rows_max}",
+            "a compaction step deleted {} rows of {rows_max}",
             progress.rows_deleted
         );
         assert_eq!(
             self.view().compaction_finished(),
             progress.done,
-            "the view does not know how far the scrub is"
+            "the view does not know how far the compaction is"
         );
         self.pin.iter().for_each(Pin::check);
         audit(&self.view());

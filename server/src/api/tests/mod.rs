@@ -84,7 +84,7 @@ impl Port {
         Self(Arc::new(RpcServer {
             methods: methods(services),
             receive_max: member.config.grpc_receive_max(),
-            gate: member.clone(),
+            admission: member.clone(),
             slow: SlowCallLog::NEVER,
             audit: None,
             stopping: stopping.clone(),

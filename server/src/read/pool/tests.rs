@@ -3,10 +3,10 @@ use crate::memory::MemoryBudget;
 use tokio::time::timeout;
 
 /// A response of this size that its client doesn't read.
-async fn not_taken(pool: &ReadPool, lane: ReadClass, bytes: u64) -> ResponseReservation {
+async fn not_taken(pool: &ReadPool, class: ReadClass, bytes: u64) -> ResponseReservation {
     let read = move || ((), bytes);
     let account = ConnectionMemory::default();
-    let read = pool.run_reserved(&account, lane, bytes, read);
+    let read = pool.run_reserved(&account, class, bytes, read);
     read.await.unwrap().1
 }
 
@@ -49,8 +49,8 @@ async fn a_client_that_takes_nothing_costs_nobody_else() {
     for _ in 0..5 {
         not_taken(&pool, ReadClass::Short, 1 << 20).await;
     }
-    for lane in [ReadClass::Hashes, ReadClass::Leases] {
-        pool.run(lane, || ()).await.unwrap();
+    for class in [ReadClass::Hashes, ReadClass::Leases] {
+        pool.run(class, || ()).await.unwrap();
     }
     assert!(
         begun.elapsed() < SENDING_MAX,
@@ -76,12 +76,12 @@ async fn long_reads_keep_no_thread_from_others() {
         tokio::spawn(async move { pool.run(ReadClass::Long, read).await.unwrap() })
     });
     let long: Vec<_> = long.collect();
-    while pool.lanes[ReadClass::Long as usize].available_permits() > 0 {
+    while pool.classes[ReadClass::Long as usize].available_permits() > 0 {
         tokio::task::yield_now().await;
     }
     assert!(pool.is_crowded());
-    for lane in [ReadClass::Short, ReadClass::Hashes, ReadClass::Leases] {
-        pool.run(lane, || ()).await.unwrap();
+    for class in [ReadClass::Short, ReadClass::Hashes, ReadClass::Leases] {
+        pool.run(class, || ()).await.unwrap();
     }
     drop(go_on);
     for read in long {

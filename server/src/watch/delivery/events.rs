@@ -111,7 +111,7 @@ impl Delivery {
         let Some(last) = payload.parts.len().checked_sub(1) else {
             return true;
         };
-        if !self.has_room(session) {
+        if !self.has_capacity(session) {
             return false;
         }
         for (number, part) in payload.parts.iter().enumerate() {

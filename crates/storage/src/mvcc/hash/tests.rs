@@ -12,15 +12,15 @@ const NOTHING: u32 = 1_084_519_789;
 /// compaction, and compares the hashes: (requested revision, hash, compact
 /// revision).
 fn check(story: &dyn Fn(&mut Story), expected: &[(i64, u32, i64)]) {
-    for scrubs in [false, true] {
+    for compacts in [false, true] {
         for store in Store::both() {
-            let mut told = Story { store, scrubs };
+            let mut told = Story { store, compacts };
             story(&mut told);
             for &(revision, hash, compact_revision) in expected {
                 assert_eq!(
                     told.store.hash(revision),
                     (hash, compact_revision),
-                    "revision {revision}, scrubs {scrubs}"
+                    "revision {revision}, scrubs {compacts}"
                 );
             }
         }
@@ -29,7 +29,7 @@ fn check(story: &dyn Fn(&mut Story), expected: &[(i64, u32, i64)]) {
 
 struct Story {
     store: Store,
-    scrubs: bool,
+    compacts: bool,
 }
 
 impl Story {
@@ -43,7 +43,7 @@ impl Story {
 
     fn compact(&mut self, revision: i64) {
         self.store.compact(revision).unwrap();
-        if self.scrubs {
+        if self.compacts {
             self.store.run_compaction();
         }
     }
@@ -207,10 +207,10 @@ fn case_13_all_deleted_then_compacted() {
 }
 
 #[test]
-fn a_scrub_half_done_does_not_show() {
-    let mut scrubbed = Store::memory();
+fn a_half_done_compaction_does_not_show() {
+    let mut compacted = Store::memory();
     let mut halfway = Store::memory();
-    for store in [&mut scrubbed, &mut halfway] {
+    for store in [&mut compacted, &mut halfway] {
         for round in 0..30 {
             let deletes = success(vec![
                 crate::fixture::delete_op("a", ""),
@@ -233,22 +233,22 @@ fn a_scrub_half_done_does_not_show() {
     for steps in 1..9 {
         halfway.machine.compaction_step(4).unwrap();
         assert!(!halfway.view().compaction_finished(), "{steps}");
-        scrubbed.run_compaction();
+        compacted.run_compaction();
         for revision in [40, 41, 60, 0] {
             assert_eq!(
                 halfway.hash(revision),
-                scrubbed.hash(revision),
+                compacted.hash(revision),
                 "after {steps} steps at {revision}"
             );
         }
     }
     for target in [42, 43, 46, 91] {
-        for store in [&mut scrubbed, &mut halfway] {
+        for store in [&mut compacted, &mut halfway] {
             store.compact(target).unwrap();
         }
         halfway.machine.compaction_step(20).unwrap();
-        scrubbed.run_compaction();
-        assert_eq!(halfway.hash(0), scrubbed.hash(0), "compacted at {target}");
+        compacted.run_compaction();
+        assert_eq!(halfway.hash(0), compacted.hash(0), "compacted at {target}");
     }
     halfway.run_compaction();
     let rows = |store: &Store| {
@@ -266,7 +266,7 @@ fn a_scrub_half_done_does_not_show() {
     };
     assert_eq!(
         rows(&halfway),
-        rows(&scrubbed),
+        rows(&compacted),
         "in the end the same rows are left"
     );
 }

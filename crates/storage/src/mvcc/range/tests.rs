@@ -274,7 +274,7 @@ fn previous_versions_until_they_are_compacted() {
     assert_eq!(
         store.view().previous(&rewritten).unwrap(),
         None,
-        "before any scrub"
+        "before rows are removed"
     );
     assert!(matches!(
         store.view().history(4, 1, 1),

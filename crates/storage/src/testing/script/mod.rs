@@ -30,7 +30,7 @@
 //! verify                         prints everything that can be read
 //!
 //! term N          sets the term of the following entries
-//! scrub [ROWS]    one compaction step of so many rows; without ROWS, all steps
+//! gc [ROWS]       deletes this many compacted rows; without ROWS, all steps
 //! flush   reopen  replay
 //! ```
 //!

@@ -217,7 +217,7 @@ impl Parser {
             "may" => self.question()?,
             "verify" => Step::Verify,
             "term" => Step::Term(self.number()?),
-            "scrub" => Step::CompactionStep(if self.has_word() {
+            "gc" => Step::CompactionStep(if self.has_word() {
                 Some(self.number()?)
             } else {
                 None

@@ -154,7 +154,7 @@ mod tests {
         fn fatal(&self, _: &str) {}
     }
 
-    fn clearance() -> ConsensusPermit {
+    fn permit() -> ConsensusPermit {
         let place = DataPlace::new(1, Path::new("/nowhere/wal"), Path::new("/nowhere/state"));
         ConsensusPermit::new(place, FaultReporter::new(Arc::default(), Arc::new(Quiet)))
     }
@@ -168,28 +168,28 @@ mod tests {
 
     #[tokio::test]
     async fn refused_data_never_takes_part() {
-        let clearance = clearance();
-        clearance.compare(state(2, 5), state(2, 5)).unwrap();
-        clearance.compare(state(2, 5), state(2, 6)).unwrap_err();
-        clearance.give();
-        clearance.settle();
-        assert!(!clearance.is_given());
-        clearance.given().await.unwrap_err();
-        assert!(clearance.faults.flow().has_failed());
+        let permit = permit();
+        permit.compare(state(2, 5), state(2, 5)).unwrap();
+        permit.compare(state(2, 5), state(2, 6)).unwrap_err();
+        permit.give();
+        permit.settle();
+        assert!(!permit.is_given());
+        permit.given().await.unwrap_err();
+        assert!(permit.faults.counters().has_failed());
     }
 
     #[tokio::test]
     async fn a_log_that_a_running_voter_surpasses_gets_no_vote() {
-        let clearance = clearance();
-        clearance.give();
-        clearance.given().await.unwrap();
+        let permit = permit();
+        permit.give();
+        permit.given().await.unwrap();
         let last = |index| Some(log_id(2, index));
-        clearance.set_ahead(2, last(9));
-        assert!(clearance.prefers_another(3, last(8)));
-        assert!(clearance.prefers_another(3, None));
-        assert!(!clearance.prefers_another(3, last(9)));
-        assert!(!clearance.prefers_another(2, last(8)));
-        clearance.set_ahead(2, None);
-        assert!(!clearance.is_behind() && !clearance.prefers_another(3, None));
+        permit.set_ahead(2, last(9));
+        assert!(permit.prefers_another(3, last(8)));
+        assert!(permit.prefers_another(3, None));
+        assert!(!permit.prefers_another(3, last(9)));
+        assert!(!permit.prefers_another(2, last(8)));
+        permit.set_ahead(2, None);
+        assert!(!permit.is_behind() && !permit.prefers_another(3, None));
     }
 }
