@@ -14,8 +14,9 @@
 //!    store, publishes the changes and answers the proposals.
 //! 4. `housekeeping` flushes the store later, and then purges the entries from the log.
 //!
-//! The modules import only from modules before them in this order: `types`, `status`, `proposals`,
-//! `wal`, `state`, `apply`, `housekeeping`, `transfer`, `peer`, `consensus`, `node`, `testing`.
+//! Each module imports only from modules that come earlier in this list: `types`, `status`,
+//! `proposals`, `wal`, `state`, `apply`, `housekeeping`, `transfer`, `peer`, `consensus`, `node`,
+//! `testing`.
 
 mod apply;
 mod consensus;

@@ -1,4 +1,4 @@
-//! The feed of changes other than keys: leases, alarms and members.
+//! The feed of non-key changes: leases, alarms and members.
 //!
 //! Its readers are not woken by every put, and hold no view.
 
@@ -7,14 +7,14 @@ use std::sync::Arc;
 use sternpost_storage::StateChange;
 use tokio::sync::broadcast;
 
-/// Chunks that a slow reader may lag behind.
+/// The number of chunks by which a slow reader may lag.
 const CHUNKS_MAX: usize = 1024;
 
 /// The changes of one applied chunk to leases, alarms and members. They are sent after the chunk's
 /// view is published.
 #[derive(Debug)]
 pub struct Changes {
-    /// The raft index applied last in that chunk.
+    /// The raft index of the chunk's last entry.
     pub index: u64,
     /// The changes, in order.
     pub changes: Vec<StateChange>,
@@ -23,14 +23,14 @@ pub struct Changes {
 /// An item that a [`ChangeReader`] returns.
 #[derive(Clone, Debug)]
 pub enum ChangeItem {
-    /// The changes of the next chunk that has any.
+    /// The changes of the next chunk that contains any.
     Next(Arc<Changes>),
     /// The reader fell behind, or a snapshot has replaced the state. The reader continues after the
     /// missed changes, and must read a view to catch up.
     Lagged,
 }
 
-/// Sends changes to all readers. `None` once the node has stopped.
+/// Sends changes to all readers. The sender is `None` once the node has stopped.
 pub(crate) struct ChangeLine(Mutex<Option<broadcast::Sender<ChangeItem>>>);
 
 impl ChangeLine {
@@ -50,7 +50,7 @@ impl ChangeLine {
         }
     }
 
-    /// A snapshot has replaced the state, so all readers lag.
+    /// Tells all readers that they have lagged, because a snapshot has replaced the state.
     pub(crate) fn skip(&self) {
         if let Some(line) = &*self.0.lock() {
             let _ = line.send(ChangeItem::Lagged);

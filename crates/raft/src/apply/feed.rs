@@ -18,15 +18,15 @@ use sternpost_proto::internal::Login;
 use sternpost_storage::{Change, ReadView, RevisionEvents, StateChange};
 use tokio::sync::watch;
 
-/// Chunks that a slow reader may lag behind. At the highest rates there is about one chunk per
-/// millisecond, so this is about a second.
+/// The number of chunks by which a slow reader may lag. At the highest rates there is about one
+/// chunk per millisecond, so this is about a second.
 const CHUNKS_MAX: usize = 1024;
 
-/// Bytes of keys and values that a slow reader may lag behind. The feed never takes more of the
-/// process's memory.
+/// The size of the keys and values by which a slow reader may lag. This bounds the feed's memory
+/// use.
 const BYTES_MAX: usize = 32 << 20;
 
-/// Counted for each event and change in addition to its key and value.
+/// The overhead that is counted for each event and change, in addition to its key and value.
 const ITEM_OVERHEAD_BYTES: usize = 128;
 
 /// One applied chunk. Its view is published first, so that a reader of the chunk can read the
@@ -36,7 +36,7 @@ pub struct Published {
     pub sequence: u64,
     /// Events by revision, in order; empty when no key changed.
     pub revisions: Vec<Arc<RevisionEvents>>,
-    /// Changes other than keys, in order.
+    /// Non-key changes, in order.
     pub changes: Vec<StateChange>,
     /// The state after the chunk.
     pub view: Arc<ReadView>,
@@ -103,7 +103,7 @@ impl Ring {
         }
     }
 
-    /// Whether the ring exceeds its limits. A single chunk may exceed the limit for bytes.
+    /// Whether the ring exceeds its limits. A single chunk may exceed the byte limit.
     fn is_over(&self) -> bool {
         self.chunks.len() > CHUNKS_MAX || (self.bytes > BYTES_MAX && self.chunks.len() > 1)
     }
@@ -145,15 +145,15 @@ impl Feed {
         }
     }
 
-    /// Starts reading changes other than keys. Changes that the newest view contains when this
-    /// returns may or may not be delivered again.
+    /// Subscribes to non-key changes. Changes that are already in the newest view when this returns
+    /// may or may not be delivered.
     pub fn changes(&self) -> ChangeReader {
         self.shared.changes.subscribe()
     }
 
     /// Calls `hear` for each login from now on, before its entry counts as applied. So a caller
     /// that has waited for the entry finds the login registered. The apply thread makes the call,
-    /// which must not block. There is one listener: the first.
+    /// which must not block. Only the first listener is registered.
     pub fn on_login(&self, hear: impl Fn(u64, &Login) + Send + Sync + 'static) {
         // A second listener would be a programming error. It is ignored.
         let _ = self.shared.logins.set(Box::new(hear));
@@ -182,7 +182,7 @@ impl Feed {
         (ring.view.clone(), reader)
     }
 
-    /// Publishes a chunk. Readers can already get its view.
+    /// Publishes a chunk whose view is already available to readers.
     pub(crate) fn publish(
         &self,
         revisions: Vec<Arc<RevisionEvents>>,
@@ -208,14 +208,14 @@ impl Feed {
         self.shared.wake.send_modify(|count| *count += 1);
     }
 
-    /// Publishes `view`, a newer one of the same state, in an empty chunk, so that readers replace
-    /// the older view that they hold.
+    /// Publishes an empty chunk with `view`, a newer view of the same state, so that readers
+    /// release the older view that they hold.
     pub(crate) fn publish_view(&self, view: Arc<ReadView>) {
         self.publish(Vec::new(), Vec::new(), view);
     }
 
     /// Drops the chunks that slow readers have not taken, together with their views. Those readers
-    /// lag afterwards.
+    /// then get `FeedItem::Lagged`.
     pub(crate) fn forget(&self) {
         let mut ring = self.shared.ring.lock();
         ring.chunks.clear();
@@ -231,14 +231,14 @@ impl Feed {
         let mut ring = self.shared.ring.lock();
         ring.chunks.clear();
         ring.bytes = 0;
-        // Skip a sequence number, so that every reader finds that it lags.
+        // Skip a sequence number, so that every reader sees that it has lagged.
         ring.next += 1;
         ring.view = view;
         drop(ring);
         self.shared.wake.send_modify(|count| *count += 1);
     }
 
-    /// Replaces the view without publishing a chunk. `view` is a newer one of the same state.
+    /// Replaces the view without publishing a chunk. `view` is a newer view of the same state.
     pub(crate) fn refresh(&self, view: Arc<ReadView>) {
         self.shared.ring.lock().view = view;
     }
@@ -271,13 +271,13 @@ impl FeedReader {
     /// Waits for the next item; `None` once the node has stopped. Cancel-safe.
     pub async fn next(&mut self) -> Option<FeedItem> {
         loop {
-            // Mark the counter as seen before looking, so that a later chunk wakes this reader
-            // again.
+            // Mark the counter as seen before checking the ring, so that a later chunk wakes this
+            // reader again.
             self.wake.borrow_and_update();
             if let Some(item) = self.try_next() {
                 return Some(item);
             }
-            // The feed is closed after the last chunk, so look once more.
+            // The feed is closed after the last chunk, so check the ring once more.
             if self.shared.closed.load(Ordering::Acquire) {
                 return self.try_next();
             }

@@ -1,4 +1,4 @@
-//! Wakes the housekeeper, and counts for it how much was applied since the last flush. Also reports
+//! Wakes the housekeeper, and counts how much was applied since the last flush. Also reports
 //! whether there are dead rows to remove.
 
 use std::{
@@ -10,7 +10,8 @@ use std::{
     time::Duration,
 };
 
-/// Applied entries or bytes after which the housekeeper checks whether a flush is due.
+/// The number of applied entries (or bytes, below) after which the housekeeper checks whether a
+/// flush is due.
 const WAKE_ENTRIES: u64 = 256;
 const WAKE_BYTES: u64 = 2 << 20;
 
@@ -29,7 +30,7 @@ struct Notes {
     deleted_met: AtomicBool,
     entries: AtomicU64,
     bytes: AtomicU64,
-    /// Counted since the last wake-up.
+    /// Entries and bytes applied since the last wake-up.
     entries_quiet: AtomicU64,
     bytes_quiet: AtomicU64,
 }
@@ -55,14 +56,14 @@ impl HousekeeperSignal {
         self.wake();
     }
 
-    /// A read had to skip a long run of tombstones. They are removed by a flush, and by the storage
-    /// engine's compaction after it.
+    /// A read had to skip a long run of tombstones. A flush, followed by the storage engine's
+    /// compaction, removes them.
     pub(crate) fn hit_tombstones(&self) {
         // The housekeeper is not woken: its next regular check is soon enough.
         self.shared.deleted_met.store(true, Ordering::Release);
     }
 
-    /// Ends the housekeeper thread.
+    /// Stops the housekeeper thread.
     pub(crate) fn stop(&self) {
         self.shared.stop.store(true, Ordering::Release);
         self.wake();
@@ -81,13 +82,13 @@ pub(crate) struct HousekeeperWakeups {
 }
 
 impl HousekeeperWakeups {
-    /// Sleeps until a wake-up, but not longer than `max`. The housekeeper checks everything in both
-    /// cases.
+    /// Sleeps until a wake-up, but not longer than `max`. In both cases, the housekeeper then runs
+    /// all of its checks.
     pub(crate) fn sleep(&self, max: Duration) {
         let _ = self.wakes.recv_timeout(max);
     }
 
-    /// Whether the housekeeper must end.
+    /// Whether the housekeeper must stop.
     pub(crate) fn is_stopping(&self) -> bool {
         self.shared.stop.load(Ordering::Acquire)
     }
@@ -111,7 +112,8 @@ impl HousekeeperWakeups {
         )
     }
 
-    /// Resets the counters before a flush: what is applied from here on counts for the next one.
+    /// Resets the counters before a flush. Entries that are applied from now on count toward the
+    /// next flush.
     pub(crate) fn begin_flush(&self) {
         self.shared.entries.store(0, Ordering::Release);
         self.shared.bytes.store(0, Ordering::Release);
@@ -119,9 +121,9 @@ impl HousekeeperWakeups {
     }
 }
 
-/// Creates both sides.
+/// Creates the signal and its receiving side.
 pub(crate) fn housekeeper_signal() -> (HousekeeperSignal, HousekeeperWakeups) {
-    // One pending wake-up is enough, because the housekeeper checks everything.
+    // One pending wake-up is enough, because the housekeeper runs all of its checks each time.
     let (wake, wakes) = sync_channel(1);
     let shared = Arc::new(Notes::default());
     (

@@ -6,9 +6,10 @@ use std::{io, time::Instant};
 use sternpost_storage::{Fault, StateMachine, StorageOptions, failpoint};
 
 impl ApplyWorker {
-    /// Replaces this member's store by a received snapshot; false after a fault. If the process
-    /// dies before the copy is renamed, the member continues with the old store, otherwise with the
-    /// new one. The log is purged up to the snapshot later, at the next start at the latest.
+    /// Replaces this member's store with a received snapshot. Returns false after a fault. If the
+    /// process dies before the snapshot's directory is renamed, the member continues with the old
+    /// store, otherwise with the new one. The log is purged up to the snapshot afterwards, or at
+    /// the next start.
     pub(super) fn install(&mut self, received_snapshot: ReceivedSnapshot) -> bool {
         let begun = Instant::now();
         failpoint!("raftBeforeApplySnap");
@@ -62,8 +63,8 @@ impl ApplyWorker {
         Ok(())
     }
 
-    /// Publishes the installed state in the order of [`ApplyWorker::announce`]: the feed first,
-    /// then the positions that reads wait for.
+    /// Publishes the installed state in the same order as [`ApplyWorker::announce`]: the feed
+    /// first, then the positions that reads wait for.
     fn announce_installed(&mut self) {
         let view = self.reads.view();
         self.views.note(&view);

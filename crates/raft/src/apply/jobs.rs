@@ -1,6 +1,6 @@
-//! The apply thread and its queue. Chunks of entries go first. Between them, the thread runs
-//! compaction steps, which remove dead rows. The caller applies a few short commands itself if the
-//! thread is idle and the storage engine does not delay writes.
+//! The apply thread and its queue. Chunks of entries have priority. Between them, the thread runs
+//! compaction steps, which remove dead rows. The caller applies a few short commands inline if the
+//! thread is idle and the storage engine is not stalling writes.
 
 use super::{
     views::OldView,
@@ -29,20 +29,23 @@ use sternpost_proto::{
 use sternpost_storage::StateMachine;
 use tokio::sync::oneshot;
 
-/// Jobs that may wait. There is at most one chunk from openraft, one request of the housekeeper,
-/// and the request to stop. The rest is a reserve.
+/// The capacity of the job queue. It holds at most one chunk from openraft, one request from the
+/// housekeeper, and the stop request. The rest is headroom.
 const JOBS_MAX: usize = 8;
 
 /// How long chunks may delay a waiting compaction step, which takes a millisecond. So even if there
-/// is always a chunk to apply, compaction gets a fifth of the thread, and dead rows don't pile up.
+/// is always a chunk to apply, compaction gets a fifth of the thread's time, and dead rows don't
+/// pile up.
 const CHUNKS_BEFORE_COMPACTION: Duration = Duration::from_millis(4);
 
-/// Keys that entries may access to be applied on the caller's thread. For so few, two thread
-/// switches cost more than the work.
+/// The maximum number of keys that a chunk may access to be applied inline. For so few keys, two
+/// thread switches cost more than the work.
 const KEYS_INLINE_MAX: usize = 16;
-/// The limit for the bytes of these entries, which are copied within about ten microseconds.
+/// The maximum size of a chunk that is applied inline. Copying this much takes about ten
+/// microseconds.
 const BYTES_INLINE_MAX: usize = 64 << 10;
-/// Values that the responses may contain. They can be large, and may have to be read from the disk.
+/// The maximum number of values in the responses of a chunk that is applied inline. Values can be
+/// large, and may have to be read from disk.
 const VALUES_INLINE_MAX: usize = 4;
 
 /// Committed entries to apply. The local log holds all of them durably.
@@ -75,9 +78,9 @@ pub(crate) struct JobSender {
 }
 
 impl JobSender {
-    /// Applies a chunk on this thread, where messages of peers may wait, if that is certain to be
-    /// short and the apply thread is idle. `None` if the chunk must be sent to the apply thread;
-    /// otherwise whether it was applied.
+    /// Applies a chunk inline if the apply thread is idle and the work is certain to be short,
+    /// because peer messages may be waiting for this thread. `None` if the chunk must be sent to
+    /// the apply thread; otherwise whether it was applied.
     pub(crate) fn try_apply_inline(&self, entries: &[Entry], bytes: usize) -> Option<bool> {
         if bytes > BYTES_INLINE_MAX || entries.len() > KEYS_INLINE_MAX {
             return None;
@@ -102,7 +105,7 @@ impl JobSender {
         let Err(error) = self.jobs.try_send(Job::Chunk(chunk)) else {
             return Ok(());
         };
-        // Compaction steps would wait for a chunk that never arrives.
+        // Undo the count, or compaction steps would wait for a chunk that never arrives.
         self.chunks_waiting.fetch_sub(1, Ordering::AcqRel);
         Err(io::Error::other(match error {
             TrySendError::Full(_) => "too many chunks are queued",
@@ -110,7 +113,7 @@ impl JobSender {
         }))
     }
 
-    /// Installs a snapshot from another member, after the chunks that were sent before.
+    /// Installs a snapshot from another member, after the chunks that are already queued.
     pub(crate) fn install(
         &self,
         received_snapshot: ReceivedSnapshot,
@@ -120,7 +123,7 @@ impl JobSender {
         sent.map_err(|_| io::Error::other("the state machine has stopped"))
     }
 
-    /// Runs one compaction step and waits for it. `None` if the apply thread has ended.
+    /// Runs one compaction step and waits for it. `None` if the apply thread has exited.
     pub(crate) fn compaction_step(&self, rows_max: usize) -> Option<CompactionResult> {
         let (done, progress) = sync_channel(1);
         self.jobs
@@ -130,21 +133,20 @@ impl JobSender {
     }
 
     /// Publishes the newest view to the feed's readers. Returns the older views that are still
-    /// held, or `None` if the apply thread has ended.
+    /// held, or `None` if the apply thread has exited.
     pub(crate) fn publish_view(&self) -> Option<Vec<OldView>> {
         let (done, older) = sync_channel(1);
         self.jobs.send(Job::PublishView(done)).ok()?;
         older.recv().ok()
     }
 
-    /// Ends the apply thread after the jobs that were sent before.
+    /// Stops the apply thread after the jobs that are already queued.
     pub(crate) fn stop(&self) {
         let _ = self.jobs.send(Job::Stop);
     }
 }
 
-/// Makes the job queue of a worker: the sending side, and the loop that the apply
-/// thread runs.
+/// Creates the job queue of a worker: the sending side, and the loop that the apply thread runs.
 pub(crate) fn jobs_of(mut worker: ApplyWorker) -> (JobSender, ApplyLoop) {
     let mut disk = FullDisk::new(worker.snapshots.parent().into(), worker.counters.clone());
     worker.machine.on_disk_full(move |full| disk.wait(full));
@@ -170,7 +172,7 @@ pub(crate) struct ApplyLoop {
     worker: Arc<Mutex<ApplyWorker>>,
     jobs: Receiver<Job>,
     chunks_waiting: Arc<AtomicUsize>,
-    /// A compaction step that waits for a moment without chunks.
+    /// A compaction step that is deferred while chunks are queued.
     deferred: Option<CompactionStep>,
     /// The time spent on chunks since the last compaction step.
     passed: Duration,
@@ -247,12 +249,12 @@ impl ApplyLoop {
     }
 }
 
-/// What entries access in the store at most. The methods return `None` if an entry accesses a range
-/// of keys, or changes anything else than keys.
+/// An upper bound on the store accesses of some entries. The methods return `None` if an entry
+/// accesses a range of keys, or changes anything other than keys.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Accesses {
     keys: usize,
-    /// Values in responses.
+    /// The number of values in the responses.
     values: usize,
 }
 

@@ -2,8 +2,8 @@
 //! them to the apply worker.
 //!
 //! A chunk is applied only once the local log is durable up to its end. So the store is never ahead
-//! of the local log, even after a crash. A snapshot is only the position of the last flush until it
-//! is sent. A snapshot from another member replaces the store.
+//! of the local log, even after a crash. Until it is sent, a snapshot consists only of the position
+//! of the last flush. A snapshot from another member replaces the store.
 
 use super::jobs::{Chunk, JobSender};
 use crate::{
@@ -24,16 +24,16 @@ use tokio::sync::oneshot;
 /// openraft's handle, with this crate's types.
 pub(crate) type Raft = openraft::Raft<TypeConfig, Applier>;
 
-/// Entries in a chunk, which is one write batch and one published view. openraft merges as many
-/// entries into one append.
+/// The maximum number of entries in a chunk. A chunk is one write batch and one published view.
+/// openraft merges up to the same number of entries into one append.
 const CHUNK_ENTRIES_MAX: usize = 4096;
 
-/// Bytes in a chunk. The first entries of a chunk are answered only after the last one is applied,
-/// and its write batch is held in memory.
+/// The maximum size of a chunk. The first entries of a chunk are answered only after the last one
+/// is applied, and the whole write batch is held in memory.
 const CHUNK_BYTES_MAX: usize = 4 << 20;
 
 /// Describes a snapshot at `position`. The store is copied only when the snapshot is sent, and may
-/// be newer by then: the receiver gets at least the state that openraft is told here.
+/// be newer by then: the receiver gets at least the state that is reported to openraft here.
 fn snapshot_at(
     position: &Position,
     snapshots: &Arc<Snapshots>,
@@ -114,7 +114,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
                 .await
                 .map_err(io::Error::other)?;
             self.counters.applying().begin();
-            // The worker reports why it has ended.
+            // The worker itself reports the fault that stopped it.
             let stopped = || io::Error::other("the state machine has stopped");
             match self.worker.try_apply_inline(&ready.entries, ready.bytes) {
                 Some(true) => {}
@@ -150,12 +150,15 @@ impl RaftStateMachine<TypeConfig> for Applier {
         snapshot: SnapshotData,
     ) -> Result<(), io::Error> {
         let SnapshotData::Arrived(received_snapshot) = snapshot else {
-            // openraft does not install our own snapshot, because that is never ahead.
-            return Err(io::Error::other(format!("snapshot {meta}: it is our own")));
+            // openraft never installs this member's own snapshot, which can't be ahead of its
+            // state.
+            return Err(io::Error::other(format!(
+                "snapshot {meta}: can't install this member's own snapshot"
+            )));
         };
         let (done, installed) = oneshot::channel();
         self.worker.install(received_snapshot, done)?;
-        // The worker reports why it has ended.
+        // The worker itself reports the fault that stopped it.
         let stopped = |_| io::Error::other("the state machine has stopped");
         installed.await.map_err(stopped)
     }

@@ -6,8 +6,8 @@ use std::{
 };
 use sternpost_storage::ReadView;
 
-/// The maximum number of remembered views. Above it, views that no reader holds are dropped even if
-/// an older one is still held.
+/// The number of tracked views that triggers a full sweep: views that no reader holds are dropped
+/// even if an older one is still held.
 const VIEWS_MAX: usize = 1024;
 
 /// A view of the state that a newer one has replaced.

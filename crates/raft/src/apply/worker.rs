@@ -1,8 +1,8 @@
 //! Applies a chunk of committed entries and publishes the result.
 //!
-//! The order for each chunk: the store writes it and publishes its view, then the feed gets the
-//! events, then the applied position moves, then the proposals are answered. So an entry can be
-//! read as soon as anything reports it.
+//! Each chunk goes through these steps in order: the store writes it and publishes its view, the
+//! feed gets the events, the applied position advances, and the proposals are answered. So an
+//! entry's changes are readable by the time any component reports the entry as applied.
 
 use super::{feed::Feed, housekeeper_signal::HousekeeperSignal, views::Views};
 use crate::{
@@ -25,13 +25,13 @@ use sternpost_storage::{
 /// The result of a compaction step.
 pub(crate) struct CompactionResult {
     pub(crate) progress: CompactionProgress,
-    /// The worker's time for it.
+    /// How long the step took.
     pub(crate) took: Duration,
     /// All dead rows below this revision are gone once `progress` is done.
     pub(crate) compact_revision: i64,
 }
 
-/// The state machine, and all that its changes are published to. Only the holder of the worker
+/// The state machine, and the components that receive its changes. Only the holder of the worker
 /// writes to the store.
 pub(crate) struct ApplyWorker {
     pub(crate) machine: StateMachine,
@@ -51,8 +51,8 @@ pub(crate) struct ApplyWorker {
 }
 
 impl ApplyWorker {
-    /// Applies a chunk and publishes the result. Returns false after a fault, here or elsewhere:
-    /// then nothing is acknowledged.
+    /// Applies a chunk and publishes the result. Returns false, and acknowledges nothing, if this
+    /// call or any other part of the node has raised a fault.
     pub(super) fn apply(&mut self, entries: &[Entry], bytes: usize) -> bool {
         let done = self.run(entries, bytes, |machine, stored| {
             machine.apply_batch(stored).map(Some)
@@ -60,7 +60,8 @@ impl ApplyWorker {
         done.unwrap_or(false)
     }
 
-    /// Like `apply`, but uses the given function. `None` if that has not applied the chunk.
+    /// Like `ApplyWorker::apply`, but uses the given function to apply the chunk. `None` if that
+    /// function declines.
     pub(super) fn run(
         &mut self,
         entries: &[Entry],

@@ -1,12 +1,12 @@
-//! Passes proposals to openraft, many in one append.
+//! Passes proposals to openraft, batching many into one append.
 //!
 //! A successful proposal is answered by the apply thread, when its entry is applied. This task
-//! answers only errors, so that no proposal waits forever. Proposals that this member can't append,
-//! because it is not the leader, go to the forwarder.
+//! responds only to failed proposals, so that no proposal waits forever. Proposals that this member
+//! can't append, because it is not the leader, go to the forwarder.
 //!
-//! The log has one order, so a large entry delays all entries after it. Large proposals therefore
-//! wait in a queue here while small ones go ahead. Proposals that are in flight at the same time
-//! have no guaranteed order.
+//! The log is totally ordered, so a large entry delays all entries after it. Large proposals
+//! therefore wait in a queue here while small ones go ahead. Proposals that are in flight at the
+//! same time have no guaranteed order.
 
 use crate::{
     apply::Raft,
@@ -25,21 +25,23 @@ use openraft::{
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 use tokio::sync::{mpsc, watch};
 
-/// Batches joined into one append. A higher number would only delay the first of them.
+/// The maximum number of batches merged into one append. A higher number would only delay the first
+/// batch.
 const JOINED_MAX: usize = 64;
 
-/// Bytes joined into one append: a suitable size for one write of the log.
+/// The maximum size of a merged append, chosen to suit one log write.
 const JOINED_BYTES_MAX: usize = 4 << 20;
 
 /// Proposals of at least this size are large.
 const LARGE_BYTES: usize = 64 << 10;
 
-/// The limit for bytes of large proposals between append and apply. One proposal may exceed it.
-/// This much keeps a disk busy, and a small proposal waits for no more than that.
+/// The maximum total size of large proposals that are appended but not yet applied. The limit may
+/// be exceeded by one proposal. This much keeps a disk busy, and it bounds the data queued ahead of
+/// a small proposal.
 const LARGE_UNDER_WAY_MAX: usize = 2 << 20;
 
-/// The pause before each append while the storage engine delays writes. It slows proposals down
-/// before they are in the log. Afterwards they have to be applied at any cost.
+/// The pause before each append while the storage engine is stalling writes. Proposals are
+/// throttled before they enter the log, because after that they must be applied regardless.
 const STALL_PAUSE: Duration = Duration::from_millis(10);
 
 /// How long a shutdown waits for proposals in flight. A sole member needs milliseconds; a member
@@ -100,7 +102,7 @@ impl Batcher {
         while let Some(batch) = self.proposals.recv().await {
             refuse(&self.counters, batch, ProposeError::Stopped);
         }
-        // Proposals that remain in `pending` end with `OutcomeUnknown` when they are dropped.
+        // Proposals that remain in `pending` fail with `OutcomeUnknown` when they are dropped.
         let _ = tokio::time::timeout(DRAIN_MAX, async { while pending.next().await.is_some() {} })
             .await;
     }
@@ -125,11 +127,12 @@ impl Batcher {
     }
 }
 
-/// Large proposals that wait to be submitted. The limits for proposals in flight bound the queue.
+/// Large proposals that are waiting to be submitted. The limits on in-flight proposals bound the
+/// queue.
 #[derive(Default)]
 struct Large {
     waiting: VecDeque<Data>,
-    /// Bytes of the large proposals that were submitted and have no result yet.
+    /// The total size of the large proposals that were submitted and have no result yet.
     under_way: usize,
 }
 
@@ -140,7 +143,7 @@ impl Large {
         self.waiting.extend(batch.extract_if(.., is_large));
     }
 
-    /// Takes the next batch that may be submitted. Returns it with its bytes.
+    /// Takes the next batch that may be submitted. Returns the batch and its size.
     fn next(&mut self) -> Option<(Vec<Data>, usize)> {
         let (mut batch, mut bytes) = (Vec::new(), 0);
         while self.under_way < LARGE_UNDER_WAY_MAX
@@ -160,7 +163,7 @@ async fn ended(written: impl Future<Output = ()>, large_bytes: usize) -> usize {
     large_bytes
 }
 
-/// Joins batches, up to the limit of bytes.
+/// Merges batches, up to `JOINED_BYTES_MAX` each.
 fn join(batches: impl Iterator<Item = Vec<Data>>) -> Vec<Vec<Data>> {
     let mut joined: Vec<Vec<Data>> = Vec::new();
     let mut bytes = 0;
@@ -195,8 +198,8 @@ impl Submitted {
             };
             match result {
                 Ok(_) => {}
-                // The proposal is not in the log. Another member leads now, or this one may lead
-                // later.
+                // The proposal is not in the log. Another member is the leader now, or this member
+                // may become the leader later.
                 Err(ClientWriteError::ForwardToLeader(_)) => {
                     forward(&self.forward, &self.counters, vec![proposal]);
                 }

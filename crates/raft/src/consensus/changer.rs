@@ -28,18 +28,18 @@ use std::{
 use sternpost_storage::ReadHandle;
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// Changes that may wait for an earlier one.
+/// The maximum number of changes that may be queued behind the current one.
 pub(crate) const CHANGES_MAX: usize = 16;
 
 /// The pause before the next attempt, if another change is in progress.
 const RETRY_EVERY: Duration = Duration::from_millis(10);
 
-/// A change of the membership.
+/// A membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MembershipChange {
     /// Add a member. Its name is unknown until it publishes one. If the cluster has a single voter,
-    /// a new voter joins without a vote and is promoted later: before it runs, two voters would
-    /// have no quorum.
+    /// a new voter joins as a non-voter and is promoted later, because two voters would have no
+    /// quorum until the new one is running.
     Add {
         /// Its ID, which no member may have had before.
         id: u64,
@@ -124,7 +124,7 @@ impl Changer {
         }
     }
 
-    /// Tries until the change is made or refused. `None` if the caller has stopped waiting.
+    /// Retries until the change is made or refused. `None` if the caller has stopped waiting.
     async fn make(
         &self,
         change: &MembershipChange,
@@ -178,7 +178,7 @@ impl Changer {
         let leadership = *self.leadership.borrow();
         if !leadership.leads {
             return Err(match leadership.leader {
-                // This member will lead as soon as it has applied its first entry.
+                // This member is elected, but has not yet applied the first entry of its term.
                 Some(leader) if leader == self.member => MembershipError::InFlight,
                 leader => MembershipError::NotLeader(leader),
             });
@@ -196,8 +196,9 @@ impl Changer {
     }
 }
 
-/// Held while another member is added to a sole one. The shortcuts of a sole member are disabled
-/// before the change, and stay disabled until openraft's metrics show the new membership.
+/// A guard that is held while a member is added to a single-member cluster. The sole leader's
+/// shortcuts are disabled before the change, and stay disabled until openraft's metrics show the
+/// new membership.
 struct SoleLeaderPause<'a>(&'a NodeCounters);
 
 impl<'a> SoleLeaderPause<'a> {
@@ -221,7 +222,7 @@ impl<'a> SoleLeaderPause<'a> {
     }
 }
 
-/// Allows the shortcuts again, also if the change has failed. `LeadershipTracker` decides from the
+/// Allows the shortcuts again, even if the change has failed. `LeadershipTracker` decides from the
 /// metrics whether they apply.
 impl Drop for SoleLeaderPause<'_> {
     fn drop(&mut self) {
@@ -250,7 +251,7 @@ fn outcome(written: Written) -> Result<u64, MembershipError> {
     })
 }
 
-/// The membership after `change`, checked in etcd's order.
+/// Computes the membership after `change`. The checks run in the same order as in etcd.
 fn next(
     change: &MembershipChange,
     last: &StoredMembership,

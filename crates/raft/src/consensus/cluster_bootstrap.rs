@@ -6,8 +6,8 @@ use crate::{
 };
 use std::collections::BTreeMap;
 
-/// Bootstraps the cluster at its first start. A sole voter also campaigns at once, since no other
-/// member could lead.
+/// Bootstraps the cluster on its first start. A sole voter also campaigns at once, since no other
+/// member could become the leader.
 pub(crate) async fn begin(
     raft: &Raft,
     member: u64,

@@ -1,4 +1,4 @@
-//! The handles that the threads of a member and its callers share.
+//! The handles that are shared by a member's threads and its callers.
 
 use crate::{
     apply::{Feed, HousekeeperSignal},

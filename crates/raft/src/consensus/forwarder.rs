@@ -1,12 +1,12 @@
-//! Sends proposals to the leader if it is another member.
+//! Forwards proposals to the leader when this member is a follower.
 //!
 //! A command that is sent to the leader of term T is fenced to T: in an entry of another term it
 //! has no effect. The client is answered when this member applies the entry.
 //!
 //! When this member applies an entry of a later term, each command that was sent to T's leader has
-//! either been applied already or never will be. The latter can be sent to the next leader without
-//! being applied twice. The same is true for commands that a leader refuses. A broken stream alone
-//! proves nothing.
+//! either been applied already or never will be. Commands that were not applied can be resent to
+//! the next leader with no risk of being applied twice, and so can commands that a leader refuses.
+//! A broken stream is no reason to resend, because the leader may have received the command.
 
 use super::session::{self, Session};
 use crate::{
@@ -20,18 +20,18 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 use sternpost_proto::internal::{ForwardedReason, ForwardedRefusal, ForwardedRefusals};
 use tokio::sync::{mpsc, watch};
 
-/// Batches that may wait for this task. The limits for proposals in flight bound the commands in
-/// them.
+/// The maximum number of batches queued for this task. The limits on in-flight proposals bound the
+/// number of commands in them.
 pub(crate) const BATCHES_MAX: usize = 1024;
 
-/// The pause before a refused command is sent again: one that the leader refused, or that this
-/// member could not append although it seemed to lead.
+/// The pause before retrying a command that the leader refused, or that this member could not
+/// append although it seemed to be the leader.
 const REST: Duration = Duration::from_millis(50);
 
 /// How often commands without a waiting caller are dropped.
 const SWEEP_EVERY: Duration = Duration::from_millis(500);
 
-/// The task that sends proposals to the leader if that is another member.
+/// The task that forwards proposals to the leader when this member is a follower.
 pub(crate) struct Forwarder {
     pub(crate) member: u64,
     pub(crate) raft: Raft,
@@ -41,7 +41,7 @@ pub(crate) struct Forwarder {
     pub(crate) leadership: watch::Receiver<Leadership>,
     /// Proposals from the batcher.
     pub(crate) proposals: mpsc::Receiver<Vec<Data>>,
-    /// Back to the batcher, for this member's own log.
+    /// Returns proposals to the batcher once this member is the leader.
     pub(crate) own: mpsc::Sender<Vec<Data>>,
     pub(crate) stop: watch::Receiver<bool>,
 }
@@ -124,8 +124,8 @@ impl Forwarder {
         refuse(&self.counters, proposals, error);
     }
 
-    /// Takes new proposals from the batcher. If this member is the leader, it has just failed to
-    /// append them, so they wait before the next attempt.
+    /// Takes new proposals from the batcher. If this member is the leader, the batcher has just
+    /// failed to append them, so they wait before the next attempt.
     fn sort(&self, hand: &mut ForwardQueue, proposals: impl Iterator<Item = Data>) {
         // If a disk has blocked the raft thread, the callers may have stopped waiting.
         let (gone, proposals): (Vec<Data>, Vec<Data>) = proposals.partition(Data::is_abandoned);
@@ -137,7 +137,8 @@ impl Forwarder {
         }
     }
 
-    /// Opens a session with the current leader, or submits the proposals here if this member leads.
+    /// Opens a session with the current leader, or submits the proposals locally if this member is
+    /// the leader.
     fn turn(&self, hand: &mut ForwardQueue) {
         hand.lost = false;
         let Leadership { term, leader, .. } = *self.leadership.borrow();
@@ -154,7 +155,7 @@ impl Forwarder {
         }
     }
 
-    /// This member is the leader: passes the unsent proposals to its own log.
+    /// Returns the unsent proposals to the batcher, because this member is now the leader.
     fn take_home(&self, hand: &mut ForwardQueue) {
         if hand.ready.is_empty() {
             return;

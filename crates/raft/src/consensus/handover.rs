@@ -2,12 +2,12 @@
 //!
 //! If the leader's log is stalled, the other members still commit its entries, but the leader
 //! applies none of them and answers no request. If its store is stalled, it accepts entries until
-//! its backlog is full. No election would end this, since the leader still sends heartbeats.
-//! openraft stops sending them when a transfer begins, so if the target does not take over, another
-//! member will.
+//! its backlog is full. Neither case triggers an election, because the leader still sends
+//! heartbeats. openraft stops sending heartbeats when a transfer begins, so if the target does not
+//! take over, another member will.
 //!
-//! The leader stays if a transfer would not help: if there is no quorum without its log, or if the
-//! disks of all members are full.
+//! The leader keeps its leadership if a transfer would not help: if there is no quorum without its
+//! log, or if every member's disk is full.
 
 use super::leading::Lead;
 use crate::{
@@ -24,12 +24,12 @@ use std::{
 };
 use tokio::sync::watch;
 
-/// Checks per election timeout.
+/// The number of checks per election timeout.
 const LOOKS: u32 = 8;
 
-/// After this many election timeouts without a leader, a member whose store is stalled campaigns if
-/// its log is not. It may be the only member that has all committed entries. It transfers
-/// leadership once another member has them.
+/// After this many election timeouts without a leader, a member whose store is stalled campaigns
+/// anyway, as long as its log is not stalled too. It may be the only member that has all committed
+/// entries. It transfers leadership once another member has those entries.
 const LEADERLESS_ELECTIONS: u32 = 5;
 
 /// The task that transfers leadership away from a member that can't write.
@@ -69,8 +69,8 @@ impl Handover {
         }
     }
 
-    /// Reports late heartbeats. openraft sends them on the same thread, so a delay of this task has
-    /// also delayed them.
+    /// Reports late heartbeats. openraft sends them on the same thread, so if this task is late,
+    /// the heartbeats are late too.
     fn compare_heartbeats(&self, late: Duration) {
         let interval = Duration::from_millis(self.raft.config().heartbeat_interval);
         if late > 2 * interval && self.leadership.borrow().leads {
@@ -95,7 +95,8 @@ impl Handover {
         let stuck = self.disks.stuck().map(|stuck| stuck.part);
         let leaderless = now.duration_since(since);
         let campaigns = is_sole || may_campaign(stuck, leaderless, election_timeout);
-        // The startup check uses the same switch, and a healthy disk must not overrule it.
+        // The startup check also disables elections through this setting, and a healthy disk must
+        // not override that.
         self.raft
             .runtime_config()
             .elect(campaigns && self.permit.may_campaign());
@@ -110,12 +111,13 @@ impl Handover {
                 to = format!("{transfer_target:x}"),
                 "disk writes stalled; transferring leadership"
             );
-            // An error means that openraft has ended.
+            // An error means that openraft has stopped.
             let _ = self.raft.trigger().transfer_leader(transfer_target).await;
         }
     }
 
-    /// The member that should lead instead of this one, if this one leads.
+    /// The member to transfer leadership to. `None` if this member is not the leader, or if a
+    /// transfer would not help.
     fn transfer_target(&self, part: StalledData) -> Option<u64> {
         // The other members can only elect a leader if they have a quorum without this member's
         // log.

@@ -1,5 +1,6 @@
 //! Completes a joint configuration that an earlier leader has left behind. This version changes one
-//! voter at a time and needs no joint configurations, but an existing one must not last.
+//! voter at a time and needs no joint configurations, but the cluster must not remain in an
+//! existing one.
 
 use crate::{
     apply::Raft,
@@ -47,7 +48,8 @@ impl JointEnd {
         }
     }
 
-    /// Completes a joint configuration, if there is one. Returns whether there is none left.
+    /// Completes a joint configuration, if there is one. Returns true if the configuration is not
+    /// joint afterwards.
     async fn finish(&self) -> bool {
         let membership = {
             let metrics = self.raft.server_metrics();

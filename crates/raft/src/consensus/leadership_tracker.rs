@@ -34,13 +34,14 @@ pub(crate) struct LeadershipTracker {
     pub(crate) leadership: watch::Sender<Leadership>,
     /// When this follower last received a message from its leader.
     pub(crate) heard: Arc<LeaderContact>,
-    /// A leader that no quorum has confirmed for this long is reported as lost.
+    /// If no quorum confirms this member's leadership for this long, the leader is reported as
+    /// lost.
     pub(crate) lost_after: Duration,
     pub(crate) stop: watch::Receiver<bool>,
 }
 
 impl LeadershipTracker {
-    /// Runs until stopped, or until openraft ends unexpectedly, which is a fault.
+    /// Runs until stopped, or until openraft stops unexpectedly, which is a fault.
     pub(crate) async fn run(mut self) {
         let mut data = self.raft.data_metrics();
         let mut server = self.raft.server_metrics();
@@ -66,8 +67,8 @@ impl LeadershipTracker {
         self.counters.set_sole_leader(false, |_| {});
     }
 
-    /// Publishes the leadership and the role of this member. Returns whether it is about to lead,
-    /// or about to lead as the sole member.
+    /// Publishes the leadership and the role of this member. Returns true if this member is
+    /// elected, but is still waiting to become the active leader or the sole leader.
     fn look(&self, data: &DataMetrics, server: &ServerMetrics) -> bool {
         let (raft_status, is_coming) = self.raft_status(data, server);
         self.raft_status
@@ -146,7 +147,9 @@ impl LeadershipTracker {
         let state = metrics.borrow_watched().running_state.clone();
         match state {
             Err(fatal) => self.faults.raise(&format!("consensus: {fatal}")),
-            Ok(()) => self.faults.raise("consensus: openraft has ended"),
+            Ok(()) => self
+                .faults
+                .raise("consensus: openraft stopped unexpectedly"),
         }
     }
 }

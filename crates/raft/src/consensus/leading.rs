@@ -10,19 +10,18 @@ use openraft::{Instant as _, async_runtime::watch::WatchReceiver as _};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::watch;
 
-/// A target that lacks more entries than this catches up first, because no proposals are accepted
-/// during a transfer.
+/// A transfer target that lags by more entries than this must catch up first, because no proposals
+/// are accepted during a transfer.
 const LAG_MAX: u64 = 1000;
 
-/// A member has caught up if it lacks at most this many entries, which take about a tenth of a
-/// second to send. etcd's rule alone would accept a learner that lacks a tenth of the log.
+/// A member has caught up if it lags by at most this many entries, which take about a tenth of a
+/// second to send. etcd's rule alone would accept a learner that lags by a tenth of the log.
 const CAUGHT_UP_LAG_MAX: u64 = 5000;
 
 /// How often an unsuccessful transfer is tried again.
 const RETRY_EVERY: Duration = Duration::from_millis(100);
 
-/// The progress of the other members, as the leader knows it. Indexes count entries as
-/// etcd does.
+/// The progress of the other members, as the leader knows it. Indexes start at 1, as in etcd.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// The index of the leader's last entry.
@@ -36,16 +35,16 @@ pub struct Progress {
 pub struct MemberProgress {
     /// The last entry that is known to be durable on the member.
     pub matched_index: u64,
-    /// The time since the last request was sent that the member has answered.
+    /// How long ago the leader sent the most recent request that the member has answered.
     pub heard_ago: Option<Duration>,
-    /// The member votes.
+    /// The member is a voter.
     pub is_voter: bool,
     /// The member has reported that its disk writes are stalled.
     pub is_stuck: bool,
 }
 
 impl MemberProgress {
-    /// Whether it has answered within an election timeout.
+    /// Whether the member has responded within an election timeout.
     pub(super) fn is_near(&self, election_timeout: Duration) -> bool {
         self.heard_ago.is_some_and(|ago| ago < election_timeout)
     }
@@ -59,8 +58,8 @@ impl Progress {
             .is_some_and(|it| self.last_index.saturating_sub(it.matched_index) <= CAUGHT_UP_LAG_MAX)
     }
 
-    /// Selects the member that should lead instead: of the reachable voters whose disk writes are
-    /// not stalled, the one with the longest log.
+    /// Selects the target of a leadership transfer: the voter with the longest log among those that
+    /// are reachable and whose disk writes are not stalled.
     pub(crate) fn transfer_target(&self, election_timeout: Duration) -> Option<u64> {
         let fit = |member: &MemberProgress| {
             member.is_voter && !member.is_stuck && member.is_near(election_timeout)
@@ -143,9 +142,9 @@ impl Lead<'_> {
             .map_err(|_elapsed| TransferError::TimedOut)?
     }
 
-    /// Requests the transfer until the leader has changed. After a request, openraft accepts no
-    /// proposals until there is a new leader. So the target must be reachable and close to the end
-    /// of the log first.
+    /// Keeps requesting the transfer until the leader has changed. After a request, openraft
+    /// accepts no proposals until there is a new leader. So the request is only made once the
+    /// target is reachable and nearly caught up.
     async fn push(&self, to: u64, term: u64) -> Result<(), TransferError> {
         let mut leadership = self.leadership.clone();
         loop {

@@ -4,10 +4,11 @@
 //!   callers share. `cluster_bootstrap`: bootstraps a new cluster.
 //! - `batcher`: passes proposals to openraft. `forwarder`, `session`: send them to the leader if it
 //!   is another member.
-//! - `startup_check`: after a start, asks the other members whether this member's data is an older
+//! - `startup_check`: at startup, asks the other members whether this member's data is a stale
 //!   copy.
 //! - `read_rounds`: read indexes for linearizable reads.
-//! - `changer`: membership changes. `joint`: completes a joint configuration of an earlier leader.
+//! - `changer`: membership changes. `joint`: completes a joint configuration that an earlier leader
+//!   left unfinished.
 //! - `leadership_tracker`: publishes the leadership from openraft's metrics. `leading`: the
 //!   followers' progress, and leadership transfer. `handover`: transfers leadership away from a
 //!   member whose disk writes are stalled.

@@ -1,5 +1,4 @@
-//! Read indexes for linearizable reads. One *round* confirms the leadership for all reads that
-//! wait.
+//! Read indexes for linearizable reads. One *round* confirms the leadership for all waiting reads.
 //!
 //! Only one round runs at a time. Reads that arrive meanwhile join the next one, because a round
 //! does not cover writes that were acknowledged after it began. The leader confirms its own
@@ -21,14 +20,15 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-/// Groups that join one round. Further groups join the next one.
+/// The maximum number of read groups that join one round. Further groups join the next round.
 const JOINED_MAX: usize = 256;
 
 /// After a round for at least this many reads, the task pauses so that more reads can gather. A
 /// round costs several messages, no matter how many reads it serves.
 const CROWD: usize = 16;
 
-/// The length of that pause. It is short compared with the latency of a read at such a load.
+/// The length of the pause after a round with at least `CROWD` reads. It is short compared with the
+/// read latency at such a load.
 const GATHER: Duration = Duration::from_millis(1);
 
 /// The pause after a failed round.
@@ -153,7 +153,8 @@ impl ReadRounds {
         }
     }
 
-    /// The read index from this member as the leader, or as a former one.
+    /// Gets the read index from the local openraft instance, when this member is or recently was
+    /// the leader.
     async fn own_position(&self) -> Result<Option<LogId>, ReadIndexError> {
         let position = timeout(OWN_ROUND_MAX, read_position(&self.raft)).await;
         position.unwrap_or(Err(ReadIndexError::TimedOut))

@@ -1,13 +1,13 @@
 //! The rules of automatic membership: which change the leader makes next.
 //!
-//! A [`Roster`] compares the member list with the processes that run. For example, member `b` of
-//! `a`, `b`, `c` restarts with an empty volume. It waits under a new random ID, and the leader makes
-//! three changes, each from a new roster: [`Step::Retire`] the old ID, [`Step::Add`] the new one as a
-//! learner, and [`Step::Promote`] it.
+//! A [`Roster`] compares the member list with the running processes. For example, member `b` of
+//! `a`, `b`, `c` restarts with an empty volume. It waits under a new random ID, and the leader
+//! makes three changes, each from a new roster: [`Step::Retire`] the old ID, [`Step::Add`] the new
+//! one as a learner, and [`Step::Promote`] it.
 //!
 //! An ID is never reused, and each step is an ordinary raft change, so no step can lose a committed
-//! entry. The rules here keep the cluster available: a voter is removed only if the healthy others
-//! are a quorum.
+//! entry. The rules here keep the cluster available: a voter is removed only if the remaining
+//! healthy voters form a quorum.
 
 use super::{MembershipChange, Progress};
 use std::time::Duration;
@@ -19,18 +19,18 @@ pub struct ListedMember {
     pub id: u64,
     /// Its name; empty until it has published one.
     pub name: String,
-    /// The URLs at which the others call it.
+    /// Its peer URLs.
     pub peer_urls: Vec<String>,
-    /// Whether it votes.
+    /// Whether it is a voter.
     pub is_voter: bool,
 }
 
 /// The state of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerPhase {
-    /// It has no data and waits to be added.
+    /// It has no data and is waiting to be added.
     Waiting,
-    /// It runs as a member.
+    /// It is running as a member.
     Running,
     /// It is shutting down and asks to be removed.
     Leaving,
@@ -56,7 +56,7 @@ pub enum Step {
     Add(u64, Vec<String>),
     /// Make a learner a voter.
     Promote(u64),
-    /// Publish other peer URLs.
+    /// Change a member's peer URLs.
     Update(u64, Vec<String>),
     /// Remove a member that has lost its data, or is gone.
     Retire(u64),
@@ -83,31 +83,32 @@ impl Step {
     }
 }
 
-/// Further processes wait, because each learner may need a snapshot from the leader.
+/// The maximum number of learners. Further processes must wait, because each learner may need a
+/// snapshot from the leader.
 const LEARNERS_MAX: u64 = 4;
 
-/// The placeholder for a member whose URL now belongs to another process. Two members can't be listed
-/// with the same URL.
+/// The placeholder URL for a member whose URL now belongs to another process. Two members can't be
+/// listed with the same URL.
 pub fn parked_url(id: u64) -> String {
     format!("http://moved-{id:x}.invalid:2380")
 }
 
-/// The leader's knowledge of its cluster.
+/// The leader's view of its cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Roster {
     /// The leader's ID.
     pub leader: u64,
     /// The member list.
     pub members: Vec<ListedMember>,
-    /// The processes with automatic membership, including the leader.
+    /// The live processes that use automatic membership, including the leader.
     pub peers: Vec<LivePeer>,
     /// The replication progress.
     pub progress: Progress,
     /// The election timeout.
     pub election_timeout: Duration,
-    /// Members that the intended size doesn't need.
+    /// Members in excess of the intended cluster size.
     pub surplus: Vec<u64>,
-    /// Members that have not answered for long.
+    /// Members that have not responded for a long time.
     pub gone: Vec<u64>,
     /// Whether voters may be retired.
     pub replaces_voters: bool,
@@ -152,7 +153,7 @@ impl Roster {
         Some(Step::Promote(learner.id))
     }
 
-    /// Brings a process's URLs into the member list.
+    /// The next step toward listing a process under its advertised URLs.
     fn publish(&self, peer: &LivePeer) -> Option<Step> {
         let urls = peer.peer_urls.clone();
         let step = match self.members.iter().find(|member| member.id == peer.id) {
@@ -174,7 +175,7 @@ impl Roster {
     }
 
     fn retire_voter(&self) -> Option<Step> {
-        // One at a time: the previous replacement must have become a voter.
+        // Replace one voter at a time: the previous replacement must have become a voter.
         let is_busy = self
             .learners()
             .any(|learner| self.peer(learner.id).is_some());
@@ -193,7 +194,7 @@ impl Roster {
             && (self.has_successor(member) || is_unneeded && self.gone.contains(&member.id))
     }
 
-    /// Whether a process without data waits in place of a member.
+    /// Whether a process without data is waiting to replace `member`.
     fn has_successor(&self, member: &ListedMember) -> bool {
         let mut waiting = self
             .peers

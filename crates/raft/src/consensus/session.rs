@@ -15,13 +15,13 @@ use sternpost_proto::internal::{ForwardedProposal, ForwardedProposals, Forwarded
 use sternpost_storage::failpoint;
 use tokio::sync::mpsc::{self, OwnedPermit};
 
-/// Messages that may wait to be sent.
+/// The maximum number of messages queued for sending.
 const OUTBOX_MAX: usize = 16;
 
-/// Commands in one message.
+/// The maximum number of commands in one message.
 const COMMANDS_MAX: usize = 1024;
 
-/// Bytes in one message, unless it contains a single longer command.
+/// The maximum size of one message, unless it contains a single larger command.
 const BYTES_MAX: usize = 1 << 20;
 
 /// A stream of proposals to one leader in one term. It may still be connecting.
@@ -33,7 +33,7 @@ pub(super) struct Session {
 }
 
 impl Session {
-    /// Whether this is a session with that leader in that term.
+    /// Whether `session` is a session with `leader` in `term`.
     pub(super) fn is(session: &Option<Self>, leader: u64, term: u64) -> bool {
         session
             .as_ref()
@@ -44,7 +44,7 @@ impl Session {
         self.term
     }
 
-    /// Opens a session. Returns `None` if the leader is not in the membership that this member has.
+    /// Opens a session. Returns `None` if the leader is not in this member's current membership.
     pub(super) fn open(
         peers: &Peers,
         metrics: &WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
@@ -99,8 +99,8 @@ pub(super) async fn next_refusals(refusals: Option<&mut Refusals>) -> Option<For
     }
 }
 
-/// Waits until the stream takes one more message. Never returns if there is no session
-/// or its stream has ended: `next_refusals` reports that.
+/// Waits until the stream has room for one more message. Never returns if there is no session or
+/// its stream has ended: `next_refusals` reports that.
 pub(super) async fn room(outbox: Option<&Outbox>) -> OwnedPermit<ForwardedProposals> {
     if let Some(outbox) = outbox
         && let Ok(room) = outbox.clone().reserve_owned().await

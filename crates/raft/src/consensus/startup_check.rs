@@ -1,16 +1,18 @@
-//! Checks after a start whether this member's data is an older copy, for example from a backup.
-//! Before the member takes part in consensus, it asks the other voters what it had acknowledged.
+//! Checks at startup whether this member's data is a stale copy, for example from a backup. Before
+//! the member takes part in consensus, it asks the other voters for the last term and entry that it
+//! acknowledged to them.
 //!
-//! A voter that runs answers within a round trip. Then this member either exits, because it has
-//! lost acknowledged data, or takes part. A voter that does not run must not prevent an election,
-//! so the wait is limited.
+//! A running voter responds within a round trip. This member then either exits, because it has lost
+//! acknowledged data, or takes part in consensus. A voter that is down must not prevent an
+//! election, so the wait has a time limit.
 //!
 //! If all members have restarted, none of them remembers the acknowledgements, but their logs still
 //! exist. So for some time, this member does not campaign with, or vote for, a log that lacks
-//! entries of a running voter. Those entries may have been committed by an acknowledgement that
-//! this member has lost.
+//! entries of a running voter. Those entries may have been committed on the strength of an
+//! acknowledgement for data that this member has since lost.
 //!
-//! The answers also say whether etcd has served the cluster again since the takeover of its data.
+//! The responses also show whether etcd has served the cluster again since its data was migrated
+//! (the takeover).
 
 use crate::{
     apply::Raft,
@@ -29,8 +31,9 @@ use tokio::{
     time::{Instant, Sleep, sleep, timeout, timeout_at},
 };
 
-/// A voter that does not answer delays this member by two fifths of an election timeout at most.
-/// After the loss of a leader, no other member campaigns earlier.
+/// The time limit of the first wait, as a fraction of the election timeout: an unresponsive voter
+/// delays this member by at most two fifths. No other member campaigns sooner than that after the
+/// leader is lost.
 const LIMIT: (u32, u32) = (2, 5);
 
 /// The timeout of one request: a fifth of an election timeout, which is several round trips.
@@ -39,8 +42,8 @@ const ANSWERS_PER_ELECTION: u32 = 5;
 /// How often a voter is asked per election timeout.
 const ROUNDS_PER_ELECTION: u32 = 10;
 
-/// For this many election timeouts after the start, a running voter with a longer log is preferred
-/// as the leader. If it has not been elected by then, it can't be.
+/// For this many election timeouts after startup, a running voter with a longer log is preferred as
+/// the leader. If it has not been elected by then, it is assumed to be unelectable.
 const PREFERENCE_ELECTIONS: u32 = 10;
 
 /// The task that asks the other voters.
@@ -60,11 +63,11 @@ pub(crate) struct StartupCheck {
 struct Voter {
     id: u64,
     channel: Arc<dyn PeerChannel>,
-    /// The voter's vote and log at its first answer.
+    /// The voter's vote and last entry, from its first response.
     first: Option<VoterLog>,
 }
 
-/// The vote and the end of a voter's log.
+/// A voter's vote and the last entry in its log.
 #[derive(Clone, Copy)]
 struct VoterLog {
     vote: Option<pb::Vote>,
@@ -141,7 +144,8 @@ impl StartupCheck {
 
     async fn until_answer(&self, voter: &mut Voter) -> Option<()> {
         loop {
-            // The pause begins now, so that a lost request is repeated before the wait ends.
+            // Start the pause timer before the request, so that a lost request is retried within
+            // the time limit.
             let pause = self.rest();
             self.ask(voter).await?;
             if voter.first.is_some() {
@@ -175,9 +179,9 @@ impl StartupCheck {
         Some(())
     }
 
-    /// Ends this member if its data was taken over from etcd, and etcd has served the cluster
-    /// again since. Both logs went on from the same entry then, perhaps with entries of the same
-    /// terms and indexes, so that raft can't tell them apart.
+    /// Stops this member if its data was migrated from etcd, and etcd has served the cluster again
+    /// since. In that case the two logs have diverged from a common entry, and may contain
+    /// different entries with the same term and index, which raft can't tell apart.
     fn check_takeover(&self, theirs: u64) -> Result<(), PeerError> {
         let view = self.reads.view();
         // Until the leader has confirmed the takeover, this member may just be behind.

@@ -1,4 +1,4 @@
-//! The tasks that run next to openraft, and the channels that lead to them.
+//! The tasks that run alongside openraft, and their input channels.
 
 use super::{
     batcher::Batcher,
@@ -28,7 +28,8 @@ use tokio::{
 /// The receiving ends of the tasks' channels, and the senders that publish the leadership.
 pub(crate) struct Inboxes {
     pub(crate) proposals: mpsc::Receiver<Vec<Data>>,
-    /// Sends proposals that could not be forwarded back to `proposals`.
+    /// Sends proposals back to `proposals` when this member becomes the leader before they are
+    /// forwarded.
     pub(crate) resubmit: mpsc::Sender<Vec<Data>>,
     pub(crate) reads: mpsc::Receiver<ReadGroup>,
     pub(crate) changes: mpsc::Receiver<ChangeRequest>,
@@ -48,7 +49,7 @@ pub(super) struct Tasks {
 }
 
 impl Tasks {
-    /// Starts them all. They run until stopped.
+    /// Starts all tasks. They run until stopped.
     pub(super) fn start(self, inboxes: Inboxes) -> JoinSet<()> {
         let (forward, forwarding) = mpsc::channel(forwarder::BATCHES_MAX);
         let mut tasks = JoinSet::new();
@@ -215,7 +216,7 @@ async fn purge(
             }
         }
     };
-    // Errors mean that openraft has ended, which `LeadershipTracker` reports.
+    // Errors mean that openraft has stopped, which `LeadershipTracker` reports.
     tokio::select! {
         () = stopped(&mut stop) => {}
         () = work => {}

@@ -24,8 +24,8 @@ use std::{
 };
 use tokio::{runtime::Handle, sync::watch, task::JoinSet};
 
-/// How long openraft may take to end. It can't react while it waits for a vote that a full disk
-/// keeps from being written.
+/// How long openraft may take to shut down. It can't respond while it is waiting to write a vote to
+/// a full disk.
 const SHUTDOWN_MAX: Duration = Duration::from_secs(5);
 
 /// Everything that the raft thread needs.
@@ -57,7 +57,7 @@ pub(crate) struct Opened {
 }
 
 impl RaftThread {
-    /// Starts the thread. Returns once openraft runs and the entries that were known to be
+    /// Starts the thread. Returns once openraft is running and the entries that were known to be
     /// committed are applied.
     pub(crate) fn start(setup: Setup) -> Result<(Self, Opened), OpenError> {
         let (stop, stopping) = watch::channel(false);
@@ -70,7 +70,7 @@ impl RaftThread {
                     .enable_all()
                     .build()
                 {
-                    // Tasks of openraft that still run end with the runtime.
+                    // Any remaining openraft tasks are dropped with the runtime.
                     Ok(runtime) => runtime.block_on(run(setup, &opened, stopping)),
                     Err(error) => drop(opened.send(Err(OpenError::Consensus(format!(
                         "can't start a runtime: {error}"
@@ -79,7 +79,7 @@ impl RaftThread {
             });
         let thread = thread
             .map_err(|error| OpenError::Consensus(format!("can't start a thread: {error}")))?;
-        let died = || OpenError::Consensus("the raft thread ended while it started".into());
+        let died = || OpenError::Consensus("the raft thread exited during startup".into());
         match opening.recv().unwrap_or_else(|_| Err(died())) {
             Ok(opened) => Ok((Self { stop, thread }, opened)),
             Err(error) => {
@@ -89,7 +89,7 @@ impl RaftThread {
         }
     }
 
-    /// Gives proposals in flight some time to finish, then ends the thread.
+    /// Gives proposals in flight some time to finish, then stops the thread.
     pub(crate) fn stop(self) {
         self.stop.send_replace(true);
         // A panic has been reported as a fault already.
@@ -136,10 +136,10 @@ pub(crate) async fn run(
 async fn end(mut tasks: JoinSet<()>, raft: &Raft) {
     while let Some(ended) = tasks.join_next().await {
         if let Err(error) = ended {
-            tracing::error!("a task of the raft thread: {error}");
+            tracing::error!("a task on the raft thread failed: {error}");
         }
     }
-    // Tasks of openraft that still run end with the runtime.
+    // Any remaining openraft tasks are dropped with the runtime.
     let _ = tokio::time::timeout(SHUTDOWN_MAX, raft.shutdown()).await;
 }
 

@@ -2,20 +2,21 @@
 
 use std::time::{Duration, Instant};
 
-/// The time that a compaction step may take from the apply thread.
+/// The time budget of one compaction step on the apply thread.
 const STEP_TIME_MAX: Duration = Duration::from_millis(1);
 
-/// Rows of the first compaction step, when its speed is unknown, and of the shortest one.
+/// The minimum number of rows per compaction step. The first step also has this size, because the
+/// speed is not known yet.
 const STEP_ROWS_MIN: usize = 16;
 
-/// The pauses are this many times longer while the storage engine delays writes.
+/// The pauses are this many times longer while the storage engine is stalling writes.
 const STALLED_REST_FACTOR: u32 = 10;
 
 /// The pace of compaction: how many rows a step removes, and how long the pause after it is.
 pub(crate) struct CompactionPace {
     rows_max: usize,
     sleep: Duration,
-    /// Rows of the next step.
+    /// The number of rows for the next step.
     pub(crate) rows: usize,
     /// When the next step may begin.
     pub(crate) due: Instant,
@@ -42,11 +43,11 @@ impl CompactionPace {
         self.due = Instant::now() + self.rest(rows_deleted, stalled);
     }
 
-    /// The rows that fit the time a step may take.
+    /// The number of rows that fit into `STEP_TIME_MAX` at the speed of the last step.
     fn fitting(&self, took: Duration) -> usize {
         let fitting =
             STEP_TIME_MAX.as_nanos().saturating_mul(self.rows as u128) / took.as_nanos().max(1);
-        // At most double: one quick step says little about the next.
+        // At most double the step size, because one quick step says little about the next.
         let fitting = usize::try_from(fitting)
             .unwrap_or(usize::MAX)
             .min(self.rows * 2);

@@ -1,7 +1,7 @@
-//! Detects stalled disk writes: of the log, and of the store when entries are applied.
+//! Detects stalled disk writes, both to the log and to the store (during apply).
 //!
-//! A write is stalled once it has waited for an election timeout. Then this member does not lead
-//! any longer (`handover`), the `watchdog` logs a warning, and the health check fails.
+//! A write is stalled once it has waited for an election timeout. Then this member gives up its
+//! leadership (`handover`), the `watchdog` logs a warning, and the health check fails.
 
 use crate::{
     status::{NodeCounters, Wait},
@@ -9,9 +9,9 @@ use crate::{
 };
 use std::{sync::Arc, time::Duration};
 
-/// After this many election timeouts, a store counts as stalled although the disk has space. A long
-/// transaction or a busy storage engine may take one or two of them, and would on another member as
-/// well.
+/// After this many election timeouts, a store counts as stalled even though the disk has space. A
+/// long transaction or a busy storage engine may take one or two election timeouts, and would take
+/// as long on any other member.
 const BUSY_ELECTIONS: u32 = 5;
 
 /// After this time, a stalled member refuses further entries, which would only pile up in its
@@ -44,15 +44,16 @@ pub(crate) struct Disks {
 }
 
 impl Disks {
-    /// The reason why this member can't write, once that has lasted for an election timeout.
+    /// The reason why this member can't write, once a write has been stalled for an election
+    /// timeout.
     pub(crate) fn stuck(&self) -> Option<Stuck> {
         let of = |part, wait| stuck(part, wait, self.election_timeout);
         of(StalledData::Log, self.log.writing().waits())
             .or_else(|| of(StalledData::State, self.counters.applying().waits()))
     }
 
-    /// Whether no other member should transfer leadership to this one. This becomes true earlier
-    /// than [`Disks::stuck`], so that two members don't transfer leadership back and forth.
+    /// Whether this member is unfit to be the target of a leadership transfer. This becomes true
+    /// earlier than [`Disks::stuck`], so that two members don't transfer leadership back and forth.
     pub(crate) fn may_get_stuck(&self) -> bool {
         let waits = [self.log.writing().waits(), self.counters.applying().waits()];
         let is_long =
@@ -60,14 +61,14 @@ impl Disks {
         waits.into_iter().flatten().any(is_long)
     }
 
-    /// Whether the cluster has committed entries that are not durable in this member's log. Then it
-    /// has a quorum without this disk.
+    /// Whether the cluster has committed entries that are not durable in this member's log. If so,
+    /// the cluster has a quorum without this member's disk.
     pub(crate) fn cluster_goes_on(&self) -> bool {
         let durable = self.log.durable().index().map_or(0, |last| last + 1);
         self.counters.committed() > durable
     }
 
-    /// Why this member refuses further entries, if it does.
+    /// The reason why this member refuses further entries; `None` if it accepts them.
     pub(crate) fn overfull(&self) -> Option<String> {
         let long = |wait: Option<Wait>| wait.filter(|wait| wait.since.elapsed() >= PILES_UP_AFTER);
         let log = long(self.log.writing().waits());

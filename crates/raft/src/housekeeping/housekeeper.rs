@@ -2,8 +2,8 @@
 //! the log can be purged. It also paces the removal of dead rows, and returns freed space to the
 //! file system.
 //!
-//! The log is purged only up to a position that was read before a completed flush began. So
-//! everything that a crash removes from the store is still in the log.
+//! The log is purged only up to a position that was read before a completed flush began. So any
+//! change that the store loses in a crash is still in the log.
 
 use super::{compaction_pace::CompactionPace, purger::Purger};
 use crate::{
@@ -24,36 +24,36 @@ use std::{
 use sternpost_storage::{Fault, Flusher, ReadHandle};
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// Memtable bytes after which the store is flushed.
+/// The memtable size that triggers a flush.
 const FLUSH_MEMTABLE_BYTES: u64 = 16 << 20;
 
-/// Log bytes after which the store is flushed. With a limit for entries alone, large transactions
-/// would make the replay many times longer.
+/// The amount of unflushed log that triggers a flush. With only a limit on the number of entries,
+/// large transactions would make the replay many times longer.
 const FLUSH_LOG_BYTES: u64 = 32 << 20;
 
-/// Entries after which the store is flushed at the latest, so that a restart replays for half a
-/// second at most.
+/// The maximum number of entries between flushes, so that the replay after a restart takes at most
+/// half a second.
 pub(crate) const FLUSH_ENTRIES_MAX: u64 = 20_000;
 
-/// The minimum time since the last flush before the store is flushed only because reads have to
-/// skip tombstones.
+/// The minimum time between the last flush and a flush that is triggered only by reads skipping
+/// tombstones.
 const FLUSH_DELETED_EVERY: Duration = Duration::from_secs(5);
 
-/// How often the housekeeper checks whether the storage engine delays writes, if nothing else
-/// happens. While entries are applied, every wake-up leads to a check.
+/// How often an idle housekeeper checks whether the storage engine is stalling writes. While
+/// entries are being applied, it checks on every wake-up.
 const IDLE_TICK: Duration = Duration::from_secs(1);
 
 /// How long a defragmentation waits for readers of older views. Rows that a longer read still pins
 /// keep their space until the next defragmentation.
 const OLD_VIEWS_WAIT: Duration = Duration::from_secs(10);
 
-/// How long readers of the feed may hold an older view.
+/// How long a defragmentation lets readers of the feed hold an older view.
 const FEED_READERS_WAIT: Duration = Duration::from_millis(500);
 
 /// How often the housekeeper checks whether the older views are released.
 const OLD_VIEWS_LOOK: Duration = Duration::from_millis(5);
 
-/// Callers that may wait for a defragmentation. Further ones wait for a slot in the queue.
+/// The capacity of the queue of defragmentation requests. Further callers wait for a free slot.
 pub(crate) const DEFRAGMENT_WAITERS_MAX: usize = 64;
 
 /// When to flush, and how fast to remove compacted rows.
@@ -100,7 +100,7 @@ impl Housekeeper {
             })
     }
 
-    /// The state of the thread's loop.
+    /// Creates the state of the thread's loop.
     pub(crate) fn keeping(self) -> HousekeeperLoop {
         HousekeeperLoop {
             compaction: CompactionPace::new(
@@ -119,7 +119,7 @@ impl Housekeeper {
 /// A defragmentation in progress, and the callers that wait for it.
 struct Defragmenting {
     begun: Instant,
-    /// Rewrites the files. It sends the result before it wakes the housekeeper.
+    /// The thread that rewrites the files. It sends the result before it wakes the housekeeper.
     thread: JoinHandle<()>,
     result: Receiver<Result<(), Fault>>,
     waiters: Vec<DefragmentWaiter>,
@@ -130,7 +130,7 @@ pub(crate) struct HousekeeperLoop {
     compaction: CompactionPace,
     /// When to repeat a flush that has failed because the disk was full.
     flush_retry: Option<Instant>,
-    /// After the last flush, dead large values took too much disk space.
+    /// After the last flush, dead large values were taking up too much disk space.
     wasteful: bool,
     /// When the last flush began.
     flushed_at: Option<Instant>,
@@ -171,7 +171,7 @@ impl HousekeeperLoop {
     fn tidy(&self) {
         self.housekeeper.snapshots.tidy();
         if self.housekeeper.snapshots.take_installed() {
-            // The view of the new state shows whether it contains dead rows.
+            // Reset the progress: only the new state's view can tell whether it contains dead rows.
             self.housekeeper.removed_up_to.send_replace(-1);
         }
     }
@@ -293,7 +293,8 @@ impl HousekeeperLoop {
         if self.housekeeper.reads.view().compaction_finished() {
             self.compaction.wanted_since = None;
             self.housekeeper.faults.compaction_finished(since.elapsed());
-            // Readers of the feed still hold views from before the removal.
+            // Publish a new view, because readers of the feed still hold views from before the
+            // removal.
             self.housekeeper.worker.publish_view();
         }
     }
@@ -363,8 +364,8 @@ impl HousekeeperLoop {
         }
     }
 
-    /// Answers the waiting callers once the files are rewritten. With `wait`, blocks until then,
-    /// which is needed at the end.
+    /// Answers the waiting callers once the files are rewritten. With `wait`, blocks until then, as
+    /// shutdown requires.
     fn finish_defragmenting(&mut self, wait: bool) {
         let Some(under_way) = &self.defragmenting else {
             return;
@@ -401,7 +402,7 @@ impl HousekeeperLoop {
     }
 
     /// Removes all rows that are dead at the current compact revision, without pauses: a step takes
-    /// a millisecond, and chunks of entries go first.
+    /// a millisecond, and chunks of entries have priority.
     fn finish_compaction(&mut self) -> Result<(), Fault> {
         let target = self.housekeeper.reads.view().compact_revision();
         while !self.housekeeper.reads.view().compaction_finished()
@@ -414,8 +415,8 @@ impl HousekeeperLoop {
         Ok(())
     }
 
-    /// Waits until no reader holds a view from before the removal. Slow readers of the feed get a
-    /// moment, then they are made to lag.
+    /// Waits until no reader holds a view from before the dead rows were removed. After
+    /// `FEED_READERS_WAIT`, the feed drops the chunks of slow readers, which then have to catch up.
     fn drop_old_views(&mut self) -> Result<(), Fault> {
         let Some(older) = self.housekeeper.worker.publish_view() else {
             return Ok(());

@@ -12,10 +12,10 @@ use std::sync::Arc;
 use sternpost_storage::{LogMark, ReadHandle};
 use tokio::sync::watch;
 
-/// Entries that must be purgeable before a purge is requested.
+/// The minimum number of purgeable entries before a purge is requested.
 pub(crate) const PURGE_ENTRIES_MIN: u64 = 1024;
 
-/// Bytes that are sufficient instead, with large values: a purge frees a segment.
+/// With large values, this many purgeable bytes also trigger a purge, because it frees a segment.
 const PURGE_BYTES_MIN: u64 = SEGMENT_BYTES;
 
 /// How far the log may be purged, and the flush that allows it.
@@ -27,7 +27,7 @@ pub(crate) struct Purge {
     pub(crate) upto: Option<u64>,
 }
 
-/// Follows the flushes, the size of the log and the snapshots being sent.
+/// Tracks the flushes, the size of the log and the snapshots being sent.
 pub(crate) struct Purger {
     pub(crate) retention: Retention,
     /// [`PURGE_ENTRIES_MIN`], except in tests.
@@ -37,12 +37,12 @@ pub(crate) struct Purger {
     pub(crate) reads: ReadHandle,
     pub(crate) positions: Arc<Positions>,
     pub(crate) snapshots: Arc<Snapshots>,
-    /// To the raft thread. Only the newest value matters.
+    /// Sends purge requests to the raft thread. Only the newest value matters.
     pub(crate) purges: watch::Sender<Option<Purge>>,
 }
 
 impl Purger {
-    /// Sends the raft thread how far to purge, if that has changed.
+    /// Tells the raft thread how far to purge, if that has changed.
     pub(crate) fn look(&self) {
         let Some(flushed) = self.positions.flushed.lock().mark else {
             return;
@@ -63,7 +63,7 @@ impl Purger {
         self.purges
             .send_if_modified(|told| told.replace(purge) != Some(purge));
         if is_short {
-            // An error means that the log has failed, which it reports itself.
+            // An error means that the log has failed, and the log reports that failure itself.
             let _ = self
                 .log
                 .purge_before_vote(log_id(flushed.term, flushed.index));
@@ -76,9 +76,9 @@ impl Purger {
         since(from).saturating_sub(since(to))
     }
 
-    /// The number of entries that may be purged. They are flushed, and not among the newest
-    /// entries, which are kept for slow followers, or after a snapshot that is being sent, whose
-    /// receiver will need them.
+    /// The number of entries that may be purged. Only flushed entries qualify. The newest entries
+    /// are kept for slow followers, and the entries after a snapshot that is being sent are kept
+    /// for its receiver.
     fn purgeable(&self, flushed: LogMark) -> u64 {
         let retention = &self.retention;
         let older = self

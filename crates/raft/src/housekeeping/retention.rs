@@ -1,24 +1,25 @@
-//! How much of the log is kept for other members. A member that needs older entries gets
-//! a snapshot instead, so that no member can make the log grow without a bound.
+//! How much of the log is kept for other members. A member that needs older entries gets a snapshot
+//! instead, so that no member can make the log grow without bound.
 
-/// etcd's default of `--snapshot-catchup-entries`.
+/// etcd's default for `--snapshot-catchup-entries`.
 const CATCHUP_ENTRIES_DEFAULT: u64 = 5_000;
 
-/// Log bytes that are kept with that default: enough for a member that was away for seconds, and
-/// suitable for a small volume. A higher number of entries raises the limit in proportion.
+/// The log size that is kept with the default number of catch-up entries: enough for a member that
+/// was down for a few seconds, and small enough for a small volume. A higher number of entries
+/// raises the limit in proportion.
 const LOG_BYTES: u64 = 64 << 20;
 
 /// A member that is receiving entries may lag behind by this many times the catch-up entries. It is
-/// catching up already, while a snapshot would begin from scratch.
+/// already catching up, whereas a snapshot would begin from scratch.
 const STREAM_FACTOR: u64 = 100;
 
-/// The least number of entries that such a member may lag behind, for settings with few
-/// catch-up entries.
+/// The minimum lag allowance, in entries, for a member that is receiving entries. It matters when
+/// few catch-up entries are configured.
 const STREAM_ENTRIES_MIN: u64 = 10_000;
 
-/// While a snapshot is sent, the log after it may grow to this fraction of the state's size. The
-/// larger the state, the longer it takes to send and verify, and the more a second snapshot would
-/// cost.
+/// While a snapshot is sent, the log after it may grow to the state's size divided by this number.
+/// The larger the state, the longer it takes to send and verify, and the more a second snapshot
+/// would cost.
 const STATE_PART: u64 = 16;
 
 /// The limits that follow from `--snapshot-catchup-entries`.
@@ -37,7 +38,7 @@ impl Retention {
         }
     }
 
-    /// Entries that are kept for members that are away.
+    /// The number of entries that are kept for disconnected members.
     pub(crate) fn catchup_entries(&self) -> u64 {
         self.catchup_entries
     }
@@ -47,13 +48,14 @@ impl Retention {
         self.bytes
     }
 
-    /// Entries that a member may lag behind while it takes them.
+    /// The number of entries by which a member may lag while it is receiving them.
     pub(crate) fn stream_entries(&self) -> u64 {
         let entries = self.catchup_entries.saturating_mul(STREAM_FACTOR);
         entries.max(STREAM_ENTRIES_MIN)
     }
 
-    /// Log bytes that are kept after a snapshot of a state of `state_bytes`.
+    /// The log size that is kept after a snapshot while it is being sent, for a state of
+    /// `state_bytes`.
     pub(crate) fn snapshot_bytes(&self, state_bytes: u64) -> u64 {
         self.bytes.max(state_bytes / STATE_PART)
     }

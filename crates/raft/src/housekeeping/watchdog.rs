@@ -18,25 +18,25 @@ use std::{
 };
 use tokio::sync::watch;
 
-/// Checks per election timeout.
+/// The number of checks per election timeout.
 const LOOKS: u32 = 4;
 
 /// The running watchdog thread.
 pub(crate) struct Watchdog {
-    /// Dropping it ends the thread.
+    /// Dropping this sender stops the thread.
     stop: SyncSender<()>,
     thread: JoinHandle<()>,
 }
 
 impl Watchdog {
-    /// Ends the thread.
+    /// Stops the thread.
     pub(crate) fn stop(self) {
         drop(self.stop);
         let _ = self.thread.join();
     }
 }
 
-/// The disks to check, and the channels on which a lost leader is published.
+/// The disks to check, and the channels on which the loss of the leader is published.
 pub(crate) struct Watch {
     pub(crate) disks: Disks,
     pub(crate) raft_status: watch::Sender<RaftStatus>,
@@ -72,7 +72,7 @@ impl Watch {
         }
     }
 
-    /// Publishes that no leader is known. The raft thread corrects this once it continues.
+    /// Publishes that no leader is known. The raft thread corrects this once it resumes.
     fn lose_the_leader(&self) {
         let lose = |leadership: &mut Leadership| {
             leadership.leads = false;

@@ -22,8 +22,8 @@ use crate::{
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
 
-/// Groups of reads that may wait for a read round. A request thread sends one group per batch, so
-/// it has only a few in the queue.
+/// The maximum number of read groups queued for a read round. A request thread sends one group per
+/// batch, so it has only a few in the queue.
 const READ_GROUPS_MAX: usize = 1024;
 
 /// A node whose threads have not been started.
@@ -39,7 +39,7 @@ pub(crate) struct Assembly {
     pub(crate) callers: Callers,
 }
 
-/// The callers' ends of the channels to the threads.
+/// The callers' ends of the channels that connect them to the node's threads.
 pub(crate) struct Callers {
     pub(crate) proposal_queues: ProposalQueues,
     pub(crate) changes: mpsc::Sender<ChangeRequest>,
@@ -116,7 +116,7 @@ pub(crate) fn assemble(
     }
 }
 
-/// Creates the shared handles, and the housekeeper's side of its wake-ups.
+/// Creates the shared handles, and the receiver for the housekeeper's wake-ups.
 fn context(
     options: &NodeOptions,
     identity: Identity,

@@ -1,9 +1,9 @@
-//! Opens the newest store and checks that the log continues it.
+//! Opens the newest store and checks that the log continues it without a gap.
 //!
-//! The log must reach from the last applied entry, or the one after it, to at least the last
-//! applied entry. There is one exception: after a crash, the log may not have been purged yet up to
-//! a snapshot that was installed from another member. The store records the installation, and the
-//! log is purged here.
+//! The log must start no later than the entry after the last applied one, and must not end before
+//! the last applied entry. There is one exception: a crash may have happened after a snapshot was
+//! installed, but before the log was purged up to it. The store records the installation, and the
+//! purge is completed here.
 
 use super::options::NodeOptions;
 use crate::{
@@ -34,7 +34,7 @@ pub(crate) fn open_state(options: &NodeOptions, log: &LogStore) -> Result<State,
         ..options.storage.clone()
     };
     let machine = StateMachine::open(&storage)?;
-    // The store's name must be durable before the log is purged up to its state.
+    // The store's rename must be durable before the log is purged up to the store's applied entry.
     stores.sync_names().map_err(io)?;
     let range = fit(&machine, log, &options.wal_dir, &storage.path)?;
     // The older stores are removed only after the newest one has been opened and checked.
@@ -97,7 +97,7 @@ fn forward(log: &LogStore, machine: &StateMachine) -> Result<(), OpenError> {
         tracing::warn!(
             term,
             index,
-            "raft log: purged up to the installed snapshot, which a crash had prevented"
+            "raft log: purged up to the installed snapshot; a crash had interrupted the installation"
         );
     }
     Ok(())

@@ -20,8 +20,8 @@ use std::{
 use sternpost_proto::internal;
 use sternpost_storage::StateMachine;
 
-/// Makes this member the only one of its cluster. Does nothing if the log has no
-/// entries: there is no cluster yet.
+/// Makes this member the only member of its cluster. Does nothing if the log has no entries: there
+/// is no cluster yet.
 pub(crate) fn make_sole_member(
     log: &LogStore,
     recovered: &Recovered,

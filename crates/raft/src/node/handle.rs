@@ -25,7 +25,7 @@ use tokio::{
     sync::{oneshot, watch},
 };
 
-/// One member's consensus, log and state machine. Cheap to clone. [`RaftNode::shutdown`] ends its
+/// One member's consensus, log and state machine. Cheap to clone. [`RaftNode::shutdown`] stops its
 /// threads.
 #[derive(Clone)]
 pub struct RaftNode {
@@ -53,7 +53,7 @@ async fn answered(made: Result<Outcome, ProposeError>) -> Result<Applied, Propos
 }
 
 /// A command encoded for the log. Encoding takes a while for a transaction with very many
-/// operations, but any thread can do it.
+/// operations, so it can be done in advance on any thread.
 pub struct Prepared(Result<Data, DecodeError>);
 
 impl Prepared {
@@ -63,7 +63,7 @@ impl Prepared {
     }
 }
 
-/// Leadership, indexes and role of a member. Indexes count entries as etcd does: the first one is
+/// Leadership, indexes and role of a member. Indexes follow etcd's convention: the first entry is
 /// 1, and 0 means none. (openraft's first index is 0.)
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodeStatus {
@@ -78,7 +78,7 @@ pub struct NodeStatus {
 }
 
 impl RaftNode {
-    /// Creates the handle of a node that runs.
+    /// Creates the handle of a running node.
     pub(crate) fn new(
         context: Context,
         callers: Callers,
@@ -131,7 +131,7 @@ impl RaftNode {
         answered(self.make_proposal(|reply| Data::propose(&command, Some(reply))))
     }
 
-    /// Like [`RaftNode::propose`], for a command that was encoded before.
+    /// Like [`RaftNode::propose`], for a command that is already encoded.
     pub fn propose_prepared(
         &self,
         prepared: Prepared,
@@ -174,8 +174,8 @@ impl RaftNode {
         outcome.await.unwrap_or(Err(ReadIndexError::Stopped))
     }
 
-    /// Confirms with a quorum that this member is still the leader, and returns its term. All that
-    /// it decided as the leader of that term before the call is valid.
+    /// Confirms with a quorum that this member is still the leader, and returns its term. On
+    /// success, every decision that it made as that term's leader before the call is valid.
     pub async fn confirm_leadership(&self) -> Result<u64, ReadIndexError> {
         if !self.inner.context.counters.is_running() {
             return Err(ReadIndexError::Stopped);
@@ -191,16 +191,16 @@ impl RaftNode {
 
     /// Whether a quorum has confirmed this leader within the last `time`. A promise that the leader
     /// makes within an election timeout of the confirmation, such as a lease renewal, is safe: the
-    /// next leader has it in its state or can still keep it. Cheap.
+    /// next leader either has the promise in its state or can still honor it. This call is cheap.
     pub fn is_confirmed_within(&self, time: Duration) -> bool {
         let counters = &self.inner.context.counters;
         let limit = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         counters.is_sole_leader() || now_us().saturating_sub(counters.confirmed_us()) < limit
     }
 
-    /// The reason why this member can't write, if a disk has delayed its log or its store for an
-    /// election timeout. Unless it is the only member, it serves only serializable reads in that
-    /// time.
+    /// The reason why this member can't write, if writes to its log or its store have been stalled
+    /// for an election timeout. Unless it is the only member, it serves only serializable reads
+    /// during the stall.
     pub fn stuck(&self) -> Option<String> {
         self.inner.context.disks.stuck().map(|stuck| stuck.why)
     }
@@ -236,12 +236,12 @@ impl RaftNode {
         self.inner.lead().transfer(to, limit).await
     }
 
-    /// The entries in the log by openraft's indexes: from the first to the one after the last.
+    /// The half-open range of entries in the log, in openraft's indexes.
     pub fn log_range(&self) -> Range<u64> {
         self.inner.context.log.range()
     }
 
-    /// Answers the calls of other members.
+    /// The endpoint that handles calls from other members.
     pub fn endpoint(&self) -> &Endpoint {
         &self.inner.endpoint
     }
@@ -272,7 +272,7 @@ impl RaftNode {
     }
 
     /// Reports that a read had to skip a long run of tombstones. The housekeeper then flushes the
-    /// store soon, which starts their removal. Cheap.
+    /// store soon, which starts their removal. This call is cheap.
     pub fn hit_tombstones(&self) {
         self.inner.context.housekeeper_signal.hit_tombstones();
     }
@@ -298,7 +298,7 @@ impl RaftNode {
         }
     }
 
-    /// Notifies the receiver when leadership changes.
+    /// Returns a receiver that is notified when leadership changes.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.callers.leadership.clone()
     }
@@ -317,8 +317,8 @@ impl RaftNode {
         outcome.await.unwrap_or(Err(MembershipError::Stopped))
     }
 
-    /// Waits until all rows are removed that are dead at the current compact revision. Returns
-    /// early only if the node stops.
+    /// Waits until all rows that are dead at the current compact revision have been removed.
+    /// Returns early only if the node stops.
     pub async fn wait_compacted(&self) {
         let target = self.inner.context.reads.view().compact_revision();
         let mut removed_up_to = self.inner.callers.removed_up_to.clone();
@@ -346,7 +346,7 @@ impl RaftNode {
     }
 
     /// Transfers leadership to another member if one is ready, flushes the store and stops all
-    /// threads. Proposals in flight end with `OutcomeUnknown`.
+    /// threads. Proposals in flight fail with `OutcomeUnknown`.
     pub async fn shutdown(&self) {
         if self.inner.context.counters.is_running() {
             self.hand_over().await;
@@ -387,7 +387,8 @@ impl Inner {
         }
     }
 
-    /// Stops the threads, once. Joining them blocks, so a new thread does it.
+    /// Stops the threads; later calls do nothing. Joining the threads blocks, so that is done on a
+    /// new thread.
     fn stop(&self) {
         self.context.counters.stop();
         let Some(threads) = self.threads.lock().take() else {
@@ -401,7 +402,8 @@ impl Inner {
                 stopped.send_replace(true);
             });
         if let Err(error) = stopping {
-            // The threads were dropped with the closure: they end with the process.
+            // The thread handles were dropped with the closure, so the threads run until the
+            // process exits.
             tracing::error!("can't start a thread to stop the node: {error}");
             self.stopped.send_replace(true);
         }

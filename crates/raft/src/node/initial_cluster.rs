@@ -8,8 +8,8 @@ use std::path::Path;
 use sternpost_proto::internal::{LogId, Membership, Node, StoredMembership, VoterSet};
 use sternpost_storage::LogMark;
 
-/// The initial members of a restored cluster. Each of them creates the same state and a log that
-/// continues after it.
+/// The initial members of a restored cluster. Each of them creates the same state, and a log that
+/// starts right after that state.
 #[derive(Clone, Debug)]
 pub struct InitialCluster {
     /// Sorted by ID.
@@ -17,11 +17,12 @@ pub struct InitialCluster {
 }
 
 impl InitialCluster {
-    /// The log position of the restored state. It is not the first index: a log that ends there
-    /// counts as new, and its member would have to ask the others whether it has run before.
+    /// The log position of the restored state. It is deliberately not index 0: a log that ends at
+    /// index 0 counts as new, and its member would have to ask the others whether it has run
+    /// before.
     pub const APPLIED: LogMark = LogMark { term: 1, index: 1 };
 
-    /// A cluster of these members, which all vote.
+    /// Creates a cluster in which all of these members are voters.
     pub fn new(mut members: Vec<Node>) -> Self {
         members.sort_by_key(|member| member.id);
         Self { members }
@@ -44,10 +45,11 @@ impl InitialCluster {
     }
 
     /// Creates the log of one member in `dir`, which must not contain one. The log is durable when
-    /// this returns, except for the name of its directory. Must not be called on a Tokio runtime.
+    /// this returns, but the caller must sync the parent directory. Must not be called on a Tokio
+    /// runtime.
     ///
-    /// As in etcd, all members have voted for the first one in the term of the state, so the first
-    /// election takes place in the next term.
+    /// As in etcd, all members start with a vote for the first member in the restored state's term,
+    /// so the first election takes place in the next term.
     pub fn make_log(&self, dir: &Path, identity: Identity) -> Result<(), OpenError> {
         let first = self.members.first().map_or(0, |member| member.id);
         LogBuilder::begin(dir, identity, Self::APPLIED)?.finish(Self::APPLIED.term, first, None)

@@ -17,7 +17,7 @@ use sternpost_storage::{
 pub struct Inspected {
     /// The member and the cluster that the data belongs to.
     pub identity: Identity,
-    /// The entries in the log by openraft's indexes: from the first to the one after the last.
+    /// The half-open range of entries in the log, in openraft's indexes.
     pub log: Range<u64>,
     /// The content of the store.
     pub store: CheckedStore,

@@ -10,7 +10,7 @@ use sternpost_proto::internal;
 use sternpost_storage::LogMark;
 use tokio::runtime::{Builder, Runtime};
 
-/// A log under construction. It blocks, so it must not be used on a Tokio runtime.
+/// A log under construction. Its methods block, so it must not be used on a Tokio runtime.
 pub struct LogBuilder {
     log: LogStore,
     runtime: Runtime,
@@ -82,8 +82,8 @@ impl LogBuilder {
     }
 
     /// Completes the log: records a vote for `voted_for` in `term`, and that the entries up to
-    /// `committed` are committed. The log is durable when this returns, except for the name of its
-    /// directory.
+    /// `committed` are committed. The log is durable when this returns, but the caller must sync
+    /// the parent directory.
     pub fn finish(
         mut self,
         term: u64,
@@ -113,7 +113,7 @@ impl Drop for LogBuilder {
     }
 }
 
-/// Observes a log that is used without a node. Only a fatal error is worth a message.
+/// The observer for a log that is used without a node. It only logs fatal errors.
 pub(super) struct Silent;
 
 impl Observer for Silent {

@@ -1,9 +1,9 @@
-//! [`RaftNode`], the interface of this crate: opens a member, serves the calls of the server, and
-//! shuts the member down.
+//! [`RaftNode`], the interface of this crate: opens a member, serves the server's calls, and shuts
+//! the member down.
 //!
 //! - `handle`: the methods for callers. `options`: the settings of a node.
 //! - `open`: opens a node. `data` opens the store and checks that the log continues it; `force`
-//!   makes this member the only one of its cluster.
+//!   makes this member the only member of its cluster.
 //! - `inspect`: checks all data of a stopped member. `scrubber`: scrubs the data of a running one.
 //! - `log_builder`: creates the log of a member that starts from a snapshot or from etcd's data.
 //!   `initial_cluster`: the initial membership of a restored cluster. `reader`: reads the log of a

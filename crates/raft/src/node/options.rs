@@ -14,16 +14,16 @@ pub struct NodeOptions {
     pub wal_dir: PathBuf,
     /// The state machine's store.
     pub storage: StorageOptions,
-    /// How to start without a log.
+    /// How to start if there is no log yet.
     pub bootstrap: Bootstrap,
-    /// etcd's `--force-new-cluster`: makes a member with data the only one of its cluster.
+    /// etcd's `--force-new-cluster`: makes a member with data the only member of its cluster.
     pub force_new_cluster: bool,
     /// etcd's `--heartbeat-interval`.
     pub heartbeat_interval: Duration,
     /// etcd's `--election-timeout`.
     pub election_timeout: Duration,
-    /// Entries after which the store is flushed, so that the log before them can be purged (etcd's
-    /// `--snapshot-count`, as an upper bound).
+    /// The maximum number of entries between flushes of the store (etcd's `--snapshot-count`).
+    /// Flushed entries can be purged from the log.
     pub snapshot_entries: u64,
     /// Entries kept in the log for slow followers.
     pub catchup_entries: u64,

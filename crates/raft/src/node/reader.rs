@@ -1,5 +1,5 @@
-//! Reads the log of a member that is not running. If etcd's data is found next to this log, the
-//! start has to know which entries the member has accepted since it took that data over.
+//! Reads the log of a member that is not running. If etcd's data is found next to this log, startup
+//! needs to know which entries the member has accepted since it migrated that data.
 
 use super::log_builder::Silent;
 use crate::{
@@ -11,7 +11,7 @@ use std::{io, ops::Range, path::Path, sync::Arc};
 use sternpost_proto::internal;
 use tokio::runtime::{Builder, Runtime};
 
-/// An existing log. It blocks, so it must not be used on a Tokio runtime.
+/// An existing log. Its methods block, so it must not be used on a Tokio runtime.
 pub struct LogReader {
     log: LogStore,
     runtime: Runtime,
@@ -49,7 +49,7 @@ impl LogReader {
         self.log.range()
     }
 
-    /// The newest term in the log, and the candidate that this member has voted for in it.
+    /// The newest term in the log, and the candidate that this member has voted for in that term.
     pub fn vote(&self) -> (u64, u64) {
         self.vote
     }

@@ -11,12 +11,12 @@ pub struct Scrubber {
     reads: ReadHandle,
     segments: LogScrubber,
     rows: RowScrubber,
-    /// The log has been read in this round.
+    /// The log is done for this round, and the store's rows are being read.
     at_rows: bool,
 }
 
 impl Scrubber {
-    /// Starts with the log.
+    /// Creates a scrubber that starts with the log.
     pub(super) fn new(log: LogStore, reads: ReadHandle) -> Self {
         Self {
             log,

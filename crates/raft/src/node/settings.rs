@@ -5,15 +5,15 @@ use crate::{housekeeping::FLUSH_ENTRIES_MAX, status::BACKLOG_MAX};
 use openraft::{Config, SnapshotPolicy};
 use std::time::Duration;
 
-/// Entries in one message to a peer. The log store limits its bytes.
+/// The maximum number of entries in one message to a peer. The log store limits the message's size.
 const PAYLOAD_ENTRIES_MAX: u64 = 1024;
 
-/// Entries that openraft drops from the log at once.
+/// The number of entries that openraft purges from the log in one batch.
 const PURGE_BATCH: u64 = 1024;
 
-/// Batches of committed entries that may wait for the apply thread. openraft blocks when this queue
-/// is full, and then sends no heartbeats. So the queue must be longer than the backlog at which
-/// proposals are refused.
+/// The maximum number of batches of committed entries queued for the apply thread. openraft blocks
+/// when this queue is full, and then sends no heartbeats. So the queue must be longer than the
+/// backlog at which proposals are refused.
 const APPLIES_MAX: u64 = 2 * BACKLOG_MAX;
 
 /// How long a peer may take to install a snapshot.
@@ -30,8 +30,8 @@ pub(crate) fn config(options: &NodeOptions) -> Config {
     let election = millis(options.election_timeout);
     // A follower campaigns after the leader's lease has expired (`election_max`) and a random time
     // between `election_min` and `election_max` has passed. As in etcd, that is never before a full
-    // election timeout without a message from the leader. It is usually before 1.2 election
-    // timeouts, while etcd draws a factor from 1 to 2.
+    // election timeout without a message from the leader. The campaign usually starts within 1.2
+    // election timeouts, whereas etcd waits for a random 1 to 2 election timeouts.
     let election_min = (election * 2 / 5).max(heartbeat + 1);
     let election_max = (election * 3 / 5).max(election_min + 1);
     let snapshot_entries = options.snapshot_entries.max(FLUSH_ENTRIES_MAX);
@@ -41,7 +41,8 @@ pub(crate) fn config(options: &NodeOptions) -> Config {
         election_timeout_min: election_min,
         election_timeout_max: election_max,
         enable_pre_vote: Some(true),
-        // `startup_check` enables elections, after it has asked what this member had acknowledged.
+        // `startup_check` enables elections once it has asked the peers what this member had
+        // acknowledged.
         enable_elect: false,
         // Applied entries may not be flushed yet, so a restarted leader has to be elected again.
         enable_leader_restore: Some(false),

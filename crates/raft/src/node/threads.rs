@@ -64,7 +64,7 @@ impl Threads {
         }
     }
 
-    /// Stops all threads, and waits until they have ended.
+    /// Stops all threads, and waits until they have exited.
     pub(crate) fn stop(self) {
         self.watchdog.stop();
         self.raft.stop();
@@ -97,7 +97,7 @@ impl StateThreads {
     }
 
     /// Stops the housekeeper first, because it waits for steps of the apply worker. Then flushes
-    /// the store a last time, so that the next start replays nothing.
+    /// the store one last time, so that the next start replays nothing.
     fn stop(self) {
         self.context.housekeeper_signal.stop();
         // Panics have been reported as faults already.
@@ -108,7 +108,7 @@ impl StateThreads {
     }
 }
 
-/// Flushes the store and closes the log and the feeds. Call it after the threads have ended.
+/// Flushes the store and closes the log and the feeds. Call it after the threads have exited.
 pub(crate) fn finish(context: &Context) {
     let begun = Instant::now();
     if !context.counters.has_failed() {

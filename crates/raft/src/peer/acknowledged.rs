@@ -8,8 +8,8 @@ use openraft::{RaftLogReader as _, storage::RaftLogStorage as _};
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, io};
 
-/// The maximum number of members that are tracked. No cluster has more for long, but a caller may
-/// claim any ID.
+/// The maximum number of members that are tracked. Real clusters don't stay larger than this, but a
+/// caller may claim any ID.
 const MEMBERS_MAX: usize = 256;
 
 /// The newest acknowledgement of each member.
@@ -19,7 +19,8 @@ pub(crate) struct Acknowledgements(Mutex<BTreeMap<u64, Known>>);
 #[derive(Clone, Copy, Default)]
 struct Known {
     acknowledged: Acknowledged,
-    /// The member has refused an entry that follows what it had acknowledged, so it has lost data.
+    /// The member has rejected entries that directly follow an entry it had acknowledged, so it has
+    /// lost data.
     has_forgotten: bool,
 }
 
@@ -40,7 +41,7 @@ impl Acknowledgements {
         });
     }
 
-    /// Sets whether `member` runs on an older copy of its data.
+    /// Sets whether `member` is running on a stale copy of its data.
     pub(super) fn set_forgotten(&self, member: u64, has_forgotten: bool) {
         self.update(member, |known| known.has_forgotten = has_forgotten);
     }
@@ -59,8 +60,8 @@ impl Acknowledgements {
     }
 }
 
-/// Everything that this member can have acknowledged. The end of the log is read before the term,
-/// because a newer leader may only remove entries after its term is saved.
+/// The newest term and entry that this member could have acknowledged. The end of the log is read
+/// before the term, because a newer leader may only remove entries after its term is saved.
 pub(crate) async fn own(log: &LogStore) -> io::Result<Acknowledged> {
     let mut log = log.clone();
     let last = log.get_log_state().await?.last_log_id;

@@ -45,7 +45,7 @@ impl fmt::Debug for Caller {
 }
 
 impl Caller {
-    /// The metadata for a call from this version.
+    /// Creates the metadata for a call, with this build's protocol version and feature level.
     pub fn new(cluster_id: u64, from: u64, to: u64) -> Self {
         Self {
             cluster_id,
@@ -74,7 +74,9 @@ impl Caller {
             let value = metadata.get(name).and_then(|value| value.to_str().ok());
             value
                 .and_then(|value| u64::from_str_radix(value, radix).ok())
-                .ok_or_else(|| Status::invalid_argument(format!("{name} is missing or no number")))
+                .ok_or_else(|| {
+                    Status::invalid_argument(format!("{name} is missing or not a number"))
+                })
         };
         let small = |name| {
             u32::try_from(field(name, 10)?)

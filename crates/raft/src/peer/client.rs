@@ -51,7 +51,8 @@ impl GrpcTransport {
         }
     }
 
-    /// Returns the same transport with another limit: it closes a connection after `silence_max`.
+    /// Returns a copy of this transport that closes a connection after `silence_max` without
+    /// incoming data.
     pub fn with_patience(&self, silence_max: Duration) -> Self {
         Self {
             dial: self.dial.clone(),
@@ -64,7 +65,7 @@ impl GrpcTransport {
     /// A connection to the member that listens at `urls`, for any gRPC service. It runs on the
     /// runtime of the caller.
     pub fn connection(&self, urls: &[String]) -> Channel {
-        // The name is not resolved: `dial` connects to `urls`.
+        // This host name is a placeholder and is never resolved: `dial` connects to `urls`.
         let endpoint = Endpoint::from_static("http://member.sternpost")
             .connect_timeout(self.silence_max)
             .http2_keep_alive_interval(self.silence_max / 2)
@@ -111,7 +112,7 @@ impl GrpcChannel {
     }
 }
 
-/// The messages of a request stream. This type has a name, because the compiler can't infer an
+/// The messages of a request stream. A named type is needed because the compiler can't infer an
 /// anonymous one through the generated client.
 struct Requests<T>(BoxStream<'static, T>);
 
@@ -123,7 +124,7 @@ impl<T> Stream for Requests<T> {
     }
 }
 
-/// A call with one answer.
+/// Wraps a unary call.
 fn unary<'a, T, F>(call: F) -> Call<'a, T>
 where
     F: Future<Output = Result<Response<T>, Status>> + Send + 'a,
@@ -134,7 +135,7 @@ where
     })
 }
 
-/// A call with a stream of answers.
+/// Wraps a call with a stream of responses.
 fn streaming<'a, T, F>(call: F) -> Call<'a, Incoming<'static, T>>
 where
     T: Send + 'static,

@@ -15,8 +15,8 @@ use openraft::raft::{
 use std::io;
 use sternpost_proto::internal::{self as pb, append_response, transfer_leader_response};
 
-/// Converts a type of openraft to a message and back. A peer may send anything, so `from_message`
-/// has to validate.
+/// Converts an openraft type to a message and back. A peer may send anything, so `from_message` has
+/// to validate.
 pub(crate) trait Convert<M>: Sized {
     fn to_message(&self) -> M;
     fn from_message(message: M) -> io::Result<Self>;
@@ -58,7 +58,8 @@ impl Convert<pb::AppendRequest> for AppendEntriesRequest<TypeConfig> {
         }
     }
 
-    /// Checks that the positions follow each other, because openraft relies on that.
+    /// Checks that the entries are consecutive and that their terms don't decrease, because
+    /// openraft relies on that.
     fn from_message(message: pb::AppendRequest) -> io::Result<Self> {
         let prev_log_id = log_id(message.previous.as_ref());
         let entries = message
@@ -73,7 +74,7 @@ impl Convert<pb::AppendRequest> for AppendEntriesRequest<TypeConfig> {
             if Some(id.index) != next || id.leader_id.term < term {
                 return Err(io::Error::new(
                     io::ErrorKind::InvalidData,
-                    format!("entry {id} does not follow"),
+                    format!("entry {id} does not follow the previous entry"),
                 ));
             }
             (next, term) = (id.index.checked_add(1), id.leader_id.term);
@@ -82,7 +83,7 @@ impl Convert<pb::AppendRequest> for AppendEntriesRequest<TypeConfig> {
         if !vote.committed || term > vote.leader_id.term {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
-                format!("vote {vote} is no leader's, or older than the entries"),
+                format!("vote {vote} is not a leader's vote, or is older than the entries"),
             ));
         }
         Ok(Self {
@@ -126,7 +127,7 @@ impl Convert<pb::AppendResponse> for StreamAppendResult<TypeConfig> {
 }
 
 impl Convert<pb::VoteRequest> for VoteRequest<TypeConfig> {
-    /// The caller has to set `pre_vote` and the fields about the addressee.
+    /// The caller has to set `pre_vote` and the `addressee_*` fields.
     fn to_message(&self) -> pb::VoteRequest {
         pb::VoteRequest {
             vote: Some(vote_to_message(&self.vote)),

@@ -1,8 +1,9 @@
-//! Deferred acknowledgements: some responses to the leader are sent with the next one.
+//! Deferred acknowledgements: some responses to the leader are held back and sent with the next
+//! response.
 //!
 //! For a single put, each follower gets two requests: the entry, and soon after it the commit
 //! index. The leader does not need the response to the second one, which costs a packet and a
-//! wake-up. Sent with the response to the next entry, it costs neither.
+//! wake-up. Piggybacking it on the response to the next entry avoids both costs.
 
 use super::transport::{Incoming, PeerError};
 use futures_util::{Stream, StreamExt as _, stream};
@@ -28,9 +29,9 @@ impl DeferrableAcks {
     }
 }
 
-/// Returns the same responses, but defers those that may wait: until the next response is ready,
-/// until the stream ends, or until the next heartbeat. There is no separate timer, because setting
-/// one costs a system call and a wake-up, as much as a deferral saves.
+/// Wraps a response stream, and holds each deferrable response until the next response is ready,
+/// the stream ends, or a heartbeat arrives. There is no separate timer, because setting one costs a
+/// system call and a wake-up, which is as much as a deferral saves.
 pub(super) fn defer_acks(
     answers: impl Stream<Item = Result<pb::AppendResponse, PeerError>> + Send + 'static,
     may_wait: DeferrableAcks,

@@ -1,4 +1,5 @@
-//! Connects to a member. This module uses plain TCP; another implementation of [`Dial`] encrypts.
+//! Connects to a member. This module uses plain TCP; another implementation of [`Dial`] adds
+//! encryption.
 
 use futures_util::future::BoxFuture;
 use std::io;

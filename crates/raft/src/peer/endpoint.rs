@@ -61,19 +61,23 @@ pub(crate) struct EndpointParts {
 
 impl EndpointParts {
     fn has_capacity(&self) -> Result<(), PeerError> {
-        let refused = |why| Err(PeerError::Unreachable(format!("it can't write: {why}")));
+        let refused = |why| {
+            Err(PeerError::Unreachable(format!(
+                "the member can't write: {why}"
+            )))
+        };
         self.disks.overfull().map_or(Ok(()), refused)
     }
 
-    /// Records that the caller takes part in `term` and that its log holds `last` durably. If it
-    /// loses that data, this record shows it.
+    /// Records that the caller takes part in `term` and that its log holds `last` durably. If the
+    /// caller later loses that data, this record reveals the loss.
     fn note(&self, caller: &Caller, term: u64, last: Option<&pb::LogId>) {
         let last = last.map(log_id_from_message);
         self.acknowledged
             .note(caller.from, Acknowledged { term, last });
     }
 
-    /// Everything that this member can have acknowledged.
+    /// The newest term and entry that this member could have acknowledged.
     async fn own(&self) -> Result<Acknowledged, PeerError> {
         acknowledged::own(&self.log).await.map_err(fatal)
     }
@@ -87,7 +91,7 @@ fn fatal(error: impl std::fmt::Display) -> PeerError {
     PeerError::Broken(format!("this member is stopping: {error}"))
 }
 
-/// Checks that a vote is the caller's own: a leader or a candidate sends no other.
+/// Checks that a vote is the caller's own: leaders and candidates only send votes for themselves.
 fn own_vote<'a>(vote: Option<&'a pb::Vote>, caller: &Caller) -> Result<&'a pb::Vote, PeerError> {
     match vote {
         Some(vote) if vote.node_id == caller.from => Ok(vote),
@@ -138,7 +142,7 @@ impl Endpoint {
     }
 
     /// Like `admit`, for requests that openraft keeps in memory until they are written. Refuses
-    /// them if this member's disk writes have been stalled for long.
+    /// them if this member's disk writes have been stalled for a long time.
     fn admit_to_log(&self, caller: &Caller) -> Result<(), PeerError> {
         self.admit(caller)?;
         self.parts.has_capacity()
@@ -190,7 +194,7 @@ impl Endpoint {
         ))
     }
 
-    /// Returns the same requests, delayed until this member may take part in consensus.
+    /// Holds back the requests until this member may take part in consensus.
     fn once_cleared(
         &self,
         requests: Incoming<'static, pb::AppendRequest>,
@@ -204,8 +208,8 @@ impl Endpoint {
         refusal.chain(requests).boxed()
     }
 
-    /// Handles one heartbeat. It contains the last entry that this member has acknowledged to the
-    /// leader. If the log lacks that entry, the data is an older copy.
+    /// Handles one heartbeat. The heartbeat names the last entry that this member has acknowledged
+    /// to the leader. If the log lacks that entry, the data is a stale copy.
     pub async fn append_one(
         &self,
         caller: &Caller,
@@ -265,7 +269,7 @@ impl Endpoint {
             .prefers_another(caller.from, request.last_log_id)
         {
             return Err(PeerError::Unreachable(
-                "it has just started, and a voter with a longer log runs".into(),
+                "the member is still starting and prefers a running voter with a longer log".into(),
             ));
         }
         let answer = if pre_vote {
@@ -277,9 +281,10 @@ impl Endpoint {
     }
 
     /// Stops this member if it has lost its data: it could vote twice, and entries that it has
-    /// acknowledged could be lost. When it started, no other member was there to report that it had
-    /// run before, but now the caller does. After contact with a leader, the check would prove
-    /// nothing, since the caller may know this member from the current run.
+    /// acknowledged could be lost. This covers the case that no peer was reachable at startup to
+    /// report that this member had run before, and the caller reports it now. The check is skipped
+    /// after contact with a leader, because the caller may then know this member from the current
+    /// run.
     fn check_memory(&self, caller: &Caller) -> Result<(), PeerError> {
         let EndpointParts { log, heard, .. } = &*self.parts;
         if !log.is_new() || heard.ever() {
@@ -305,7 +310,9 @@ impl Endpoint {
         own_vote(request.from.as_ref(), caller)?;
         self.parts.permit.given().await?;
         if request.to != self.parts.identity.member_id {
-            return Err(PeerError::Refused("leadership for another member".into()));
+            return Err(PeerError::Refused(
+                "the leadership transfer is addressed to another member".into(),
+            ));
         }
         let request =
             TransferLeaderRequest::<TypeConfig>::from_message(request).map_err(invalid)?;
@@ -321,7 +328,9 @@ impl Endpoint {
     ) -> Result<Incoming<'static, pb::SnapshotProgress>, PeerError> {
         self.admit_to_log(caller)?;
         if !self.parts.permit.is_given() {
-            return Err(PeerError::Unreachable("it has just started".into()));
+            return Err(PeerError::Unreachable(
+                "the member is still starting and doesn't accept snapshots yet".into(),
+            ));
         }
         let receiver = Receiver {
             raft: self.parts.raft.clone(),
@@ -416,7 +425,8 @@ impl Endpoint {
         })
     }
 
-    /// The vote and the last entry of this member, or nothing if a disk keeps it from leading.
+    /// This member's vote and last entry, or `None` for both if a stalled disk keeps it from
+    /// becoming the leader.
     async fn raft_status(&self) -> Result<(Option<pb::Vote>, Option<pb::LogId>), PeerError> {
         let parts = &self.parts;
         if parts.has_capacity().is_err() || parts.disks.may_get_stuck() {
@@ -431,7 +441,7 @@ impl Endpoint {
     }
 }
 
-/// Up to which term of etcd this member's data was taken over; 0 if it isn't etcd's.
+/// The etcd term up to which this member's data was migrated; 0 if the data did not come from etcd.
 fn etcd_term(view: &ReadView) -> u64 {
     view.taken_over().map_or(0, |log| log.committed_term)
 }

@@ -1,15 +1,15 @@
-//! Errors of the peer port as gRPC statuses.
+//! Converts peer errors to and from gRPC statuses.
 
 use super::transport::{Incoming, PeerError};
 use futures_util::StreamExt as _;
 use std::error::Error as _;
 use tonic::{Code, Status, Streaming, metadata::MetadataValue};
 
-/// The metadata key of a refusal because the caller was permanently removed. The status code is not
-/// sufficient, since a proxy between members may refuse a call, too.
+/// The metadata key that marks a refusal as meaning that the caller was permanently removed. The
+/// status code is not sufficient, since a proxy between members may refuse a call, too.
 const REMOVED: &str = "sternpost-removed";
 
-/// Whether another member has refused a call because this one was permanently removed.
+/// Whether another member has refused a call because this member was permanently removed.
 pub fn says_removed(refusal: &Status) -> bool {
     refusal.metadata().contains_key(REMOVED)
 }

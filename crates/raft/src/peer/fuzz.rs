@@ -11,7 +11,7 @@ use sternpost_proto::internal as pb;
 use tonic::metadata::{Ascii, MetadataKey, MetadataMap, MetadataValue};
 
 /// The first byte selects the type of the message. If a message is valid, encoding and decoding it
-/// again must not change it. Metadata consists of lines with a colon.
+/// again must not change it. Metadata is read as `name:value` lines.
 pub fn fuzz_peer_messages(data: &[u8]) {
     let Some((kind, data)) = data.split_first() else {
         return;

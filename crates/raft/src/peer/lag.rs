@@ -1,8 +1,8 @@
 //! How far a member may lag behind on its append stream.
 //!
 //! openraft purges no entry that a stream may still have to send, so a member with a slow disk
-//! would keep the whole log on its leader. If a member lags too far, its stream is ended. Then the
-//! log is purged, and openraft sends the member a snapshot.
+//! would force the leader to keep its whole log. If a member lags too far, its stream is ended.
+//! Then the log is purged, and openraft sends the member a snapshot.
 
 use crate::{
     housekeeping::{Purge, Retention},
@@ -10,14 +10,14 @@ use crate::{
 };
 use tokio::sync::watch;
 
-/// The value of a lag that has reached its limit.
+/// The lag limit. Lag is measured in thousandths of the configured maximum.
 const LIMIT: u64 = 1000;
 
-/// How much a lag above the limit may grow again, in the same unit, because progress comes in
-/// steps.
+/// How far a lag above the limit may rise from its lowest value, in the unit of `LIMIT`. This is
+/// needed because progress comes in steps.
 const SLACK: u64 = LIMIT / 4;
 
-/// The limits of a lag, and the data to measure it.
+/// The lag limits, and the handles needed to measure a member's lag.
 #[derive(Clone)]
 pub(crate) struct LagRule {
     pub(crate) log: LogStore,
@@ -27,13 +27,14 @@ pub(crate) struct LagRule {
 }
 
 impl LagRule {
-    /// Whether a member that lacks the entries from `next` on keeps the log from being purged.
+    /// Whether a member whose next needed entry is `next` keeps the log from being purged.
     fn holds_purge(&self, next: u64) -> bool {
         let upto = self.purges.borrow().and_then(|purge| purge.upto);
         upto.is_some_and(|upto| upto >= next)
     }
 
-    /// The lag of that member, relative to its maximum, [`LIMIT`].
+    /// The lag of a member whose next needed entry is `next`, scaled so that the maximum is
+    /// [`LIMIT`].
     fn lag(&self, next: u64) -> u64 {
         let part = |lag: u64, max: u64| lag.saturating_mul(LIMIT) / max.max(1);
         let entries = self.log.range().end.saturating_sub(next);
@@ -56,7 +57,8 @@ impl Lag {
         }
     }
 
-    /// Whether the log can no longer wait for a member that lacks the entries from `next` on.
+    /// Whether a member whose next needed entry is `next` lags too far for the purge to keep
+    /// waiting.
     pub(super) fn is_too_long(&mut self, next: u64) -> bool {
         if !self.rule.holds_purge(next) {
             return false;
@@ -66,7 +68,7 @@ impl Lag {
     }
 }
 
-/// Whether `lag` is above the limit and does not shrink. A member that has just installed a large
+/// Whether `lag` is above the limit and is not shrinking. A member that has just installed a large
 /// snapshot may begin far behind, but has to catch up.
 fn exceeds(allowed: &mut u64, lag: u64) -> bool {
     let is_growing = lag > *allowed;

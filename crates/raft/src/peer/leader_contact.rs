@@ -1,5 +1,5 @@
 //! Tracks when this member last received a message from its leader. openraft remembers a leader
-//! until there is another, even if the leader has been gone for long.
+//! until there is another, even if the leader has been gone for a long time.
 
 use crate::types::TypeConfig;
 use openraft::raft::{StreamAppendError, StreamAppendResult};
@@ -14,14 +14,15 @@ pub(crate) struct LeaderContact {
     started: Instant,
     /// Milliseconds since `started`, plus one; 0 means never.
     last: AtomicU64,
-    /// The leader was reported as lost, so its next message is an event.
+    /// The leader was reported as lost, so its next message must notify `again`.
     lost: AtomicBool,
     again: Notify,
     silence_max: Duration,
 }
 
 impl LeaderContact {
-    /// No message yet. A leader counts as lost after a silence longer than `silence_max`.
+    /// Creates a tracker that has seen no message yet. A leader counts as lost after a silence
+    /// longer than `silence_max`.
     pub(crate) fn new(silence_max: Duration) -> Self {
         Self {
             started: Instant::now(),
@@ -37,8 +38,8 @@ impl LeaderContact {
         u64::try_from(millis).unwrap_or(u64::MAX - 1) + 1
     }
 
-    /// Records an answer to a leader. If the answer contains a higher vote, the sender does not
-    /// lead any more.
+    /// Records contact with the leader, given this member's response. A response with a higher vote
+    /// doesn't count, because the sender is no longer the leader.
     pub(crate) fn note(&self, answer: &StreamAppendResult<TypeConfig>) {
         if matches!(answer, Err(StreamAppendError::HigherVote(_))) {
             return;
@@ -49,7 +50,7 @@ impl LeaderContact {
         }
     }
 
-    /// Whether any leader has sent a message since the start.
+    /// Whether any leader has sent a message since startup.
     pub(crate) fn ever(&self) -> bool {
         self.last.load(Ordering::Acquire) != 0
     }

@@ -4,15 +4,15 @@
 //! them. All of them use the messages of `proto/internal/peer.proto`, so the transport can also be
 //! a simulated network. The real one is [`GrpcTransport`], served by [`PeerService`].
 //!
-//! - Calls: `network` implements openraft's network, `unanswered` matches its answers to requests;
-//!   `client` and `dial` connect.
-//! - Answers: `service` and `endpoint`; `deferred_acks` defers some acknowledgements, `propose` and
-//!   `read_index` serve followers.
+//! - Client side: `network` implements openraft's network, and `unanswered` matches responses to
+//!   requests; `client` and `dial` make the connections.
+//! - Server side: `service` and `endpoint`; `deferred_acks` defers some acknowledgements, `propose`
+//!   and `read_index` serve followers.
 //! - Encoding: `codec`, `caller`, `errors`.
 //! - `leader_contact`: when the leader last sent a message. `stuck`: members whose disk writes are
 //!   stalled. `lag`: how far a member may lag before it gets a snapshot.
-//! - `acknowledged`, `recording`: track what the other members have acknowledged. `permit`:
-//!   whether this member may take part in consensus after a start.
+//! - `acknowledged`, `recording`: track what the other members have acknowledged. `permit`: whether
+//!   this member may take part in consensus after startup.
 
 pub(crate) mod acknowledged;
 mod caller;

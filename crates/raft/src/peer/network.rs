@@ -1,7 +1,7 @@
 //! Implements openraft's network on top of a [`Transport`].
 //!
-//! openraft cancels a call at its hard limit and does not learn the reason, so each call here times
-//! out earlier. A stream that makes no progress is ended as well.
+//! openraft cancels a call at its hard limit and does not learn the reason, so each call here uses
+//! a shorter timeout. A stream that makes no progress is ended as well.
 
 use super::{
     caller::Caller,
@@ -58,7 +58,7 @@ type Answers<'a> =
 pub(crate) struct Peers {
     pub(crate) identity: Identity,
     pub(crate) transport: Arc<dyn Transport>,
-    /// The members' current URLs: openraft keeps a connection when they change.
+    /// Provides the members' current URLs, because openraft doesn't reconnect when they change.
     pub(crate) reads: ReadHandle,
     pub(crate) observer: Arc<dyn Observer>,
     pub(crate) stuck: Arc<StuckMembers>,
@@ -124,7 +124,7 @@ pub(crate) struct Peer {
     /// The URLs that the channel connects to.
     urls: Vec<String>,
     peers: Peers,
-    /// The last error of this peer that was logged; empty while it answers.
+    /// The last error of this peer that was logged; empty while the peer is responding.
     said: Mutex<String>,
     observer: Arc<dyn Observer>,
 }
@@ -142,8 +142,8 @@ impl Peer {
         }
     }
 
-    /// Whether the member has published its client URLs, as far as this member has applied that.
-    /// Then it has run before.
+    /// Whether the member has published its client URLs, according to the local applied state. If
+    /// so, the member has run before.
     fn has_run(&self) -> bool {
         let view = self.peers.reads.view();
         let mut members = view.members().iter();
@@ -191,7 +191,8 @@ impl Peer {
         }
     }
 
-    /// Logs a new error of this peer. An empty text means that it answers.
+    /// Logs this peer's error if it differs from the last one. An empty text means that the peer is
+    /// responding.
     fn say(&self, text: &str) {
         let mut said = self.said.lock();
         if *said == text {
@@ -199,7 +200,7 @@ impl Peer {
         }
         let (member, purpose) = (format!("{:x}", self.id), self.purpose);
         if text.is_empty() {
-            tracing::info!(member, ?purpose, "peer answers again");
+            tracing::info!(member, ?purpose, "peer is responding again");
         } else if text.contains("cluster ID mismatch") {
             tracing::error!(
                 member,
@@ -255,8 +256,8 @@ impl Peer {
             .within(OPENING_MAX, RPCTypes::AppendEntries, call)
             .await;
         if opened.is_err() {
-            // openraft only pauses before it takes entries for a stream, and this stream has taken
-            // none. Without this pause it would try again at once.
+            // openraft only backs off before it takes entries for a stream, and this stream has
+            // taken none. Without this pause, openraft would retry immediately.
             tokio::time::sleep(REOPEN_AFTER).await;
         }
         let incoming = opened?;
@@ -300,7 +301,7 @@ impl Ordered<'_> {
                 Ok(answer) => answer?,
                 Err(_elapsed) if waited >= UNANSWERED_MAX => Err(PeerError::TimedOut),
                 Err(_elapsed) => {
-                    // Only requests that were unanswered at the last check have waited.
+                    // Only count the waiting time while requests are outstanding.
                     waited = match self.unanswered.is_empty() {
                         true => Duration::ZERO,
                         false => waited + LOOK_EVERY,
@@ -322,8 +323,8 @@ impl Ordered<'_> {
         }
     }
 
-    /// Ends the stream to a member that lacks the entries from `next` on. openraft sends it a
-    /// snapshot once the log is purged, which this stream has prevented.
+    /// Ends the stream to a lagging member whose next needed entry is `next`. The stream has been
+    /// blocking the purge; once the log is purged, openraft sends the member a snapshot.
     fn outrun(&self, next: u64) -> Failure {
         let member = format!("{:x}", self.peer.id);
         tracing::warn!(
@@ -412,13 +413,13 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let failed = |error: SendError| -> StreamingError<TypeConfig> {
             let text = AnyError::error(format!("member {:x}: snapshot: {error}", self.id));
             match error {
-                // A member that can't take the snapshot is not asked again at once.
+                // `Unreachable` makes openraft back off before it retries the snapshot.
                 SendError::Failed(_) => Unreachable::new(&text).into(),
                 SendError::Outrun(_) => NetworkError::new(&text).into(),
             }
         };
         let SnapshotData::Own(own) = snapshot.snapshot else {
-            return Err(failed("it belongs to another member".to_owned().into()));
+            return Err(failed("not a local snapshot".to_owned().into()));
         };
         let transfer =
             SnapshotTransfer::begin(own.snapshots.observer(), TransferDirection::To(self.id));

@@ -1,9 +1,9 @@
 //! The permission to take part in consensus.
 //!
-//! After a start, this member's data may be an older copy from a backup. Then it lacks votes that
-//! it gave, and entries that other members count on. So it must not vote or acknowledge anything
-//! before the other members have said what it had acknowledged. `consensus::startup_check` asks
-//! them. Until then, votes and acknowledgements wait here.
+//! At startup, this member's data may be a stale copy from a backup. Such a copy lacks votes that
+//! the member cast, and entries that other members rely on. So the member must not vote or
+//! acknowledge anything until the other members have reported what it acknowledged earlier.
+//! `consensus::startup_check` asks them. Until then, votes and acknowledgements wait here.
 
 use super::transport::PeerError;
 use crate::{
@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use tokio::sync::watch;
 
-/// The progress of the check after a start.
+/// The progress of the startup check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     /// The other voters are being asked. This member must not vote or acknowledge entries.
@@ -24,22 +24,22 @@ enum Phase {
     Cleared,
     /// All voters have answered, and this member has lost nothing that they know of.
     Settled,
-    /// The data is an older copy, so this member stops.
+    /// The data is a stale copy, so this member stops.
     Refused,
 }
 
 /// The permission to take part in consensus, and the data that it depends on.
 pub(crate) struct ConsensusPermit {
     phase: watch::Sender<Phase>,
-    /// Running voters whose log was longer than this one at their first answer, with its end at
-    /// that time.
+    /// Running voters whose log was longer than this member's in their first response, each with
+    /// its last entry at that time.
     ahead: Mutex<BTreeMap<u64, LogId>>,
     place: DataPlace,
     faults: FaultReporter,
 }
 
 impl ConsensusPermit {
-    /// The permission for the data at `place`, which is not granted yet.
+    /// Creates the permit for the data at `place`. It is not granted yet.
     pub(crate) fn new(place: DataPlace, faults: FaultReporter) -> Self {
         Self {
             phase: watch::Sender::new(Phase::Asking),
@@ -54,7 +54,8 @@ impl ConsensusPermit {
         self.advance(Phase::Cleared);
     }
 
-    /// Ends the check after all voters have answered. Later reports are not about this start.
+    /// Ends the check after all voters have answered. Later reports are ignored, because they don't
+    /// describe the data as it was at startup.
     pub(crate) fn settle(&self) {
         self.advance(Phase::Settled);
     }
@@ -73,18 +74,19 @@ impl ConsensusPermit {
         matches!(*self.phase.borrow(), Phase::Cleared | Phase::Settled)
     }
 
-    /// Waits until the permission is granted, which takes as long as the roll call.
+    /// Waits until the permission is granted, which happens once the startup check has asked the
+    /// other voters.
     pub(super) async fn given(&self) -> Result<(), PeerError> {
         let mut phase = self.phase.subscribe();
         let known = phase.wait_for(|phase| *phase != Phase::Asking).await;
         match known.map(|phase| *phase) {
             Ok(Phase::Cleared | Phase::Settled) => Ok(()),
-            _ => Err(PeerError::Unreachable("it is stopping".into())),
+            _ => Err(PeerError::Unreachable("the member is stopping".into())),
         }
     }
 
-    /// Checks that this member's data contains everything that, according to another member, it has
-    /// acknowledged.
+    /// Checks that this member's data (`own`) covers the term and entry that another member says it
+    /// has acknowledged.
     pub(crate) fn compare(
         &self,
         own: Acknowledged,
@@ -96,7 +98,7 @@ impl ConsensusPermit {
         Err(self.refuse(own, acknowledged))
     }
 
-    /// Stops this member, because its data is an older copy.
+    /// Stops this member, because its data is a stale copy.
     pub(super) fn refuse(&self, own: Acknowledged, acknowledged: Acknowledged) -> PeerError {
         self.phase.send_replace(Phase::Refused);
         let text = self.place.condemn(own, acknowledged);
@@ -104,8 +106,8 @@ impl ConsensusPermit {
         PeerError::Broken(text)
     }
 
-    /// Ends this member: its data comes from etcd's log up to the term `own`, and etcd has
-    /// served the cluster again since, up to the term `theirs`.
+    /// Stops this member, because its data was migrated from etcd's log up to the term `own`, and
+    /// etcd has served the cluster again since, up to the term `theirs`.
     pub(crate) fn refuse_takeover(&self, own: u64, theirs: u64) -> PeerError {
         self.phase.send_replace(Phase::Refused);
         let text = self.place.describe_takeover(own, theirs);
@@ -113,8 +115,8 @@ impl ConsensusPermit {
         PeerError::Broken(text)
     }
 
-    /// Records that the log of voter `id` ends at `end`, beyond the end of this member's log.
-    /// `None` if it does not, or if the voter does not answer.
+    /// Records that the log of voter `id` ends at `end`, beyond the end of this member's log. Pass
+    /// `None` if the voter is not ahead or does not respond.
     pub(crate) fn set_ahead(&self, id: u64, end: Option<LogId>) {
         let mut ahead = self.ahead.lock();
         match end {
@@ -134,7 +136,8 @@ impl ConsensusPermit {
     }
 
     /// Whether a running voter has a longer log than `candidate`, whose log ends at `last`. The
-    /// additional entries may have been committed by an acknowledgement that this member has lost.
+    /// additional entries may have been committed on the strength of an acknowledgement for data
+    /// that this member has since lost.
     pub(super) fn prefers_another(&self, candidate: u64, last: Option<LogId>) -> bool {
         let ahead = self.ahead.lock();
         let mut others = ahead.iter().filter(|(id, _)| **id != candidate);

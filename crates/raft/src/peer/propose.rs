@@ -18,8 +18,8 @@ use sternpost_proto::internal::{
 };
 use tokio::sync::watch;
 
-/// Batches of one follower that may wait for their results. Above this limit, no more are read from
-/// the stream, and they wait on the follower.
+/// The maximum number of batches from one follower that may be waiting for results. At this limit
+/// the leader stops reading the stream, so further batches queue up on the follower.
 const BATCHES_MAX: usize = 256;
 
 type Settling = Pin<Box<dyn Future<Output = Vec<ForwardedRefusal>> + Send>>;
@@ -95,7 +95,7 @@ fn all(proposals: impl Iterator<Item = u64>, reason: ForwardedReason) -> Vec<For
     proposals.map(refusal).collect()
 }
 
-/// Proposes a batch and waits for its results. Returns what was refused.
+/// Proposes a batch and waits for its results. Returns the refusals.
 async fn propose(intake: Arc<Intake>, batch: ForwardedProposals) -> Vec<ForwardedRefusal> {
     let ids = |batch: &ForwardedProposals| {
         let ids: Vec<u64> = batch.proposals.iter().map(|p| p.id).collect();

@@ -1,5 +1,5 @@
-//! The read index: up to which entry a member must have applied before a linearizable
-//! read. Only the leader knows it.
+//! The read index: the entry that a member must have applied before it serves a linearizable read.
+//! Only the leader knows it.
 
 use crate::{
     apply::Raft,
@@ -25,7 +25,7 @@ fn refusal(error: &RaftError<TypeConfig, LinearizableReadError<TypeConfig>>) -> 
         RaftError::Fatal(_) => ReadIndexError::Stopped,
         RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)) => {
             match forward.leader_id {
-                // This member led when the round began, or the leader can't be reached.
+                // This member was the leader when the round began, or the leader can't be reached.
                 Some(_) => ReadIndexError::LeaderChanged,
                 None => ReadIndexError::NoLeader,
             }

@@ -3,9 +3,9 @@
 //! has lost such data.
 //!
 //! A member that has lost entries refuses all entries after them, and openraft would send the
-//! refused entries again at once. So the refusal is converted to an error, because openraft pauses
-//! after errors. No more entries are sent until the member accepts a heartbeat, which contains its
-//! last acknowledgement.
+//! refused entries again at once. So this transport converts the refusal to an error, because
+//! openraft pauses after errors. No more entries are sent until the member accepts a heartbeat,
+//! which names the last entry that the member acknowledged.
 
 use super::{
     acknowledged::{Acknowledgements, durable},
@@ -67,17 +67,17 @@ impl Record {
             .note(self.member, Acknowledged { term, last });
     }
 
-    /// The error for a member that lacks what it has acknowledged.
+    /// The error for a member that has lost data that it had acknowledged.
     fn forgotten(&self, acknowledged: Acknowledged) -> PeerError {
         let member = self.member;
         PeerError::Refused(format!(
-            "it has acknowledged {acknowledged} and lacks that now: it runs on an older copy of its data. Stop \
-             it, remove it (etcdctl member remove {member:x}), clear its data directory and add it again"
+            "the member acknowledged {acknowledged} but no longer has it, so it is running on an older copy of its data. \
+             Stop it, remove it (etcdctl member remove {member:x}), clear its data directory and add it again"
         ))
     }
 
-    /// Records the answer to entries. `known` is what the member had acknowledged before they were
-    /// sent.
+    /// Records the response to an append. `known` is the member's last acknowledgement from before
+    /// the entries were sent.
     fn follow(
         &self,
         term: u64,
@@ -100,8 +100,8 @@ impl Record {
         Ok(answer)
     }
 
-    /// Records the answer to a heartbeat, which contains the last entry that the member has
-    /// acknowledged to this leader.
+    /// Records the response to a heartbeat. The heartbeat named the last entry that the member has
+    /// acknowledged to this leader (`named`).
     fn beat(
         &self,
         term: u64,

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use sternpost_proto::internal as pb;
 use thiserror::Error;
 
-/// Bytes in one message on the peer port. The log store limits the entries in a message to 1 MiB,
-/// or one longer entry. The longest request that can be configured is far below this.
+/// The maximum size of one message on the peer port. The log store limits the entries in a message
+/// to 1 MiB, or one larger entry. The largest configurable request size is far below this.
 pub const MESSAGE_BYTES_MAX: usize = 256 << 20;
 
 /// The purpose of a connection. Each purpose has a separate connection, so that no large message
@@ -21,7 +21,7 @@ pub enum Purpose {
     Control,
     /// Snapshots.
     Snapshot,
-    /// Proposals of a follower.
+    /// Proposals forwarded by a follower.
     Proposals,
 }
 
@@ -38,8 +38,8 @@ pub struct Route {
 
 /// Connects to other members.
 pub trait Transport: Send + Sync + 'static {
-    /// Creates a channel to a member. It connects on first use, and again whenever that is needed.
-    /// Called on the raft thread's runtime.
+    /// Creates a channel to a member. It connects on first use, and reconnects as needed. Called on
+    /// the raft thread's runtime.
     fn channel(&self, route: Route) -> Arc<dyn PeerChannel>;
 }
 
@@ -48,7 +48,7 @@ pub type Incoming<'a, T> = BoxStream<'a, Result<T, PeerError>>;
 /// The result of a call.
 pub type Call<'a, T> = BoxFuture<'a, Result<T, PeerError>>;
 
-/// A channel to one member. Each method is a call of the service `Peer`. The caller sets the
+/// A channel to one member. Each method is an RPC of the `Peer` service. The caller sets the
 /// deadlines. Dropping a call cancels it.
 pub trait PeerChannel: Send + Sync + 'static {
     /// Replicates entries. The answers come in the order of the requests.

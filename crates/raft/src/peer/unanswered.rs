@@ -20,8 +20,8 @@ struct Sent {
 }
 
 impl Unanswered {
-    /// Adds a request. Returns whether its answer may be deferred: the peer's log is already known,
-    /// and no commit depends on the answer.
+    /// Adds a request. Returns whether its answer may be deferred: the stream has already had a
+    /// response, so the state of the peer's log is known, and no commit depends on the answer.
     pub(super) fn note(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
         let last = request.entries.last().map(|entry| entry.log_id);
         let mut sent = self.0.lock();
@@ -33,11 +33,13 @@ impl Unanswered {
         sent.answered && all_committed
     }
 
-    /// Records the answer to the oldest request. Returns whether openraft must not get it yet.
+    /// Records the answer to the oldest request. Returns true if the answer must be withheld from
+    /// openraft.
     ///
-    /// openraft takes a match as the answer to every request that goes no further, even to a later
-    /// one without entries, and so as a newer confirmation of leadership than it is. The answer to
-    /// the later request will contain the same match.
+    /// openraft treats a match as the response to every request that ends at or before the matched
+    /// entry, including a later request without entries. That would make the leadership
+    /// confirmation look newer than it is. Withholding the match loses nothing, because the
+    /// response to the later request contains the same match.
     pub(super) fn answered(&self, answer: &StreamAppendResult<TypeConfig>) -> bool {
         let mut sent = self.0.lock();
         sent.answered = true;

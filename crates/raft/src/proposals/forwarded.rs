@@ -1,4 +1,4 @@
-//! Proposals that were sent to the leader and wait until this member applies them.
+//! Tracks proposals that were forwarded to the leader, until this member applies them.
 
 use super::queues::refuse;
 use crate::{
@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 /// Forwarded proposals, by the ID in their command's header.
 pub(crate) struct Forwarded {
     member: u64,
-    /// The number of proposals. A leader has none, and reads nothing else here.
+    /// The number of forwarded proposals. On a leader it is 0, so the table is never locked there.
     count: AtomicUsize,
     table: Mutex<Table>,
     released: Notify,
@@ -28,12 +28,13 @@ pub(crate) struct Forwarded {
 #[derive(Default)]
 struct Table {
     sent: HashMap<u64, Sent>,
-    /// Proposals that will never be applied as they were sent.
+    /// Proposals that were sent to an earlier leader, and can no longer be applied with that
+    /// leader's fence.
     released: Vec<Data>,
 }
 
 struct Sent {
-    /// The proposal as the client made it, without a fence.
+    /// The original proposal, without a fence (the term in `proposed_in_term`).
     data: Data,
     term: u64,
 }
@@ -59,8 +60,8 @@ impl Forwarded {
     }
 
     /// Adds a command before it is sent to the leader of `term`, and returns its ID. Fails if a
-    /// command with the same ID is in flight. Also fails if the command is fenced already: this
-    /// member created it as the leader of a term that has ended.
+    /// command with the same ID is in flight. Also fails if the command is already fenced to a
+    /// term, which means that this member created it as the leader of a term that has ended.
     pub(crate) fn enter(&self, data: &Data, term: u64) -> Result<u64, ProposeError> {
         let command = data.command().map_err(|_| ProposeError::TooDeep)?;
         let header = command.header.as_ref();
@@ -80,8 +81,8 @@ impl Forwarded {
         Ok(id)
     }
 
-    /// Encodes a command for the leader of `term`. A second header contains the fence; its fields
-    /// are merged with those of the first header.
+    /// Encodes a command for the leader of `term`. The fence is appended as a second header, which
+    /// protobuf decoding merges into the first.
     pub(crate) fn fenced(&self, data: &Data, term: u64) -> Bytes {
         let fence = Command {
             header: Some(CommandHeader {
@@ -109,7 +110,7 @@ impl Forwarded {
         data
     }
 
-    /// Returns the reply channel of the request that waits for this entry, and the bytes of its
+    /// Returns the reply channel of the request that waits for this entry, and the size of its
     /// proposal. Called by the apply thread.
     pub(crate) fn answered(&self, entry: &Data, outcome: &Applied) -> Option<(Reply, usize)> {
         if self.is_empty() || matches!(outcome.response, Err(Rejection::StaleProposal)) {
@@ -155,7 +156,7 @@ impl Forwarded {
     }
 
     /// Answers all commands with `OutcomeUnknown`. This is needed when a snapshot was installed,
-    /// because the skipped entries may contain the commands, and at the end of the node.
+    /// because the skipped entries may contain the commands, and when the node stops.
     pub(crate) fn give_up(&self, counters: &NodeCounters) {
         self.remove(counters, |_| true);
     }

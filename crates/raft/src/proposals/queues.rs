@@ -5,9 +5,9 @@
 //! makes in one turn of its scheduler travel as one message, and so do the outcomes of one applied
 //! chunk.
 //!
-//! Each request thread has a queue for each node. A task that runs after all handlers that are
-//! ready sends the content of the queue. The outcomes go to a task on the same runtime, which
-//! completes the requests there.
+//! Each request thread has a queue for each node. Once all ready handlers have run, a task sends
+//! the queued proposals. The outcomes go to a task on the same runtime, which completes the
+//! requests there.
 
 use crate::{
     status::NodeCounters,
@@ -27,12 +27,12 @@ use tokio::{
     sync::{mpsc, oneshot},
 };
 
-/// Batches that may wait for the batcher. A request thread normally has one of them at a time, so
-/// above this limit the raft thread is far behind.
+/// The maximum number of batches queued for the batcher. A request thread normally has one batch
+/// queued at a time, so reaching this limit means that the raft thread is far behind.
 pub(crate) const BATCHES_MAX: usize = 1024;
 
-/// Batches of outcomes that may wait for a request thread. Above this limit, the sending thread
-/// completes the requests, which costs more but loses nothing.
+/// The maximum number of outcome batches queued for a request thread. Above this limit, the sending
+/// thread completes the requests, which costs more but loses nothing.
 const HANDBACKS_MAX: usize = 1024;
 
 /// Sends a proposal's outcome.
@@ -113,7 +113,7 @@ impl CompletionChannels {
         }
     }
 
-    /// Ends the tasks that complete requests.
+    /// Stops the tasks that complete requests.
     pub(crate) fn close(&self) {
         self.threads.write().clear();
     }
@@ -201,8 +201,8 @@ pub(crate) struct ProposalQueue {
     counters: Arc<NodeCounters>,
     proposals: mpsc::Sender<Vec<Data>>,
     reads: mpsc::Sender<ReadGroup>,
-    /// A lock, because tasks of a multi-threaded runtime may change threads. On a request thread it
-    /// is never contended.
+    /// This needs a lock because tasks on a multi-threaded runtime can move between threads. On a
+    /// request thread the lock is never contended.
     outbox: Mutex<Outbox>,
 }
 

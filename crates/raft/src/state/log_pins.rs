@@ -1,4 +1,5 @@
-//! Keeps the log entries after a snapshot that is being sent, because its receiver needs them next.
+//! Keeps the log entries that follow a snapshot while it is being sent, because the receiver needs
+//! them next.
 
 use parking_lot::Mutex;
 use std::{
@@ -9,7 +10,7 @@ use std::{
     },
 };
 
-/// The log entries that must be kept, because a snapshot before them is being sent.
+/// The log entries that must be kept because they follow a snapshot that is being sent.
 #[derive(Debug, Default)]
 pub(crate) struct LogPins {
     held: Mutex<PinTable>,
@@ -18,23 +19,24 @@ pub(crate) struct LogPins {
 #[derive(Debug, Default)]
 struct PinTable {
     ever: u64,
-    /// By the number of the hold: the last entry that may be purged, and whether more was purged.
+    /// For each pin, by number: the last entry that may be purged, and a flag that is set if the
+    /// log is purged beyond that entry.
     upto: BTreeMap<u64, (u64, LogPurgedFlag)>,
 }
 
-/// Tells the sender of a snapshot that the log after it has been purged.
+/// Tells the sender of a snapshot that the log after the snapshot has been purged.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LogPurgedFlag(Arc<AtomicBool>);
 
 impl LogPurgedFlag {
-    /// Whether the receiver would need another snapshot at once.
+    /// Whether the log was purged, so that the receiver would immediately need another snapshot.
     pub(crate) fn is_set(&self) -> bool {
         self.0.load(Ordering::Acquire)
     }
 }
 
 impl LogPins {
-    /// Keeps the entries after `index` until the hold is dropped.
+    /// Keeps the entries after `index` until the returned pin is dropped.
     pub(crate) fn hold(self: &Arc<Self>, index: u64) -> LogPin {
         let mut held = self.held.lock();
         let number = held.ever;
@@ -48,8 +50,8 @@ impl LogPins {
         }
     }
 
-    /// The last entry that may be purged, if any entries are held. Calls `worth` with that entry of
-    /// each hold, and releases those for which it returns false.
+    /// The last entry that may be purged, or `None` if there are no pins. Calls `worth` with each
+    /// pin's index, and releases the pin if `worth` returns false.
     pub(crate) fn lowest(&self, worth: impl Fn(u64) -> bool) -> Option<u64> {
         let mut held = self.held.lock();
         held.upto.retain(|_, (index, outrun)| {
@@ -61,7 +63,7 @@ impl LogPins {
     }
 }
 
-/// Keeps the entries until it is dropped. See [`LogPins::hold`].
+/// A guard that keeps log entries from being purged. See [`LogPins::hold`].
 #[derive(Debug)]
 pub(crate) struct LogPin {
     holds: Arc<LogPins>,
@@ -70,7 +72,7 @@ pub(crate) struct LogPin {
 }
 
 impl LogPin {
-    /// The flag that is set if the hold is released early.
+    /// The flag that is set if the pin is released early.
     pub(crate) fn outrun(&self) -> LogPurgedFlag {
         self.outrun.clone()
     }

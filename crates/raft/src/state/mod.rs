@@ -4,8 +4,8 @@
 //! - `stores`: the directories.
 //! - `position`: the last applied entry, and the last flushed one.
 //! - `snapshots`: the snapshots that openraft sends and installs. `log_pins` keeps the log entries
-//!   that their receivers will need, `slot` admits one incoming transfer at a time.
-//! - `older_copy`: refuses a directory that contains an older copy of the member's data.
+//!   that their receivers will need, and `slot` admits one incoming transfer at a time.
+//! - `older_copy`: refuses a directory that contains a stale copy of the member's data.
 
 mod log_pins;
 mod older_copy;

@@ -1,9 +1,10 @@
-//! Refuses a data directory that contains an older copy of its member's data.
+//! Refuses a data directory that contains a stale copy of its member's data. Messages and
+//! identifiers call this an "older copy".
 //!
-//! When a node finds such a copy, it writes a note, which keeps the member from starting in this
-//! directory again. The note contains the member's ID and what it had acknowledged. It is removed
-//! once the log extends that far again: then the newer data has been restored, or the directory
-//! belongs to another member.
+//! When a node detects a stale copy, it writes a marker file (the note) that prevents the member
+//! from starting in this directory again. The note contains the member's ID, and the term and entry
+//! that the member had acknowledged. The note is removed once the log reaches that point again,
+//! which means that the newer data was restored, or once the directory belongs to another member.
 
 use crate::types::{Acknowledged, OpenError, log_id};
 use std::{
@@ -15,7 +16,8 @@ use std::{
 /// The file name of the note, next to the state machine's stores.
 const NOTE: &str = "acknowledged";
 
-/// Whether a node has refused the data in this directory of stores as an older copy.
+/// Whether a node has refused the data in `dir`, the parent directory of the stores, as a stale
+/// copy.
 pub fn is_older_copy(dir: &Path) -> bool {
     dir.join(NOTE).exists()
 }
@@ -42,7 +44,7 @@ impl DataPlace {
     /// error text for the operator.
     pub(crate) fn condemn(&self, found: Acknowledged, acknowledged: Acknowledged) -> String {
         if let Err(error) = self.write(acknowledged) {
-            // The other members have the same information, and the next start asks them.
+            // The other members also know what was acknowledged, and the next start asks them.
             let note = self.note();
             tracing::error!("{}: can't be written: {error}", note.display());
         }
@@ -95,7 +97,8 @@ impl DataPlace {
         )
     }
 
-    /// Says what to do about data that was taken over from etcd before etcd went on.
+    /// Returns the operator's error message for data that was migrated from etcd, if etcd has
+    /// served the cluster again since the migration.
     pub(crate) fn describe_takeover(&self, own: u64, theirs: u64) -> String {
         let (parent, wal) = (self.parent.display(), self.wal.display());
         format!(
@@ -131,7 +134,8 @@ impl DataPlace {
     }
 }
 
-/// The member, the term, and the term and index of the last entry; a dash if there was none.
+/// Parses the note: the member ID, the term, and the last entry's term and index (or a dash if
+/// there was no entry).
 fn parse(text: &str) -> Option<(u64, Acknowledged)> {
     let fields: Vec<&str> = text.split_whitespace().collect();
     let (member, term, last) = match fields[..] {

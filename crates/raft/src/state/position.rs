@@ -8,7 +8,7 @@ use std::io;
 use sternpost_proto::internal;
 use sternpost_storage::{LogMark, StateMachine};
 
-/// An applied entry, and the membership in force there.
+/// An applied entry, and the membership in effect at that entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Position {
     pub(crate) mark: Option<LogMark>,
@@ -34,9 +34,9 @@ impl Position {
     }
 }
 
-/// Up to where the store is applied, and up to where it is flushed.
+/// The store's applied and flushed positions.
 pub(crate) struct Positions {
-    /// The last applied entry, which can be read.
+    /// The last applied entry. Its changes are visible to reads.
     pub(crate) applied: Mutex<Position>,
     /// The last entry that is flushed to disk.
     pub(crate) flushed: Mutex<Position>,

@@ -1,4 +1,4 @@
-//! The lock of the directory for incoming snapshots, which one transfer holds at a time.
+//! The lock on the directory for incoming snapshots. Only one transfer holds it at a time.
 
 use super::stores::{self, Stores};
 use std::{
@@ -10,7 +10,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard, watch};
 /// How long the files of an interrupted transfer are kept for the next one.
 const LEFT_KEPT: Duration = Duration::from_secs(600);
 
-/// The right to write into the directory of incoming snapshots.
+/// Exclusive write access to the directory of incoming snapshots.
 pub(crate) type Slot = OwnedMutexGuard<PartialTransfer>;
 
 /// When the last transfer began to write. `None` if it has left no files.
@@ -29,8 +29,8 @@ impl PartialTransfer {
     }
 }
 
-/// Admits one transfer at a time. A new transfer replaces the current one, whose connection is
-/// broken, although that was not noticed yet.
+/// Admits one transfer at a time. A new transfer replaces the current one, because it means that
+/// the current connection has broken unnoticed.
 #[derive(Default)]
 pub(crate) struct Sessions {
     newest: watch::Sender<u64>,
@@ -38,8 +38,8 @@ pub(crate) struct Sessions {
 }
 
 impl Sessions {
-    /// Begins a session after the previous one has ended. The receiver is notified when a newer
-    /// session begins.
+    /// Begins a session after the previous one has ended. The returned channel is notified when a
+    /// newer session begins.
     pub(crate) async fn begin(&self) -> (Slot, watch::Receiver<u64>) {
         self.newest.send_modify(|number| *number += 1);
         let newer = self.newest.subscribe();

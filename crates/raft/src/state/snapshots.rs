@@ -23,7 +23,8 @@ use sternpost_storage::{Flusher, ReplacedStore, StoreSummary};
 /// install.
 #[derive(Debug)]
 pub enum SnapshotData {
-    /// This member's state up to the flushed position, or later. It is copied when it is sent.
+    /// This member's state, at the flushed position or later. The store is not copied until the
+    /// snapshot is sent.
     Own(OwnState),
     /// A received snapshot, complete and verified.
     Arrived(ReceivedSnapshot),
@@ -36,7 +37,7 @@ pub struct OwnState {
 }
 
 impl OwnState {
-    /// The flag that is set if the log after this state is purged nevertheless.
+    /// The flag that is set if the log after this state is purged despite the pin.
     pub(crate) fn outrun(&self) -> LogPurgedFlag {
         self.hold.outrun()
     }
@@ -53,7 +54,7 @@ impl fmt::Debug for OwnState {
 #[derive(Debug)]
 pub struct ReceivedSnapshot {
     pub(crate) dir: PathBuf,
-    /// The state that it contains.
+    /// The state in the snapshot.
     pub(crate) state: StoreSummary,
     /// Keeps other transfers out of the directory.
     _slot: Slot,
@@ -72,7 +73,7 @@ impl ReceivedSnapshot {
 
 impl Drop for ReceivedSnapshot {
     fn drop(&mut self) {
-        // The directory has another name if the snapshot was installed.
+        // If the snapshot was installed, the directory has been renamed and nothing is removed.
         if let Err(error) = stores::remove(&self.dir) {
             tracing::warn!(dir = %self.dir.display(), %error, "can't remove a received snapshot");
         }
@@ -114,8 +115,8 @@ impl Snapshots {
         }
     }
 
-    /// A snapshot of the state at `position`, which must not change during the call. The log
-    /// entries after it are kept from now on.
+    /// Returns a snapshot of the state at `position`, and pins the log entries after it. The
+    /// position must not change during the call.
     pub(crate) fn own(self: &Arc<Self>, position: &Position) -> SnapshotData {
         let index = position.mark.map_or(0, |mark| mark.index);
         SnapshotData::Own(OwnState {
@@ -130,7 +131,7 @@ impl Snapshots {
     }
 
     /// The last entry that may be purged while snapshots are sent. Calls `worth` with the last
-    /// entry of each snapshot, and stops keeping the log for those for which it returns false.
+    /// entry of each snapshot, and releases that snapshot's pin if `worth` returns false.
     pub(crate) fn purge_limit(&self, worth: impl Fn(u64) -> bool) -> Option<u64> {
         self.holds.lowest(worth)
     }

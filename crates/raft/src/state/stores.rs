@@ -2,7 +2,7 @@
 //!
 //! The first store is `state`. Each installed snapshot gets the next number: `state.1`, `state.2`,
 //! ... A store gets such a name only once it is complete and durable. So the highest number is the
-//! current store, and lower ones are left over. A crash at any point leaves a complete store.
+//! current store, and lower ones are leftovers. A crash at any point leaves a complete store.
 
 use std::{
     fs::{self, DirBuilder, File},
@@ -18,7 +18,7 @@ const PRIVATE: u32 = 0o700;
 /// The snapshot that is being received.
 const INCOMING: &str = "incoming";
 
-/// Copies that are being sent, each in a separate directory.
+/// Snapshots that are being sent, each in a separate directory.
 const OUTGOING: &str = "outgoing";
 
 /// The store directories of one member.
@@ -28,7 +28,7 @@ pub struct Stores {
 }
 
 impl Stores {
-    /// The stores of the member whose first one is (or was) at `base`.
+    /// Creates the handle for a member whose first store is (or was) at `base`.
     pub fn new(base: impl Into<PathBuf>) -> Self {
         Self { base: base.into() }
     }
@@ -46,19 +46,20 @@ impl Stores {
         Ok(self.path(self.numbers()?.last().copied().unwrap_or(0)))
     }
 
-    /// Whether there is a store. After an installed snapshot it has another name than the first.
+    /// Whether any store exists. Once a snapshot has been installed, the store is no longer at
+    /// `base`.
     pub fn exist(&self) -> io::Result<bool> {
         Ok(!self.numbers()?.is_empty())
     }
 
-    /// Makes the stores' names durable: the process may have died between the two
-    /// steps of [`Stores::place`].
+    /// Syncs the parent directory, because the process may have died between the rename and the
+    /// sync in [`Stores::place`].
     pub(crate) fn sync_names(&self) -> io::Result<()> {
         File::open(self.parent())?.sync_all()
     }
 
-    /// Removes what an earlier run has left: older stores, and copies that were being received or
-    /// sent.
+    /// Removes the leftovers of an earlier run: older stores, and snapshots that were being
+    /// received or sent.
     pub fn tidy(&self) -> io::Result<()> {
         let mut numbers = self.numbers()?;
         numbers.pop();
@@ -74,13 +75,13 @@ impl Stores {
         self.parent().join(INCOMING)
     }
 
-    /// The directory for copies that are being sent.
+    /// The directory for snapshots that are being sent.
     pub(crate) fn outgoing(&self) -> PathBuf {
         self.parent().join(OUTGOING)
     }
 
-    /// Makes a complete and durable copy the current store. The change is durable when this
-    /// returns.
+    /// Renames `copy`, which must be complete and durable, so that it becomes the current store.
+    /// The rename is durable when this returns.
     pub(crate) fn place(&self, copy: &Path) -> io::Result<PathBuf> {
         let next = self.numbers()?.last().map_or(0, |highest| highest + 1);
         let path = self.path(next);
@@ -125,7 +126,7 @@ impl Stores {
     }
 }
 
-/// The number in a store's name. Numbers that are written differently are ignored.
+/// Parses the number in a store's name. Non-canonical numbers, such as `010`, are ignored.
 fn number(name: &str, base: &str) -> Option<u64> {
     if name == base {
         return Some(0);
@@ -148,8 +149,8 @@ pub(crate) fn remove(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Removes a store. If its directory is a separate volume, the directory stays, with anything that
-/// the file system keeps there: a store consists of files only.
+/// Removes a store, which consists of regular files only. If the directory is a mount point, it
+/// stays, along with subdirectories such as `lost+found`.
 pub(super) fn remove_store(dir: &Path) -> io::Result<()> {
     let entries = match fs::read_dir(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),

@@ -1,7 +1,7 @@
 //! The node's counters and flags, which any thread can read.
 //!
-//! Reading them never waits and takes no lock, because admission, response headers and reads use
-//! them for each request.
+//! Reading them never waits and takes no lock, because admission control, response headers and
+//! reads use them for each request.
 
 use super::writing::Writing;
 use crate::types::ProposeError;
@@ -14,16 +14,16 @@ use std::{
     time::Instant,
 };
 
-/// Entries that may be committed but not applied before new proposals are refused. This is etcd's
-/// limit. Beyond it, an answer would come too late anyway.
+/// The maximum number of committed but unapplied entries. Above it, new proposals are refused,
+/// because their responses would come too late anyway. etcd has the same limit.
 pub(crate) const BACKLOG_MAX: u64 = 5_000;
 
-/// Proposals of this member that may be in flight. Without a quorum nothing is committed, so the
-/// limit for the backlog would not bound them.
+/// The maximum number of this member's proposals in flight. Without a quorum nothing is committed,
+/// so `BACKLOG_MAX` would not bound them.
 const IN_FLIGHT_MAX: usize = 65_536;
 
-/// Bytes of those proposals. With etcd's request limit of 1.5 MiB the count
-/// alone would allow 96 GiB.
+/// The maximum total size of the proposals in flight. With etcd's request limit of 1.5 MiB the
+/// count alone would allow 96 GiB.
 const IN_FLIGHT_BYTES_MAX: usize = 256 << 20;
 
 const RUNNING: u8 = 0;
@@ -34,7 +34,7 @@ const FAILED: u8 = 2;
 #[derive(Debug, Default)]
 pub(crate) struct NodeCounters {
     state: AtomicU8,
-    /// openraft's index plus one, so that 0 means none. The same for `applied`.
+    /// openraft's index plus one, so that 0 means none. `applied` uses the same encoding.
     committed: AtomicU64,
     applied: AtomicU64,
     term: AtomicU64,
@@ -43,7 +43,7 @@ pub(crate) struct NodeCounters {
     sole_leader: AtomicBool,
     /// See [`NodeCounters::set_confirmed`]; 0 for never.
     confirmed_us: AtomicU64,
-    /// How many callers have disabled `sole_leader`. Locked while that changes.
+    /// How many callers have disabled `sole_leader`. The lock is held while `sole_leader` changes.
     shared: Mutex<usize>,
     follows: AtomicBool,
     stalled: AtomicBool,
@@ -68,7 +68,7 @@ impl NodeCounters {
         }
     }
 
-    /// Whether too many committed entries wait to be applied.
+    /// Whether too many committed entries are waiting to be applied.
     pub(crate) fn has_backlog(&self) -> bool {
         self.committed().saturating_sub(self.applied()) > BACKLOG_MAX
     }
@@ -78,7 +78,7 @@ impl NodeCounters {
         self.state.load(Ordering::Acquire) == RUNNING
     }
 
-    /// Whether a fault has ended this node.
+    /// Whether a fault has stopped this node.
     pub(crate) fn has_failed(&self) -> bool {
         self.state.load(Ordering::Acquire) == FAILED
     }
@@ -102,7 +102,8 @@ impl NodeCounters {
         self.in_flight_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Counts proposals as answered. The code that takes a reply channel calls this.
+    /// Removes answered proposals from the in-flight counts. The code that takes a proposal's reply
+    /// channel calls this.
     pub(crate) fn remove_in_flight(&self, proposals: usize, bytes: usize) {
         self.in_flight.fetch_sub(proposals, Ordering::Relaxed);
         self.in_flight_bytes.fetch_sub(bytes, Ordering::Relaxed);
@@ -139,15 +140,15 @@ impl NodeCounters {
         self.term.store(term, Ordering::Relaxed);
     }
 
-    /// Whether this member leads and is the only one, learners included. It must have applied the
-    /// first entry of its term, and the membership that contains no other member. Then no other
-    /// member can have acknowledged anything that is not applied here.
+    /// Whether this member is the leader and the only member, learners included. It must have
+    /// applied both the first entry of its term and the single-member membership. In that state, no
+    /// other member can have acknowledged an entry that this member has not applied.
     pub(crate) fn is_sole_leader(&self) -> bool {
         self.sole_leader.load(Ordering::Acquire)
     }
 
-    /// Sets whether this member leads alone, unless that is disabled. Calls `also` with the result
-    /// under the same lock.
+    /// Sets whether this member is the sole leader; the flag stays false while `hold_off_sole` is
+    /// in effect. Calls `also` with the new value before releasing the lock.
     pub(crate) fn set_sole_leader(&self, sole: bool, also: impl FnOnce(bool)) {
         let shared = self.shared.lock();
         let sole = sole && *shared == 0;
@@ -155,8 +156,8 @@ impl NodeCounters {
         also(sole);
     }
 
-    /// Disables the shortcuts of a sole leader, before another member can take part. They stay
-    /// disabled until [`NodeCounters::allow_sole`] has been called as often as this.
+    /// Disables the shortcuts of a sole leader, before another member can take part. Calls nest:
+    /// the shortcuts stay disabled until each call is matched by [`NodeCounters::allow_sole`].
     pub(crate) fn hold_off_sole(&self, also: impl FnOnce(bool)) {
         let mut shared = self.shared.lock();
         *shared += 1;
@@ -164,25 +165,24 @@ impl NodeCounters {
         also(false);
     }
 
-    /// Reverses one call of `hold_off_sole`. `LeadershipTracker` decides from openraft's metrics
-    /// what comes next.
+    /// Undoes one call to `hold_off_sole`. `LeadershipTracker` then decides from openraft's metrics
+    /// whether to enable the shortcuts again.
     pub(crate) fn allow_sole(&self) {
         let mut shared = self.shared.lock();
         *shared = shared.saturating_sub(1);
     }
 
-    /// Whether another member leads, so that proposals have to be forwarded.
+    /// Whether another member is the leader, so that proposals have to be forwarded.
     pub(crate) fn follows(&self) -> bool {
         self.follows.load(Ordering::Relaxed)
     }
 
-    /// Sets whether another member leads.
+    /// Sets whether another member is the leader.
     pub(crate) fn set_follows(&self, follows: bool) {
         self.follows.store(follows, Ordering::Relaxed);
     }
 
-    /// Records that a quorum has answered messages that were sent at this time, in microseconds
-    /// (see `now_us`).
+    /// Records that a quorum has responded to messages sent at `at_us` (see `now_us`).
     pub(crate) fn set_confirmed(&self, at_us: u64) {
         self.confirmed_us.store(at_us, Ordering::Release);
     }
@@ -197,8 +197,8 @@ impl NodeCounters {
         &self.applying
     }
 
-    /// Records when the raft thread last ran, in microseconds as above. 0 means that it need not be
-    /// watched, because no other member could lead.
+    /// Records when the raft thread last ran (see `now_us`). 0 means that the thread need not be
+    /// monitored, because no other member could become the leader.
     pub(crate) fn set_turned(&self, at_us: u64) {
         self.turned_us.store(at_us, Ordering::Release);
     }
@@ -208,12 +208,12 @@ impl NodeCounters {
         self.turned_us.load(Ordering::Acquire)
     }
 
-    /// Whether the storage engine delays writes.
+    /// Whether the storage engine is stalling writes.
     pub(crate) fn is_stalled(&self) -> bool {
         self.stalled.load(Ordering::Relaxed)
     }
 
-    /// Sets whether the storage engine delays writes.
+    /// Sets whether the storage engine is stalling writes.
     pub(crate) fn set_stalled(&self, stalled: bool) {
         self.stalled.store(stalled, Ordering::Relaxed);
     }

@@ -13,12 +13,12 @@ pub(crate) struct FaultReporter {
 }
 
 impl FaultReporter {
-    /// Reports to `observer`, and stops `counters`.
+    /// Creates a reporter that notifies `observer` and marks `counters` as failed.
     pub(crate) fn new(counters: Arc<NodeCounters>, observer: Arc<dyn Observer>) -> Self {
         Self { counters, observer }
     }
 
-    /// The node's counters, which this stops.
+    /// The node's counters, which a fault marks as failed.
     pub(crate) fn counters(&self) -> &Arc<NodeCounters> {
         &self.counters
     }
@@ -41,8 +41,8 @@ impl FaultReporter {
     }
 }
 
-/// The log reports its fatal errors through this type, too, so that the process gets only one
-/// fault. Measurements are passed on.
+/// The log reports its fatal errors through this type, too, so that the process sees only the first
+/// fault. Measurements are forwarded to the wrapped observer.
 impl Observer for FaultReporter {
     fn log_synced(&self, took: std::time::Duration) {
         self.observer.log_synced(took);

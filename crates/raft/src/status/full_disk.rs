@@ -1,7 +1,8 @@
-//! Waits until a full disk has space for the state machine again.
+//! Blocks the state machine's writes while the disk is full.
 //!
 //! Nothing is lost meanwhile, because the log contains the entries. The storage engine resumes when
-//! there is space. If it does not, the process ends, because a restart certainly recovers it.
+//! there is space. If it does not resume, the process exits, because a restart always recovers the
+//! engine.
 
 use super::counters::NodeCounters;
 use std::{
@@ -14,8 +15,8 @@ use std::{
 };
 use sternpost_storage::Fault;
 
-/// How long to wait before a full disk is tried again. Reads go on meanwhile; proposals
-/// wait, and are refused once too many do.
+/// The retry interval on a full disk. Reads continue meanwhile. Proposals wait, and new ones are
+/// refused once too many are waiting.
 pub(crate) const FULL_DISK_RETRY: Duration = Duration::from_secs(1);
 
 /// Free space that is sufficient for a flush of all memtables.
@@ -28,9 +29,9 @@ const ENGINE_PATIENCE: Duration = Duration::from_secs(20);
 pub(crate) struct FullDisk {
     dir: PathBuf,
     counters: Arc<NodeCounters>,
-    /// Since when there has been enough space, although the engine still reports none.
+    /// When enough space became available, while the engine still reports a full disk.
     has_space_since: Option<Instant>,
-    /// When the last wait was. A wait much later is about another full disk.
+    /// The time of the last wait. A much later wait means that the disk has filled up again.
     waited: Option<Instant>,
 }
 
@@ -53,7 +54,8 @@ impl FullDisk {
         self.counters.is_running() && self.is_patient(free, Instant::now())
     }
 
-    /// Whether the disk may still be full, or the engine may still notice that it is not.
+    /// Whether to keep waiting: the disk is still full, or the engine still has time to notice the
+    /// free space.
     fn is_patient(&mut self, free: Option<u64>, now: Instant) -> bool {
         let again = 3 * FULL_DISK_RETRY;
         if self
@@ -76,7 +78,7 @@ impl FullDisk {
 pub(crate) fn free_bytes(dir: &Path) -> Option<u64> {
     let path = CString::new(dir.as_os_str().as_bytes()).ok()?;
     let mut stat = MaybeUninit::<libc::statvfs>::uninit();
-    // SAFETY: the path ends in a zero, and the call fills what it returns 0 for.
+    // SAFETY: the path is NUL-terminated, and `statvfs` initializes `stat` when it returns 0.
     let stat = unsafe {
         if libc::statvfs(path.as_ptr(), stat.as_mut_ptr()) != 0 {
             return None;

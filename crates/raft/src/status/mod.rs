@@ -1,8 +1,7 @@
-//! The node's current status, which any thread can read at any time: proposals in
-//! flight, committed and applied indexes, writes that a disk delays, faults, and the
-//! signal to stop.
+//! The node's current status, which any thread can read at any time: proposals in flight, committed
+//! and applied indexes, writes that are waiting for a disk, faults, and the stop signal.
 //!
-//! Threads use it to inform each other without waiting for each other.
+//! Threads share this information without blocking each other.
 
 mod counters;
 mod faults;

@@ -1,4 +1,4 @@
-//! The signal to stop that all tasks of a node receive.
+//! The stop signal that all tasks of a node receive.
 
 use tokio::sync::watch;
 

@@ -1,9 +1,9 @@
-//! Tracks since when a write is waiting for a disk, and why.
+//! Tracks how long a write has been waiting for a disk, and why.
 
 use parking_lot::Mutex;
 use std::time::Instant;
 
-/// Writes of one kind that are in progress. Writers report them here.
+/// Tracks the writes in progress of one kind (log or apply), as reported by their writers.
 #[derive(Debug, Default)]
 pub(crate) struct Writing(Mutex<Option<Wait>>);
 
@@ -11,7 +11,7 @@ pub(crate) struct Writing(Mutex<Option<Wait>>);
 #[derive(Clone, Debug)]
 pub(crate) struct Wait {
     pub(crate) since: Instant,
-    /// The error of the file system, if there is no space.
+    /// The file system error, if the disk is full.
     pub(crate) full: Option<String>,
 }
 
@@ -25,12 +25,12 @@ impl Wait {
 }
 
 impl Writing {
-    /// Records that there is something to write.
+    /// Records that a write is pending.
     pub(crate) fn begin(&self) {
         self.0.lock().get_or_insert_with(Wait::new);
     }
 
-    /// Records that it is written. If there is `more`, the wait for that begins now.
+    /// Records that the write has finished. If `more` is pending, its wait starts now.
     pub(crate) fn done(&self, more: bool) {
         *self.0.lock() = more.then(Wait::new);
     }

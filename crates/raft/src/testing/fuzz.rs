@@ -13,11 +13,11 @@ use crate::{
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, io, sync::Arc};
 
-/// The size of the files made here.
+/// The size of the files that the fuzzer creates.
 const FILE_BYTES: u64 = 512;
 
 /// Opens arbitrary bytes as a log: as whole files, as the data after an intact header, and as
-/// records with correct checksums, so that all decoders are reached. None of them may panic.
+/// records with correct checksums, so that all decoders are reached. No decoder may panic.
 pub fn fuzz_log_records(data: &[u8]) {
     let files = Memory::default();
     let at = data.first().map_or(0, |byte| usize::from(*byte));

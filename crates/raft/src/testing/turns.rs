@@ -30,9 +30,9 @@ pub struct Ground {
     pub files: Arc<dyn Files>,
     /// The size of the log's segments.
     pub segment_bytes: u64,
-    /// The state machine, as it was found.
+    /// The state machine, in the state that the node starts from.
     pub machine: StateMachine,
-    /// Entries that must be purgeable before a purge is requested.
+    /// The minimum number of purgeable entries before a purge is requested.
     pub purge_entries_min: u64,
 }
 
@@ -47,9 +47,9 @@ pub struct Parts {
     pub apply: ApplyTurns,
     /// The housekeeper.
     pub housekeeper: HousekeeperTurns,
-    /// Becomes the node.
+    /// Resolves to the node once it is open.
     pub opening: Opening,
-    /// Stops the node in an orderly way.
+    /// Stops the node gracefully.
     pub stop: Stop,
 }
 
@@ -101,7 +101,7 @@ pub fn open(options: NodeOptions, ground: Ground) -> Result<Parts, OpenError> {
 pub struct LogTurns(LogStore);
 
 impl LogTurns {
-    /// Writes and syncs what is queued; false once the log has ended.
+    /// Writes and syncs the queued records; false once the log has stopped.
     pub fn turn(&self) -> bool {
         self.0.turn()
     }
@@ -116,7 +116,7 @@ impl LogTurns {
 pub struct ApplyTurns(ApplyLoop);
 
 impl ApplyTurns {
-    /// Applies what is ready; false once the worker has ended.
+    /// Runs the queued apply jobs; false once the worker has stopped.
     pub fn turn(&mut self) -> bool {
         self.0.turn()
     }
@@ -157,14 +157,14 @@ impl Opening {
     }
 }
 
-/// Stops a node in an orderly way. If this is dropped, only the raft task ends.
+/// Stops a node gracefully. If this is dropped, only the raft task ends.
 pub struct Stop {
     stop: watch::Sender<bool>,
     context: Context,
 }
 
 impl Stop {
-    /// Asks the raft task to end. The other parts must continue to run meanwhile.
+    /// Asks the raft task to exit. The other parts must continue to run meanwhile.
     pub fn begin(&self) {
         self.stop.send_replace(true);
     }

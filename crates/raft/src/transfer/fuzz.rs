@@ -12,8 +12,8 @@ use sternpost_proto::internal::{SnapshotUpload, snapshot_upload::Part};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 
-/// The data contains messages, each after its length in two bytes: an offer, then pieces of files.
-/// The receiver must write nothing outside its directory.
+/// The input is a sequence of messages, each with a two-byte length prefix: an offer, then file
+/// chunks. The receiver must write nothing outside its directory.
 pub fn fuzz_snapshot_stream(data: &[u8]) {
     let mut rest = data;
     let mut next = || {

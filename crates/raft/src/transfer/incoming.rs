@@ -1,5 +1,5 @@
 //! The receiver's files. They are kept if the transfer is interrupted, and verified as a whole
-//! before they are used. The functions block.
+//! before they are used. All functions here are blocking.
 
 use crate::{
     state::{ReceivedSnapshot, Slot, stores},
@@ -15,10 +15,10 @@ use sternpost_proto::internal::{self as pb, SnapshotProgress, snapshot_progress:
 use sternpost_storage::{SnapshotFile, StoreSummary, failpoint, snapshot};
 use tokio::sync::mpsc;
 
-/// The maximum size of a piece.
+/// The maximum size of a file chunk.
 const CHUNK_BYTES_MAX: usize = 1 << 20;
 
-/// The sender is notified each time that this much has been received or verified.
+/// The sender is notified each time this much has been received or verified.
 const WORKING_BYTES: u64 = 1 << 20;
 
 /// Free space that must remain on the disk after the transfer.
@@ -57,11 +57,11 @@ impl Working {
 struct Received {
     bytes: u64,
     crc: u32,
-    /// Complete, verified and durable.
+    /// The file is complete, verified and durable.
     complete: bool,
 }
 
-/// A state that is being received.
+/// A snapshot that is being received.
 pub(super) struct IncomingState {
     dir: PathBuf,
     slot: Slot,
@@ -73,7 +73,7 @@ pub(super) struct IncomingState {
 }
 
 impl IncomingState {
-    /// Continues an earlier transfer of the same files, which may have left some of them in `dir`.
+    /// Starts a transfer, resuming from any of these files that an earlier transfer left in `dir`.
     /// Removes everything else there.
     pub(super) fn open(
         dir: PathBuf,
@@ -116,13 +116,13 @@ impl IncomingState {
         match free_bytes(&self.dir) {
             Some(free) if free < wanted => Err(io::Error::new(
                 io::ErrorKind::StorageFull,
-                format!("the copy needs {wanted} bytes, the disk has {free} left"),
+                format!("the snapshot needs {wanted} bytes, but the disk has {free} left"),
             )),
             _ => Ok(()),
         }
     }
 
-    /// The parts of the files that are there already.
+    /// The parts of the files that have already been received.
     pub(super) fn parts(&self) -> Vec<pb::SnapshotPart> {
         let received = self.received.iter().enumerate();
         received
@@ -135,18 +135,18 @@ impl IncomingState {
             .collect()
     }
 
-    /// Writes a piece.
+    /// Writes a file chunk.
     pub(super) fn write(&mut self, chunk: &pb::SnapshotChunk) -> io::Result<()> {
         failpoint!("snapBeforeReceive", io::Error::other);
         let number = chunk.file as usize;
         let (Some(file), Some(received)) = (self.files.get(number), self.received.get_mut(number))
         else {
-            return Err(invalid("a piece of a file that was not announced"));
+            return Err(invalid("received a chunk of a file that was not announced"));
         };
         let path = self.dir.join(&file.name);
         if received.complete || chunk.data.len() > CHUNK_BYTES_MAX {
             return Err(invalid(format!(
-                "{}: a piece too many, or too large",
+                "{}: the file is already complete, or the chunk is too large",
                 file.name
             )));
         }
@@ -164,7 +164,7 @@ impl IncomingState {
         let end = chunk.offset.checked_add(chunk.data.len() as u64);
         if chunk.offset != received.bytes || end.is_none_or(|end| end > file.bytes) {
             return Err(invalid(format!(
-                "{}: a piece that does not follow",
+                "{}: the chunk does not follow the previous one, or exceeds the file size",
                 file.name
             )));
         }
@@ -197,7 +197,7 @@ impl IncomingState {
     /// Verifies that all files are complete, and that they contain the announced state.
     pub(super) fn finish(mut self, state: StoreSummary) -> io::Result<ReceivedSnapshot> {
         if !self.received.iter().all(|received| received.complete) {
-            return Err(invalid("the end came before all files"));
+            return Err(invalid("the transfer ended before all files were complete"));
         }
         failpoint!("snapBeforeVerify", io::Error::other);
         let crcs = self.received.iter().map(|received| received.crc);
@@ -213,8 +213,7 @@ impl IncomingState {
     }
 }
 
-/// The files that an interrupted transfer of the same state has left. Removes
-/// everything else.
+/// The files that an interrupted transfer of the same state left behind. Removes everything else.
 fn leftovers(dir: &Path, files: &[SnapshotFile]) -> io::Result<BTreeMap<String, PathBuf>> {
     let wanted: BTreeMap<&str, u64> = files
         .iter()

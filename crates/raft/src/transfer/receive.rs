@@ -25,14 +25,14 @@ use sternpost_proto::internal::{
 use sternpost_storage::{LogMark, SnapshotFile, StoreSummary, snapshot};
 use tokio::sync::mpsc;
 
-/// Pieces between the wire and the thread that writes them.
+/// The maximum number of file chunks queued between the network and the thread that writes them.
 const PIECES_MAX: usize = 4;
 
-/// Progress messages to the sender that may wait.
+/// The maximum number of queued progress messages to the sender.
 const STEPS_MAX: usize = 16;
 
-/// How long the sender may be silent. It may have to read a large file up to the point that the
-/// receiver already has.
+/// How long the sender may be silent. To resume a large file, the sender must first checksum the
+/// part that the receiver already has.
 const SILENCE_MAX: Duration = Duration::from_secs(300);
 
 /// Progress messages to the sender. An error says why the transfer has failed.
@@ -55,15 +55,17 @@ impl Announced {
         let vote = offer.vote.as_ref().map(codec::vote_from_message);
         let vote = vote
             .filter(|vote| vote.committed && vote.leader_id.voted_for == from)
-            .ok_or("it does not come from a leader")?;
-        let last = offer.last.ok_or("it does not name its last entry")?;
+            .ok_or("the snapshot does not come from a leader")?;
+        let last = offer
+            .last
+            .ok_or("the snapshot offer does not name its last entry")?;
         let membership = pb::StoredMembership::decode(offer.membership.clone())
             .map_err(io::Error::from)
             .and_then(codec::stored_membership_from_message)
             .map_err(|error| error.to_string())?;
         let last_id = codec::log_id_from_message(&last);
         if last.term > vote.leader_id.term || membership.log_id().is_none_or(|id| id > last_id) {
-            return Err("it goes further than its leader's log".into());
+            return Err("the snapshot goes further than its leader's log".into());
         }
         let files: Vec<_> = offer.files.into_iter().map(file).collect();
         snapshot::check_files(&files)?;
@@ -101,7 +103,7 @@ fn file(message: pb::SnapshotFile) -> SnapshotFile {
     }
 }
 
-/// Receives a snapshot for one call.
+/// Handles one snapshot RPC.
 pub(crate) struct Receiver {
     pub(crate) raft: Raft,
     pub(crate) snapshots: Arc<Snapshots>,
@@ -134,8 +136,9 @@ impl Receiver {
         stream::select(steps, work.into_stream()).boxed()
     }
 
-    /// Returns this member's vote. If it is not newer than the leader's own, the leader concludes
-    /// that this member holds the whole state durably, and counts it for a quorum.
+    /// Returns this member's vote. If that vote is not newer than the leader's, the leader
+    /// concludes that this member holds the whole snapshot durably, and counts the member toward a
+    /// quorum.
     async fn run<S, E>(
         mut self,
         mut uploads: S,
@@ -146,7 +149,7 @@ impl Receiver {
         E: fmt::Display,
     {
         let Some(Part::Offer(offer)) = next(&mut uploads).await? else {
-            return Err("it does not begin with an offer".into());
+            return Err("the snapshot stream does not begin with an offer".into());
         };
         let announced = Announced::read(offer, self.from)?;
         let vote = self.take(&announced, &mut uploads, progress).await?;
@@ -203,8 +206,8 @@ impl Receiver {
         Ok(response.vote)
     }
 
-    /// Returns this member's vote if the snapshot is not needed: its sender does not lead any more,
-    /// or this member has committed all of its entries.
+    /// Returns this member's vote if the snapshot is not needed: the sender is no longer the
+    /// leader, or this member has already committed all entries in the snapshot.
     async fn refusal(&self, announced: &Announced) -> Result<Option<Vote>, String> {
         let own = self
             .raft
@@ -237,7 +240,7 @@ where
     }
 }
 
-/// Writes the received pieces, on a blocking thread.
+/// Writes the received chunks, on a blocking thread.
 struct Writing {
     snapshots: Arc<Snapshots>,
     announced: Announced,
@@ -252,13 +255,13 @@ impl Writing {
         E: fmt::Display,
     {
         let (pieces, taken) = mpsc::channel(PIECES_MAX);
-        // The thread ends once no more pieces can arrive.
+        // The thread exits once the channel of chunks is closed.
         let written = tokio::task::spawn_blocking(move || self.write(taken));
         let feed = async {
             loop {
                 let part = tokio::select! {
                     biased;
-                    // The thread has ended, and its result contains the reason.
+                    // The thread has exited, and its result contains the reason.
                     () = pieces.closed() => return Ok(()),
                     part = next(uploads) => part?,
                 };
@@ -302,7 +305,9 @@ fn fill(
         match pieces.blocking_recv() {
             Some(Part::Chunk(chunk)) => incoming.write(&chunk)?,
             Some(Part::End(_)) => return incoming.finish(state),
-            Some(Part::Offer(_)) => return Err(io::Error::other("a second offer")),
+            Some(Part::Offer(_)) => {
+                return Err(io::Error::other("received a second snapshot offer"));
+            }
             None => return Err(io::ErrorKind::UnexpectedEof.into()),
         }
     }

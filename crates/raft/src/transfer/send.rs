@@ -16,7 +16,7 @@ use tokio::{
     task::JoinHandle,
 };
 
-/// Pieces between the thread that reads them and the wire.
+/// The maximum number of file chunks queued between the thread that reads them and the network.
 const PIECES_MAX: usize = 4;
 
 /// How long the receiver may take to answer the call.
@@ -31,11 +31,11 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// Why a snapshot was not installed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SendError {
-    /// The transfer failed. The next one continues where it ended.
+    /// The transfer failed. The next transfer resumes where this one stopped.
     #[error("{0}")]
     Failed(String),
-    /// All files were sent, but the log was purged meanwhile because of many writes. The next
-    /// transfer sends only the changes, and should follow at once.
+    /// All files were sent, but heavy writes caused the log after the snapshot to be purged
+    /// meanwhile. The next transfer sends only the changes, and should follow at once.
     #[error("{0}")]
     Outrun(String),
 }
@@ -46,8 +46,8 @@ impl From<String> for SendError {
     }
 }
 
-/// Sends the snapshot over the call that `exchange` makes. Returns the receiver's vote once it has
-/// installed the snapshot or does not need it.
+/// Sends the snapshot over the call that `exchange` makes. Returns the receiver's vote once the
+/// receiver has installed the snapshot or does not need it.
 pub(crate) async fn send<F, S, E>(
     own: OwnState,
     vote: pb::Vote,
@@ -72,14 +72,15 @@ where
         have: having,
         outrun: own.outrun(),
     };
-    // The thread ends once the receiver takes no more pieces.
+    // The thread exits once the receiver stops accepting chunks.
     let mut upload = tokio::task::spawn_blocking(move || upload.run());
     let outcome = tokio::select! {
         biased;
         failure = failed(&mut upload) => Err(failure),
         outcome = follow(&mut steps, have) => outcome.map_err(SendError::from),
     };
-    // Until here, the log after the snapshot is kept. Dropping both also ends the upload.
+    // Dropping `own` releases the pin on the log after the snapshot. Dropping both values also ends
+    // the upload.
     drop((own, steps));
     if let Err(SendError::Failed(_)) = outcome {
         tokio::time::sleep(RETRY_PAUSE).await;
@@ -123,7 +124,9 @@ where
                 // If the upload has ended, it reports the reason.
                 let _ = have.send(parts.parts);
             }
-            Some(Step::Done(done)) => return done.vote.ok_or_else(|| "no vote came".into()),
+            Some(Step::Done(done)) => {
+                return done.vote.ok_or_else(|| "the response has no vote".into());
+            }
             Some(Step::Working(_)) | None => {}
         }
     }

@@ -1,5 +1,5 @@
-//! The sender's files: copies the store, and streams the parts that the receiver lacks. The
-//! functions block, and limit the rate to protect the leader's own writes.
+//! The sender's file I/O: copies the store, and streams the parts that the receiver lacks. The
+//! functions are blocking, and are rate-limited to protect the leader's own writes.
 
 use crate::state::{LogPurgedFlag, Snapshots, stores};
 use std::{
@@ -15,19 +15,20 @@ use sternpost_proto::internal::{
 use sternpost_storage::{Checkpoint, failpoint, snapshot};
 use tokio::sync::{mpsc, oneshot};
 
-/// Bytes in one piece: small enough not to delay other messages for long, large enough to cost
-/// little.
+/// The size of a file chunk: small enough not to delay other messages for long, and large enough to
+/// keep the overhead low.
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// Bytes that are sent at full speed. That takes a few seconds at most, and most stores are smaller.
+/// The number of bytes that are sent before the rate limit applies. Sending them takes a few
+/// seconds at most, and most stores are smaller.
 const BURST_BYTES: u64 = 512 << 20;
 
-/// The rate of the rest, for the disk and the network. A store of 8 GiB takes 80 seconds, and the
-/// leader's own writes are hardly affected.
+/// The rate limit after `BURST_BYTES`, which protects the disk and the network. A store of 8 GiB
+/// takes 80 seconds, and the leader's own writes are hardly affected.
 const BYTES_PER_SEC: u64 = 96 << 20;
 
-/// Why the receiver does not install a snapshot that was sent completely.
-const OUTRUN: &str = "the log after it has been purged; the changes since then are sent next";
+/// The error message for a snapshot that was sent completely but must not be installed.
+const OUTRUN: &str = "the log after the snapshot was purged; sending a newer snapshot next";
 
 /// Sends the files of a store.
 pub(super) struct Upload {
@@ -53,12 +54,12 @@ impl Drop for Copied {
 }
 
 fn gone<T>(_: T) -> io::Error {
-    io::Error::new(io::ErrorKind::BrokenPipe, "the transfer has been given up")
+    io::Error::new(io::ErrorKind::BrokenPipe, "the transfer was aborted")
 }
 
 impl Upload {
-    /// Copies the store and sends its files. Blocks. Ends early if the receiver takes no more
-    /// pieces.
+    /// Copies the store and sends its files. This call blocks, and returns early if the receiver
+    /// stops accepting chunks.
     ///
     /// If the log after the snapshot has been purged, the receiver does not install the snapshot,
     /// because it would need another one at once. It keeps the files instead, most of which are
@@ -127,7 +128,7 @@ fn offer(vote: pb::Vote, checkpoint: &Checkpoint) -> pb::SnapshotOffer {
     }
 }
 
-/// Sends the pieces of files, at a limited rate.
+/// Sends file chunks at a limited rate.
 struct Pieces {
     uploads: mpsc::Sender<SnapshotUpload>,
     begun: Instant,
@@ -135,7 +136,7 @@ struct Pieces {
 }
 
 impl Pieces {
-    /// Sends what the receiver lacks of one file.
+    /// Sends the part of one file that the receiver lacks.
     fn file(&mut self, number: u32, path: &Path, have: Option<&SnapshotPart>) -> io::Result<()> {
         let (mut offset, mut crc) = match have {
             Some(part) if is_ours(path, part)? => (part.bytes, part.crc32c),

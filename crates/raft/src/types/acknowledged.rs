@@ -11,18 +11,18 @@ use sternpost_proto::internal as pb;
 /// that time.
 ///
 /// Values are ordered by term first. Only the leader of a newer term may remove entries from a log,
-/// and a member saves that term before it removes them. So if a log compares less than the value
-/// that its member has acknowledged, the log is an older copy or has lost entries.
+/// and a member saves that term before it removes them. So if a log's value is lower than the one
+/// its member has acknowledged, the log is a stale copy or has lost entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Acknowledged {
     /// The term.
     pub term: u64,
-    /// The entry.
+    /// The last durable entry.
     pub last: Option<LogId>,
 }
 
 impl Acknowledged {
-    /// Converts it to a message.
+    /// Converts this value to a protobuf message.
     pub(crate) fn to_message(self) -> pb::Acknowledged {
         pb::Acknowledged {
             term: self.term,
@@ -30,7 +30,7 @@ impl Acknowledged {
         }
     }
 
-    /// Converts it from a message.
+    /// Converts a protobuf message to this type.
     pub(crate) fn from_message(message: &pb::Acknowledged) -> Self {
         Self {
             term: message.term,

@@ -83,7 +83,7 @@ pub fn membership_from_message(message: internal::Membership) -> io::Result<Memb
     Membership::new(configs, nodes).map_err(|error| invalid(format!("membership: {error}")))
 }
 
-/// Converts a membership, with the entry that set it, to a message.
+/// Converts a membership and the log ID of its entry to a message.
 pub fn stored_membership_to_message(stored: &StoredMembership) -> internal::StoredMembership {
     internal::StoredMembership {
         log_id: stored.log_id().as_ref().map(log_id_to_message),
@@ -91,7 +91,7 @@ pub fn stored_membership_to_message(stored: &StoredMembership) -> internal::Stor
     }
 }
 
-/// Converts a message to a membership with the entry that set it.
+/// Converts a message to a membership and the log ID of its entry.
 pub fn stored_membership_from_message(
     message: internal::StoredMembership,
 ) -> io::Result<StoredMembership> {

@@ -1,4 +1,4 @@
-//! Errors of proposals, reads, membership changes, leadership transfers and the start of a node.
+//! Errors of proposals, reads, membership changes, leadership transfers and node startup.
 
 use sternpost_storage::{Fault, Rejection};
 use thiserror::Error;
@@ -10,11 +10,12 @@ pub enum ProposeError {
     /// same rejection.
     #[error(transparent)]
     Rejected(#[from] Rejection),
-    /// No leader accepted the proposal before the caller stopped waiting. It can be retried.
+    /// No leader accepted the proposal before the caller stopped waiting. The proposal can be
+    /// retried.
     #[error("no leader")]
     NoLeader,
-    /// Too many committed entries wait to be applied, or too many proposals are in flight. The
-    /// proposal was not accepted.
+    /// Too many committed entries are waiting to be applied, or too many proposals are in flight.
+    /// The proposal was not accepted.
     #[error("too many requests")]
     Overloaded,
     /// The node is stopping. The proposal was not accepted.
@@ -100,7 +101,7 @@ pub enum TransferError {
     Stopped,
 }
 
-/// Why a node can't start. Each text names the flag or file and what to do.
+/// Why a node can't start. Each message names the flag or file and says what to do.
 #[derive(Debug, Error)]
 pub enum OpenError {
     /// The log can't be read or written.
@@ -120,7 +121,7 @@ pub enum OpenError {
     Io {
         /// The file or directory.
         path: String,
-        /// The error of the operating system.
+        /// The operating system error.
         source: std::io::Error,
     },
 }

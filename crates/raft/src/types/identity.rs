@@ -1,9 +1,9 @@
-//! The IDs of a member, and how it starts for the first time.
+//! A member's identity, and how the member is bootstrapped on its first start.
 
 use sternpost_proto::internal::Node;
 
-/// The IDs of this member and its cluster. They are written into the log when it is created, and
-/// checked at each later start.
+/// The IDs of this member and its cluster. They are written when the log is created, and checked at
+/// each later start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// The member ID as etcd computes it.
@@ -12,7 +12,7 @@ pub struct Identity {
     pub cluster_id: u64,
 }
 
-/// How to start without a log. Ignored if there is one.
+/// How to start a member that has no log yet. Ignored if a log exists.
 #[derive(Clone, Debug)]
 pub enum Bootstrap {
     /// Bootstrap a new cluster of these members. All of them must start with the same list.

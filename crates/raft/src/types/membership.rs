@@ -4,13 +4,12 @@ use super::raft::{Membership, StoredMembership};
 use std::collections::BTreeSet;
 use sternpost_storage::{MemberId, ReadHandle};
 
-/// Whether the cluster has removed a member for good, according to the applied state.
+/// Whether a member has been permanently removed from the cluster, according to the applied state.
 pub(crate) fn is_removed(reads: &ReadHandle, member: u64) -> bool {
     reads.view().is_removed_member(MemberId(member))
 }
 
-/// The voters at the end of a joint configuration; `None` if the configuration is not
-/// joint.
+/// The target voters of a joint configuration; `None` if the configuration is not joint.
 pub(crate) fn joint_target(membership: &StoredMembership) -> Option<BTreeSet<u64>> {
     match membership.membership().get_joint_config().as_slice() {
         [_, .., target] => Some(target.clone()),
@@ -35,7 +34,7 @@ pub(crate) fn is_only_member(membership: &StoredMembership, member: u64) -> bool
 }
 
 /// Whether `member` is a learner that has no vote until an operator promotes it. A member that
-/// joins as a voter is not counted, even before it votes.
+/// joins as a voter doesn't count as a learner, even while it is still catching up.
 pub(crate) fn is_learner(membership: &StoredMembership, member: u64) -> bool {
     let membership = membership.membership();
     let joining = membership

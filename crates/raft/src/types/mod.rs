@@ -1,7 +1,8 @@
-//! Values that all other modules use: log entries and the commands in them, member
-//! identities, leadership and errors. Nothing here starts a task or waits.
+//! Values that all other modules use: log entries and their commands, member identities, leadership
+//! and errors. Nothing here starts a task or waits.
 //!
-//! `raft` names openraft's types, `codec` maps them to our own messages.
+//! `raft` defines aliases for openraft's types, and `codec` maps those types to our protobuf
+//! messages.
 
 mod acknowledged;
 pub mod codec;

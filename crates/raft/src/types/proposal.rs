@@ -19,10 +19,9 @@ use sternpost_proto::{
 pub struct Data(pub Arc<Proposal>);
 
 impl Data {
-    /// Creates a proposal of this member. The command is encoded into a new allocation and decoded
-    /// from it, so that the proposal does not keep the buffers of the request in memory. Fails if
-    /// the command is nested more deeply than decoding allows: no member could read it from the
-    /// log.
+    /// Creates a local proposal. The command is encoded into a new allocation and decoded from that
+    /// copy, so that the proposal does not keep the buffers of the request in memory. Fails if the
+    /// command is nested more deeply than decoding allows: no member could read it from the log.
     pub fn propose(command: &Command, reply: Option<Reply>) -> Result<Self, DecodeError> {
         let encoded = Bytes::from(encode_command(command));
         let own = Command::decode(encoded.clone())?;
@@ -33,8 +32,9 @@ impl Data {
         })))
     }
 
-    /// Reads a proposal that a follower has sent to the leader of `term`. `None` if it is not a
-    /// command, or not fenced to that term.
+    /// Decodes a proposal that a follower has forwarded to the leader of `term`. `None` if the
+    /// bytes are not a command, or the command is not fenced to that term (`proposed_in_term` in
+    /// its header).
     pub(crate) fn forwarded(encoded: Bytes, term: u64) -> Option<Self> {
         let data = Self::from_encoded(encoded);
         let header = data.command().ok()?.header.as_ref()?;
@@ -88,7 +88,7 @@ pub struct Proposal {
 }
 
 impl Proposal {
-    /// The encoded command, as the log contains it.
+    /// The encoded command, as stored in the log.
     pub fn encoded(&self) -> &Bytes {
         &self.encoded
     }

@@ -1,5 +1,5 @@
-//! The openraft type config: one leader per term, members by etcd's IDs,
-//! proposals shared by reference.
+//! The openraft type config: one leader per term, etcd's member IDs as node IDs, and
+//! reference-counted proposals.
 //!
 //! openraft's types are never encoded directly. `codec` converts them to the messages of
 //! `proto/internal`, for the disk and for the network.
@@ -54,7 +54,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// The message for the member `id`.
+    /// Converts this node to a message with the member ID `id`.
     pub fn to_message(&self, id: u64) -> internal::Node {
         internal::Node {
             id,

@@ -7,8 +7,8 @@ use tokio::sync::oneshot;
 /// The reply channel for a proposal that was made on this member. It is never encoded.
 #[derive(Debug)]
 pub struct Reply {
-    /// The number of the request thread. Outcomes are sent to it in batches.
+    /// The number of the request thread. Outcomes are sent to that thread in batches.
     pub thread: usize,
-    /// Receives the outcome on that thread.
+    /// Delivers the outcome to the request on that thread.
     pub sender: oneshot::Sender<Result<Applied, ProposeError>>,
 }

@@ -6,12 +6,12 @@ use openraft::storage::IOFlushed;
 use std::io;
 use tokio::sync::oneshot;
 
-/// The largest append that its caller may write itself: a few entries, whose write costs little
+/// The largest append that the caller may write inline: a few entries, whose write costs little
 /// more than the fdatasync.
 const SMALL_OPS_MAX: usize = 4;
 const SMALL_BYTES_MAX: usize = 64 << 10;
 
-/// Buffers above this are not kept for the next write.
+/// Buffers with a larger capacity are freed instead of being reused for the next write.
 const BUFFER_KEPT_MAX: usize = 4 << 20;
 
 /// Records that were queued since the last write.
@@ -23,11 +23,11 @@ pub struct Batch {
     pub ops: Vec<(Op, u32)>,
     /// Callbacks for the appended entries.
     pub callbacks: Vec<IOFlushed<TypeConfig>>,
-    /// Callers that wait for a vote.
+    /// Callers that are waiting for a vote to become durable.
     pub votes: Vec<oneshot::Sender<io::Result<()>>>,
     /// The batch contains a record that must be durable soon.
     pub sync: bool,
-    /// The number of the last record.
+    /// The sequence number of the last record.
     pub last: u64,
 }
 
@@ -60,9 +60,9 @@ impl Batch {
         self.sync = false;
     }
 
-    /// Reports the result to all that wait. A notification for one append covers the older ones, so
-    /// only the newest of them is sent. Other callbacks are independent of each other, and all are
-    /// called.
+    /// Reports the result to all waiters. An `IOFlushed::Notify` callback also covers the earlier
+    /// appends, so on success only the newest one is called. All other callbacks are independent,
+    /// and each is called.
     pub fn finish(&mut self, result: Result<(), &str>) {
         let answer = || result.map_err(|text| io::Error::other(text.to_string()));
         let notifies = |callback: &IOFlushed<_>| matches!(callback, IOFlushed::Notify(_));
@@ -73,7 +73,7 @@ impl Batch {
             }
         }
         for vote in self.votes.drain(..) {
-            // A caller that went away needs no answer.
+            // The caller may have stopped waiting.
             let _ = vote.send(answer());
         }
     }

@@ -1,8 +1,8 @@
 //! Inspects the log's directory before anything is opened.
 //!
 //! The directory may be a separate volume, which contains `lost+found` or `.snapshot` from the
-//! start, and operators may keep files there. None of that is a log. Only entries in one of our
-//! logs prove that this member has taken part in its cluster.
+//! start, and operators may keep files there. None of that is a log. Only entries in a Sternpost
+//! log prove that this member has taken part in its cluster.
 
 use super::{
     files::Directory,
@@ -11,16 +11,16 @@ use super::{
 };
 use std::{fs, io, path::Path};
 
-/// The maximum number of other names that are reported.
+/// The maximum number of unrelated file names to report.
 const OTHERS_MAX: usize = 10;
 
 /// The contents of the log's directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Contents {
-    /// There is a log, even if its very first start was interrupted.
+    /// A log exists, even if the start that created it was interrupted.
     pub has_log: bool,
-    /// The log contains more than the entry that bootstraps a cluster. Without more, the member may
-    /// have lost its data, and must ask the others whether it has run before.
+    /// The log contains more than the entry that bootstraps a cluster. Otherwise the member may
+    /// have lost its data, and must ask its peers whether it has run before.
     pub has_entries: bool,
     /// The names of a few other files and directories, which the log does not touch.
     pub others: Vec<String>,
@@ -51,8 +51,7 @@ impl Contents {
             has_entries: match sequences.as_slice() {
                 [] => false,
                 [1] => recover::has_entries(&Directory::open(dir, true)?),
-                // Another segment follows the first one, or replaces it, only once the first one is
-                // full.
+                // Any segment other than the first exists only after the first one has filled up.
                 _ => true,
             },
             others,
@@ -60,7 +59,7 @@ impl Contents {
     }
 }
 
-/// Whether a file belongs to the log without being a segment.
+/// Whether a file is one of the log's auxiliary files: the spare segment or a purge note.
 fn is_beside_segments(name: &str) -> bool {
     name == SPARE || segment::noted_purge(name).is_some()
 }

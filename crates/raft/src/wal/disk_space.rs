@@ -1,9 +1,9 @@
 //! Disk space for the log: prepares the next segment, removes purged segments, and handles a full
 //! disk.
 //!
-//! A purge must work without free space. Its record may be queued behind records that have none, so
-//! the segments are removed before the record is written. Until then, the name of a file records
-//! the purge.
+//! A purge must work without free space. The purge record may be queued behind records that are
+//! waiting for space, so the segments are removed before the purge record is written. Until it is
+//! written, a file name records the purge.
 
 use super::{
     segment::{self, SPARE},
@@ -13,14 +13,14 @@ use crate::{status::FULL_DISK_RETRY, types::LogId};
 use std::{io, sync::Arc, time::Instant};
 use sternpost_storage::failpoint;
 
-/// The size of new segments while large values are written. The creation of a segment takes several
-/// commits of the file system's journal, which delay all other writes. With the normal size, this
+/// The size of new segments under heavy write load (large values). Creating a segment takes several
+/// file system journal commits, which delay all other writes. With the normal segment size, that
 /// would happen ten times a second.
 const LOADED_SEGMENT_BYTES: u64 = 64 << 20;
 
 impl Writer {
-    /// Whether to prepare the next segment now. In the first half of a segment, a purge may still
-    /// free an old one, and reusing that is cheaper than creating a new one.
+    /// Whether to prepare the next segment now. While the active segment is less than half full, a
+    /// purge may still free an old segment, which is cheaper to reuse than creating a new one.
     pub(super) fn wants_spare(&self) -> bool {
         self.spare.is_none() && self.active.room() < self.segment_bytes / 2
     }
@@ -55,7 +55,7 @@ impl Writer {
                         "raft log: can't create the next segment; trying again each second"
                     );
                 }
-                // The incomplete file takes space from others.
+                // Free the space that the incomplete file takes.
                 let _ = files.remove(SPARE);
                 self.spare_retry = Some(Instant::now() + FULL_DISK_RETRY);
                 Err(error)
@@ -79,7 +79,8 @@ impl Writer {
             && inner.index.removable(purged.index) > 0
         {
             drop(inner);
-            // The purge record may have just been written, and must be durable first.
+            // The purge record may have only just been written, and must be durable before segments
+            // are removed.
             self.sync()?;
             return self.give_back(purged.index);
         }
@@ -97,14 +98,14 @@ impl Writer {
         Err(Halt::Closed)
     }
 
-    /// Removes the segments up to `upto`, although the purge record waits for disk space behind
-    /// other records. A rename takes no space, so the name of the oldest segment's file records the
-    /// purge until the record is durable.
+    /// Removes the segments up to `upto` while the purge record is still queued behind records that
+    /// are waiting for disk space. A rename needs no space, so the oldest segment file is renamed
+    /// to record the purge until the purge record is durable.
     fn purge_without_record(&mut self, upto: LogId) -> Result<(), Halt> {
         let files = self.shared.files.clone();
         if self.shared.stored_id(upto.index) != Some(upto) {
-            // The purge belongs to an installed snapshot, and the files contain another history.
-            // They only match after the queued records before the purge.
+            // This purge follows a snapshot install, and the files still contain a different
+            // history. They will match only once the records queued ahead of the purge are written.
             return Ok(());
         }
         let mut inner = self.shared.inner.lock();
@@ -122,7 +123,7 @@ impl Writer {
         }
         self.sync_names(oldest.sequence)?;
         self.noted.push(upto);
-        // A reader may still use the segment. Then its content must stay.
+        // Don't clear the file while a reader may still be using the segment.
         if Arc::strong_count(&oldest) == 1
             && let Err(error) = oldest.file.clear()
         {
@@ -157,7 +158,8 @@ impl Writer {
         purged.map_or(0, |purged| inner.index.removable(purged.index))
     }
 
-    /// Whether the disk still has no space for another segment, if it had none before.
+    /// Rechecks the free space after a shortage. Returns true if there is still no space for
+    /// another segment.
     pub(super) fn look_for_space(&self) -> bool {
         let mut inner = self.shared.inner.lock();
         let is_enough = |free| free >= self.segment_bytes;
@@ -166,8 +168,8 @@ impl Writer {
     }
 
     /// Removes the segments that contain no entries after `upto`, or reuses one as the next
-    /// segment. On a full disk they stay until the log needs their space, because other processes
-    /// would take it.
+    /// segment. On a full disk the segments are kept until the log needs their space, because other
+    /// processes would take any space that is freed.
     fn give_back(&mut self, upto: u64) -> Result<(), Halt> {
         let files = self.shared.files.clone();
         while !(self.spare.is_some() && self.look_for_space())
@@ -177,7 +179,7 @@ impl Writer {
             let oldest = self.shared.inner.lock().index.segments.pop_front();
             let oldest = oldest.expect("a removable segment is there");
             let name = segment::name(oldest.sequence);
-            // A reader may still use the segment. Then its content must stay.
+            // Don't recycle the file while a reader may still be using the segment.
             let reusable = self.spare.is_none()
                 && Arc::strong_count(&oldest) == 1
                 && oldest.file.len().is_ok_and(|len| len == self.segment_bytes);

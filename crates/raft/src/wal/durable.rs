@@ -1,4 +1,4 @@
-//! Reports up to which entry the log is durable.
+//! Reports how far the log is durable.
 
 use tokio::sync::watch;
 
@@ -9,13 +9,13 @@ pub(super) struct Durability {
     pub(super) stopped: bool,
 }
 
-/// Reports up to which entry the local log is durable, and waits for it.
+/// Reports how far the local log is durable, and lets callers wait for an entry to become durable.
 #[derive(Clone)]
 pub struct Durable {
     pub(super) receiver: watch::Receiver<Durability>,
 }
 
-/// The log stopped before it was durable up to the index.
+/// The log stopped before it was durable up to the awaited index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the raft log has stopped")]
 pub struct LogStopped;
@@ -26,8 +26,8 @@ impl Durable {
         self.receiver.borrow().end.checked_sub(1)
     }
 
-    /// Waits until the log is durable up to `index`, which must be committed: other entries may be
-    /// replaced.
+    /// Waits until the log is durable up to `index`, which must be committed, because uncommitted
+    /// entries may be replaced.
     pub async fn wait(&mut self, index: u64) -> Result<(), LogStopped> {
         let reached = self.receiver.wait_for(|now| now.end > index || now.stopped);
         match reached.await {

@@ -8,16 +8,17 @@ use std::{
     sync::Arc,
 };
 
-/// A directory of files, flat.
+/// A flat directory of files.
 pub trait Files: Send + Sync + 'static {
     /// The path of a file, for error messages.
     fn path_of(&self, name: &str) -> String;
-    /// Keeps other processes out until the guard is dropped.
+    /// Locks the directory against other processes until the guard is dropped.
     fn lock(&self) -> io::Result<Box<dyn Send>>;
     /// The names of all files.
     fn list(&self) -> io::Result<Vec<String>>;
-    /// Creates a file of `bytes` zeros and reserves its disk space. The content is durable; the
-    /// name is after `sync_names`. Replaces an existing file of that name.
+    /// Creates a file of `bytes` zeros and reserves its disk space. The content is durable on
+    /// return, but the name is durable only after `sync_names`. Replaces an existing file of that
+    /// name.
     fn create(&self, name: &str, bytes: u64) -> io::Result<Arc<dyn File>>;
     /// Opens an existing file.
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>>;
@@ -25,7 +26,7 @@ pub trait Files: Send + Sync + 'static {
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     /// Removes a file; durable after `sync_names`.
     fn remove(&self, name: &str) -> io::Result<()>;
-    /// Makes created, renamed and removed names durable.
+    /// Syncs the directory, which makes file creations, renames and removals durable.
     fn sync_names(&self) -> io::Result<()>;
     /// The free space of the file system, if it is known.
     fn free_bytes(&self) -> Option<u64>;
@@ -39,11 +40,11 @@ pub trait File: Send + Sync + 'static {
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
-    /// Reads all of `buffer` from `offset`.
+    /// Fills `buffer` with the bytes at `offset`.
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
     /// Writes all of `bytes` at `offset`; durable after `sync`.
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
-    /// Makes all that was written durable.
+    /// Makes all previous writes durable.
     fn sync(&self) -> io::Result<()>;
     /// Removes the content and frees its disk space. The length is 0 afterwards.
     fn clear(&self) -> io::Result<()>;
@@ -87,7 +88,7 @@ impl Files for Directory {
     }
 
     fn lock(&self) -> io::Result<Box<dyn Send>> {
-        // A separate handle, since closing it releases the lock.
+        // Use a separate handle, because closing it releases the lock.
         let handle = fs::File::open(&self.path)?;
         handle.try_lock().map_err(|error| match error {
             fs::TryLockError::Error(error) => error,
@@ -188,8 +189,8 @@ impl File for RealFile {
     }
 }
 
-/// Reserves disk space and sets the length. Writes within it do not change the length, so a sync
-/// needs no journal commit, and they can't fail because the disk is full.
+/// Reserves disk space and sets the length. Writes to the reserved space can't fail for lack of
+/// space. They also don't change the length, so a sync needs no journal commit.
 fn reserve(file: &fs::File, bytes: u64) -> io::Result<()> {
     let length = i64::try_from(bytes).map_err(io::Error::other)?;
     loop {

@@ -8,22 +8,22 @@ use super::{
 use crate::types::Entry;
 use std::{collections::VecDeque, io, sync::Arc};
 
-/// The position of one record. It takes 16 bytes of memory for each entry, which is bounded because
-/// the log is purged.
+/// The position of one record. It takes 16 bytes of memory for each entry, and purging the log
+/// bounds the total.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
-    /// The lower half of the segment's sequence.
+    /// The low 32 bits of the segment's sequence number.
     segment: u32,
     offset: u32,
     length: u32,
-    /// The checksum chain before the record, to verify the record when it is read back.
+    /// The running checksum before the record, used to verify the record when it is read back.
     crc: u32,
 }
 
 /// The index of the files: their segments, and the entries in the order of the records.
 #[derive(Default)]
 pub struct Index {
-    /// The marks after the last record.
+    /// The ends of the log after the last record.
     pub marks: Marks,
     /// The segments, oldest first, without a gap.
     pub segments: VecDeque<Arc<Segment>>,
@@ -35,8 +35,8 @@ pub struct Index {
 }
 
 impl Index {
-    /// The index at the start of the oldest segment. According to its header, there may be live
-    /// entries before it; a later purge must have covered them.
+    /// Creates the index as of the start of the oldest segment. That segment's header may list
+    /// unpurged entries in earlier segments; a later purge must have covered those entries.
     pub fn starting_at(marks: Marks) -> Self {
         Self {
             base: marks.end(),
@@ -45,7 +45,7 @@ impl Index {
         }
     }
 
-    /// The first entry that is missing in the files. Entries before `purged` are not needed.
+    /// The first entry that is missing from the files. Entries before `purged` are not needed.
     pub fn missing(&self, purged: u64) -> Option<u64> {
         let first = self.marks.first.max(purged);
         (first < self.base && first < self.marks.end()).then_some(first)
@@ -100,15 +100,15 @@ impl Index {
             .get(position.segment.wrapping_sub(front) as usize)
     }
 
-    /// The number of segments, from the oldest on, that contain no entries after `purged`. The last
-    /// segment never counts.
+    /// The number of leading segments that contain no entries after `purged`. The last segment
+    /// never counts.
     pub fn removable(&self, purged: u64) -> usize {
         let next = self.segments.iter().skip(1);
         next.take_while(|segment| segment.start.end() <= purged.saturating_add(1))
             .count()
     }
 
-    /// About how many bytes of records there are from `index` on.
+    /// The approximate size of the records from `index` onward.
     pub fn bytes_since(&self, index: u64) -> u64 {
         let Some(position) = self.position(index.max(self.base)) else {
             return 0;
@@ -130,7 +130,7 @@ impl Index {
         }
     }
 
-    /// The first entry from which on there are at most `bytes_max` bytes of records.
+    /// The first index such that the records from there onward take at most `bytes_max` bytes.
     pub fn first_within(&self, bytes_max: u64) -> u64 {
         let (mut low, mut high) = (self.base, self.base + self.positions.len() as u64);
         while low < high {
@@ -143,8 +143,8 @@ impl Index {
         low
     }
 
-    /// The end of the longest range from `range.start` on whose records take at most `bytes_max`
-    /// bytes. The range has at least one entry.
+    /// The end of the longest prefix of `range` whose records take at most `bytes_max` bytes. The
+    /// prefix has at least one entry.
     pub fn limit(&self, range: std::ops::Range<u64>, bytes_max: u64) -> u64 {
         let mut bytes = 0u64;
         let fits = |index: &u64| {
@@ -156,7 +156,7 @@ impl Index {
     }
 }
 
-/// Entries that one read from one file returns.
+/// A run of entries that can be fetched with a single file read.
 pub struct Stretch {
     segment: Arc<Segment>,
     positions: Vec<Position>,

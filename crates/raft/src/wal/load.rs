@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-/// The load is heavy from this many bytes per second on.
+/// The write rate at or above which the load counts as heavy.
 const LOAD_BYTES_PER_SEC: u64 = 16 << 20;
-/// The time over which the load is measured. It is longer than most disk stalls, because all that
-/// has queued up during a stall is written at once.
+/// The time over which the load is measured. It is longer than most disk stalls, because everything
+/// that queued up during a stall is written at once.
 const LOAD_WINDOW: Duration = Duration::from_secs(2);
 
 /// The write load.

@@ -22,7 +22,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::{io, ops::Range, sync::Arc, thread};
 use tokio::sync::{Notify, oneshot, watch};
 
-/// Bytes that one read of a file returns, unless a single entry is longer.
+/// The maximum size of one file read, unless a single entry is larger.
 const READ_BYTES_MAX: u64 = 1 << 20;
 
 /// The open log. Closed when dropped.
@@ -140,7 +140,7 @@ impl Wal {
         self.shared.identity
     }
 
-    /// The ends of the log, with all changes that were requested, written or not.
+    /// The ends of the log, including queued changes that have not been written yet.
     pub fn marks(&self) -> Marks {
         self.shared.inner.lock().tail.marks
     }
@@ -192,10 +192,10 @@ impl Wal {
         inner.urgent = true;
         self.shared.writing.begin();
         drop(inner);
-        // For a small append, two thread switches cost more than the write. The caller writes it
-        // itself if nothing else needs this thread meanwhile: a sole member has no peers, and a
-        // follower has nothing to answer before the entry is durable. A leader has to send the
-        // entry first.
+        // For a small append, two thread switches cost more than the write. So the caller writes
+        // inline if nothing else needs this thread meanwhile: a sole member has no peers, and a
+        // follower can't respond until the entry is durable. A leader with followers has to send
+        // the entry to them first.
         let sent_first = !alone && !follows;
         if small && sent_first && turns {
             self.shared.soon.notify_one();
@@ -213,9 +213,9 @@ impl Wal {
         writer.is_some_and(|mut writer| may(&writer) && writer.try_write_inline())
     }
 
-    /// Writes the small appends of a leader with followers on this thread, until the future is
-    /// dropped. All tasks that are ready run before each write, so the entries have been sent to
-    /// the followers by then.
+    /// On a leader with followers, writes small appends on this thread until the future is dropped.
+    /// The task yields to all ready tasks before each write, so the entries have been sent to the
+    /// followers by then.
     pub async fn write_inline(&self) {
         let _until_dropped = InlineWriterGuard::of(&self.shared);
         loop {
@@ -227,7 +227,7 @@ impl Wal {
         }
     }
 
-    /// Makes a vote durable. The receiver gets the result.
+    /// Makes a vote durable. The returned channel delivers the result.
     pub fn save_vote(&self, vote: Vote) -> io::Result<oneshot::Receiver<io::Result<()>>> {
         let (sender, receiver) = oneshot::channel();
         let mut inner = self.push(Op::Vote(vote))?;
@@ -261,12 +261,12 @@ impl Wal {
         Ok(())
     }
 
-    /// Whether openraft waits for a vote to be written.
+    /// Whether openraft is waiting for a vote to be written.
     pub fn vote_waits(&self) -> bool {
         self.shared.inner.lock().vote_waits
     }
 
-    /// Whether the files contain exactly this entry.
+    /// Whether the files contain an entry with this term and index.
     pub fn has_stored(&self, id: LogId) -> bool {
         self.shared.stored_id(id.index) == Some(id)
     }
@@ -276,8 +276,9 @@ impl Wal {
         self.shared.inner.lock().is_short
     }
 
-    /// Records the committed hint, which is written together with the next records. A member that
-    /// starts without the hint learns from the next leader what is committed.
+    /// Records the committed hint (the last entry known to be committed), which is written together
+    /// with the next records. A member that starts without the hint learns from the next leader
+    /// what is committed.
     pub fn save_committed(&self, committed: Option<LogId>) -> io::Result<()> {
         let mut inner = self.shared.open()?;
         if inner.tail.marks.committed == committed {
@@ -286,8 +287,9 @@ impl Wal {
         inner.push(Op::Committed(committed))
     }
 
-    /// Sets whether this member is the only one and has no peers to replicate to. Then the caller
-    /// of a small append writes it, and memory keeps only the entries that are still to be applied.
+    /// Sets whether this member is the only one and has no peers to replicate to. If so, small
+    /// appends are written inline by their caller, and the cache keeps only the entries that are
+    /// still to be applied.
     pub fn set_alone(&self, alone: bool) {
         let mut inner = self.shared.inner.lock();
         inner.alone = alone;
@@ -297,8 +299,8 @@ impl Wal {
         });
     }
 
-    /// Sets whether another member leads. Then the caller of a small append writes it, as long as
-    /// the disk is fast.
+    /// Sets whether another member is the leader. If so, small appends are written inline by their
+    /// caller, as long as the disk is fast.
     pub fn set_follows(&self, follows: bool) {
         self.shared.inner.lock().follows = follows;
     }
@@ -356,7 +358,7 @@ impl Wal {
         Ok(entries)
     }
 
-    /// The first complete segment after `sequence`, and the one after it.
+    /// The first complete segment after `sequence`, and its successor.
     pub(super) fn complete_after(&self, sequence: u64) -> Option<[Arc<Segment>; 2]> {
         let inner = self.shared.inner.lock();
         let segments = &inner.index.segments;
@@ -370,20 +372,20 @@ impl Wal {
         self.shared.files.path_of(name)
     }
 
-    /// About how many bytes the log holds from `index` on.
+    /// The approximate size of the log from `index` onward.
     pub fn bytes_since(&self, index: u64) -> u64 {
         let inner = self.shared.inner.lock();
         inner.index.bytes_since(index) + inner.pending.bytes.len() as u64
     }
 
-    /// The first entry from which on the log holds at most about `bytes_max` bytes.
+    /// The first index such that the log from there onward takes at most about `bytes_max` bytes.
     pub fn first_within(&self, bytes_max: u64) -> u64 {
         let inner = self.shared.inner.lock();
         let waiting = inner.pending.bytes.len() as u64;
         inner.index.first_within(bytes_max.saturating_sub(waiting))
     }
 
-    /// Writes the queued records and ends the writer thread.
+    /// Writes the queued records and stops the writer thread.
     pub fn close(&self) {
         self.shared.inner.lock().closing = true;
         self.shared.wake.notify_one();
@@ -403,13 +405,14 @@ impl Drop for Wal {
 
 /// Makes the recovered records durable before the log is used.
 ///
-/// If only the process died, some records may exist in the kernel's page cache alone, and their
-/// last fdatasync may have failed. The kernel then considers the pages clean, and another fdatasync
-/// would succeed without writing them. So all records that no mark confirms as durable are written
-/// again: the same bytes to the same place, because the power may fail at any moment.
+/// After a process crash without a reboot, some records may exist only in the kernel's page cache,
+/// and their last fdatasync may have failed. The kernel then considers the pages clean, and another
+/// fdatasync would succeed without writing them. So all records that no mark confirms as durable
+/// are rewritten. They are rewritten in place with identical bytes, because the power may fail at
+/// any moment.
 ///
-/// The new mark contains how often the log was opened. This makes all later records differ from
-/// those that an interrupted write may have left behind.
+/// The new mark contains the number of times the log has been opened. This makes the checksums of
+/// all later records differ from those of records that an interrupted write may have left behind.
 fn resume(files: &dyn Files, active: &mut Active) -> io::Result<()> {
     files.sync_names()?;
     active.write_again()?;

@@ -6,14 +6,14 @@
 use crate::types::{LogId, Vote};
 use std::io;
 
-/// A change of the log, without the entry's content.
+/// A change to the log, without the entry's content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Op {
-    /// The vote is now this one.
+    /// Replaces the vote.
     Vote(Vote),
-    /// This entry follows the last one.
+    /// Appends this entry after the last one.
     Append(LogId),
-    /// The entries after this one are removed, or all entries if there is none.
+    /// Removes the entries after this one, or all entries for `None`.
     Truncate(Option<LogId>),
     /// The entries up to this one are no longer needed.
     Purge(LogId),
@@ -71,7 +71,7 @@ impl Marks {
     fn truncate(&mut self, after: Option<LogId>) {
         let end = after.map_or(0, |id| id.index.saturating_add(1));
         if end >= self.end() {
-            // There are no entries after it.
+            // There is nothing to truncate.
         } else if end > self.first {
             self.last = after;
         } else {

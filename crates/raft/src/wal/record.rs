@@ -1,12 +1,12 @@
 //! The format of a record: length | kind | checksum | payload.
 //!
 //! - length: u32, of the payload. kind: u8. checksum: u32, the CRC-32C of length, kind and payload,
-//!   continued from the previous record. So a record is only valid where it was written, after the
-//!   record that it was written after. All numbers are little-endian.
+//!   continued from the previous record. So a record is valid only directly after its original
+//!   predecessor. All numbers are little-endian.
 //! - This checksum chain begins with the segment's header record, which differs from segment to
 //!   segment. So the old content of a recycled file can't be mistaken for records.
-//! - Each write begins with a mark, which says up to where the log was durable at that time. Damage
-//!   before that point is damage to acknowledged data. Damage after it may be a write that a crash
+//! - Each write begins with a mark, which records how far the log was durable at that time. Damage
+//!   before that point affects acknowledged data. Damage after it may be a write that a crash
 //!   interrupted.
 
 use super::{files::File, marks::Op};
@@ -33,13 +33,13 @@ pub mod kind {
     pub const VOTE: u8 = 3;
     /// Term, index, and an entry (`internal::LogEntry` without position).
     pub const APPEND: u8 = 4;
-    /// Term and index of the last entry that stays, or nothing if none stays.
+    /// Term and index of the last entry that is kept; empty if no entry is kept.
     pub const TRUNCATE: u8 = 5;
     /// Term and index of the last purged entry.
     pub const PURGE: u8 = 6;
-    /// Term and index of the committed hint, or nothing.
+    /// Term and index of the committed hint; empty if there is no hint.
     pub const COMMITTED: u8 = 7;
-    /// The next segment exists.
+    /// Ends a segment, and records that the next segment exists.
     pub const SEAL: u8 = 8;
 }
 
@@ -50,8 +50,8 @@ pub struct Mark {
     pub offset: u64,
     /// Everything before this offset of the segment was durable.
     pub synced_to: u64,
-    /// How often the log had been opened, this time included. The number changes the checksum chain
-    /// after each opening.
+    /// The number of times the log had been opened, including the current one. It makes the
+    /// checksum chain differ after each reopening.
     pub opens: u64,
 }
 
@@ -143,7 +143,7 @@ fn push_id(buffer: &mut Vec<u8>, id: &LogId) {
     buffer.extend_from_slice(&id.index.to_le_bytes());
 }
 
-/// Writes the checksum of the record at the start of `bytes`, which continues `crc`. Returns the
+/// Fills in the checksum of the record at the start of `bytes`, chained from `crc`. Returns the
 /// checksum and the length of the record.
 pub fn seal(bytes: &mut [u8], crc: u32) -> (u32, usize) {
     let length = HEAD_LEN + u32_at(bytes, 0) as usize;
@@ -164,7 +164,7 @@ pub struct Raw<'a> {
     pub kind: u8,
     /// Its payload.
     pub payload: &'a [u8],
-    /// The checksum chain after it.
+    /// The running checksum after this record.
     pub crc: u32,
 }
 
@@ -174,8 +174,8 @@ impl Raw<'_> {
         (HEAD_LEN + self.payload.len()) as u64
     }
 
-    /// The change that the record makes. `None` if it is not a change, or not one that this version
-    /// knows.
+    /// The change that the record makes. `None` if the record is not a change, or is unknown to
+    /// this version.
     pub fn op(&self) -> Option<Op> {
         Some(match self.kind {
             kind::VOTE => {
@@ -206,7 +206,7 @@ impl Raw<'_> {
 
 fn id(bytes: &[u8]) -> Option<LogId> {
     let bytes: &[u8; ID_LEN] = bytes.try_into().ok()?;
-    // No entry can follow the greatest index, so it is not valid.
+    // `u64::MAX` is not a valid index, because no entry could follow it.
     (u64_at(bytes, 8) != u64::MAX).then(|| log_id(u64_at(bytes, 0), u64_at(bytes, 8)))
 }
 
@@ -217,8 +217,8 @@ fn optional(bytes: &[u8]) -> Option<Option<LogId>> {
     id(bytes).map(Some)
 }
 
-/// Parses the record at the start of `bytes`, which must continue `crc`. `None` if there is no
-/// valid record.
+/// Parses the record at the start of `bytes`, whose checksum must chain from `crc`. `None` if there
+/// is no valid record.
 pub fn parse(bytes: &[u8], crc: u32) -> Option<Raw<'_>> {
     let head = bytes.get(..HEAD_LEN)?;
     let length = HEAD_LEN.checked_add(u32_at(head, 0) as usize)?;
@@ -239,7 +239,7 @@ fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
 }
 
-/// Whether all bytes are zero; without a branch per byte.
+/// Whether all bytes are zero. Avoids a branch per byte.
 fn is_zero(bytes: &[u8]) -> bool {
     bytes.iter().fold(0, |all, byte| all | byte) == 0
 }
@@ -249,7 +249,7 @@ const BLOCK: usize = 4096;
 /// Bytes read ahead at a time.
 const WINDOW: usize = 1 << 20;
 
-/// A buffered view of a file, which moves with the reads.
+/// A sliding read buffer over a file.
 pub struct Window {
     file: Arc<dyn File>,
     len: u64,
@@ -273,7 +273,7 @@ impl Window {
         self.len
     }
 
-    /// `length` bytes from `offset` on, fewer at the end of the file.
+    /// Returns `length` bytes starting at `offset`, or fewer at the end of the file.
     pub fn bytes(&mut self, offset: u64, length: usize) -> io::Result<&[u8]> {
         let offset = offset.min(self.len);
         let length = usize::try_from(self.len - offset).map_or(length, |rest| length.min(rest));
@@ -288,7 +288,7 @@ impl Window {
         Ok(&self.bytes[at..at + length])
     }
 
-    /// The record at `offset` that continues `crc`.
+    /// The record at `offset`, if its checksum chains from `crc`.
     pub fn record(&mut self, offset: u64, crc: u32) -> io::Result<Option<Raw<'_>>> {
         let head = self.bytes(offset, HEAD_LEN)?;
         if head.len() < HEAD_LEN || head[4] == 0 {

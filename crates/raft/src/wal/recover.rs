@@ -1,15 +1,16 @@
 //! Opens an existing log: reads its segments, and decides how to treat the end of the last one.
 //!
 //! - The records must form one chain from the first segment's header to the last record. Each later
-//!   header contains the end of the previous segment, and the state of the log there.
+//!   header contains the end offset of the previous segment, and the state of the log at that
+//!   point.
 //! - In the last segment, reading ends at the first bytes that are not a valid record. If a later
 //!   mark says that the log was durable beyond that point, acknowledged data is damaged and the log
 //!   does not open. Otherwise, the bytes are a write that a crash interrupted, or the old content
 //!   of a recycled file, and the log continues from there.
 //! - Records that no mark confirms as durable may be in the kernel's page cache only. They are
 //!   written again before the log is used (`resume` in `log`).
-//! - Any other inconsistency is an error that names the file, the offset and what to do. A log is
-//!   never repaired by guessing.
+//! - Any other inconsistency is an error that names the file and the offset, and says what to do. A
+//!   log is never repaired by guessing.
 
 use super::{
     files::{File, Files},
@@ -31,7 +32,7 @@ pub struct RecoveredLog {
     pub identity: Identity,
     /// The segments, and the position of each entry.
     pub index: Index,
-    /// The segment to continue in.
+    /// The segment that receives the next write.
     pub active: Active,
     /// Purges that are recorded in file names, because a full disk had no space for their records.
     pub noted: Vec<LogId>,
@@ -114,9 +115,8 @@ pub fn recover(files: &dyn Files) -> Result<Option<RecoveredLog>, OpenError> {
     }))
 }
 
-/// Whether a log that consists of its first segment contains more than the one entry that
-/// bootstraps a cluster. Unreadable data counts as more: opening the log will then report the
-/// error.
+/// Whether a log with only its first segment contains more than the entry that bootstraps a
+/// cluster. Returns true for unreadable data: opening the log will then report the error.
 pub fn has_entries(files: &dyn Files) -> bool {
     let look = || -> Result<bool, OpenError> {
         let part = SegmentReader::open(files, 1)?;
@@ -138,10 +138,10 @@ pub fn has_entries(files: &dyn Files) -> bool {
     look().unwrap_or(true)
 }
 
-/// The newest values in the marks.
+/// The latest values found in the mark records.
 #[derive(Default)]
 struct Said {
-    /// How often the log was opened.
+    /// The number of times the log has been opened.
     opens: u64,
     /// The offset up to which the last segment was durable.
     synced_to: u64,
@@ -214,7 +214,8 @@ impl SegmentReader {
         damaged(files, &self.name, 0, detail)
     }
 
-    /// Reads the records. Returns the end of the last one, and the checksum chain there.
+    /// Reads the records. Returns the end offset of the last record, and the running checksum at
+    /// that offset.
     fn scan(
         &self,
         files: &dyn Files,
@@ -227,7 +228,7 @@ impl SegmentReader {
         let mut window = Window::new(self.segment.file.clone()).map_err(io)?;
         let (mut offset, mut crc) = (self.header.end, self.header.crc);
         said.opens = said.opens.max(self.header.message.opens);
-        // The header was durable before the file got a segment's name.
+        // The header was made durable before the file was renamed to a segment name.
         said.synced_to = self.header.end;
         let end = next.map(|next| next.header.message.previous_end);
         while end != Some(offset) {
@@ -246,7 +247,8 @@ impl SegmentReader {
             } else if raw.kind == kind::MARK {
                 let mark = Mark::decode(raw.payload, self.header.crc);
                 let mark = mark.filter(|mark| mark.offset == offset);
-                let mark = mark.ok_or_else(|| bad(offset, "a mark of another offset"))?;
+                let mark =
+                    mark.ok_or_else(|| bad(offset, "a mark that is invalid at this offset"))?;
                 said.opens = said.opens.max(mark.opens);
                 said.synced_to = said.synced_to.max(mark.synced_to);
             } else {

@@ -8,10 +8,10 @@ use super::{
 };
 use std::{io, sync::Arc};
 
-/// The scrub of the complete segments.
+/// The progress of a scrub over the complete segments.
 #[derive(Default)]
 pub(crate) struct LogScrubber {
-    /// The sequence of the last segment that was read.
+    /// The sequence number of the last segment that was read.
     done: u64,
     reading: Option<Reading>,
 }
@@ -19,9 +19,10 @@ pub(crate) struct LogScrubber {
 /// A segment that is being read.
 struct Reading {
     segment: Arc<Segment>,
-    /// The offset of the next record, and the checksum chain there.
+    /// The offset of the next record, and the running checksum at that offset.
     at: (u64, u32),
-    /// The end of the last record and the checksum chain there, from the next segment's header.
+    /// The end offset and running checksum of the last record, according to the next segment's
+    /// header.
     end: (u64, u32),
 }
 

@@ -17,7 +17,7 @@ pub const FORMAT: u32 = 1;
 const MAGIC: &[u8; 12] = b"sternpostlog";
 /// A file prepared to become the next segment.
 pub const SPARE: &str = "spare.log";
-/// Bytes that are written again in one piece.
+/// The maximum size of one write in `write_again`.
 const AGAIN_BYTES_MAX: u64 = 1 << 20;
 /// Space that each segment reserves for its seal.
 pub const SEAL_LEN: u64 = HEAD_LEN as u64;
@@ -27,7 +27,7 @@ pub fn name(sequence: u64) -> String {
     format!("{sequence:016x}.log")
 }
 
-/// The sequence in a file name, if it names a segment.
+/// The sequence number in a file name, if it names a segment.
 pub fn sequence(name: &str) -> Option<u64> {
     let digits = name.strip_suffix(".log")?;
     if digits.len() != 16 {
@@ -43,16 +43,16 @@ pub fn purge_note(id: &LogId) -> String {
     format!("purged-{:016x}-{:016x}", id.leader_id.term, id.index)
 }
 
-/// The purge that a file name records, if it is such a name.
+/// Parses a name made by `purge_note`. `None` for any other name.
 pub fn noted_purge(name: &str) -> Option<LogId> {
     let (term, index) = name.strip_prefix("purged-")?.split_once('-')?;
     let number = |digits| u64::from_str_radix(digits, 16).ok();
     let id = log_id(number(term)?, number(index)?);
-    // No entry can follow the greatest index.
+    // `u64::MAX` is not a valid index, because no entry could follow it.
     (id.index < u64::MAX && purge_note(&id) == name).then_some(id)
 }
 
-/// A segment, as far as readers need it.
+/// The part of a segment that readers need.
 pub struct Segment {
     /// Its number in the log.
     pub sequence: u64,
@@ -60,25 +60,25 @@ pub struct Segment {
     pub file: Arc<dyn File>,
     /// The length of its file when it became a segment.
     pub bytes: u64,
-    /// The log's marks at its start.
+    /// The ends of the log at the start of this segment.
     pub start: Marks,
 }
 
 /// The segment being written.
 pub struct Active {
-    /// Its shared part.
+    /// The part that is shared with readers.
     pub segment: Arc<Segment>,
     /// Where the next record goes.
     pub offset: u64,
-    /// The checksum chain there.
+    /// The running checksum at `offset`.
     pub crc: u32,
     /// The end of the header.
     pub begin: u64,
-    /// The checksum chain after the header.
+    /// The running checksum after the header.
     pub seed: u32,
     /// Everything before this offset is durable.
     pub synced_to: u64,
-    /// How often the log was opened, this time included.
+    /// The number of times the log has been opened, including the current one.
     pub opens: u64,
 }
 
@@ -97,8 +97,8 @@ impl Active {
     }
 
     /// Writes a mark and records. The first `MARK_LEN` bytes of `bytes` are reserved for the mark.
-    /// `each` is called for every record with its offset, its length and the checksum chain before
-    /// it. If the write fails, nothing changes, so the same bytes can be written again.
+    /// `each` is called for every record with its offset, its length and the running checksum
+    /// before it. If the write fails, nothing changes, so the same bytes can be written again.
     pub fn write(
         &mut self,
         bytes: &mut [u8],
@@ -127,7 +127,7 @@ impl Active {
         Ok(())
     }
 
-    /// Writes all records that may not be durable once more: the same bytes to the same place.
+    /// Rewrites all records that may not be durable, in place and with identical bytes.
     pub fn write_again(&self) -> io::Result<()> {
         let file = &self.segment.file;
         let mut from = self.synced_to;
@@ -141,7 +141,7 @@ impl Active {
         Ok(())
     }
 
-    /// Makes all that was written durable.
+    /// Makes all previous writes durable.
     pub fn sync(&mut self) -> io::Result<()> {
         failpoint!("walBeforeSync", io::Error::other);
         self.segment.file.sync()?;
@@ -164,20 +164,20 @@ impl Active {
 pub struct SegmentStart {
     /// The member and the cluster that the log belongs to.
     pub identity: Identity,
-    /// Its sequence.
+    /// The segment's sequence number.
     pub sequence: u64,
-    /// The end of the segment before it.
+    /// The end offset of the previous segment.
     pub previous_end: u64,
-    /// The checksum chain there.
+    /// The running checksum at `previous_end`.
     pub previous_crc: u32,
-    /// How often the log was opened.
+    /// The number of times the log has been opened.
     pub opens: u64,
-    /// The log's marks at its start.
+    /// The ends of the log at the start of the segment.
     pub marks: Marks,
 }
 
-/// Makes the spare file the next segment, durably. The file gets a segment's name only after its
-/// header is durable.
+/// Durably turns the spare file into the next segment. The file is renamed only after its header is
+/// durable.
 pub fn begin(files: &dyn Files, spare: Arc<dyn File>, place: &SegmentStart) -> io::Result<Active> {
     let bytes = spare.len()?;
     let header = SegmentHeader {
@@ -228,18 +228,18 @@ pub fn begin(files: &dyn Files, spare: Arc<dyn File>, place: &SegmentStart) -> i
 pub struct Header {
     /// The decoded message.
     pub message: SegmentHeader,
-    /// The log's marks in the message.
+    /// The ends of the log, decoded from `message`.
     pub marks: Marks,
-    /// The offset of the first record after it.
+    /// The offset of the first record after the header.
     pub end: u64,
-    /// The checksum chain there.
+    /// The running checksum at `end`.
     pub crc: u32,
 }
 
 /// Reads a segment's header. The inner error describes the damage.
 pub fn read_header(window: &mut Window) -> io::Result<Result<Header, String>> {
     if window.bytes(0, MAGIC.len())? != MAGIC {
-        return Ok(Err("does not begin like a log segment".into()));
+        return Ok(Err("not a log segment: wrong magic bytes".into()));
     }
     let Some(raw) = window.record(MAGIC.len() as u64, 0)? else {
         return Ok(Err("the header is damaged".into()));

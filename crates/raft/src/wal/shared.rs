@@ -39,13 +39,13 @@ pub(super) struct Inner {
     pub(super) urgent: bool,
     /// This member is the only one: see `Wal::set_alone`.
     pub(super) alone: bool,
-    /// Another member leads: see `Wal::set_follows`.
+    /// Another member is the leader: see `Wal::set_follows`.
     pub(super) follows: bool,
     /// A task runs `Wal::write_inline`.
     pub(super) turns: bool,
     /// The disk has no space for the next segment.
     pub(super) is_short: bool,
-    /// openraft waits for a vote to be written, and does nothing else meanwhile.
+    /// openraft is waiting for a vote to be written, and does nothing else meanwhile.
     pub(super) vote_waits: bool,
     /// The last vote known to be durable.
     pub(super) vote: Option<Vote>,
@@ -54,7 +54,7 @@ pub(super) struct Inner {
     pub(super) closing: bool,
 }
 
-/// Records that a task writes the small appends, until this is dropped.
+/// A guard that sets `turns` while a task writes small appends inline.
 pub(super) struct InlineWriterGuard<'a>(&'a Shared);
 
 impl<'a> InlineWriterGuard<'a> {
@@ -67,13 +67,13 @@ impl<'a> InlineWriterGuard<'a> {
 impl Drop for InlineWriterGuard<'_> {
     fn drop(&mut self) {
         self.0.inner.lock().turns = false;
-        // The writer thread writes what that task has left.
+        // Wake the writer thread to write any records that the task left queued.
         self.0.wake.notify_one();
     }
 }
 
 impl Inner {
-    /// Changes the log by `op`, and queues its record.
+    /// Applies `op` to the callers' view of the log, and queues its record.
     pub(super) fn push(&mut self, op: Op) -> io::Result<()> {
         self.tail.apply(&op)?;
         self.pending.push(op, |buffer| record::push_op(buffer, &op));

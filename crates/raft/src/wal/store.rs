@@ -1,9 +1,9 @@
 //! Implements openraft's log storage on top of the log on disk.
 //!
-//! It keeps openraft's rules:
+//! It upholds openraft's storage contract:
 //!
 //! - A vote is durable when `save_vote` returns.
-//! - Entries can be read when `append` returns, and its callback follows their fdatasync.
+//! - Entries can be read when `append` returns, and its callback is called after their fdatasync.
 //! - All writes reach the disk in the order of the calls.
 //! - The log never has a hole.
 //!
@@ -38,10 +38,10 @@ use std::{
 use sternpost_storage::failpoint;
 
 /// The size of a segment. It is small because two segments always exist, one in use and one spare,
-/// and because the store is flushed after 32 MiB of log at the latest.
+/// and because the store is flushed at least once per 32 MiB of log.
 pub const SEGMENT_BYTES: u64 = 8 << 20;
-/// Bytes that a limited read returns, unless a single entry is longer. They fit into one message to
-/// a peer.
+/// The maximum size of a limited read, unless a single entry is larger. This much fits into one
+/// message to a peer.
 const LIMITED_BYTES_MAX: usize = 1 << 20;
 
 /// The options of a log.
@@ -57,7 +57,7 @@ pub struct WalOptions {
     pub unsafe_no_fsync: bool,
 }
 
-/// The contents of an existing log when it was opened.
+/// The state of the log at the time it was opened.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovered {
     /// The member and the cluster that the log belongs to.
@@ -80,7 +80,7 @@ pub struct LogStore {
 }
 
 impl LogStore {
-    /// Opens the log, or creates one. All recovered records are durable then.
+    /// Opens the log, or creates one. All recovered records are durable when this returns.
     pub fn open(
         options: &WalOptions,
         observer: Arc<dyn Observer>,
@@ -93,7 +93,7 @@ impl LogStore {
         Self::open_in(Arc::new(files), options, observer)
     }
 
-    /// Opens the log in files that are not those of a real directory.
+    /// Opens the log in any implementation of `Files`, instead of a real directory.
     pub fn open_in(
         files: Arc<dyn Files>,
         options: &WalOptions,
@@ -136,14 +136,15 @@ impl LogStore {
         (log, recovered)
     }
 
-    /// Returns the same log, which also reports the committed index to `counters`. openraft saves that
-    /// index here before it reports it anywhere else.
+    /// Makes the log report the committed index to `counters`. openraft saves that index in the log
+    /// before it reports the index anywhere else.
     pub(crate) fn telling(mut self, counters: Arc<NodeCounters>) -> Self {
         self.counters = Some(counters);
         self
     }
 
-    /// Reports how far the log is durable on this member. An entry is applied only after that.
+    /// Reports how far the log is durable on this member. An entry is applied only once it is
+    /// durable.
     pub fn durable(&self) -> Durable {
         self.wal.durable()
     }
@@ -159,14 +160,14 @@ impl LogStore {
         self.wal.set_alone(alone);
     }
 
-    /// Sets whether another member leads. This, too, only affects which thread writes small
+    /// Sets whether another member is the leader. This, too, only affects which thread writes small
     /// appends.
     pub fn set_follows(&self, follows: bool) {
         self.wal.set_follows(follows);
     }
 
-    /// Writes the small appends of a leader with followers on the thread that has appended them,
-    /// until the future is dropped.
+    /// On a leader with followers, writes small appends on the thread that appended them, until the
+    /// future is dropped.
     pub async fn write_inline(&self) {
         self.wal.write_inline().await;
     }
@@ -177,12 +178,12 @@ impl LogStore {
         self.wal.set_quick(quick);
     }
 
-    /// About how many bytes the log holds from `index` on.
+    /// The approximate size of the log from `index` onward.
     pub fn log_bytes_since(&self, index: u64) -> u64 {
         self.wal.bytes_since(index)
     }
 
-    /// The first entry from which on the log holds at most about `bytes_max` bytes.
+    /// The first index such that the log from there onward takes at most about `bytes_max` bytes.
     pub(crate) fn first_within(&self, bytes_max: u64) -> u64 {
         self.wal.first_within(bytes_max)
     }
@@ -192,9 +193,9 @@ impl LogStore {
         self.wal.is_short()
     }
 
-    /// Purges the log up to `upto`, which the store has flushed, if openraft waits for a vote. On a
-    /// full disk, the vote can't be written before a purge has freed space, and openraft can't
-    /// request the purge while it waits. It requests the same purge later.
+    /// Purges the log up to `upto`, which the store has flushed, if openraft is waiting for a vote
+    /// to be written. On a full disk, the vote can't be written before a purge has freed space, and
+    /// openraft can't request the purge while it waits. openraft requests the same purge later.
     pub(crate) fn purge_before_vote(&self, upto: LogId) -> io::Result<()> {
         let is_new = self.wal.marks().purged < Some(upto);
         // If the log contradicts an installed snapshot, openraft has to repair it.
@@ -204,7 +205,7 @@ impl LogStore {
         }
     }
 
-    /// The first complete segment after `sequence`, and the one after it.
+    /// The first complete segment after `sequence`, and its successor.
     pub(super) fn complete_after(&self, sequence: u64) -> Option<[Arc<Segment>; 2]> {
         self.wal.complete_after(sequence)
     }
@@ -226,9 +227,9 @@ impl LogStore {
         self.range().end <= 1
     }
 
-    /// Continues the log after `mark`, the last entry of an installed snapshot, if a crash has
-    /// prevented that. Entries that contradict the snapshot are removed. Returns whether the log
-    /// was changed.
+    /// Advances the log past `mark`, the last entry of an installed snapshot, in case a crash
+    /// interrupted the install before the purge. Entries that conflict with the snapshot are
+    /// removed. Returns whether the log was changed.
     pub(crate) fn forward(&self, mark: LogId) -> io::Result<bool> {
         let marks = self.wal.marks();
         if marks.purged >= Some(mark) {
@@ -245,7 +246,7 @@ impl LogStore {
         Ok(true)
     }
 
-    /// Writes the queued records and ends the writer thread. The log accepts nothing afterwards.
+    /// Writes the queued records and stops the writer thread. The log accepts nothing afterwards.
     pub fn close(&self) {
         self.wal.close();
     }
@@ -277,8 +278,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(self.wal.vote())
     }
 
-    /// Returns no entries if `start` is purged: the caller would take the first returned entry for
-    /// it.
+    /// Returns no entries if `start` is purged: the caller would mistake the first returned entry
+    /// for `start`.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let mut entries = self.wal.read(start..end, LIMITED_BYTES_MAX)?;
         if entries

@@ -5,8 +5,8 @@ use super::marks::{Marks, Op};
 use crate::types::{Entry, EntryPayload};
 use std::{collections::VecDeque, io, ops::Range};
 
-/// Encoded bytes of the newest entries that stay in memory for replication and apply. They are
-/// enough for a follower that lags by seconds.
+/// The maximum encoded size of the newest entries, which are cached for replication and apply. This
+/// is enough for a follower that lags by seconds.
 pub const CACHE_BYTES_MAX: usize = 32 << 20;
 
 /// `CACHE_BYTES_MAX` for a sole member: it has no followers, and its entries are applied at once.
@@ -15,7 +15,7 @@ pub const CACHE_BYTES_ALONE_MAX: usize = 1 << 20;
 /// The end of the log as callers see it, durable or not.
 #[derive(Default)]
 pub struct Tail {
-    /// The marks after the last call.
+    /// The ends of the log, including all queued changes.
     pub marks: Marks,
     /// The newest entries, up to the end of the log.
     cache: VecDeque<Cached>,
@@ -23,8 +23,8 @@ pub struct Tail {
     cache_bytes_max: usize,
     /// The number of records queued so far.
     queued: u64,
-    /// Ends of the log that are not durable yet, each with the number of the record that it waits
-    /// for.
+    /// Appends that are not durable yet: the sequence number of each record, and the end of the log
+    /// after that record.
     waiting: VecDeque<(u64, u64)>,
     durable_end: u64,
 }
@@ -46,7 +46,7 @@ impl Tail {
         }
     }
 
-    /// Changes how many bytes stay in memory, from the next write on.
+    /// Changes the cache limit, starting with the next write.
     pub fn set_cache_bytes_max(&mut self, bytes: usize) {
         self.cache_bytes_max = bytes;
     }
@@ -70,7 +70,7 @@ impl Tail {
         Ok(())
     }
 
-    /// Applies any other change.
+    /// Applies a change other than an append.
     pub fn apply(&mut self, op: &Op) -> io::Result<()> {
         let cache_start = self.cache_start();
         self.marks.apply(op)?;
@@ -100,7 +100,7 @@ impl Tail {
         Ok(())
     }
 
-    /// The index of the oldest entry in memory; the end if there is none.
+    /// The index of the oldest entry in memory, or the end of the log if the cache is empty.
     pub fn cache_start(&self) -> u64 {
         match self.cache.front() {
             Some(front) => front.entry.log_id.index,
@@ -124,9 +124,9 @@ impl Tail {
         entries.map(|cached| cached.entry.clone()).collect()
     }
 
-    /// Records that the first `record` records are in the files, so their entries may leave the
-    /// memory. An entry stays while a request waits for its outcome, because only memory contains
-    /// the reply channel. Admission bounds the number of such entries.
+    /// Records that the first `record` records are in the files, so their entries may be evicted
+    /// from the cache. An entry stays while a request waits for its outcome, because only the
+    /// cached copy has the reply channel. Admission control bounds the number of such entries.
     pub fn written(&mut self, record: u64) {
         while self.cache_bytes > self.cache_bytes_max
             && let Some(front) = self.cache.front()

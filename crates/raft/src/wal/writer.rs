@@ -1,9 +1,9 @@
 //! Writes the log: takes all queued records, writes them with one call, makes them durable with one
-//! fdatasync, and notifies the callers. It has a thread, but the caller of a small append may run
-//! it inline.
+//! fdatasync, and notifies the callers. The writer has a dedicated thread, but the caller of a
+//! small append may run the writer inline.
 //!
 //! A failed write or fdatasync stops the log permanently. The kernel may have dropped the data, so
-//! nothing is written again, and nothing is acknowledged afterwards. A full disk does not stop the
+//! the write is not retried, and nothing is acknowledged afterwards. A full disk does not stop the
 //! log: the records wait, and the writer tries again each second. `disk_space` handles that case.
 
 use super::{
@@ -27,14 +27,15 @@ use std::{
 };
 use sternpost_storage::failpoint;
 
-/// A write that takes longer makes the disk count as slow. Then the thread that handles messages of
-/// peers does not write any more. The limit is the default heartbeat interval.
+/// A write that takes longer than this marks the disk as slow. While the disk is slow, the thread
+/// that handles peer messages does not write inline. The limit equals the default heartbeat
+/// interval.
 const SLOW_SYNC: Duration = Duration::from_millis(100);
-/// How long a disk counts as slow after such a write.
+/// How long a disk counts as slow after a slow write.
 const SLOW_FOR: Duration = Duration::from_secs(1);
 /// Why the writer stops writing.
 pub(super) enum Halt {
-    /// The text for the process's last line.
+    /// A fatal error, with the message to log before the process exits.
     Fatal(String),
     /// The log is closing. The writer may have been waiting for disk space.
     Closed,
@@ -45,7 +46,7 @@ pub(super) enum Halt {
 /// The writer thread. Runs until the log is closed or fails.
 pub fn run(writer: &Mutex<Writer>, shared: &Shared) {
     let mut turn = writer.lock();
-    // The last run may have left segments that were purged.
+    // The last run may have left purged segments behind.
     if let Err(halt) = turn.retire() {
         return turn.stop(&halt);
     }
@@ -59,7 +60,7 @@ pub fn run(writer: &Mutex<Writer>, shared: &Shared) {
     }
 }
 
-/// The writer has ended.
+/// The writer has stopped.
 pub struct Ended;
 
 impl Shared {
@@ -96,11 +97,11 @@ pub struct Opened {
     pub segment_bytes: u64,
     /// Purges that are recorded in file names.
     pub noted: Vec<LogId>,
-    /// The lock against other processes.
+    /// The directory lock that keeps other processes out.
     pub lock: Box<dyn Send>,
 }
 
-/// Writes to the active segment. Only the holder of its lock writes.
+/// Writes to the active segment. A mutex around the writer serializes all writes.
 pub struct Writer {
     pub(super) shared: Arc<Shared>,
     observer: Arc<dyn Observer>,
@@ -112,14 +113,14 @@ pub struct Writer {
     pub(super) load: Load,
     /// Purges that are recorded in file names until their records are durable.
     pub(super) noted: Vec<LogId>,
-    /// The last purge that the writer has tried to carry out without its record.
+    /// The last purge attempted on a full disk, before its purge record could be written.
     pub(super) tried: Option<LogId>,
     batch: Batch,
     /// The writer runs on a caller's thread, which must not wait for disk space.
     pub(super) here: bool,
     /// When the disk was last slow.
     slow: Option<Instant>,
-    /// The lock against other processes, held until the log is closed.
+    /// The directory lock that keeps other processes out, held until the log is closed.
     lock: Option<Box<dyn Send>>,
 }
 
@@ -143,7 +144,8 @@ impl Writer {
         }
     }
 
-    /// One iteration of the writer thread. Returns when the next one is due at the latest.
+    /// One iteration of the writer thread. Returns the deadline for the next iteration, if there is
+    /// one.
     pub fn round(&mut self) -> Result<Option<Instant>, Ended> {
         match self.turn() {
             Ok(()) => Ok(self.idle()),
@@ -154,7 +156,8 @@ impl Writer {
         }
     }
 
-    /// Prepares the next segment while nothing is queued. Returns when to try again.
+    /// Prepares the next segment while nothing is queued. Returns the time of the next attempt, if
+    /// one is needed.
     fn idle(&mut self) -> Option<Instant> {
         if self.look_for_space() {
             return Some(Instant::now() + FULL_DISK_RETRY);
@@ -169,7 +172,7 @@ impl Writer {
         self.spare_retry
     }
 
-    /// Writes what is queued. Waits for disk space if there is none.
+    /// Writes the queued records. Waits for disk space if there is none.
     fn turn(&mut self) -> Result<(), Halt> {
         if self.batch.ops.is_empty() && !self.take() {
             let closing = self.shared.inner.lock().closing;
@@ -178,8 +181,8 @@ impl Writer {
         self.process()
     }
 
-    /// Writes what is queued on the caller's thread, if the batch is small and fits into the
-    /// segment. Otherwise returns false, and the writer thread has to write it.
+    /// Writes the queued records on the caller's thread, if the batch is small and fits into the
+    /// segment. Otherwise returns false, and the writer thread has to write the batch.
     pub fn try_write_inline(&mut self) -> bool {
         // The writer thread has to create a spare segment first.
         if !self.batch.ops.is_empty() || self.wants_spare() {
@@ -209,7 +212,7 @@ impl Writer {
         }
     }
 
-    /// Whether no recent write was slow.
+    /// Whether the disk counts as fast: no recent write was slow.
     pub fn is_quick(&self) -> bool {
         self.slow.is_none_or(|slow| slow.elapsed() > SLOW_FOR)
     }
@@ -260,7 +263,7 @@ impl Writer {
         self.shared.writing.done(inner.urgent);
         drop(inner);
         if self.spare.is_none() && self.active.room() < self.segment_bytes / 4 {
-            // The writer is busy, but the end of the segment is near.
+            // The segment is nearly full, so prepare the next one even though the writer is busy.
             let _ = self.make_spare();
         }
         Ok(())
@@ -275,14 +278,15 @@ impl Writer {
     }
 
     fn write_batch(&mut self, batch: &mut Batch) -> Result<(), Halt> {
-        // The mark of a later piece overwrites bytes that have already been written.
+        // Each piece after the first puts its mark over buffer bytes that are already in the file.
         let (mut done, mut start) = (0, 0);
         while done < batch.ops.len() {
             let mut room = self.active.room().saturating_sub(MARK_LEN as u64);
             let mut end = start + MARK_LEN;
             let mut count = 0;
             for (_, length) in &batch.ops[done..] {
-                // A record that is longer than a segment is written to a new segment, which grows.
+                // A record that is longer than a segment is written to a new segment, which grows
+                // to fit it.
                 let alone = count == 0 && self.active.is_fresh();
                 if u64::from(*length) > room && !alone {
                     break;
@@ -327,7 +331,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Makes all that was written durable.
+    /// Makes all previous writes durable.
     pub(super) fn sync(&mut self) -> Result<(), Halt> {
         let start = Instant::now();
         let sequence = self.active.segment.sequence;
@@ -338,7 +342,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Continues in the next segment, after all of this one is durable.
+    /// Syncs the active segment, and switches to the next one.
     fn switch(&mut self) -> Result<(), Halt> {
         self.sync()?;
         failpoint!("walBeforeRotate");
