@@ -1,9 +1,9 @@
-//! Errors of reading and writing bbolt files.
+//! Errors from reading and writing bbolt files.
 
 use std::io;
 use thiserror::Error;
 
-/// An error of [`crate::Reader`] or [`crate::Writer`].
+/// An error from [`crate::Reader`] or [`crate::Writer`].
 #[derive(Debug, Error)]
 pub enum Error {
     /// Reading the file failed.
@@ -26,7 +26,7 @@ pub enum Error {
     /// A key or value passed to the writer has a length that bbolt rejects.
     #[error("a key must have 1 to 32768 bytes, a value at most 2147483646")]
     Length,
-    /// The second pass of the writer got other rows than the first.
+    /// The writer received different rows in its second pass than in its first.
     #[error("the rows of the second pass differ from those of the first")]
     PassMismatch,
 }

@@ -2,12 +2,12 @@
 //! the byte order of the machine, so files from big-endian machines are not
 //! supported.
 //!
-//! A file is a sequence of pages. Pages 0 and 1 are meta pages: of the valid
-//! ones, the one with the higher transaction ID is current and names the root
-//! page of the root bucket. The other pages contain B+tree nodes, which are
-//! leaves or branches. A node that is larger than a page continues in the pages
-//! after it (*overflow pages*). Page header, leaf element and branch element,
-//! field by field:
+//! A file is a sequence of pages. Pages 0 and 1 are meta pages. The valid meta
+//! page with the higher transaction ID is the current one, and it points to the
+//! root page of the root bucket. The other pages contain B+tree nodes, which
+//! are leaves or branches. A node that is larger than a page continues in the
+//! pages after it (*overflow pages*). The table lists the fields of a page
+//! header, a leaf element and a branch element:
 //!
 //! | bytes | page header | | bytes | leaf element | | bytes | branch element |
 //! |---|---|---|---|---|---|---|---|
@@ -18,7 +18,7 @@
 //!
 //! The value of a bucket consists of its root page (8 bytes) and a sequence
 //! number (8 bytes). Root page 0 marks an *inline bucket*: its only node, a
-//! leaf, follows within the value.
+//! leaf, is stored in the value, after these two fields.
 
 /// Size of the page header.
 pub(crate) const HEAD_BYTES: usize = 16;

@@ -2,11 +2,11 @@
 //!
 //! [`Writer`] produces a file as a stream, without a temporary file. It needs
 //! the sorted rows twice: the first pass computes the length of the file and
-//! the page of its root, the second pass returns the bytes.
+//! its root page, and the second pass produces the bytes.
 //!
 //! [`Reader`] reads files from untrusted sources. A damaged file causes an
-//! error, never a panic, an endless loop, or an allocation larger than the file
-//! justifies.
+//! error, never a panic, an endless loop, or an allocation out of proportion to
+//! the file size.
 //!
 //! Keys and values are opaque to this crate.
 

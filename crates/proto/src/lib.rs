@@ -5,7 +5,7 @@
 //!
 //! Keys and values are `bytes::Bytes`: a decoded field is a slice of the buffer
 //! that it was decoded from, and keeps the whole buffer in memory. Copy a field
-//! before storing it for long.
+//! before keeping it for a long time.
 #![allow(missing_docs, clippy::all, clippy::unwrap_used)]
 
 mod secrets;
@@ -35,7 +35,7 @@ pub mod v3electionpb {
     include!(concat!(env!("OUT_DIR"), "/v3electionpb.rs"));
 }
 
-/// Sternpost's own service for clients.
+/// The client-facing service that is specific to Sternpost.
 pub mod sternpostpb {
     include!(concat!(env!("OUT_DIR"), "/sternpostpb.rs"));
 }

@@ -3,8 +3,8 @@
 //! prost computes the length of a message before writing it, and thus measures
 //! a nested message once per enclosing level. For 100,000 operations at depth
 //! 43 that takes half a second, and clients control both numbers. This encoder
-//! writes backwards, from the last byte to the first: when the length of a
-//! nested message is needed, the message has been written already.
+//! writes backwards, from the last byte to the first: by the time it needs the
+//! length of a nested message, it has already written that message.
 
 use crate::{
     etcdserverpb::{
@@ -72,7 +72,7 @@ pub fn encode_answer(answer: &TxnResponse) -> Vec<u8> {
 trait Txn: Message + Sized {
     type Operation: Message;
 
-    /// Returns a copy without the operations. In the encoding, they come last.
+    /// Returns a copy without the operations. The operations are the last fields in the encoding.
     fn head(&self) -> Self;
 
     /// Returns the operations in encoding order, each with its field number.
@@ -159,7 +159,8 @@ impl ReverseEncoder {
         self.message(&txn.head());
     }
 
-    /// Writes the tag and the length of a field whose content ends at `after`.
+    /// Writes the tag and the length of a field whose content is everything written since the
+    /// buffer had length `after`.
     fn prefix(&mut self, field: u32, after: usize) {
         let length = self.bytes.len() - after;
         encode_key(field, WireType::LengthDelimited, &mut self.part);

@@ -14,7 +14,7 @@ impl fmt::Debug for Redacted {
     }
 }
 
-/// Takes the visible fields of a message, then the secret ones.
+/// Implements `Debug`. For each message, list the visible fields, then the secret ones.
 macro_rules! secrets {
     ($($module:ident::$message:ident { $($shown:ident),* ; $($secret:ident),+ })+) => {
         $(impl fmt::Debug for $module::$message {

@@ -1,13 +1,13 @@
-//! Error texts of Go's JSON packages.
+//! Reproduces the error messages of Go's JSON packages.
 
 use std::fmt::Write as _;
 
-/// An error text that says why the JSON is invalid.
+/// An error message that says why the JSON is invalid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JsonError(pub String);
 
 impl JsonError {
-    /// The error of `encoding/json` for an unexpected byte.
+    /// The error that `encoding/json` reports for an unexpected byte.
     pub fn of_byte(byte: u8, context: &str) -> Self {
         let shown = match byte {
             b'\'' => "\\'".to_owned(),
@@ -17,18 +17,18 @@ impl JsonError {
         Self(format!("invalid character '{shown}' {context}"))
     }
 
-    /// The error of `encoding/json` for a text that ends within a value.
+    /// The error that `encoding/json` reports if the input ends in the middle of a value.
     pub fn of_end() -> Self {
         Self("unexpected EOF".to_owned())
     }
 
-    /// An error of `protojson`.
+    /// An error in the format of Go's `protojson`.
     pub fn of_proto(text: &str) -> Self {
         Self(format!("proto: {text}"))
     }
 }
 
-/// Quotes a text like Go's `%q`.
+/// Quotes a string like Go's `%q`.
 pub fn quoted(text: &str) -> String {
     format!("\"{}\"", escaped(text))
 }
@@ -55,7 +55,7 @@ fn escaped(text: &str) -> String {
 
 fn put(escaped: &mut String, kind: &str, digits: usize, character: char) {
     let number = u32::from(character);
-    write!(escaped, "\\{kind}{number:0digits$x}").expect("a string takes all that is written");
+    write!(escaped, "\\{kind}{number:0digits$x}").expect("writing to a String can't fail");
 }
 
 #[cfg(test)]

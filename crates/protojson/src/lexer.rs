@@ -1,4 +1,4 @@
-//! Splits a JSON value into tokens. [`super::Scanner`] has checked its syntax before, so commas
+//! Splits a JSON value into tokens. [`super::Scanner`] has already checked the syntax, so commas
 //! and colons are skipped like whitespace. Only the contents of strings can still be invalid.
 
 use super::go::{JsonError, quoted};
@@ -11,7 +11,7 @@ pub struct Token<'a> {
     pub kind: Kind<'a>,
     /// The byte offset in the text.
     pub at: usize,
-    /// The token as it was written.
+    /// The raw bytes of the token in the input.
     pub raw: &'a [u8],
 }
 
@@ -43,12 +43,12 @@ pub struct Lexer<'a> {
 }
 
 impl<'a> Lexer<'a> {
-    /// Reads a complete value.
+    /// Creates a lexer for `text`, which must be a complete JSON value.
     pub fn new(text: &'a [u8]) -> Self {
         Self { text, at: 0 }
     }
 
-    /// The first byte of the next token, which is not consumed.
+    /// Returns the first byte of the next token without consuming it.
     pub fn peek(&mut self) -> Option<u8> {
         let is_between = |byte: &u8| matches!(byte, b' ' | b'\t' | b'\r' | b'\n' | b',' | b':');
         let rest = &self.text[self.at..];
@@ -186,7 +186,7 @@ fn end() -> JsonError {
     JsonError::of_proto("unexpected EOF")
 }
 
-/// The code unit of `\uXXXX` at the start of a text.
+/// Parses the `\uXXXX` escape at the start of `text` into a UTF-16 code unit.
 fn hex_escape(text: &[u8]) -> Option<u16> {
     let digits = text.strip_prefix(b"\\u")?.get(..4)?;
     if !digits.iter().all(u8::is_ascii_hexdigit) {

@@ -1,10 +1,10 @@
 //! Converts between JSON and protobuf's wire format, without an intermediate message.
 //!
-//! The result equals that of Go's `protojson`, which etcd's gateway uses: the same input is
-//! accepted or ignored, and errors have the same texts.
+//! The behaviour matches Go's `protojson`, which etcd's gateway uses: this crate accepts and
+//! ignores the same input, and returns the same error messages.
 //!
-//! Requests pass `scan` (finds the end of a value and checks the syntax), `lexer` (tokens) and
-//! `parse` (wire format); `print` converts responses.
+//! A request goes through `scan` (finds the end of a value and checks the syntax), `lexer` (splits
+//! it into tokens) and `parse` (encodes it as protobuf). `print` converts responses to JSON.
 
 mod go;
 mod lexer;

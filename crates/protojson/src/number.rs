@@ -31,8 +31,8 @@ pub fn digits(number: &str) -> Option<String> {
     is_whole.then(|| format!("{sign}{kept}"))
 }
 
-/// The number at the start of a text. As in Go, the next character may be anything that can't
-/// continue a number.
+/// Returns the JSON number at the start of `text`. As in Go, the next character may be anything
+/// that can't continue a number.
 pub fn leading(text: &str) -> Option<&str> {
     let bytes = text.as_bytes();
     let digits_from = |at: usize| {

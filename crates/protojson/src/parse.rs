@@ -14,15 +14,16 @@ use base64::{
 use prost::encoding::{WireType, encode_key, encode_varint};
 use std::borrow::Cow;
 
-/// Maximum nesting of messages. Valid requests are much less deep, because the protobuf decoder
-/// and the request validation have lower limits (docs/compat.md).
+/// Maximum nesting of messages. Valid requests are much shallower, because the protobuf decoder and
+/// the request validation have lower limits (docs/compat.md).
 const DEPTH_MAX: u32 = 200;
 
 /// Bytes reserved for the length of a nested message. The length is known only after the message
-/// was written, and always takes this many bytes, so that the message needn't be moved.
+/// has been written. It is always padded to this size, so that the message doesn't have to be
+/// moved.
 const LENGTH_BYTES: usize = 5;
 
-/// Parses `json`, which must be a complete value, and appends the message.
+/// Parses `json`, which must be a complete value, and appends the encoded message to `target`.
 pub fn parse(
     schema: &Schema,
     message: MessageId,
@@ -109,7 +110,7 @@ impl<'a> Parser<'a, '_> {
             return Ok(());
         }
         let token = self.lexer.next()?;
-        // In a oneof or a list, a zero differs from a missing value.
+        // In a oneof or a repeated field, a zero value is not the same as an absent one.
         let is_kept = field.is_repeated || field.oneof.is_some();
         match self.scalar(&token, field.kind) {
             Some(Scalar::Number(number)) if number != 0 || is_kept => {
@@ -131,7 +132,7 @@ impl<'a> Parser<'a, '_> {
         Ok(())
     }
 
-    /// Converts a token to a value of the field's type; `None` if it has another type.
+    /// Converts a token to a value of the field's type; `None` if the token doesn't fit that type.
     fn scalar<'t>(&self, token: &'t Token<'a>, kind: Kind) -> Option<Scalar<'t>> {
         Some(match (kind, &token.kind) {
             (Kind::Bool, Is::Bool(yes)) => Scalar::Number((*yes).into()),
@@ -186,7 +187,7 @@ fn place_of(fields: &[Field], name: &str) -> Option<usize> {
     by_json.or_else(|| fields.iter().position(|field| field.name == name))
 }
 
-/// Go's name of the type, for error texts.
+/// Go's name of the type, for error messages.
 fn name_of(kind: Kind) -> &'static str {
     match kind {
         Kind::Bool => "bool",

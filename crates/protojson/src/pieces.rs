@@ -4,7 +4,7 @@
 use bytes::{Buf, Bytes, BytesMut};
 use std::collections::VecDeque;
 
-/// A queue of buffers that reads like one. Bytes that were read are freed.
+/// A queue of buffers that can be read as a single buffer. Bytes are freed once they are read.
 #[derive(Debug, Default)]
 pub struct BufferQueue {
     /// Never contains an empty buffer.

@@ -1,5 +1,5 @@
-//! Prints a protobuf message as JSON in parts, so that a long response is never in memory twice
-//! and doesn't block its thread for long.
+//! Prints a protobuf message as JSON incrementally, so that a long response is never in memory
+//! twice and doesn't block its thread for long.
 
 use crate::{
     pieces::BufferQueue,
@@ -18,12 +18,12 @@ use std::{fmt::Write as _, sync::Arc};
 pub enum Escapes {
     /// Only those that JSON requires.
     Json,
-    /// Also those with a meaning in HTML, like Go's `encoding/json`.
+    /// Also the characters that are special in HTML, as Go's `encoding/json` does.
     Html,
 }
 
-/// Prints one message. The fields must be sorted by number, as all of our encoders write them, so
-/// that the items of a list are adjacent.
+/// Prints one message. The fields must be sorted by number, so that the items of a repeated field
+/// are adjacent. All of our encoders write them in that order.
 pub struct Printer {
     schema: Arc<Schema>,
     message: BufferQueue,
@@ -32,19 +32,19 @@ pub struct Printer {
     is_begun: bool,
 }
 
-/// A message whose end is not printed yet.
+/// A message whose closing brace hasn't been printed yet.
 struct OpenMessage {
     id: MessageId,
-    /// The number of bytes that remain of the outermost message when this one ends.
+    /// The number of unread input bytes that will be left when this message ends.
     end: usize,
     /// Index of the field that was printed last.
     last: Option<usize>,
-    /// Whether that field is a list that is not closed yet.
+    /// Whether the `last` field is a list whose closing bracket hasn't been printed yet.
     is_list: bool,
 }
 
 impl Printer {
-    /// Prints a complete message.
+    /// Creates a printer for `message`, which must be complete.
     pub fn new(schema: Arc<Schema>, id: MessageId, message: BufferQueue, escapes: Escapes) -> Self {
         let outermost = OpenMessage {
             id,
@@ -111,7 +111,7 @@ impl Printer {
                     is_list: false,
                 });
             }
-            // A zero equals an unset field and is omitted.
+            // A zero value is equivalent to an unset field and is omitted.
             _ if value == 0 && !is_kept => {}
             Kind::Text | Kind::Bytes => {
                 let length = length.min(self.message.remaining());
@@ -157,7 +157,8 @@ impl Printer {
     fn number(&self, kind: Kind, value: u64, target: &mut String) {
         match kind {
             Kind::Bool => target.push_str(if value == 0 { "false" } else { "true" }),
-            // 64-bit numbers are quoted, because JavaScript's numbers have only 53 bits.
+            // 64-bit numbers are quoted, because JavaScript's numbers have only 53 bits of
+            // precision.
             Kind::Int64 => put(target, format_args!("\"{}\"", value.cast_signed())),
             Kind::Uint64 => put(target, format_args!("\"{value}\"")),
             Kind::Enum(id) => {
@@ -209,7 +210,7 @@ fn is_escaped(character: char, escapes: Escapes) -> bool {
 fn put(target: &mut String, text: std::fmt::Arguments<'_>) {
     target
         .write_fmt(text)
-        .expect("a string takes all that is written");
+        .expect("writing to a String can't fail");
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! Finds the end of a JSON value that arrives in pieces, and checks its syntax. Errors have the
-//! texts of Go's `encoding/json`, which reads a request first in etcd.
+//! Finds the end of a JSON value that arrives in pieces, and checks its syntax. The error messages
+//! match Go's `encoding/json`, which is the first parser that a request goes through in etcd.
 
 use super::go::JsonError;
 
@@ -19,7 +19,7 @@ pub enum ScanResult {
 #[derive(Default)]
 pub struct Scanner {
     state: State,
-    /// The objects and arrays around the current position.
+    /// The objects and arrays that enclose the current position.
     open: Vec<OpenContainer>,
 }
 
@@ -94,8 +94,8 @@ impl Scanner {
         self.state == State::Value && self.open.is_empty()
     }
 
-    /// Whether the value is complete if the text ends here. Only a number needs this check: its
-    /// end isn't marked.
+    /// Whether the value is complete if the text ends here. Only a number needs this check: it has
+    /// no closing delimiter.
     pub fn is_whole_at_end(&self) -> bool {
         let is_number = matches!(
             self.state,
@@ -245,7 +245,7 @@ impl Scanner {
     }
 }
 
-/// The length of the text before the first character with a special meaning.
+/// Returns the number of bytes before the first quote, backslash or control character.
 fn plain(text: &[u8]) -> usize {
     let special = |byte: &u8| matches!(byte, b'"' | b'\\' | 0..b' ');
     text.iter().position(special).unwrap_or(text.len())

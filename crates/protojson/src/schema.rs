@@ -44,13 +44,13 @@ pub struct Route {
 pub struct Field {
     /// The field number.
     pub number: u32,
-    /// The name in the `.proto` file. Responses use it; requests may.
+    /// The name in the `.proto` file. Responses always use this name, and requests may use it.
     pub name: String,
     /// The lowerCamelCase name that protobuf defines for JSON. Requests may use it.
     pub json_name: String,
     /// The type of the field's values.
     pub kind: Kind,
-    /// Whether the field is a list.
+    /// Whether the field is repeated.
     pub is_repeated: bool,
     /// The oneof that the field belongs to.
     pub oneof: Option<Oneof>,
@@ -59,7 +59,7 @@ pub struct Field {
 /// A oneof: at most one of its fields is set.
 #[derive(Debug)]
 pub struct Oneof {
-    /// Its index in the message.
+    /// The index of the oneof in its message.
     pub index: u32,
     /// The full name, with package and message.
     pub full_name: String,
@@ -87,7 +87,7 @@ pub enum Kind {
 }
 
 impl Schema {
-    /// Builds the schema for routes, which are pairs of an HTTP path and a gRPC path.
+    /// Builds the schema for `routes`, a list of (HTTP path, gRPC path) pairs.
     pub fn new(routes: &[(&'static str, &'static str)]) -> Self {
         let files = FileDescriptorSet::decode(sternpost_proto::DESCRIPTORS)
             .expect("the descriptors are ours");
@@ -154,7 +154,7 @@ fn methods(files: &FileDescriptorSet) -> HashMap<String, &MethodDescriptorProto>
 
 /// Converts descriptors to a schema. Each message type is converted once, when it is first used.
 struct Reader<'a> {
-    /// Declarations by full name with a leading dot.
+    /// The message descriptors, keyed by full name with a leading dot.
     declared: HashMap<String, &'a DescriptorProto>,
     declared_enums: HashMap<String, &'a EnumDescriptorProto>,
     known: HashMap<String, MessageId>,
@@ -241,7 +241,8 @@ impl<'a> Reader<'a> {
             Type::Bytes => Kind::Bytes,
             Type::Enum => Kind::Enum(self.enumeration(field.type_name())),
             Type::Message => Kind::Message(self.message(field.type_name())),
-            // The descriptors are fixed at build time, and every start converts all of them.
+            // The descriptors are fixed at build time, and all of them are converted at every
+            // startup.
             other => unreachable!("etcd has no fields of type {other:?}"),
         }
     }

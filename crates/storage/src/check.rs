@@ -17,7 +17,7 @@ use crate::{
     },
 };
 
-/// The size of a consistent store.
+/// The row counts of a store that passed the check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Rows {
     /// The number of live keys.
@@ -29,7 +29,7 @@ pub(crate) struct Rows {
 /// Called with the size of each row that was read.
 pub(crate) type OnRowRead<'t> = dyn FnMut(u64) + 't;
 
-/// Checks all rows. The fault names the first one that is inconsistent.
+/// Checks all rows. The fault names the first inconsistent row.
 pub(crate) fn rows(read: &dyn Read, told: &mut OnRowRead<'_>) -> Result<Rows, Fault> {
     let (keys, attached) = current(read, told)?;
     let versions = versions(read, told)?;
@@ -129,7 +129,7 @@ fn version_of(event: &LogRow<'_>) -> VerRow {
     }
 }
 
-/// Checks `log`. Returns the number of events, without bumped revisions.
+/// Checks `log`. Returns the number of events, not counting the rows added by `--bump-revision`.
 fn events(read: &dyn Read, told: &mut OnRowRead<'_>) -> Result<u64, Fault> {
     let mut count = 0;
     each(read, Family::Log, &[], &mut |key, row| {

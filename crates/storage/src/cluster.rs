@@ -41,9 +41,10 @@ pub(crate) struct ClusterState {
     pub membership: Option<Bytes>,
     /// Users and roles.
     pub auth: Arc<AuthStore>,
-    /// The state digest was started on this member alone, so it can't be compared with others.
+    /// Whether this member started its state digest independently, so that it can't be compared
+    /// with the digests of other members.
     pub digest_is_local: bool,
-    /// If the data was taken over from etcd: how far etcd's log went.
+    /// The terms at which etcd's raft log ended, if the data was migrated from etcd.
     pub taken_over: Option<TakenOver>,
 }
 
@@ -119,14 +120,14 @@ fn load_version(read: &dyn Read, key: &[u8]) -> Result<Option<Arc<str>>, Fault> 
         return Ok(None);
     };
     let text = String::from_utf8(row);
-    let text = text.map_err(|_| corrupt(Family::Meta, key, "version is not text"))?;
+    let text = text.map_err(|_| corrupt(Family::Meta, key, "version is not valid UTF-8"))?;
     Ok(Some(text.into()))
 }
 
 /// Returns the part of a membership that the state digest covers: everything
-/// but the names. Each founding member takes the names of the others from its
-/// own flags, and these names may differ. The digest covers the names that
-/// members publish later.
+/// but the names. When a cluster is bootstrapped, each member reads the names
+/// of its peers from its own flags, so members may disagree on the names. The
+/// digest covers the names that members publish later.
 pub(crate) fn without_names(mut stored: StoredMembership) -> Vec<u8> {
     let nodes = stored.membership.iter_mut().flat_map(|it| &mut it.nodes);
     nodes.for_each(|node| node.name.clear());

@@ -1,14 +1,14 @@
 //! The two kinds of failure.
 //!
 //! A [`Rejection`] is a response to the client, and every member computes the
-//! same one for the same entry. A [`Fault`] ends the process: an I/O error,
-//! damaged data or a broken invariant. Continuing after a fault could let the
-//! members diverge.
+//! same rejection for the same entry. A [`Fault`] terminates the process. It is
+//! an I/O error, damaged data or a broken invariant. Continuing after a fault
+//! could let the members diverge.
 
 use thiserror::Error;
 
 /// The reason for rejecting a request, with one variant per etcd error.
-/// `server/src/error.rs` maps them to etcd's codes and texts.
+/// `server/src/error.rs` maps them to etcd's error codes and messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Rejection {
     /// `ignore_value` or `ignore_lease` on a key that does not exist.
@@ -56,7 +56,7 @@ pub enum Rejection {
     /// The name of a role is empty.
     #[error("role name is empty")]
     RoleEmpty,
-    /// A request to grant a permission contains none.
+    /// A request to grant a permission doesn't specify the permission.
     #[error("permission not given")]
     PermissionNotGiven,
     /// The user lacks a permission.
@@ -84,13 +84,13 @@ pub enum Rejection {
     /// The password hash in the request can't be decoded.
     #[error("password was given for no password user")]
     NoPasswordUser,
-    /// The command is only valid in another term than that of the entry. Clients never get this
-    /// error.
+    /// The command is restricted to one term, but its entry belongs to a different term. Clients
+    /// never get this error.
     #[error("proposed in another term")]
     StaleProposal,
 }
 
-/// A failure that stops the node. The text names the affected file, key or entry.
+/// A failure that stops the node. The message names the affected file, key or entry.
 #[derive(Debug, Error)]
 pub enum Fault {
     /// The storage engine failed.
@@ -104,7 +104,7 @@ pub enum Fault {
     Corrupt {
         /// Column family and key, or file and offset.
         place: String,
-        /// The error in the data.
+        /// A description of the damage.
         detail: String,
     },
     /// The data has a newer format than this version supports.
@@ -125,7 +125,7 @@ pub enum Fault {
     },
 }
 
-/// The error of a read.
+/// The reason why a read failed.
 #[derive(Debug, Error)]
 pub enum ReadError {
     /// The request is rejected.

@@ -1,5 +1,5 @@
-//! Changes of keys (from applying an entry, or read from the history), and
-//! changes of other replicated state.
+//! Changes to keys, which come from an applied entry or from the history, and
+//! changes to other replicated state.
 
 use crate::{
     ids::{LeaseId, Revision},
@@ -8,7 +8,7 @@ use crate::{
 use bytes::Bytes;
 use sternpost_proto::mvccpb;
 
-/// One change of one key.
+/// A single change to a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
     /// The revision. Clients see only `main`.
@@ -85,7 +85,7 @@ pub struct RevisionEvents {
     pub events: Vec<Event>,
 }
 
-/// A change of replicated state other than keys.
+/// A change to replicated state other than keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StateChange {
     /// A lease was granted.
@@ -100,7 +100,8 @@ pub enum StateChange {
     Members,
     /// Users, roles or the authentication status changed.
     Auth,
-    /// A user has logged in, by the entry with this index. The stored state is unchanged.
+    /// A user has logged in; the value is the index of the login entry. The stored state is
+    /// unchanged.
     LoggedIn(u64),
     /// The compact revision was raised.
     Compacted(i64),

@@ -30,7 +30,8 @@ pub(crate) fn options(path: &Path) -> StorageOptions {
 }
 
 /// Copies the files of an open database, as a crash would leave them. Dropping
-/// the database would not simulate a crash, because RocksDB flushes then.
+/// the database would not simulate a crash, because RocksDB flushes when it is
+/// closed.
 pub(crate) fn crash_image(path: &Path) -> TempDir {
     // RocksDB deletes files in the background, so retry until the set of files is unchanged.
     loop {

@@ -1,4 +1,4 @@
-//! A separate type for each kind of number, so that a revision can't be used as a lease ID.
+//! Newtypes for IDs and positions, so that, for example, a revision can't be used as a lease ID.
 
 use std::fmt;
 

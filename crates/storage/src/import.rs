@@ -8,8 +8,8 @@
 //! The caller must never use a store whose import is incomplete.
 //!
 //! An interrupted import can be resumed. The engine restarts from its last
-//! flush, which contains all rows up to some revision, and the caller passes
-//! all rows once more.
+//! flush, which contains all rows up to some revision. The caller passes in all
+//! rows again, and those that are already stored are skipped.
 
 use crate::{
     backend::{self, Backend, Read},
@@ -50,11 +50,11 @@ const BATCH_BYTES_MAX: usize = 4 << 20;
 pub struct Importer {
     writer: Writer,
     leases: BTreeSet<LeaseId>,
-    /// The keys of the rows of users and roles.
+    /// The `meta` keys of the imported auth rows.
     auth: BTreeSet<Vec<u8>>,
-    /// The newest row so far.
+    /// The revision of the newest row so far.
     last: Option<Revision>,
-    /// The last row that an earlier, interrupted import has written.
+    /// The revision of the last row written by an earlier, interrupted import.
     kept: Option<Revision>,
     /// The last row without a key (a bumped revision). HashKV treats such rows
     /// as versions of an empty key.
@@ -62,7 +62,7 @@ pub struct Importer {
 }
 
 impl Importer {
-    /// Creates a store at the path of `options`, which must not contain one.
+    /// Creates a store at the path of `options`, which must not contain a store yet.
     pub fn create(options: &StorageOptions) -> Result<Self, Fault> {
         let importer = Self::on(backend::open(options)?)?;
         match importer.writer.state.applied {
@@ -75,9 +75,9 @@ impl Importer {
     }
 
     /// Opens the store of an interrupted import, or creates a new one. Returns
-    /// `None` if the import was complete. The state digest of a resumed store
-    /// can't be compared with other members, so the caller must call
-    /// [`Self::mark_digest_local`].
+    /// `None` if that import had already finished. The state digest of a
+    /// resumed store can't be compared with other members, so the caller must
+    /// call [`Self::mark_digest_local`].
     pub fn resume(options: &StorageOptions) -> Result<Option<Self>, Fault> {
         let importer = Self::on(backend::open(options)?)?;
         let is_finished = importer.writer.state.applied.is_some();
@@ -144,8 +144,9 @@ impl Importer {
     }
 
     /// Marks the state digest as specific to this member, because other members
-    /// import data up to different entries. It can't be compared until the next
-    /// `DigestBase`. `taken_over` says how far the log of etcd went.
+    /// import data up to different entries. The digest can't be compared until
+    /// the next `DigestBase`. `taken_over` holds the terms at which etcd's raft
+    /// log ended.
     pub fn mark_digest_local(&mut self, taken_over: TakenOver) {
         let overlay = &mut self.writer.overlay;
         overlay.put_meta(meta::LOCAL_DIGEST, &[]);
@@ -268,8 +269,8 @@ impl Importer {
     }
 
     /// Adds an empty revision, `by` revisions after the newest one, and returns
-    /// it: etcd's `--bump-revision`. Later revisions thus differ from all that
-    /// clients have seen before the restore.
+    /// it. This implements etcd's `--bump-revision`. It ensures that no
+    /// revision that clients saw before the restore is reused.
     pub fn bump(&mut self, by: i64) -> Result<i64, Fault> {
         let last = self.last.unwrap_or_default();
         let main = last.main.checked_add(by);
@@ -284,7 +285,7 @@ impl Importer {
         Ok(main)
     }
 
-    /// The last revision that an interrupted import has written, perhaps incompletely.
+    /// The last revision that an interrupted import wrote. Some of its rows may be missing.
     pub fn kept(&self) -> Option<i64> {
         self.kept.map(|kept| kept.main)
     }
@@ -295,7 +296,7 @@ impl Importer {
     }
 
     /// Returns a view of the keys as if the import ended here, compacted as in
-    /// [`Self::finish`]. It doesn't contain users, alarms and members.
+    /// [`Self::finish`]. The view doesn't contain users, alarms or members.
     pub fn view(&mut self, compactions: (i64, i64)) -> Result<Arc<ReadView>, Fault> {
         self.set_compaction(compactions);
         self.writer.write_out()?;
@@ -309,7 +310,7 @@ impl Importer {
     }
 
     /// Deletes the rows that are obsolete after the scheduled compaction.
-    /// `compactions` is that of [`Self::finish`].
+    /// `compactions` has the same meaning as in [`Self::finish`].
     pub fn delete_compacted(&mut self, compactions: (i64, i64)) -> Result<(), Fault> {
         self.set_compaction(compactions);
         self.writer.write_out()?;
@@ -317,7 +318,7 @@ impl Importer {
         Ok(())
     }
 
-    /// Makes everything durable so far, so that little remains to be done at the end.
+    /// Makes everything imported so far durable, so that the final flush has little to do.
     pub fn flush(&mut self) -> Result<(), Fault> {
         self.writer.write_out()?;
         self.writer.backend.flush()
@@ -336,8 +337,8 @@ impl Importer {
     /// Completes the store, and makes it durable. Returns the state digest,
     /// which identifies the imported data.
     ///
-    /// - `compactions`: the last finished compaction, whose rows are deleted
-    ///   (-1 for none), and the last scheduled one.
+    /// - `compactions`: the last finished compaction, whose obsolete rows have
+    ///   been deleted (-1 for none), and the last scheduled one.
     /// - `applied`: the log entry that the data corresponds to.
     /// - `membership`: an encoded `internal::StoredMembership`.
     pub fn finish(
@@ -397,7 +398,7 @@ fn newest_row(read: &dyn Read) -> Result<Option<Revision>, Fault> {
     Ok(newest)
 }
 
-/// The reason why a search has ended.
+/// The reason why the search for a key attached to a lease stopped.
 enum SearchEnd {
     Key,
     Fault(Fault),

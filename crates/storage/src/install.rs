@@ -7,9 +7,9 @@ use crate::{
 };
 use std::{fs::File, io, path::Path};
 
-/// Opens a verified directory, compares its state with the announced one, and
-/// marks it as installed. Afterwards the store is closed, and everything except
-/// the name of the directory is durable.
+/// Opens a verified directory, compares its state with the summary that the
+/// sender announced, and marks the store as installed. Afterwards the store is
+/// closed, and everything except the name of the directory is durable.
 pub fn prepare(dir: &Path, announced: &StoreSummary) -> Result<(), Fault> {
     let mut machine = StateMachine::open(&inspection_options(dir))?;
     let found = machine.describe()?;
@@ -26,7 +26,8 @@ pub fn prepare(dir: &Path, announced: &StoreSummary) -> Result<(), Fault> {
     sync(dir).map_err(|error| fault_at(dir, &error))
 }
 
-/// An in-memory store must be saved again, because the mark exists only in memory.
+/// An in-memory store must be saved again, because the `INSTALLED` marker was written only to
+/// memory.
 #[cfg(feature = "testing")]
 fn save_memory(machine: &StateMachine, dir: &Path) -> Result<(), Fault> {
     use crate::backend::ROWS;

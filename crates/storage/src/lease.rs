@@ -55,7 +55,7 @@ pub(crate) fn keys(read: &dyn Read, id: LeaseId) -> Result<Vec<Bytes>, Fault> {
     Ok(keys)
 }
 
-/// Passes the keys attached to a lease to `visit`, until it returns an error.
+/// Passes the keys attached to a lease to `visit`, and stops at the first error.
 pub(crate) fn each_key<E: From<Fault>>(
     read: &dyn Read,
     id: LeaseId,

@@ -1,7 +1,7 @@
 //! The replicated state machine: etcd's MVCC store on RocksDB, synchronous and deterministic.
 //!
 //! [`StateMachine`] is the only writer: the apply thread of the raft crate
-//! passes committed log entries to it. Readers use a [`ReadHandle`], which
+//! passes it the committed log entries. Readers use a [`ReadHandle`], which
 //! returns the newest [`ReadView`], a consistent state with its revision.
 //!
 //! For example, the first put of `/a` on a new store creates revision 2. The

@@ -23,7 +23,7 @@ pub enum Durability {
     /// Data is synced to the disk.
     Synced,
     /// etcd's `--unsafe-no-fsync`: data need not be synced. Only the raft log
-    /// makes use of it; RocksDB still syncs its flushes, because they are rare.
+    /// skips its syncs; RocksDB still syncs its flushes, because they are rare.
     UnsafeNoFsync,
 }
 

@@ -2,7 +2,7 @@
 //! them, and the receiving one verifies them before it opens the store.
 //!
 //! The files are those of a RocksDB checkpoint. The receiver doesn't trust file
-//! names: it accepts only those that RocksDB gives to the files of a store.
+//! names: it accepts only names that RocksDB uses for the files of a store.
 
 use crate::{
     backend::{self, Read, get_owned},
@@ -24,7 +24,7 @@ use std::{
 
 pub use crate::install::prepare;
 
-/// The maximum number of files. RocksDB's tables have 16 MiB, so this suffices for a terabyte.
+/// The maximum number of files. SST files are 16 MiB each, so this is enough for a terabyte.
 const FILES_MAX: usize = 65_536;
 
 /// Files that RocksDB creates in every directory that it opens.
@@ -63,7 +63,7 @@ pub struct StoreSummary {
 pub struct Checkpoint {
     /// The summary of the copied store.
     pub state: StoreSummary,
-    /// The files, starting with the immutable ones.
+    /// The files, with the immutable ones first.
     pub files: Vec<SnapshotFile>,
 }
 
@@ -125,7 +125,7 @@ fn is_engine_file(name: &str) -> bool {
     ENGINE_FILES.contains(&name) || name.starts_with("LOG.old.")
 }
 
-/// Checks whether these files can form a store. The error is the reason why not.
+/// Checks whether these files can form a store. If not, the error says why.
 pub fn check_files(files: &[SnapshotFile]) -> Result<(), String> {
     #[cfg(feature = "testing")]
     if let [only] = files
@@ -173,8 +173,8 @@ fn is_known(name: &str) -> bool {
 }
 
 /// Returns the CRC-32C of the first `bytes` bytes of a file, or of the whole
-/// file if it is shorter, with the number of bytes read. Calls `read` after
-/// each block; an error from it stops the calculation.
+/// file if it is shorter, together with the number of bytes read. Calls `read`
+/// after each block; an error from that callback aborts the calculation.
 pub fn checksum(
     path: &Path,
     bytes: u64,

@@ -1,6 +1,6 @@
 //! The range of keys that a request selects.
 
-/// The keys that `key` and `range_end` of a request select.
+/// The keys selected by a request's `key` and `range_end`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum KeySpan<'a> {
     /// A single key.

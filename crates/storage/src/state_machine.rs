@@ -47,14 +47,14 @@ pub struct AppliedBatch {
     pub view: Arc<ReadView>,
 }
 
-/// Pending changes are written between two entries when they reach this size.
-/// This limits the memory of a batch, and the changes of each entry are still
-/// written together.
+/// Once the pending changes reach this size, they are written before the next
+/// entry is applied. This limits the memory of a batch, and the changes of each
+/// entry are still written together.
 const BATCH_BYTES_MAX: usize = 4 << 20;
 
-/// `dbSize` is measured after this many bytes of writes, or after this fraction
-/// of `dbSize` if that is more. That is often enough for a quota of a few
-/// pages, and costs no noticeable CPU time.
+/// `dbSize` is measured after this many bytes of writes, or after
+/// `dbSize / MEASURE_PART` bytes if that is more. That is often enough for a
+/// quota of a few pages, and costs no noticeable CPU time.
 const MEASURE_BYTES: u64 = 4 << 10;
 const MEASURE_PART: u64 = 512;
 
@@ -130,9 +130,9 @@ impl StateMachine {
         self.writer.backend.checkpoint(dir)
     }
 
-    /// Replaces this state with that of `other`, for the writer and for all
-    /// existing handles and flushers. The new view is published before this
-    /// returns. Views that are still in use continue to read the old store.
+    /// Replaces this store with `other`, for the writer and for all existing
+    /// handles and flushers. The new view is published before this returns.
+    /// Views that are still in use continue to read the old store.
     pub fn switch_to(&mut self, other: Self) -> ReplacedStore {
         let wait_for_space = std::mem::replace(&mut self.writer.on_disk_full, Box::new(|_| false));
         let old = std::mem::replace(&mut self.writer, other.writer);
@@ -150,9 +150,9 @@ impl StateMachine {
         }
     }
 
-    /// Sets the function to call when the disk is full. It waits as long as
-    /// necessary, and returns whether to retry. Without it, a full disk is a
-    /// fault.
+    /// Sets the function to call when the disk is full. The function waits as
+    /// long as necessary, and returns whether to retry. If none is set, a full
+    /// disk is a fault.
     pub fn on_disk_full(&mut self, wait: impl FnMut(&Fault) -> bool + Send + 'static) {
         self.writer.on_disk_full = Box::new(wait);
     }
@@ -160,7 +160,7 @@ impl StateMachine {
     /// Applies a batch of entries. Writes their changes together with the
     /// applied mark and the state digest, then publishes one view.
     /// Deterministic. After a fault, the store must be reopened; no entry is
-    /// ever applied in part.
+    /// ever partially applied.
     pub fn apply_batch(&mut self, entries: &[Entry]) -> Result<AppliedBatch, Fault> {
         self.guarded(|machine| {
             let outcomes = machine.apply_in_memory(entries)?;
@@ -172,8 +172,9 @@ impl StateMachine {
     }
 
     /// Like [`Self::apply_batch`], but never waits for the engine or for disk
-    /// space. Returns `None` if it would have to. The caller must then complete
-    /// the batch by calling [`Self::apply_batch`] with the same entries.
+    /// space. Returns `None` if it would have to wait. The caller must then
+    /// complete the batch by calling [`Self::apply_batch`] with the same
+    /// entries.
     pub fn try_apply_batch(&mut self, entries: &[Entry]) -> Result<Option<AppliedBatch>, Fault> {
         self.guarded(|machine| {
             let outcomes = machine.apply_in_memory(entries)?;
@@ -185,8 +186,9 @@ impl StateMachine {
         })
     }
 
-    /// Applies entries in memory. The results include those of a batch that is
-    /// not complete yet. The last changes remain pending.
+    /// Applies entries in memory. The results include any left over from an
+    /// incomplete batch. The last changes stay pending, and the caller must
+    /// write them.
     fn apply_in_memory(&mut self, entries: &[Entry]) -> Result<Vec<Applied>, Fault> {
         let mut outcomes = std::mem::take(&mut self.incomplete_results);
         outcomes.reserve(entries.len());
@@ -227,12 +229,12 @@ impl StateMachine {
     }
 
     /// Deletes up to `rows_max` rows that are obsolete at the compact revision,
-    /// but at least those of one event (up to four), and publishes a view. Call
-    /// it between batches until `done`.
+    /// and publishes a view. The limit is never less than four, the most rows
+    /// that one event makes obsolete. Call it between batches until `done`.
     ///
     /// If [`Self::try_apply_batch`] has left a batch incomplete, its changes
-    /// are written as well. They are published only when the batch is complete,
-    /// together with its results.
+    /// are written as well. They aren't published until the batch is complete
+    /// and its results are returned.
     pub fn compaction_step(&mut self, rows_max: usize) -> Result<CompactionProgress, Fault> {
         self.guarded(|machine| {
             let before = machine.writer.state;
@@ -246,11 +248,12 @@ impl StateMachine {
         })
     }
 
-    /// Rejects all calls after a fault, because the state in memory may differ from that on disk.
+    /// Rejects all calls after a fault, because the state in memory may differ from the state on
+    /// disk.
     fn guarded<T>(&mut self, run: impl FnOnce(&mut Self) -> Result<T, Fault>) -> Result<T, Fault> {
         if self.faulted {
             return Err(Fault::Backend(
-                "the store has failed before and must be reopened".to_owned(),
+                "the store must be reopened after an earlier failure".to_owned(),
             ));
         }
         let result = run(self);
@@ -317,9 +320,9 @@ impl Flusher {
         Ok(())
     }
 
-    /// Rewrites files to reclaim the space of deleted rows. Reads and
-    /// writes continue. Should be called when the compaction is done and old
-    /// views are dropped.
+    /// Rewrites files to reclaim the space of deleted rows. Reads and writes
+    /// continue. Should be called after the MVCC compaction has finished and
+    /// old views have been dropped.
     pub fn compact_files(&self) -> Result<(), Fault> {
         failpoint!("defragBeforeCopy", Fault::Backend);
         self.shared.backend().compact_files()?;
@@ -334,8 +337,8 @@ impl Flusher {
         self.shared.backend().has_much_garbage()
     }
 
-    /// Rewrites the files with large values to reclaim the space of deleted
-    /// ones. Reads and writes continue.
+    /// Rewrites the blob files to reclaim the space of deleted large values.
+    /// Reads and writes continue.
     pub fn compact_values(&self) -> Result<(), Fault> {
         self.shared.backend().compact_values()?;
         self.shared.measure();
@@ -371,15 +374,17 @@ impl Flusher {
     }
 }
 
-/// The store that [`StateMachine::switch_to`] has replaced. Dropping it closes
-/// the store, unless a view still reads it, and may take a while.
+/// The store that [`StateMachine::switch_to`] has replaced. Dropping this value
+/// closes the store, unless a view still reads from it. Closing may take a
+/// while.
 pub struct ReplacedStore {
     backend: Arc<dyn Backend>,
 }
 
 impl ReplacedStore {
-    /// Whether a view or a running flush still uses the store. Once false, it
-    /// stays false: the files can be deleted after the drop.
+    /// Whether a view or a running flush still uses the store. Once this
+    /// returns false, it stays false, and the files can be deleted after this
+    /// value is dropped.
     pub fn is_in_use(&self) -> bool {
         Arc::strong_count(&self.backend) > 1 || self.backend.snapshots_held() > 0
     }

@@ -1,8 +1,8 @@
 //! Reads bbolt files from untrusted sources.
 //!
-//! Every number is validated before use. A node is read as a whole only if its
+//! Every number is validated before use. A node is read in full only if its
 //! number of overflow pages matches the size of its elements, so memory use is
-//! bounded by the file. Iteration always terminates: keys must be strictly
+//! bounded by the file size. Iteration always terminates: keys must be strictly
 //! ascending, which rules out visiting a page twice, and the depth of a tree is
 //! limited.
 

@@ -81,8 +81,9 @@ impl Node {
         if elements > length {
             return damaged("too many elements for the page");
         }
-        // The element headers take at most 1 MiB. The rest is read only if
-        // their lengths justify it.
+        // The element headers take at most 1 MiB. The rest of the node is read
+        // only if the key and value lengths in those headers match its page
+        // count.
         read_to(&mut bytes, elements)?;
         let node = Self::new(page, head, bytes)?;
         let needed = elements + node.data_bytes();

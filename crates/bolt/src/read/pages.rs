@@ -12,7 +12,7 @@ const PAGE_BYTES_MAX: u32 = 1 << 25;
 
 /// Random access to the bytes of a file.
 pub trait Source {
-    /// Fills `into` with the bytes from `offset` on. Fails if the source ends before that.
+    /// Fills `into` with the bytes starting at `offset`. Fails if the source is too short.
     fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<()>;
 }
 
@@ -40,8 +40,8 @@ pub(super) struct Pages {
 }
 
 impl Pages {
-    /// Reads the meta pages of a source of `bytes` bytes. Also returns the root
-    /// page of the root bucket.
+    /// Reads the meta pages of `source`, which is `bytes` long. Returns the
+    /// pages and the root page of the root bucket.
     pub(super) fn find(
         source: impl Source + Send + Sync + 'static,
         bytes: u64,
@@ -64,8 +64,8 @@ impl Pages {
 }
 
 /// Returns the current meta page: the valid one with the higher transaction ID.
-/// The offset of the second one depends on the page size. If the first one is
-/// damaged, all sizes are tried.
+/// The offset of the second meta page depends on the page size, so all page
+/// sizes are tried if the first meta page is damaged.
 fn newest_meta(source: &dyn Source, bytes: u64) -> Result<Meta, Error> {
     let foreign = || Error::NotBbolt("not a bbolt file, or both meta pages are damaged".into());
     let meta_at = |offset: u64| -> Result<Option<Meta>, Error> {

@@ -14,7 +14,7 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// Opens a source of `bytes` bytes.
+    /// Opens `source`, which is `bytes` long.
     pub fn open(source: impl Source + Send + Sync + 'static, bytes: u64) -> Result<Self, Error> {
         let (pages, root) = Pages::find(source, bytes)?;
         let top = Bucket::on(root);

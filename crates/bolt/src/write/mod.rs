@@ -1,10 +1,10 @@
 //! Writes a bbolt file from sorted rows, page by page in file order.
 //!
 //! The tree of each bucket is built bottom-up: a full node gets the next free
-//! page, and its first key is added to the level above. So memory holds one
-//! open node per level, whatever the size of the file. The meta pages at the
-//! start contain the number of pages and the root page, which are known only at
-//! the end. Therefore the caller passes the same rows twice.
+//! page, and its first key is added to the level above. Only one unfinished
+//! node per level is therefore in memory, regardless of the file size. The meta
+//! pages at the start contain the number of pages and the root page, which are
+//! known only at the end. Therefore the caller passes the same rows twice.
 
 mod node;
 mod pages;
@@ -37,7 +37,7 @@ pub struct Writer {
     /// The root bucket, whose rows are the other buckets.
     top: Tree,
     bucket: Option<(Vec<u8>, Tree)>,
-    /// The result of the first pass; set only in the second.
+    /// The result of the first pass; set only during the second pass.
     layout: Option<Layout>,
 }
 

@@ -6,13 +6,14 @@ use crate::format::{FREELIST, HEAD_BYTES, Head, Meta};
 /// etcd's page size on nearly all machines. Readers use the size in the meta page.
 pub(super) const PAGE_BYTES: usize = 4096;
 
-/// The page of the list of free pages, which is empty.
+/// The page that holds the freelist, which is empty.
 const FREELIST_PAGE: u64 = 2;
 
 /// The pages written so far.
 pub(super) struct Pages {
     next: u64,
-    /// Encoded pages that were not taken yet. `None` in the first pass, which only counts pages.
+    /// Encoded pages that `take` hasn't returned yet. `None` in the first pass, which only counts
+    /// pages.
     out: Option<Vec<u8>>,
 }
 
@@ -25,11 +26,11 @@ impl Pages {
         }
     }
 
-    /// Starts a file with this number of pages and this root page.
+    /// Starts a file with the given page count and root page.
     pub(super) fn written(pages: u64, root: u64) -> Self {
         let mut out = Vec::new();
-        // A database that continues with this file overwrites the meta page
-        // with the lower transaction ID first: the second one.
+        // When bbolt later writes to this file, it first overwrites the meta
+        // page with the lower transaction ID, which is page 1.
         for (page, transaction) in [(0, 2), (1, 1)] {
             let meta = Meta {
                 page_bytes: PAGE_BYTES as u32,
@@ -64,7 +65,7 @@ impl Pages {
             let head = Head {
                 page,
                 kind,
-                count: u16::try_from(node.len()).expect("a node is full before that"),
+                count: u16::try_from(node.len()).expect("a node has at most u16::MAX elements"),
                 overflow: (pages - 1) as u32,
             };
             out.reserve(pages * PAGE_BYTES);
@@ -80,12 +81,12 @@ impl Pages {
         self.next
     }
 
-    /// The number of bytes that were not taken yet.
+    /// The number of buffered bytes.
     pub(super) fn ready(&self) -> usize {
         self.out.as_ref().map_or(0, Vec::len)
     }
 
-    /// Removes and returns the bytes that were not taken yet.
+    /// Removes and returns the buffered bytes.
     pub(super) fn take(&mut self) -> Vec<u8> {
         self.out.as_mut().map(std::mem::take).unwrap_or_default()
     }

@@ -9,9 +9,9 @@ use crate::{
     format::{BRANCH, ELEMENT_BYTES, HEAD_BYTES, KEY_BYTES_MAX, LEAF, VALUE_BYTES_MAX},
 };
 
-/// Size limit of a leaf, which only a longer single row exceeds. It spans
-/// several pages, so that little space is wasted at the end. A database that
-/// continues with the file splits the leaves it changes.
+/// Size limit of a leaf, exceeded only by very long rows. A leaf spans several
+/// pages, so that little space is wasted on padding. When bbolt later writes to
+/// the file, it splits the leaves that it changes.
 const LEAF_BYTES: usize = 16 * PAGE_BYTES;
 /// Size limit of a branch.
 const BRANCH_BYTES: usize = PAGE_BYTES;
@@ -20,7 +20,7 @@ const ELEMENTS_MIN: usize = 2;
 /// A node has at most this many elements: the header stores their number in two bytes.
 const ELEMENTS_MAX: usize = u16::MAX as usize;
 
-/// The open nodes, one per level, starting with the leaf.
+/// The unfinished (open) nodes, one per level, starting with the leaf.
 #[derive(Default)]
 pub(super) struct Tree {
     open: Vec<Node>,
@@ -39,7 +39,7 @@ impl Tree {
         if key.is_empty() || key.len() > KEY_BYTES_MAX || value.len() > VALUE_BYTES_MAX {
             return Err(Error::Length);
         }
-        // `last` is empty at first, and no key is: the first row always passes.
+        // `last` starts out empty and valid keys never are, so the first row always passes.
         if key <= self.last.as_slice() {
             return Err(Error::Order);
         }

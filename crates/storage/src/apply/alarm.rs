@@ -42,7 +42,8 @@ pub(super) fn admit(cluster: &ClusterState, verb: &Verb) -> Result<(), Rejection
     Ok(())
 }
 
-/// Raises or clears an alarm. The response contains the alarm, unless there was none to clear.
+/// Raises or clears an alarm. The response contains the alarm, or is empty if the alarm to clear
+/// wasn't active.
 pub(super) fn change(txn: &mut WriteTxn<'_>, change: &AlarmChange) -> Response {
     let alarm = pb::AlarmMember {
         member_id: change.member_id,

@@ -1,5 +1,5 @@
-//! Applies changes of users, roles and the authentication status by etcd's
-//! rules. `authorize.rs` has checked the caller's permissions before.
+//! Applies changes to users, roles and the authentication status, following
+//! etcd's rules. `authorize.rs` has already checked the caller's permissions.
 
 use super::Response;
 use crate::{
@@ -21,15 +21,16 @@ use sternpost_proto::{
     },
 };
 
-/// Applies a change and increments the auth revision. Enabling, disabling or
-/// granting a role once more has no effect.
+/// Applies a change and increments the auth revision. Enabling or disabling
+/// authentication a second time has no effect, nor does granting a role that
+/// the user already has.
 pub(super) fn change(
     txn: &mut WriteTxn<'_>,
     change: &AuthChange,
     mark: LogMark,
 ) -> Result<Response, ReadError> {
     let Some(change) = &change.change else {
-        let detail = "no change of users or roles that this version knows".to_owned();
+        let detail = "the auth change is unknown to this version".to_owned();
         let index = mark.index;
         return Err(Fault::Entry { index, detail }.into());
     };
@@ -175,7 +176,8 @@ impl Edit<'_, '_> {
         Ok(())
     }
 
-    /// Also revokes the role from all users: a later role of the same name must not apply to them.
+    /// Also revokes the role from all users, so that they don't inherit a later role with the same
+    /// name.
     fn delete_role(&mut self, name: &str) -> Result<(), Rejection> {
         if self.txn.auth().is_enabled() && name == ROOT {
             return Err(Rejection::InvalidAuthMgmt);
@@ -231,7 +233,7 @@ impl Edit<'_, '_> {
     }
 
     /// Returns a record with the credentials that this entry sets. The hash is
-    /// empty for a user without password.
+    /// empty for a user without a password.
     fn with_password(&self, no_password: bool, hash: &[u8]) -> UserRecord {
         UserRecord {
             password_hash: match no_password {
@@ -290,8 +292,8 @@ fn without_role(user: &UserRecord, role: &str) -> Option<UserRecord> {
     Some(user)
 }
 
-/// Whether a permission can have this range: a single key, a non-empty range,
-/// or all keys from `key` on.
+/// Whether the range is valid for a permission: a single key, a non-empty
+/// range, or all keys from `key` on.
 fn is_range(key: &[u8], range_end: &[u8]) -> bool {
     !key.is_empty() && (range_end.is_empty() || range_end == b"\0" || key < range_end)
 }

@@ -1,6 +1,6 @@
 //! Checks the caller's permissions when a command is applied, against the state
-//! that it changes. This check is the decisive one: checks before the proposal
-//! only reject early.
+//! that the command changes. This check is authoritative; the checks before the
+//! proposal only serve to reject requests early.
 
 use crate::{
     auth::{AuthInfo, Rights},
@@ -36,8 +36,9 @@ pub(super) fn admit(
         Verb::Auth(_) => Ok(rights.admin()?),
         // The caller of `Login` is not authenticated yet.
         Verb::Login(_) => Ok(()),
-        // Members also propose these commands themselves. As in etcd, the
-        // permissions of clients are checked before the proposal.
+        // Members also propose these commands internally. When a client
+        // requests one, its permissions are checked before the proposal, as in
+        // etcd.
         Verb::Compaction(_)
         | Verb::LeaseGrant(_)
         | Verb::LeaseCheckpoints(_)

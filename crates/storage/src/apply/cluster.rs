@@ -1,4 +1,4 @@
-//! Applies changes of the membership, of member attributes and of the cluster version.
+//! Applies changes to the membership, member attributes and the cluster version.
 
 use super::Response;
 use crate::{
@@ -17,9 +17,9 @@ use sternpost_proto::internal::{
     ClusterVersion, Downgrade, MemberAttributes, MemberRecord, StoredMembership,
 };
 
-/// Applies a new membership and stores its bytes unchanged. For removed
-/// members, the attributes are deleted, but the ID stays on record, because it
-/// must never be reused.
+/// Applies a new membership and stores its bytes unchanged. Deletes the
+/// attributes of removed members, but records their IDs, which must never be
+/// reused.
 pub(super) fn membership(
     txn: &mut WriteTxn<'_>,
     mark: LogMark,
@@ -58,8 +58,8 @@ pub(super) fn membership(
     Ok(Response::Empty)
 }
 
-/// Stores the attributes that a member has published. Has no effect if it isn't
-/// a member (any more).
+/// Stores the attributes that a member has published. Has no effect if that
+/// member is not, or no longer, in the cluster.
 pub(super) fn attributes(txn: &mut WriteTxn<'_>, said: &MemberAttributes) -> Response {
     let id = MemberId(said.member_id);
     let writer = txn.writer();

@@ -10,11 +10,11 @@ use prost::Message as _;
 use std::sync::Arc;
 
 /// Sets the digest to a value that depends only on the entry `index` and the
-/// revisions. For data that was migrated from etcd, it is unknown which entry
-/// set a password or enabled authentication: this entry is recorded instead.
+/// revisions. Data migrated from etcd doesn't say which entry set a password or
+/// enabled authentication, so the index of this entry is recorded instead.
 ///
-/// `etcd_term` is the last term of the etcd log that the leader has migrated. All members keep
-/// the value of the first such entry: it identifies the run of etcd that the data comes from.
+/// `etcd_term` is the last term in the etcd log that the leader migrated. All members keep the term
+/// from the first `DigestBase` entry, because it identifies the etcd run that the data came from.
 pub(super) fn begin(txn: &mut WriteTxn<'_>, index: u64, etcd_term: u64) -> Response {
     date_credentials(txn, index);
     let revision = txn.revision();
@@ -22,7 +22,7 @@ pub(super) fn begin(txn: &mut WriteTxn<'_>, index: u64, etcd_term: u64) -> Respo
     if writer.cluster.digest_is_local {
         writer.cluster.digest_is_local = false;
         writer.overlay.delete_meta(meta::LOCAL_DIGEST);
-        // A leader of an earlier version does not name one.
+        // A leader that runs an earlier version doesn't set `etcd_term`.
         let taken_over = (etcd_term > 0).then_some(TakenOver {
             committed_term: etcd_term,
             last_term: etcd_term,
@@ -46,7 +46,7 @@ pub(super) fn begin(txn: &mut WriteTxn<'_>, index: u64, etcd_term: u64) -> Respo
 fn date_credentials(txn: &mut WriteTxn<'_>, index: u64) {
     txn.changed(StateChange::Auth);
     let writer = txn.writer();
-    // The revision stays at 1 until the first user or role is created.
+    // The auth revision stays at 1 until the first user or role is created.
     if writer.cluster.auth.status.revision <= 1 {
         return;
     }

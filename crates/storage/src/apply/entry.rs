@@ -23,10 +23,10 @@ pub struct Entry {
 pub enum EntryPayload {
     /// A leader's first entry of its term. It only advances the applied mark.
     Blank,
-    /// A decoded command of a client or of the server.
+    /// A decoded command from a client or from the server.
     Command(Arc<Command>),
-    /// A change of membership: an encoded `internal::StoredMembership`. The
-    /// store keeps these bytes and reads the members from them.
+    /// A membership change: an encoded `internal::StoredMembership`. The store
+    /// keeps these bytes and reads the members from them.
     Membership(Bytes),
 }
 
@@ -39,9 +39,9 @@ pub struct Applied {
     pub revision: i64,
     /// The response, or the reason for a rejection. `Ok` for blank and membership entries.
     pub response: Result<Response, Rejection>,
-    /// The changes of keys, if any.
+    /// The key changes, if any.
     pub events: Option<Arc<RevisionEvents>>,
-    /// Other changes of the state, for components that keep timers or caches.
+    /// Other state changes, for components that keep timers or caches.
     pub changes: Vec<StateChange>,
 }
 
@@ -58,7 +58,7 @@ pub enum Response {
     DeleteRange(pb::DeleteRangeResponse),
     /// A transaction.
     Txn(pb::TxnResponse),
-    /// A compaction was scheduled. Its rows are deleted later, in steps.
+    /// A compaction was scheduled. The obsolete rows are deleted later, in steps.
     Compaction,
     /// A lease was granted.
     LeaseGrant,

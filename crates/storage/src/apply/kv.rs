@@ -33,7 +33,7 @@ pub(super) fn put(txn: &mut WriteTxn<'_>, request: &pb::PutRequest) -> Result<Re
     Ok(Response::Put(write(txn, request, old)))
 }
 
-/// Applies a put inside a transaction. [`check_put`] has checked it before.
+/// Applies a put inside a transaction. [`check_put`] has already validated it.
 pub(super) fn put_checked(
     txn: &mut WriteTxn<'_>,
     request: &pb::PutRequest,

@@ -13,7 +13,8 @@ use crate::{
 };
 use sternpost_proto::internal::{LeaseCheckpoints, LeaseGrant};
 
-/// Creates a lease, granted by the entry `index`. Its ID and TTL are final.
+/// Creates the lease that the entry at `index` grants. The ID and TTL are stored exactly as
+/// proposed.
 pub(super) fn grant(
     txn: &mut WriteTxn<'_>,
     grant: &LeaseGrant,
@@ -48,7 +49,7 @@ pub(super) fn revoke(txn: &mut WriteTxn<'_>, id: i64) -> Result<Response, ReadEr
     for key in txn.lease_keys(id)? {
         let Some(header) = txn.header(&key)? else {
             let row = meta::lease_key(id, &key);
-            return Err(corrupt(Family::Meta, &row, "attaches a key that does not exist").into());
+            return Err(corrupt(Family::Meta, &row, "the attached key does not exist").into());
         };
         txn.delete(&key, &header)?;
     }
@@ -56,8 +57,8 @@ pub(super) fn revoke(txn: &mut WriteTxn<'_>, id: i64) -> Result<Response, ReadEr
     Ok(Response::LeaseRevoke)
 }
 
-/// Stores the remaining times, which a new leader continues from. Ignores
-/// leases that no longer exist.
+/// Stores the remaining TTLs, from which a new leader resumes the countdown.
+/// Ignores leases that no longer exist.
 pub(super) fn checkpoint(
     txn: &mut WriteTxn<'_>,
     checkpoints: &LeaseCheckpoints,

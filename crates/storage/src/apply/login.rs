@@ -1,6 +1,6 @@
-//! Applies logins. The server has verified the password before the proposal.
-//! This code rejects the login if the password has changed since, so that every
-//! member gets the same result.
+//! Applies logins. The server verifies the password before it proposes the
+//! login. This code rejects the login if the password has changed since, so
+//! that every member gets the same result.
 
 use super::Response;
 use crate::{
@@ -10,7 +10,7 @@ use crate::{
 };
 use sternpost_proto::internal::Login;
 
-/// Accepts a login by the entry `index`. The stored state doesn't change.
+/// Applies the login in the entry at `index`. The stored state doesn't change.
 pub(super) fn login(
     txn: &mut WriteTxn<'_>,
     login: &Login,

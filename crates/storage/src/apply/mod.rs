@@ -1,8 +1,9 @@
 //! Applies committed log entries to the store.
 //!
-//! Each command passes two checks, for active alarms and for the permissions of
-//! its user, and is then dispatched to the function that implements it: a `put`
-//! passes `alarm::admit`, `authorize::admit` and `kv::put`.
+//! Each command is checked against the active alarms and the user's
+//! permissions, and is then dispatched to the function that implements it. For
+//! example, a put goes through `alarm::admit`, `authorize::admit` and
+//! `kv::put`.
 //!
 //! All members must get the same result for the same entry. A rejected command changes nothing.
 
@@ -68,7 +69,9 @@ fn payload(txn: &mut WriteTxn<'_>, entry: &Entry) -> Result<Response, ReadError>
             if level > FEATURE_LEVEL_MAX {
                 return Err(unknown(
                     entry,
-                    format!("feature level {level} is beyond {FEATURE_LEVEL_MAX}"),
+                    format!(
+                        "feature level {level} exceeds the supported maximum {FEATURE_LEVEL_MAX}"
+                    ),
                 )
                 .into());
             }
@@ -77,12 +80,13 @@ fn payload(txn: &mut WriteTxn<'_>, entry: &Entry) -> Result<Response, ReadError>
     }
 }
 
-/// Whether a command is valid only in another term than that of its entry. The follower that
-/// proposed it may have proposed it again, or a later leader may have renewed the leases.
+/// Whether the command is restricted to one term, but its entry belongs to a different term. Such a
+/// command must not be applied: the follower that proposed it may have retried it, or a later
+/// leader may have renewed the leases.
 fn is_stale(command: &Command, term: u64) -> bool {
     let header = command.header.as_ref();
     let proposed = header.map_or(0, |header| header.proposed_in_term);
-    // Leaders of version 0.1 don't set the header's term for an expiry.
+    // Leaders running version 0.1 don't set `proposed_in_term` for a lease expiry.
     let expired = match &command.verb {
         Some(Verb::LeaseRevoke(revoke)) => revoke.expired_in_term,
         _ => 0,
@@ -94,7 +98,7 @@ fn is_stale(command: &Command, term: u64) -> bool {
 
 fn verb(txn: &mut WriteTxn<'_>, entry: &Entry, command: &Command) -> Result<Response, ReadError> {
     let Some(verb) = &command.verb else {
-        return Err(unknown(entry, "no verb that this version knows".to_owned()).into());
+        return Err(unknown(entry, "the command is unknown to this version".to_owned()).into());
     };
     alarm::admit(&txn.writer().cluster, verb)?;
     authorize::admit(txn, command.header.as_ref(), verb)?;

@@ -16,10 +16,10 @@ use sternpost_proto::{
     every_operation,
 };
 
-/// With this many keys or more, a transaction reads the existing ones in advance.
+/// A transaction that writes at least this many keys first scans for the ones that already exist.
 const MANY_KEYS: u64 = 1000;
 
-/// Whether any range in the transaction specifies a revision.
+/// Whether any range request in the transaction specifies a revision.
 pub(super) fn reads_the_past(txn: &TxnRequest) -> bool {
     every_operation(txn)
         .any(|request| matches!(request, Request::RequestRange(range) if range.revision > 0))
@@ -30,7 +30,7 @@ pub(super) fn has_puts(txn: &TxnRequest) -> bool {
     every_operation(txn).any(|request| matches!(request, Request::RequestPut(_)))
 }
 
-/// Reads the existing keys in advance if the transaction has very many.
+/// Finds out in one scan which keys exist, if the transaction writes at least `MANY_KEYS` keys.
 fn read_ahead(txn: &mut WriteTxn<'_>, request: &TxnRequest) -> Result<(), Fault> {
     let keys = every_operation(request).filter_map(|request| match request {
         Request::RequestPut(put) => Some(&put.key),
@@ -50,7 +50,7 @@ fn read_ahead(txn: &mut WriteTxn<'_>, request: &TxnRequest) -> Result<(), Fault>
     }
 }
 
-/// Applies an outermost transaction.
+/// Applies a top-level transaction.
 pub(super) fn apply(txn: &mut WriteTxn<'_>, request: &TxnRequest) -> Result<Response, ReadError> {
     read_ahead(txn, request)?;
     let mut path = {
@@ -98,7 +98,7 @@ fn run(
             }
             Some(Request::RequestTxn(nested)) => {
                 let mut answer = run(txn, nested, path)?;
-                // As in etcd, the header is present, but doesn't even contain the revision.
+                // As in etcd, the header is present but empty; not even the revision is set.
                 answer.header = Some(pb::ResponseHeader::default());
                 Some(Answer::ResponseTxn(answer))
             }

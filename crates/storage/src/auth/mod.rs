@@ -1,12 +1,12 @@
 //! Users, roles and permissions.
 //!
-//! [`AuthStore`] contains the users and roles of one state of the store; each
-//! view has the one that belongs to its data. [`Rights`] decides whether a user
-//! may execute a request. Both the apply code and readers use it.
+//! [`AuthStore`] holds the users and roles at one point in time; each view has
+//! an `AuthStore` that is consistent with its data. [`Rights`] decides whether
+//! a user may execute a request. Both the apply code and readers use it.
 //!
 //! Authentication is the server's task: it verifies passwords, tokens and
-//! certificates, and passes the result as an [`AuthInfo`]. Of all these
-//! secrets, only password hashes are in the log and in the store.
+//! certificates, and passes the result as an [`AuthInfo`]. Password hashes are
+//! the only secrets in the log and in the store.
 
 mod ranges;
 mod rights;
@@ -33,7 +33,7 @@ use sternpost_proto::{
 /// enabled, and of the role that permits everything.
 pub(crate) const ROOT: &str = "root";
 
-/// The users and roles at one state of the store.
+/// The users and roles at one point in time.
 #[derive(Clone)]
 pub struct AuthStore {
     pub(crate) status: AuthStatusRecord,
@@ -76,20 +76,20 @@ impl AuthStore {
         self.status.enabled
     }
 
-    /// The auth revision: 1 on a new store, incremented by each change of users
-    /// and roles and when authentication is disabled.
+    /// The auth revision: 1 on a new store, incremented by each change to users
+    /// or roles and when authentication is disabled.
     pub fn revision(&self) -> u64 {
         self.status.revision
     }
 
     /// The index of the entry that last enabled authentication. Simple tokens
-    /// issued before it are invalid, and so are those issued before the
-    /// `password_index` of their user.
+    /// issued before that entry are invalid, and so are tokens issued before
+    /// the `password_index` of their user.
     pub fn enabled_index(&self) -> u64 {
         self.status.enabled_index
     }
 
-    /// Returns a user. The caller must have checked the access with [`Rights::user`].
+    /// Returns a user. The caller must have checked access with [`Rights::user`].
     pub fn user(&self, name: &str) -> Option<&UserRecord> {
         self.users.get(name).map(|user| &**user)
     }
@@ -99,9 +99,9 @@ impl AuthStore {
         self.users.keys().map(|name| &**name)
     }
 
-    /// Returns the permissions of a role, sorted by key. Those of `root` aren't
-    /// stored: it permits everything. The caller must have checked the access
-    /// with [`Rights::role`].
+    /// Returns the permissions of a role, sorted by key. The role `root`
+    /// permits everything, so its permissions aren't stored. The caller must
+    /// have checked access with [`Rights::role`].
     pub fn role(&self, name: &str) -> Option<Vec<Permission>> {
         let role = self.roles.get(name)?;
         if name != ROOT {
@@ -131,7 +131,7 @@ impl AuthStore {
     }
 }
 
-/// Prints only the number of users and roles, and thus no password hashes.
+/// Prints only the number of users and roles, to keep password hashes out of the output.
 impl fmt::Debug for AuthStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("AuthStore")

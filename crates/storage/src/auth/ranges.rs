@@ -22,7 +22,7 @@ enum RangeEnd {
     Open,
 }
 
-/// How far a set of ranges covers the keys from a given key on, without a gap.
+/// How far a set of ranges extends without a gap, starting at a given key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Coverage<'a> {
     /// The key itself is not covered.
@@ -102,7 +102,7 @@ pub(super) fn cover<'a>(
         KeySpan::One(key) => return reach(key).is_some_and(|reach| reach > Coverage::Nowhere),
         KeySpan::Range { from, until } => (from, until),
     };
-    // Every iteration advances beyond a range of a set, so there are few.
+    // Each iteration moves past one range, so the loop runs only a few times.
     loop {
         match reach(at) {
             None | Some(Coverage::Nowhere) => return false,

@@ -23,12 +23,12 @@ pub struct AuthInfo<'a> {
     pub revision: u64,
 }
 
-/// The permissions of a user at one state of the store. While authentication is
+/// The permissions of a user at one point in time. While authentication is
 /// disabled, everything is permitted.
 #[derive(Clone, Copy)]
 pub struct Rights<'a> {
     auth: &'a AuthStore,
-    /// For reading the keys of leases.
+    /// Used to read the keys attached to a lease.
     read: &'a dyn Read,
     who: AuthInfo<'a>,
 }
@@ -39,9 +39,9 @@ impl<'a> Rights<'a> {
         Self { auth, read, who }
     }
 
-    /// Checks a request that every authenticated user may make: grants of
-    /// leases, and reading members, status or alarms. Required before
-    /// [`Self::write_lease`] and [`Self::read_lease`], too.
+    /// Checks a request that every authenticated user may make: granting a
+    /// lease, or reading members, status or alarms. Must also be called before
+    /// [`Self::write_lease`] and [`Self::read_lease`].
     pub fn login(&self) -> Result<(), Rejection> {
         match self.auth.is_enabled() && self.who.revision == 0 {
             true => Err(Rejection::UserEmpty),
@@ -94,7 +94,8 @@ impl<'a> Rights<'a> {
     }
 
     /// Checks a transaction: all comparisons and all operations of both
-    /// branches, at any depth. An empty transaction needs no user.
+    /// branches, at any depth. An empty transaction is allowed without
+    /// authentication.
     pub fn txn(&self, request: &pb::TxnRequest) -> Result<(), ReadError> {
         if !self.auth.is_enabled() {
             return Ok(());
@@ -133,7 +134,7 @@ impl<'a> Rights<'a> {
         self.lease(Type::Read, id)
     }
 
-    /// Checks whether a user may be read: users may read their own record, `root` may read all.
+    /// Checks a request to read a user. Users may read their own record, and `root` may read any.
     pub fn user(&self, name: &str) -> Result<(), Rejection> {
         match self.admin() {
             Err(_) if name == self.who.user => Ok(()),
@@ -141,7 +142,7 @@ impl<'a> Rights<'a> {
         }
     }
 
-    /// Checks whether a role may be read: users may read their own roles, `root` may read all.
+    /// Checks a request to read a role. Users may read their own roles, and `root` may read any.
     pub fn role(&self, name: &str) -> Result<(), Rejection> {
         let has_it = |user| has_role(user, name);
         match self.admin() {
@@ -150,9 +151,9 @@ impl<'a> Rights<'a> {
         }
     }
 
-    /// Checks a response of Range or Txn after it was read on this member. As
-    /// in etcd, it is rejected if the token belongs to a different auth
-    /// revision, even to a newer one.
+    /// Checks the auth revision after this member has executed a Range or a
+    /// read-only Txn. As in etcd, the request is rejected if the token has a
+    /// different auth revision, even a newer one.
     pub fn check_auth_revision(&self) -> Result<(), Rejection> {
         match self.who.revision {
             0 => Ok(()),

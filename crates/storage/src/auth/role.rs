@@ -8,8 +8,8 @@ use sternpost_proto::{
     internal::RoleRecord,
 };
 
-/// A stored role with its merged key ranges. They are merged when the role
-/// changes, not for each check.
+/// A stored role with its merged key ranges. The ranges are merged when the
+/// role changes, not on each check.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Role {
     pub record: RoleRecord,
@@ -35,10 +35,11 @@ impl Role {
         }
     }
 
-    /// Returns the role with an additional permission. As in etcd, only the
-    /// first permission with the same key is compared: if its range is equal,
-    /// its type is replaced. Otherwise the new permission is added after all
-    /// others with this key, even if it is a duplicate.
+    /// Returns the role with an additional permission. As in etcd, the new
+    /// permission is compared only with the first existing one that has the
+    /// same key. If their ranges are equal, the existing permission gets the
+    /// new type. Otherwise the new permission is added after all others with
+    /// this key, even if it is a duplicate.
     pub(crate) fn with(&self, permission: &Permission) -> Self {
         let mut all = self.record.permissions.clone();
         let first = all.partition_point(|known| known.key < permission.key);

@@ -28,8 +28,8 @@ pub(crate) struct Operation<'a> {
     pub value: Option<&'a [u8]>,
 }
 
-/// `clear` keeps at most this much memory, so that a single huge transaction
-/// doesn't occupy it permanently.
+/// `clear` keeps at most this much memory, so that the buffers don't stay large
+/// after a single huge transaction.
 const KEPT_BYTES_MAX: usize = 4 << 20;
 const KEPT_OPERATIONS_MAX: usize = 64 << 10;
 

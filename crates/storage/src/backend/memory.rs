@@ -27,9 +27,9 @@ pub(crate) const ROWS: &str = "ROWS";
 #[derive(Default)]
 pub(crate) struct Memory {
     state: RwLock<State>,
-    /// The data that survives a power failure in any case.
+    /// The data that is guaranteed to survive a power failure.
     flushed: RwLock<State>,
-    /// Cloned by each snapshot, to count them.
+    /// Each snapshot holds a clone, so that snapshots can be counted.
     held: Arc<()>,
     /// Simulates a write stall: `try_write` writes nothing.
     busy: AtomicBool,
@@ -84,8 +84,8 @@ fn decode(mut blob: &[u8]) -> Option<State> {
 }
 
 impl Memory {
-    /// Returns the engine after a power failure: with everything that was
-    /// written if `all`, otherwise with what was flushed.
+    /// Returns the engine as it would be after a power failure. If `all` is
+    /// true, all writes survive; otherwise only the flushed ones do.
     pub(crate) fn after_power_cut(&self, all: bool) -> Self {
         let flushed = self.flushed.read().unwrap_or_else(PoisonError::into_inner);
         let left = if all { self.state() } else { flushed.clone() };
@@ -96,12 +96,13 @@ impl Memory {
         }
     }
 
-    /// Starts or ends a simulated write stall. During one, `try_write` writes nothing.
+    /// Starts or ends a simulated write stall. During a stall, `try_write` writes nothing.
     pub(crate) fn set_busy(&self, busy: bool) {
         self.busy.store(busy, Ordering::Relaxed);
     }
 
-    /// Runs `meanwhile` during the next flush, which doesn't include its changes.
+    /// Runs `meanwhile` during the next flush. Writes made by `meanwhile` are not part of that
+    /// flush.
     pub(crate) fn while_flushing(&self, meanwhile: impl FnOnce() + Send + 'static) {
         let mut slot = self
             .meanwhile
@@ -120,7 +121,7 @@ impl Memory {
             .map_err(|error| Fault::Backend(format!("reading {}: {error}", path.display())))?;
         let state = decode(&blob).ok_or_else(|| Fault::Corrupt {
             place: path.display().to_string(),
-            detail: "a row is cut short".to_owned(),
+            detail: "truncated row".to_owned(),
         })?;
         Ok(Some(Self {
             flushed: RwLock::new(state.clone()),
@@ -294,8 +295,8 @@ impl Backend for Memory {
     }
 }
 
-/// A scan that finds each row by the previous key. That is slower than an
-/// iterator, but the scan can own its map.
+/// A scan that looks up each row as the successor of the previous key. That is
+/// slower than an iterator, but the scan can own its map.
 struct MemoryScan {
     rows: Rows,
     until: Option<Vec<u8>>,

@@ -39,7 +39,7 @@ pub(crate) trait Read: Send + Sync {
         until: Option<&[u8]>,
     ) -> Result<Box<dyn Scan + 'a>, Fault>;
 
-    /// Like [`Self::scan`], but the scan may stop after about this many
+    /// Like [`Self::scan`], but the scan may stop after about `deleted_max`
     /// consecutive deleted rows. If it does, [`Scan::hit_limit`] returns true.
     fn scan_limited<'a>(
         &'a self,
@@ -52,7 +52,7 @@ pub(crate) trait Read: Send + Sync {
     }
 
     /// Like [`Self::scan`], for a reader that reads everything once. Doesn't
-    /// displace other data from the block cache.
+    /// evict other data from the block cache.
     fn scan_uncached<'a>(
         &'a self,
         family: Family,
@@ -61,8 +61,8 @@ pub(crate) trait Read: Send + Sync {
         self.scan(family, from, None)
     }
 
-    /// Verifies the checksums of all files, except of those with large values:
-    /// they are verified when a value is read.
+    /// Verifies the checksums of all files except blob files, which hold the
+    /// large values. A large value is verified when it is read.
     fn verify_files(&self) -> Result<(), Fault> {
         Ok(())
     }
@@ -91,24 +91,24 @@ pub(crate) trait Backend: Read {
     fn snapshot(&self) -> Arc<dyn Read>;
 
     /// Writes the whole batch atomically. A crash before the next flush may
-    /// lose it, but only together with all later batches.
+    /// lose the batch, but then all later batches are lost too.
     fn write(&self, batch: &WriteBatch) -> Result<(), Fault>;
 
     /// Like [`Self::write`], but doesn't wait: writes nothing and returns false
     /// if the engine delays writes or the disk is full.
     fn try_write(&self, batch: &WriteBatch) -> Result<bool, Fault>;
 
-    /// Makes everything durable that was written before the call.
+    /// Makes all writes before this call durable.
     fn flush(&self) -> Result<(), Fault>;
 
     /// Rewrites the files that contain deleted rows, to reclaim their space.
     fn compact_files(&self) -> Result<(), Fault>;
 
-    /// Whether so much of the files is garbage that [`Self::compact_values`]
-    /// should run without a request.
+    /// Whether the files contain so much garbage that [`Self::compact_values`]
+    /// should run automatically.
     fn has_much_garbage(&self) -> Result<bool, Fault>;
 
-    /// Rewrites the files with large values to reclaim the space of deleted ones.
+    /// Rewrites the blob files to reclaim the space of deleted large values.
     fn compact_values(&self) -> Result<(), Fault>;
 
     /// Cancels all file rewrites and rejects new ones.

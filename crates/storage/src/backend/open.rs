@@ -1,5 +1,5 @@
-//! Opens the store in a directory with the right engine. In-memory stores have
-//! files only in simulations; the product always uses RocksDB.
+//! Opens the store in a directory with the right engine. Only simulations save
+//! in-memory stores to files; production always uses RocksDB.
 
 #[cfg(feature = "testing")]
 use super::Memory;

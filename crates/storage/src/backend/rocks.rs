@@ -1,8 +1,8 @@
 //! The RocksDB engine.
 //!
 //! RocksDB's write-ahead log is disabled, because the raft log is replayed
-//! after a crash. A crash resets all column families together to the last
-//! flush.
+//! after a crash. A crash rolls all column families back to the same point, the
+//! last flush.
 
 mod defragment;
 
@@ -26,13 +26,13 @@ use std::{
     },
 };
 
-/// The engine on disk. Clones share the database.
+/// The on-disk engine. Clones share the database.
 #[derive(Clone)]
 pub(crate) struct Rocks {
     database: Arc<Database>,
 }
 
-/// The database with options that are reused.
+/// The database, with read and write options that are reused across calls.
 struct Database {
     db: DB,
     write_options: WriteOptions,
@@ -96,7 +96,8 @@ impl Database {
             .expect("every family was opened")
     }
 
-    /// Converts the error of a write or flush. It may report an earlier failure in the background.
+    /// Converts the error of a write or flush. The error may stem from an earlier failure of a
+    /// background job.
     fn fault(&self, error: rocksdb::Error) -> Fault {
         fault_in(self.db.path(), error)
     }
@@ -177,9 +178,10 @@ impl Database {
     /// Fails while RocksDB recovers from a full disk.
     ///
     /// RocksDB tries to recover every five seconds, but only if no flush is
-    /// running. A flush that is requested meanwhile runs for a second before it
-    /// fails, so repeated flushes would prevent the recovery forever. An empty
-    /// write reports the error and has no effect.
+    /// running. A flush requested in the meantime runs for a second before it
+    /// fails, so repeated flushes would prevent the recovery forever. This
+    /// check therefore uses an empty write, which reports the error without
+    /// side effects.
     fn check_disk_full(&self) -> Result<(), Fault> {
         let written = self.write(&WriteBatch::default(), &self.try_write_options);
         match written.map_err(|error| self.fault(error)) {
@@ -189,7 +191,8 @@ impl Database {
         }
     }
 
-    /// Returns the size of the files with large values, and how much of it is garbage.
+    /// Returns the size of the blob files, which hold the large values, and how much of it is
+    /// garbage.
     fn blobs(&self) -> Result<(u64, u64), Fault> {
         let total = self.property(Family::Log, LIVE_BLOB_FILE_SIZE)?;
         let dead = self.property(Family::Log, LIVE_BLOB_FILE_GARBAGE_SIZE)?;
@@ -234,12 +237,12 @@ impl Read for Rocks {
 /// The approximate memory that a row takes in a memtable in addition to its key and value.
 const MEMTABLE_ROW_BYTES: usize = 32;
 
-/// Properties that the crate `rocksdb` has no constants for.
+/// Properties that the `rocksdb` crate has no constants for.
 const LIVE_BLOB_FILE_SIZE: &CStr = c"rocksdb.live-blob-file-size";
 const LIVE_BLOB_FILE_GARBAGE_SIZE: &CStr = c"rocksdb.live-blob-file-garbage-size";
 const TOTAL_BLOB_FILE_SIZE: &CStr = c"rocksdb.total-blob-file-size";
 
-/// The minimum size of garbage in large values that is worth a rewrite.
+/// The minimum amount of garbage in blob files that is worth a rewrite.
 const DEAD_BLOBS_MIN: u64 = 64 << 20;
 
 /// The families that count towards the quota.
@@ -312,7 +315,7 @@ impl Backend for Rocks {
         let database = &self.database;
         let memtables = database.sum(&DATA, properties::CUR_SIZE_ALL_MEM_TABLES)?;
         // The total size of all files would include files that only old views
-        // use. Garbage in large values isn't counted, because it is reclaimed
+        // use. Garbage in blob files isn't counted, because it is reclaimed
         // automatically.
         let (blobs, dead_blobs) = database.blobs()?;
         let data_bytes = memtables
@@ -344,7 +347,7 @@ impl Backend for Rocks {
     }
 
     fn checkpoint(&self, dir: &Path) -> Result<(), Fault> {
-        // Without a write-ahead log, recent writes are in the files only after a flush.
+        // Without a write-ahead log, recent writes reach the files only after a flush.
         self.flush()?;
         Checkpoint::new(&self.database.db)
             .and_then(|checkpoint| checkpoint.create_checkpoint(dir))
@@ -368,8 +371,8 @@ struct RocksSnapshot {
 impl RocksSnapshot {
     fn new(database: Arc<Database>) -> Self {
         // SAFETY: the reference points into the allocation that `database`
-        // owns. It doesn't move, and it outlives the snapshot, which is dropped
-        // before it and never moved out of the struct.
+        // owns. The allocation doesn't move, and it outlives the snapshot,
+        // which is dropped first and never moved out of the struct.
         let db: &'static DB = unsafe { &*std::ptr::from_ref(&database.db) };
         let snapshot = db.snapshot();
         let mut read_options = ReadOptions::default();
@@ -430,7 +433,7 @@ struct RocksScan<'a> {
 }
 
 impl RocksScan<'_> {
-    /// An iterator becomes invalid both at its end and after an error.
+    /// Checks the iterator's status, because it becomes invalid both at the end and after an error.
     fn check(&mut self) -> Result<(), Fault> {
         if self.iterator.valid() {
             return Ok(());

@@ -8,10 +8,10 @@ use std::path::Path;
 const NO_SPACE: &str = "IO error: No space left on device";
 /// The prefix of RocksDB's errors for corrupt data.
 const CORRUPTION: &str = "Corruption";
-/// RocksDB appends this to all errors when it opens a store. The cause is the
-/// manifest, or a file that it lists.
+/// RocksDB appends this text to every error that occurs while it opens a store.
+/// The damage is in the manifest, or in a file that the manifest lists.
 const SUSPICION: (&str, &str) = ("  The file ", " may be corrupted.");
-/// Instructions for a corrupt store.
+/// Tells the operator how to recover from a corrupt store.
 const ADVICE: &str = "Put the original files back, or restore this member from a snapshot, or remove it \
     from the cluster and add it again with an empty data directory";
 
@@ -37,14 +37,14 @@ fn of_text(mut text: String) -> Fault {
     Fault::Backend(text)
 }
 
-/// Like [`fault`], but adds the directory of the store if the error names no
-/// file in it. This happens when a store is opened, and when RocksDB reports
-/// only "a directory".
+/// Like [`fault`], but adds the directory of the store if the error doesn't
+/// name a file in that directory. This happens when a store is opened, and when
+/// RocksDB reports only "a directory".
 pub(super) fn fault_in(store: &Path, error: rocksdb::Error) -> Fault {
     fault_of_text(store, error.into_string())
 }
 
-/// Like [`fault_in`], for RocksDB functions that the crate `rocksdb` lacks.
+/// Like [`fault_in`], for errors from RocksDB functions that the `rocksdb` crate doesn't wrap.
 pub(super) fn fault_of_text(store: &Path, text: String) -> Fault {
     of_text(placed(store, text))
 }
@@ -54,7 +54,7 @@ fn placed(store: &Path, text: String) -> String {
     if text.contains(&place) {
         return text;
     }
-    // RocksDB never names the file of a damaged large value.
+    // RocksDB never says which blob file contains a damaged value.
     let file = match text.contains("Blob") || text.contains("blob") {
         true => "a .blob file of ",
         false => "",
@@ -63,7 +63,7 @@ fn placed(store: &Path, text: String) -> String {
 }
 
 /// Fails if the file `CURRENT` is missing in an existing store. RocksDB would
-/// create a new, empty database.
+/// otherwise create a new, empty database.
 pub(super) fn check_current(store: &Path) -> Result<(), Fault> {
     let current = store.join("CURRENT");
     if current.exists() {

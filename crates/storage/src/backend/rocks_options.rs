@@ -16,10 +16,11 @@ use rocksdb::{
 /// reach this limit.
 const MEMTABLE_BYTES_MAX: usize = 64 << 20;
 /// The maximum number of memtables of a family, including those that wait for a
-/// flush. RocksDB delays writes at the last but one and stops them at the last,
-/// so the others must suffice for a second in which the disk is busy.
+/// flush. RocksDB slows writes down at the second-to-last memtable and stops
+/// them at the last, so the other memtables must absorb a second of writes
+/// while the disk is busy.
 const BUFFERS_MAX: i32 = 6;
-/// Divisors of the memtable size for the families with small rows.
+/// The memtable size is divided by these numbers for the families with small rows.
 const VER_BUFFER_SHARE: usize = 2;
 const META_BUFFER_SHARE: usize = 4;
 /// Memtables grow in steps of this size, the smallest that RocksDB accepts.
@@ -30,37 +31,39 @@ const ARENA_BLOCK_BYTES: usize = 4 << 10;
 const CUR_ARENA_BLOCK_BYTES: usize = 64 << 10;
 /// The history is read sequentially, so its blocks may be large.
 const LOG_BLOCK_BYTES: usize = 32 << 10;
-/// The other families are mostly read by single keys.
+/// The other families are mostly read by point lookups.
 const BLOCK_BYTES: usize = 4 << 10;
 const METADATA_BLOCK_BYTES: usize = 4 << 10;
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
 /// The share of `cur`'s memtable that its Bloom filter takes.
 const MEMTABLE_BLOOM_SHARE: f64 = 0.02;
 /// Short-lived keys, such as Kubernetes leases and events, leave runs of
-/// tombstones in frequently read prefixes, and compactions leave them in the
-/// history. RocksDB soon compacts a file with this many deletions in one
-/// window, which reclaims the space without a defragmentation.
+/// tombstones in frequently read prefixes, and MVCC compactions leave such runs
+/// in the history. RocksDB promptly compacts a file that has `DELETION_TRIGGER`
+/// deletions within `DELETION_WINDOW` consecutive rows, which reclaims the
+/// space without a defragmentation.
 const DELETION_WINDOW: usize = 128;
 const DELETION_TRIGGER: usize = 64;
 const DELETION_RATIO: f64 = 0.5;
-/// With larger files, the file system would take long to free the space of a deleted one.
+/// Files are kept small, because the file system takes a long time to free a large deleted file.
 const TARGET_FILE_BYTES: u64 = 16 << 20;
 /// The rate at which files are deleted after a compaction has replaced them.
 /// Deleting them all at once would keep the disk busy for several hundred
 /// milliseconds, especially if the file system discards free blocks (RocksDB's
 /// wiki, "Slow Deletion").
 const DELETED_BYTES_PER_SEC: i64 = 64 << 20;
-/// How much of the store may wait for deletion. A defragmentation replaces all of it.
+/// The maximum size of the files awaiting deletion, relative to the size of the store. A
+/// defragmentation can replace every file.
 const DELETED_SHARE_MAX: f64 = 2.0;
 const LEVEL_BASE_BYTES: u64 = 128 << 20;
 const BYTES_PER_SYNC: u64 = 1 << 20;
-/// The read rate of compactions, which thus limits their writes, too. Flushes
-/// read nothing and aren't limited, because puts wait for them. The rate is
-/// fixed: RocksDB's auto-tuned limiter starts at a twentieth of the maximum and
-/// grows by a twentieth in ten seconds, which slows down a defragmentation and
-/// stalls a burst of puts.
+/// The rate limit for compaction reads, which indirectly limits compaction
+/// writes too. Flushes read nothing and aren't limited, because puts wait for
+/// them. The rate is fixed: RocksDB's auto-tuned limiter starts at a twentieth
+/// of the maximum and grows by a twentieth every ten seconds, which slows down
+/// a defragmentation and stalls a burst of puts.
 const COMPACTION_BYTES_PER_SEC: i64 = 64 << 20;
-/// The limiter is refilled in small portions, so that compactions never occupy the disk for long.
+/// The limiter is refilled in small increments, so that compactions never occupy the disk for long.
 const COMPACTION_REFILL_US: i64 = 10_000;
 const COMPACTION_FAIRNESS: i32 = 10;
 const INFO_LOG_BYTES_MAX: usize = 1 << 20;
@@ -96,9 +99,9 @@ pub(super) fn database(storage: &StorageOptions, cache: &Cache) -> Options {
     options
 }
 
-/// Starts the threads for flushes and for compactions, one of each for all
-/// databases of the process. They inherit the priority of the calling thread.
-/// Opening a database would start them, too.
+/// Starts one flush thread and one compaction thread, which all databases in
+/// the process share. They inherit the priority of the calling thread. Opening
+/// a database would start them, too.
 pub fn start_engine_threads() {
     let Ok(mut env) = Env::new() else {
         // Opening a database reports the error.
@@ -111,7 +114,7 @@ pub fn start_engine_threads() {
 /// RocksDB's `RateLimiter::Mode::kReadsOnly`.
 const READS_ONLY: i32 = 0;
 
-/// Sets the rate limit of compactions. The crate's own method would limit flushes, too.
+/// Sets the rate limit of compactions. The method in the `rocksdb` crate would limit flushes, too.
 fn limit_compaction_rate(options: &mut Options) {
     // SAFETY: the options are valid until the end of this function. They keep
     // their own reference to the limiter, and ours is released.
@@ -128,7 +131,7 @@ fn limit_compaction_rate(options: &mut Options) {
     }
 }
 
-/// Sets the rate at which files are deleted, for which the crate has no method.
+/// Sets the rate at which files are deleted, for which the `rocksdb` crate has no method.
 fn limit_deletion_rate(options: &mut Options) {
     let Ok(env) = Env::new() else {
         // The default environment always exists. Without it, files would be deleted at once.
@@ -223,7 +226,7 @@ fn table(family: Family, cache: &Cache) -> BlockBasedOptions {
     table.set_cache_index_and_filter_blocks_with_high_priority(true);
     table.set_top_level_index_pinning_tier(BlockBasedTablePinningTier::FlushAndSimilar);
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
-    // Only in `cur`, lookups of missing keys are frequent.
+    // Lookups of missing keys are frequent only in `cur`.
     if family == Family::Cur {
         table.set_bloom_filter(BLOOM_BITS_PER_KEY, false);
         table.set_partition_filters(true);

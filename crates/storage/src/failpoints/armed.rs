@@ -25,7 +25,7 @@ const fn fails(name: &'static str) -> Point {
     Point { name, fails: true }
 }
 
-/// All failpoints, in the order in which an entry passes them.
+/// All failpoints, in the order in which an entry reaches them.
 const POINTS: [Point; 39] = [
     // Communication between members.
     at("raftBeforeForwardPropose"),
@@ -73,7 +73,7 @@ const POINTS: [Point; 39] = [
     at("raftAfterApplySnap"),
 ];
 
-// Names are unique.
+// Checks at compile time that the names are unique.
 const _: () = {
     let mut at = 0;
     while at < POINTS.len() {
@@ -144,9 +144,9 @@ const fn same(one: &[u8], other: &[u8]) -> bool {
     at == one.len() && at == other.len()
 }
 
-/// Runs the terms of a failpoint when a thread reaches it. Returns a text if
-/// the step must fail. A panic ends the process, whatever the thread: a panic
-/// that is caught somewhere would not simulate a crash.
+/// Runs the terms of a failpoint when a thread reaches it. Returns an error
+/// message if the step must fail. A panic on any thread terminates the process,
+/// because a caught panic would not simulate a crash.
 pub fn pass(number: usize) -> Option<String> {
     let state = &STATES[number];
     if !state.armed.load(Ordering::Acquire) {
@@ -168,8 +168,8 @@ fn act(name: &str) -> Option<String> {
     None
 }
 
-/// Sets the function that ends the process after a panic. Only the first call
-/// has an effect. Without one, the process aborts.
+/// Sets the function that terminates the process after a panic. Only the first
+/// call has an effect. If no function is set, the process aborts.
 pub fn on_panic(end: fn(&str) -> !) {
     let _ = END.set(end);
 }

@@ -4,8 +4,8 @@
 //!
 //! Where a step corresponds to one of etcd's, the failpoint has the name that
 //! etcd uses with gofail, so that failure tests written for etcd can run
-//! against this server. The terms are gofail's, too. The crate `fail` executes
-//! them.
+//! against this server. The terms, which say what an armed failpoint does, also
+//! use gofail's syntax. The `fail` crate executes them.
 
 #[cfg(feature = "testing")]
 mod armed;

@@ -1,4 +1,4 @@
-//! Translates gofail's terms to those of the crate `fail`.
+//! Translates gofail's terms to the syntax of the `fail` crate.
 
 /// The longest sleep: an hour, in milliseconds.
 const SLEEP_MAX_MS: f64 = 3_600_000.0;
@@ -24,7 +24,7 @@ pub fn translate(terms: &str, fails: bool) -> Result<String, String> {
     Ok(translated?.join("->"))
 }
 
-/// `[percent%][count*]action[(argument)]`.
+/// Translates one term of the form `[percent%][count*]action[(argument)]`.
 fn translate_one(term: &str, fails: bool) -> Result<String, String> {
     let begin = term.split('(').next().unwrap_or_default();
     let begin = begin.find(|c: char| !c.is_ascii_digit() && !"%*.".contains(c));
@@ -58,7 +58,7 @@ fn unquoted(text: &str) -> &str {
     inside.unwrap_or(text)
 }
 
-/// Returns the milliseconds of a plain number or of a Go duration (`1m1.5s`).
+/// Converts a plain number or a Go duration (`1m1.5s`) to milliseconds.
 fn millis(text: &str) -> Result<u64, String> {
     let wrong = || format!("invalid duration {text:?}; use 100, \"100ms\" or \"1.5s\"");
     let mut total = 0.0;

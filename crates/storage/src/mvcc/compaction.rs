@@ -1,18 +1,19 @@
 //! Deletes the rows that a compaction has made obsolete.
 //!
 //! A compaction at revision C takes effect when its entry is applied: the
-//! compact revision is raised, and older reads fail. The rows are deleted
-//! later, in steps between batches of entries.
+//! compact revision is raised, and reads at older revisions fail. The rows are
+//! deleted later, in steps between batches of entries.
 //!
-//! The steps read the events up to C, not the keys. Each event makes the
-//! version that it replaced obsolete, and a deletion before C is obsolete
-//! itself. A deletion at C stays until the next compaction, because a watch may
-//! start at C. Therefore a compaction starts at the revision where the previous
-//! one ended. It deletes a few rows a second time, which is harmless.
+//! The steps iterate over the events up to C, not over the keys. Each event
+//! makes the version that it replaced obsolete, and a tombstone before C is
+//! itself obsolete. A tombstone at C stays until the next compaction, because a
+//! watch may start at C. Therefore a compaction starts at the revision where
+//! the previous one ended. It deletes a few rows a second time, which is
+//! harmless.
 //!
 //! For example, `a` is put at revisions 2 and 3 and deleted at 4, and revision
 //! 5 puts `b`. A compaction at 4 deletes versions 2 and 3 of `a`. The next one,
-//! at 5, also deletes the deletion at 4.
+//! at 5, also deletes the tombstone at 4.
 
 use super::{history, writer::Writer};
 use crate::{
@@ -37,11 +38,11 @@ pub struct CompactionProgress {
     pub rows_deleted: u64,
 }
 
-/// The rows per step if no requests wait for the store.
+/// The number of rows per step for an offline store, where no requests are waiting.
 pub(crate) const OFFLINE_STEP_ROWS: usize = 4096;
 
-/// The maximum number of rows that one event makes obsolete: those of its
-/// predecessor and its own, in `log` and in `ver`.
+/// The maximum number of rows that one event makes obsolete: one row in `log`
+/// and one in `ver`, both for the replaced version and for the event itself.
 const ROWS_PER_EVENT_MAX: usize = 4;
 
 /// The versions that an event makes obsolete.
@@ -67,7 +68,8 @@ pub(crate) fn obsolete_versions(
 /// Raises the compact revision in `state`.
 pub(crate) fn compact(state: &mut StateRow, revision: i64) {
     // If the previous compaction is in the middle of its last revision, it has
-    // skipped deletions there that are obsolete now. Read that revision again.
+    // skipped tombstones in that revision that are now obsolete. Read that
+    // revision again.
     if state.compaction_position.main == state.compact_revision {
         state.compaction_position.sub = 0;
     }

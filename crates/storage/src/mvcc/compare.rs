@@ -1,4 +1,4 @@
-//! Evaluates the conditions of a transaction, all before its first change.
+//! Evaluates all conditions of a transaction before the transaction changes anything.
 
 use super::{
     current,
@@ -46,7 +46,7 @@ impl Path {
         depth: usize,
     ) -> Result<(), ReadError> {
         if depth > TXN_DEPTH_MAX {
-            // The same response as for a malformed operation.
+            // A malformed operation is rejected with the same error.
             return Err(Rejection::KeyNotFound.into());
         }
         let mut all = true;
@@ -87,7 +87,7 @@ pub(crate) fn branch(txn: &TxnRequest, succeeded: bool) -> &[pb::RequestOp] {
     }
 }
 
-/// Checks the revision of a range inside a transaction. Unlike in a separate
+/// Checks the revision of a range inside a transaction. Unlike in a standalone
 /// range request, a negative revision doesn't mean the current one, but counts
 /// as compacted.
 pub(crate) fn check_range(source: &Source<'_>, range: &pb::RangeRequest) -> Result<(), Rejection> {
@@ -122,7 +122,7 @@ fn holds(source: &Source<'_>, compare: &pb::Compare) -> Result<bool, Fault> {
         return Ok(all);
     }
     // A missing key has no value, so every comparison of its value fails, even
-    // "not equal". Its numbers are 0.
+    // "not equal". Its version, revisions and lease count as 0.
     if compare.target == CompareTarget::Value as i32 {
         return Ok(false);
     }

@@ -2,14 +2,15 @@
 //!
 //! The key space is divided into blocks of a few hundred keys, or fewer if the
 //! rows are large. For each block, the table contains the number of live keys.
-//! To count a range, whole blocks are added up, and only the blocks at its two
-//! ends are read. A range over 100,000 keys thus reads a few hundred rows.
+//! Counting a range adds up the counts of the blocks that it fully covers, and
+//! scans only the blocks at its two ends. A range over 100,000 keys thus reads
+//! a few hundred rows.
 //!
 //! Only creating and deleting keys changes a block. The views share the table
 //! with the writer, which copies the parts that it changes. The blocks are
 //! stored with the data, so the table is never rebuilt.
 //!
-//! Scans skip empty blocks, because RocksDB may take long to iterate over deleted keys.
+//! Scans skip empty blocks, because RocksDB can be slow to iterate over deleted keys.
 //!
 //! The boundaries of the blocks depend on how entries were batched. They may
 //! differ between members, so no hash or digest covers them.
@@ -29,27 +30,29 @@ use bytes::Bytes;
 use std::sync::Arc;
 use walk::Walk;
 
-/// A block with more keys is split.
+/// A block with more keys than this is split.
 const BLOCK_KEYS_MAX: u64 = 512;
 /// The target size of such a split, and the maximum size after a merge.
 const BLOCK_KEYS_TARGET: u64 = 256;
-/// A block with fewer keys is merged with a neighbour, unless the result would be too large.
+/// A block with fewer keys than this is merged with a neighbour, unless the result would be too
+/// large.
 const BLOCK_KEYS_MIN: u64 = 64;
-/// A block with more bytes is split, because a count may have to read them.
+/// A block with more bytes than this is split, because a count may have to read the whole block.
 const BLOCK_BYTES_MAX: u64 = 1 << 20;
 /// The target size of such a split, and the maximum size after a merge.
 const BLOCK_BYTES_TARGET: u64 = 512 << 10;
-/// A rewritten row adds to the size of its block only if it has at least this
-/// size. For smaller rows, it isn't worth copying the block on each put.
+/// Overwriting a key adds to the size of its block only if the new row is at
+/// least this large. For smaller rows, it isn't worth copying the block on each
+/// put.
 const LARGE_ROW_BYTES: u64 = 16 << 10;
 /// The maximum number of deleted keys that a merge may combine with live ones.
 /// Skipping them takes about a millisecond.
 const BLOCK_DELETED_MAX: u64 = 2048;
-/// The number of blocks in a run. A count first adds up whole runs, and a
-/// change copies only one of them.
+/// The maximum number of blocks in a run, which is a group of consecutive
+/// blocks. A count first adds up whole runs, and a change copies only one run.
 const RUN_BLOCKS_MAX: usize = 64;
-/// The number of blocks that are searched for an empty one before a scan
-/// starts. The search must not delay lists of few keys.
+/// How many blocks to look ahead for an empty one before a scan starts. The
+/// limit keeps this search from slowing down ranges that return few keys.
 const FILLED_BLOCKS_MAX: usize = 256;
 
 /// The table of all blocks, immutable once published.
@@ -80,7 +83,7 @@ struct Block {
 /// time, but never causes a wrong count.
 #[derive(Clone, Copy, Debug, Default)]
 struct ScanCost {
-    /// The approximate size of its rows.
+    /// The approximate size of the block's rows.
     bytes: u64,
     /// The number of deleted keys, which scans must skip until RocksDB has compacted them.
     deleted: u64,
@@ -162,7 +165,7 @@ impl CountTable {
                 (Some(keys), true) if keys <= u64::from(u32::MAX) => {
                     blocks.push(Block::new(Bytes::copy_from_slice(&key[1..]), keys));
                 }
-                _ => return Err(corrupt(Family::Meta, key, "not a count")),
+                _ => return Err(corrupt(Family::Meta, key, "invalid count block")),
             }
             scan.advance()?;
         }
@@ -228,7 +231,8 @@ impl CountTable {
         Some(&self.block(next).first)
     }
 
-    /// Returns the next part of `[from, until)` that may contain keys. It ends at an empty block.
+    /// Returns the next part of `[from, until)` that may contain keys. The part ends at the next
+    /// empty block.
     pub(crate) fn next_nonempty<'a>(
         &'a self,
         from: &'a [u8],
@@ -259,10 +263,11 @@ impl CountTable {
 
     /// Counts the keys of one block that are in `[from, until)`.
     ///
-    /// Two scans take turns, one inside the range and one outside, until either
-    /// ends. So the count is cheap if the range covers nearly all or nearly
-    /// nothing of the block. The scan that has read less continues: small keys
-    /// are counted without reading large ones next to them.
+    /// Two scans alternate, one over the keys inside the range and one over
+    /// those outside it, until either finishes. The count is therefore cheap if
+    /// the range covers almost all or almost none of the block. The scan that
+    /// has read fewer bytes goes next, so that counting small rows doesn't
+    /// require reading large neighbouring ones.
     fn part(
         &self,
         read: &dyn Read,
@@ -294,7 +299,7 @@ impl CountTable {
                     corrupt(
                         Family::Meta,
                         &meta::count(first),
-                        "more keys than the block counted",
+                        "the block has more keys than its count says",
                     )
                 });
             }

@@ -47,7 +47,7 @@ pub(crate) fn get<T>(
     }
 }
 
-/// Passes a version to `take` whose value is only in `log`.
+/// Reads a value that is stored only in `log`, and passes the version to `take`.
 fn from_log<T>(
     read: &dyn Read,
     key: &[u8],
@@ -89,9 +89,9 @@ pub(super) fn visit_row(
     visit(Version { key, header, value })
 }
 
-/// Passes the keys of a span to `visit`, in order. With `counts`, which must
-/// belong to the same state, empty blocks are skipped: RocksDB may take long to
-/// iterate over deleted keys.
+/// Passes the keys of a span to `visit`, in order. If `counts` is given, empty
+/// blocks are skipped, because RocksDB can be slow to iterate over deleted
+/// keys. `counts` must describe the same state as `read`.
 pub(crate) fn walk(
     read: &dyn Read,
     counts: Option<&CountTable>,

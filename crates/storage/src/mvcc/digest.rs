@@ -1,14 +1,14 @@
 //! The state digest: a rolling CRC-32C of all changes, in the order in which they were made.
 //!
 //! Members compare their digests to detect that their data differs. The digest
-//! covers the rows of the history and all changes of leases, alarms, members
+//! covers the rows of the history and all changes to leases, alarms, members
 //! and users. It must not cover anything that may legitimately differ between
 //! members, such as the boundaries of count blocks and the progress of a
 //! compaction.
 
 use crate::ids::{LeaseId, MemberId};
 
-/// A change outside of the history.
+/// A change that is not in the MVCC history, such as a lease or an alarm.
 #[derive(Clone, Copy)]
 pub(crate) enum DigestRecord<'a> {
     Lease {
@@ -36,7 +36,7 @@ pub(crate) enum DigestRecord<'a> {
     ClusterVersion(&'a str),
     /// The target version; empty if the downgrade has ended.
     Downgrade(&'a str),
-    /// Resets the digest, whatever its value was.
+    /// Resets the digest, regardless of its previous value.
     Base {
         index: u64,
         revision: i64,
@@ -50,12 +50,12 @@ pub(crate) enum DigestRecord<'a> {
     },
 }
 
-/// Returns the digest after a row of the history.
+/// Returns `digest` updated with a row of the MVCC history.
 pub(crate) fn event(digest: u32, row: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c_append(digest, b"e"), row)
 }
 
-/// Returns the digest after a change outside of the history.
+/// Returns `digest` updated with a change that is not in the MVCC history.
 pub(crate) fn part(digest: u32, part: DigestRecord<'_>) -> u32 {
     let mut out = Vec::with_capacity(32);
     match part {

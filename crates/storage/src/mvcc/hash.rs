@@ -1,4 +1,5 @@
-//! Computes HashKV. The result equals etcd's, no matter how many compacted rows have been deleted.
+//! Computes HashKV. The result equals etcd's, no matter how many of the compacted rows have been
+//! physically deleted so far.
 //!
 //! Let C be the compact revision, and R the revision that is hashed. etcd
 //! hashes the rows on its disk up to R, with these exceptions:
@@ -8,15 +9,15 @@
 //! - It never hashes a deletion at C.
 //!
 //! In addition, this code must skip the rows that a finished compaction would
-//! have deleted. It reads `log` in two passes (only the second one if there was
-//! no compaction):
+//! have deleted. It reads `log` in two passes (if there was no compaction, only
+//! the second pass runs):
 //!
 //! 1. From C to R: finds the rows at or before C that later events have
 //!    replaced, and how much the number of live keys has changed. Then finds
 //!    the rows that the compaction still has to delete.
-//! 2. From the start to R: computes the hash. Up to C, it computes two: with
-//!    and without the replaced rows. Only then is it known whether any key
-//!    exists at R.
+//! 2. From the start to R: computes the hash. Up to C, it computes two hashes,
+//!    one with and one without the replaced rows, because it learns only at C
+//!    whether any key exists at R.
 
 use super::{compaction, history};
 use crate::{
@@ -30,14 +31,14 @@ use crate::{
 };
 use std::ops::ControlFlow;
 
-/// The parameters of a hash, which also depend on the state.
+/// The parameters of a hash: the requested revision and the compaction state of the store.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct HashScope {
     /// R. If it is negative, no row is hashed.
     pub revision: i64,
     /// C; -1 if there was no compaction.
     pub compact_revision: i64,
-    /// The position of the compaction.
+    /// The first event that the compaction has not processed yet.
     pub compaction_position: Revision,
 }
 
@@ -50,12 +51,13 @@ pub(crate) struct Hasher {
     superseded: RevisionSet,
     /// The rows at or before C that the compaction still has to delete.
     obsolete: RevisionSet,
-    /// The number of live keys at R, minus that at C.
+    /// The number of live keys at R minus the number at C.
     live_change: i64,
-    /// The number of live keys at C: rows at or before C that a compaction
-    /// leaves, without deletions.
+    /// The number of live keys at C: the rows at or before C that survive the
+    /// compaction, not counting tombstones.
     survivors: i64,
-    /// The hashes without and with the replaced rows. They are equal after C.
+    /// The hash without the replaced rows (`sum`) and with them (`sum_unskipped`). After C, only
+    /// `sum` is updated.
     sum: u32,
     sum_unskipped: u32,
     joined: bool,
@@ -224,7 +226,8 @@ impl Hasher {
         }
     }
 
-    /// All rows up to C have been read, so it is known whether any key exists at R.
+    /// Chooses which of the two hashes to continue with. Called once all rows up to C have been
+    /// read, when it is known whether any key exists at R.
     fn join(&mut self) {
         if !self.joined {
             self.joined = true;

@@ -34,8 +34,8 @@ pub(crate) fn get<T>(
     result
 }
 
-/// Returns the version that a put at `revision` has created. It must exist,
-/// because only compacted versions are deleted.
+/// Returns the version that a put at `revision` has created. The version must
+/// exist, because only compacted versions are deleted.
 pub(crate) fn version_at(read: &dyn Read, revision: Revision) -> Result<mvccpb::KeyValue, Fault> {
     let missing = || {
         corrupt(

@@ -2,9 +2,9 @@
 //!
 //! The index contains all rows of `cur` and `meta`, so that later entries of
 //! the batch see the changes of earlier ones. It contains a `log` row only if
-//! the value isn't in `cur`, too. The other rows of `log`, and those of `ver`,
-//! are needed only for reads at an old revision. The writer writes the batch
-//! before it applies an entry with such a read.
+//! the value is large and thus not stored in `cur`. The other `log` rows and
+//! all `ver` rows are needed only for reads at an old revision. The writer
+//! commits the batch to the engine before it applies an entry with such a read.
 
 use super::written_keys::WrittenKeys;
 use crate::{
@@ -97,7 +97,7 @@ impl Overlay {
         self.large.clear();
     }
 
-    /// Returns the state of `base` with the pending changes.
+    /// Returns `base` with the pending changes layered on top.
     pub(crate) fn over<'a>(&'a self, base: &'a dyn Read) -> Pending<'a> {
         Pending {
             overlay: self,
@@ -125,7 +125,7 @@ pub(crate) struct Pending<'a> {
 }
 
 impl<'a> Pending<'a> {
-    /// Adds what is known about the keys in the base.
+    /// Attaches the prefetched list of keys that exist in `base`.
     pub(crate) fn knowing(self, known: Option<&'a WrittenKeys>) -> Self {
         Self { known, ..self }
     }
@@ -188,7 +188,7 @@ struct PendingScan<'a> {
     upper: Bound<Bytes>,
     base: Box<dyn Scan + 'a>,
     over: btree_map::Range<'a, Bytes, ValuePosition>,
-    /// The overlay's row if it is the current one. Otherwise the base has the current row.
+    /// The current row if it comes from the overlay; `None` if it comes from the base.
     top: Option<(&'a Bytes, Range<usize>)>,
 }
 

@@ -22,9 +22,9 @@ use sternpost_proto::{
     mvccpb,
 };
 
-/// A count at an old revision reads at least this many events before it
-/// iterates over the keys instead: opening the two iterators for that costs
-/// about as much.
+/// A count at an old revision may always read this many events before it falls
+/// back to iterating over the keys, because opening the two iterators for the
+/// fallback costs about as much.
 const GROWTH_EVENTS_MIN: i64 = 64;
 
 /// The state that a request is answered from.
@@ -34,7 +34,7 @@ pub(crate) struct Source<'a> {
     /// The current revision.
     pub revision: i64,
     pub compact_revision: i64,
-    /// The number of live keys by block. Without it, keys are counted one by one.
+    /// The number of live keys per block. If `None`, keys are counted one by one.
     pub counts: Option<&'a CountTable>,
 }
 
@@ -85,10 +85,10 @@ impl Source<'_> {
     /// Returns how many keys a span has gained since `revision`; `now` is its
     /// current number of keys.
     ///
-    /// The difference is computed from the history. If that is so long that
-    /// iterating over the keys is cheaper, the result is `None`. This makes
-    /// paginated lists cheap, which continue at the revision of their first
-    /// page.
+    /// The difference is computed from the history. This speeds up paginated
+    /// lists, which read every page at the revision of the first one. Returns
+    /// `None` if there are so many events that iterating over the keys is
+    /// cheaper.
     fn growth_since(
         &self,
         span: KeySpan<'_>,
@@ -198,7 +198,8 @@ impl Source<'_> {
         Ok(RangeTail { more, count })
     }
 
-    /// Reads keys in another order. Buffers and sorts those that the limit may leave.
+    /// Reads keys in any order other than ascending key order. Buffers and sorts the keys that may
+    /// end up within the limit.
     fn sorted(
         &self,
         span: KeySpan<'_>,
@@ -262,8 +263,8 @@ pub(crate) fn revision_header(revision: i64) -> pb::ResponseHeader {
 }
 
 /// Counts the keys that a scan has read, starting at the beginning of its span.
-/// If the scan stops after the first count block, the number of keys in that
-/// block is final, and the table counts the remaining ones.
+/// If the scan gets past the first count block, that block needn't be counted
+/// again, and the count table supplies the rest.
 struct PartialCount<'s> {
     boundary: Option<&'s [u8]>,
     all: i64,
@@ -293,7 +294,8 @@ impl<'s> PartialCount<'s> {
         self.all += 1;
     }
 
-    /// Returns the number of keys that is final, and the span that remains to be counted.
+    /// Returns the number of keys that needn't be counted again, and the span that remains to be
+    /// counted.
     fn rest<'k>(&self, span: KeySpan<'k>) -> (i64, KeySpan<'k>)
     where
         's: 'k,
@@ -307,7 +309,7 @@ impl<'s> PartialCount<'s> {
     }
 }
 
-/// With fewer keys, `prune` does nothing, and they are sorted once, at the end.
+/// Below this many keys, `prune` does nothing, and the keys are sorted only once, at the end.
 const PRUNE_KEYS_MIN: usize = 128;
 
 /// How a range request is executed.
@@ -329,9 +331,10 @@ impl Plan {
         let filter = Filter::of(request);
         let target = request.sort_target();
         let order = request.sort_order();
-        // Keys are read in ascending key order. Without a sort order, other
-        // targets are sorted in ascending order. But as in etcd, only the first
-        // keys in key order are sorted then, as many as the limit requires.
+        // Keys are read in ascending key order. If the sort target isn't the
+        // key and no sort order is given, the order is ascending. In that case,
+        // as in etcd, the scan stops at the limit, and only the keys read so
+        // far are sorted.
         let sort = match (target, order) {
             (SortTarget::Key, SortOrder::None | SortOrder::Ascend) => None,
             (_, SortOrder::None) => Some((target, SortOrder::Ascend)),
@@ -361,8 +364,8 @@ impl Plan {
         }
     }
 
-    /// Removes keys that the limit would remove anyway. So a sorted range with
-    /// a small limit buffers few keys at a time.
+    /// Drops keys that can no longer be within the limit, so that a sorted
+    /// range with a small limit buffers few keys at a time.
     fn prune(&self, kvs: &mut Vec<mvccpb::KeyValue>) {
         if let (Some(limit), None) = (self.limit, self.kept_max)
             && kvs.len() >= limit.saturating_mul(2).max(PRUNE_KEYS_MIN)
@@ -378,9 +381,9 @@ impl Plan {
         }
     }
 
-    /// Removes the fields that `keys_only` excludes. As in etcd, this includes
-    /// the lease, which isn't in etcd's index, unless etcd reads the values to
-    /// sort by them.
+    /// Removes the fields that `keys_only` excludes. The lease is removed too,
+    /// as in etcd, whose index doesn't contain it. The exception is a sort by
+    /// value, for which etcd reads the whole record.
     fn shown<'v>(&self, mut version: Version<'v>) -> Version<'v> {
         if self.keys_only {
             version.value = &[];
@@ -392,7 +395,7 @@ impl Plan {
     }
 }
 
-/// Inclusive limits; 0 means none.
+/// Inclusive (min, max) bounds; 0 means unbounded.
 struct Filter {
     mod_revision: (i64, i64),
     create_revision: (i64, i64),
@@ -427,7 +430,7 @@ fn sort(kvs: &mut [mvccpb::KeyValue], target: SortTarget, order: SortOrder) {
         SortTarget::Mod => a.mod_revision.cmp(&b.mod_revision),
         SortTarget::Value => a.value.cmp(&b.value),
     };
-    // The sort is stable: equal keys stay in key order, in both directions.
+    // The sort is stable: ties stay in key order, whether the sort is ascending or descending.
     if order == SortOrder::Descend {
         kvs.sort_by(|a, b| ascending(b, a));
     } else {
@@ -449,7 +452,7 @@ impl Sink for Copies {
 }
 
 /// The rows of a response are copied into shared buffers of this size, which
-/// saves allocations. They are freed with the response.
+/// saves allocations. The buffers are freed with the response.
 const PIECE_BYTES: usize = 32 << 10;
 
 /// Copies versions from the store.

@@ -17,7 +17,7 @@ use crate::{
 };
 use std::{cmp::Ordering, ops::ControlFlow};
 
-/// The number of rows of one key that are skipped one by one before the scan seeks instead.
+/// The scan steps over at most this many versions of a key before it seeks instead.
 const STEPS_MAX: usize = 8;
 
 /// Passes the keys of a span, as they were at `revision`, to `visit`, in order.

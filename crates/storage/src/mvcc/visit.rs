@@ -10,7 +10,7 @@ use sternpost_proto::mvccpb;
 pub(crate) struct Version<'a> {
     pub key: &'a [u8],
     pub header: Header,
-    /// Undefined unless the read has requested values.
+    /// Meaningful only if the read requested values.
     pub value: &'a [u8],
 }
 
@@ -50,8 +50,8 @@ pub(crate) fn key_value(key: Bytes, header: &Header, value: Bytes) -> mvccpb::Ke
 /// Called for each key; `Break` ends the walk.
 pub(crate) type Visit<'v> = dyn FnMut(Version<'_>) -> Result<ControlFlow<()>, Fault> + 'v;
 
-/// Whether a read needs values. Large values, and values and leases of old
-/// versions, cost an additional lookup each.
+/// Whether a read needs values. A large value costs an additional lookup, and
+/// so does the value or lease of an old version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Values {
     Load,

@@ -1,5 +1,5 @@
-//! Collects the changes of one log entry. They share a main revision, and are
-//! numbered within it in the order in which they are made.
+//! Collects the changes of one log entry. They share a main revision, and get
+//! sub-revisions in the order in which they are made.
 
 use super::{
     count::CountTable, current, digest, digest::DigestRecord, overlay::Pending, range::Source,
@@ -28,7 +28,7 @@ pub(crate) struct WriteTxn<'w> {
     begin: i64,
     events: Vec<Event>,
     changes: Vec<StateChange>,
-    /// The keys that existed before, if the entry has read them in advance.
+    /// The keys that existed before this entry, if `read_ahead` has prefetched them.
     known: Option<WrittenKeys>,
 }
 
@@ -52,9 +52,9 @@ impl<'w> WriteTxn<'w> {
         }
     }
 
-    /// Reads which keys exist between two keys, both inclusive, before the
-    /// entry looks up very many of them. Does nothing if there may be more than
-    /// `keys_max`.
+    /// Prefetches the existing keys from `first` to `last`, both inclusive, for
+    /// an entry that is about to look up many keys. Does nothing if the range
+    /// may contain more than `keys_max` keys.
     pub(crate) fn read_ahead(
         &mut self,
         (first, last): (&Bytes, &Bytes),
@@ -65,7 +65,8 @@ impl<'w> WriteTxn<'w> {
             from: first,
             until: Some(&beyond),
         };
-        // The counts may include pending changes, but lookups check those first.
+        // The counts may include pending changes, which is harmless: lookups check the pending
+        // changes first.
         let counts = self.counts();
         if counts.count_at_most(span) > keys_max {
             return Ok(());
@@ -109,7 +110,7 @@ impl<'w> WriteTxn<'w> {
         self.begin
     }
 
-    /// The writer, for changes of state other than keys.
+    /// The writer, for changing state other than keys.
     pub(crate) fn writer(&mut self) -> &mut Writer {
         self.writer
     }
@@ -129,7 +130,7 @@ impl<'w> WriteTxn<'w> {
         self.writer.counts.table()
     }
 
-    /// The current state for range requests; `pending` is that of [`Self::pending`].
+    /// The current state for range requests; `pending` must come from [`Self::pending`].
     pub(crate) fn source<'a>(&'a self, pending: &'a Pending<'a>) -> Source<'a> {
         Source {
             read: pending,
@@ -145,12 +146,13 @@ impl<'w> WriteTxn<'w> {
         self.writer.written()
     }
 
-    /// Records a change of state other than keys.
+    /// Records a change to state other than keys.
     pub(crate) fn changed(&mut self, change: StateChange) {
         self.changes.push(change);
     }
 
-    /// Adds a change outside of the history to the state digest.
+    /// Updates the state digest with a change that is not in the MVCC history, such as a lease or
+    /// an alarm.
     pub(crate) fn digest(&mut self, part: DigestRecord<'_>) {
         self.writer.state.digest = digest::part(self.writer.state.digest, part);
     }
@@ -340,7 +342,7 @@ impl<'w> WriteTxn<'w> {
         });
     }
 
-    /// Removes a lease. Its keys must have been deleted before.
+    /// Removes a lease. Its keys must already have been deleted.
     pub(crate) fn remove_lease(&mut self, id: LeaseId) {
         self.writer.overlay.delete_meta(&meta::lease(id));
         self.digest(DigestRecord::LeaseGone { id });

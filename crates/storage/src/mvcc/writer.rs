@@ -1,5 +1,5 @@
 //! The writer's state: the engine with the pending changes of the current
-//! batch. All changes are written here.
+//! batch. All changes reach the engine through this module.
 
 use super::{
     count::{CountTable, Counts},
@@ -35,9 +35,9 @@ pub(crate) struct Writer {
 pub(crate) type DiskFullHandler = Box<dyn FnMut(&Fault) -> bool + Send>;
 
 impl Writer {
-    /// Loads the state that is kept in memory. Sets the format number of a new
-    /// store, and raises that of a store in an older format, whose rows remain
-    /// readable.
+    /// Loads the state that is kept in memory. Writes the format number if the
+    /// store is new, and raises it if the store has an older format. Rows in
+    /// the older format remain readable.
     pub(crate) fn open(backend: Arc<dyn Backend>) -> Result<Self, Fault> {
         let read = &*backend;
         let format = match get_owned(read, Family::Meta, meta::FORMAT)? {
@@ -72,8 +72,8 @@ impl Writer {
         self.overlay.over(&*self.backend)
     }
 
-    /// The written state with the current revision. Valid only if all pending
-    /// changes are those of the current entry.
+    /// The state in the engine, without pending changes, at the current
+    /// revision. Valid only if all pending changes belong to the current entry.
     pub(crate) fn written(&self) -> Source<'_> {
         Source {
             read: &*self.backend,
@@ -93,7 +93,8 @@ impl Writer {
     }
 
     /// Writes the pending changes together with the applied mark. Must be
-    /// called between entries, so that the mark names the last complete one.
+    /// called between entries, so that the mark points to the last fully
+    /// applied entry.
     pub(crate) fn write_out(&mut self) -> Result<(), Fault> {
         self.add_state_rows()?;
         loop {
@@ -136,7 +137,8 @@ impl Writer {
     }
 }
 
-/// Fails if a store without a format number contains rows: it isn't one of ours.
+/// Fails if a store without a format number contains rows, which means that Sternpost didn't create
+/// it.
 fn check_empty(backend: &dyn Backend) -> Result<(), Fault> {
     for family in Family::ALL {
         if let Some((key, _)) = backend.scan(family, &[], None)?.item() {

@@ -1,8 +1,9 @@
-//! The keys that exist in a part of the store, read in one scan.
+//! The keys that exist in a key range, read in one scan.
 //!
 //! A transaction with very many operations looks up each of its keys. If the
-//! store has no more keys in that part than the transaction, a single scan is
-//! cheaper than the lookups, especially for keys that don't exist.
+//! range that these keys span holds no more keys than the transaction has, a
+//! single scan is cheaper than the lookups, especially for keys that don't
+//! exist.
 
 use bytes::Bytes;
 
@@ -15,7 +16,7 @@ pub(crate) struct WrittenKeys {
 }
 
 impl WrittenKeys {
-    /// Whether `key` certainly doesn't exist.
+    /// Whether `key` is known not to exist.
     pub(crate) fn lack(&self, key: &[u8]) -> bool {
         let between = self.first.as_ref()..=self.last.as_ref();
         let find = || self.keys.binary_search_by(|own| own.as_ref().cmp(key));

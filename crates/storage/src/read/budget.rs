@@ -1,6 +1,6 @@
 //! Reads with a budget. The server first tries a range on the thread that
-//! received it. If the range exceeds the budget, a reader thread starts it
-//! again.
+//! received it. If the range exceeds the budget, it is restarted on a reader
+//! thread.
 
 use super::view::ReadView;
 use crate::{
@@ -29,9 +29,8 @@ pub struct ReadBudget {
     pub bytes: u64,
 }
 
-/// A view with a budget for all its reads together. They end early once it is
-/// exceeded. Their results are valid only if [`BoundedView::budget_exceeded`] returns
-/// false afterwards.
+/// A view whose reads share one budget. Reads stop early once the budget is exceeded, so their
+/// results are valid only if [`BoundedView::budget_exceeded`] returns false afterwards.
 pub struct BoundedView {
     view: ReadView,
     left: Arc<RemainingBudget>,
@@ -55,8 +54,8 @@ impl BoundedView {
         self.left.is_cut()
     }
 
-    /// Whether deleted rows have exceeded the budget. RocksDB keeps them until
-    /// it has flushed and compacted them.
+    /// Whether a scan stopped because it had to skip too many tombstones.
+    /// RocksDB keeps tombstones until it has flushed and compacted them.
     pub fn hit_tombstones(&self) -> bool {
         self.left.met_deleted.load(Ordering::Relaxed)
     }
@@ -116,7 +115,7 @@ struct BoundedRead {
 
 impl Read for BoundedRead {
     fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, Fault> {
-        // Only lookups in `cur` may fail: a row that another row refers to must be found.
+        // Only lookups in `cur` are cut off. A row that another row refers to must still be found.
         if family == Family::Cur && self.left.is_cut() {
             return Ok(false);
         }

@@ -1,4 +1,4 @@
-//! Reads of the history for operators: the sizes of all changes, and the changes of one key.
+//! History queries for operators: the sizes of all changes, and the changes to one key.
 
 use super::view::ReadView;
 use crate::{
@@ -40,7 +40,8 @@ impl ReadView {
         Ok(next)
     }
 
-    /// The last change of a key up to a revision, unless it is compacted. A deletion has version 0.
+    /// Returns the last change to `key` at or before `revision`, unless it has been compacted. A
+    /// deletion has version 0.
     pub fn last_change(&self, key: &[u8], revision: i64) -> Result<Option<KeyValue>, Fault> {
         if revision < self.compact_revision().max(1) {
             return Ok(None);

@@ -27,8 +27,8 @@ pub struct RangeCursor {
 
 impl ReadView {
     /// Returns a cursor for streaming the keys of a range request in key order.
-    /// limit, keys_only and revision are supported, sort options and filters
-    /// are not. The cursor keeps this view alive.
+    /// Supports `limit`, `keys_only` and `revision`, but not sort options or
+    /// filters. The cursor keeps this view alive.
     pub fn cursor(self: &Arc<Self>, request: &pb::RangeRequest) -> Result<RangeCursor, ReadError> {
         RangeCursor::new(self.clone(), request)
     }

@@ -1,10 +1,10 @@
-//! The state digests after the newest log entries, which members compare with each other.
+//! Keeps the state digest after each recent log entry, so that members can compare digests.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The number of stored digests, which take 128 KiB. It covers the distance
-/// between two members that keep up, by the time a response arrives. A power of
-/// two.
+/// The number of stored digests, which take 128 KiB. This covers how far two
+/// healthy members can be apart by the time a response arrives. Must be a power
+/// of two.
 const ENTRIES: u64 = 1 << 14;
 
 /// The state digest after a log entry. If members that have applied the same
@@ -20,8 +20,9 @@ pub struct StateDigest {
 /// A ring buffer of the newest digests. For each entry, the writer does a
 /// single atomic store. Any thread may read.
 pub(crate) struct Digests {
-    /// Indexed by the log index modulo `ENTRIES`. The lower half of a slot is
-    /// the digest, the upper half the round of the ring buffer.
+    /// Indexed by the log index modulo `ENTRIES`. The lower 32 bits of a slot
+    /// hold the digest, and the upper 32 bits the round, which counts how often
+    /// the ring buffer has wrapped around.
     slots: Box<[AtomicU64]>,
 }
 
@@ -33,8 +34,8 @@ impl Default for Digests {
     }
 }
 
-/// Returns the round of an entry in the ring buffer, in the upper half. Never
-/// 0; repeats after 2^46 entries.
+/// Returns the ring buffer round of an entry, shifted into the upper 32 bits.
+/// Never 0; repeats after 2^46 entries.
 fn round(index: u64) -> u64 {
     (index / ENTRIES + 1) << 32
 }
@@ -56,7 +57,7 @@ impl Digests {
         (found & !u64::from(u32::MAX) == round(index)).then_some(found as u32)
     }
 
-    /// Removes all digests, because another state replaces this one.
+    /// Removes all digests. Called when the store is replaced.
     pub(crate) fn forget(&self) {
         for slot in &self.slots {
             slot.store(0, Ordering::Relaxed);

@@ -33,7 +33,7 @@ pub(crate) struct PublishedState {
 }
 
 impl PublishedState {
-    /// Starts with `view`, which has already increased `live_views`.
+    /// Starts with `view`, which must already be counted in `live_views`.
     pub(crate) fn new(
         backend: Arc<dyn Backend>,
         view: Arc<ReadView>,
@@ -61,12 +61,12 @@ impl PublishedState {
         self.newest.store(view);
     }
 
-    /// The number of existing views, which each view updates.
+    /// The counter of live views, which each view updates when it is created and dropped.
     pub(crate) fn live_views(&self) -> &Arc<AtomicU64> {
         &self.live_views
     }
 
-    /// Returns the current engine. Must not be held longer than for one call.
+    /// Returns the current engine. Don't hold on to it for more than one call.
     pub(crate) fn backend(&self) -> Arc<dyn Backend> {
         Arc::clone(&self.backend.load())
     }
@@ -86,7 +86,7 @@ impl PublishedState {
         self.db_bytes.load(Ordering::Relaxed)
     }
 
-    /// Measures all sizes, and stores those that every request needs.
+    /// Measures all sizes, and caches the ones that are checked on every request.
     pub(crate) fn measure(&self) -> Sizes {
         // The sizes are used only for reports and for the quota. If the engine
         // has failed, the next read or write returns the error.
@@ -119,9 +119,9 @@ impl ReadHandle {
     }
 
     /// Returns the state digest after the entry with this log index, or after
-    /// the last applied entry if that one is older. `None` if nothing was
-    /// applied, if more than about 16,000 entries were applied since, or if the
-    /// digest can't be compared with other members.
+    /// the last applied entry if `index` hasn't been applied yet. `None` if
+    /// nothing was applied, if more than about 16,000 entries were applied
+    /// since, or if the digest can't be compared with other members.
     pub fn digest_at(&self, index: u64) -> Option<StateDigest> {
         let view = self.shared.view();
         if !view.digest_is_comparable() {

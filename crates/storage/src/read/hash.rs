@@ -7,7 +7,7 @@ use crate::{
 };
 use std::sync::Arc;
 
-/// The response of HashKV.
+/// The result of HashKV.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HashKv {
     /// The CRC-32C that etcd computes.
@@ -28,7 +28,7 @@ pub struct HashTask {
 }
 
 impl ReadView {
-    /// Starts to hash the history up to `revision` (0: the current one).
+    /// Starts hashing the history up to `revision`; 0 means the current revision.
     pub fn hash_kv(self: &Arc<Self>, revision: i64) -> Result<HashTask, ReadError> {
         let state = self.state();
         if revision > state.revision {

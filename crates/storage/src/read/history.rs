@@ -7,11 +7,11 @@ use std::{ops::ControlFlow, sync::Arc};
 /// Called with the key and the value of each row; `Break` ends the step.
 pub type VisitRow<'v> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'v;
 
-/// Exports the history of one state.
+/// Exports the history of one view.
 ///
 /// The rows include those that are compacted but not deleted yet. A store that
-/// is built from them must finish this compaction, as etcd does when it starts.
-/// See [`ReadView::finished_compaction`].
+/// is built from them must finish the pending compaction, as etcd does when it
+/// starts. See [`ReadView::finished_compaction`].
 pub struct HistoryRows {
     view: Arc<ReadView>,
     next: Revision,

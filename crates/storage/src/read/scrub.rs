@@ -14,9 +14,8 @@ pub struct RowScrubber {
 
 impl RowScrubber {
     /// Reads about `bytes_max` bytes, and returns the number of bytes read.
-    /// Returns `None` at the end; the next call then starts again. After a
-    /// fault, which names the damaged file, the scrub continues with the next
-    /// family.
+    /// Returns `None` at the end; the next call starts over. After a fault,
+    /// which names the damaged file, the scrub continues with the next family.
     pub fn step(&mut self, view: &ReadView, bytes_max: u64) -> Result<Option<u64>, Fault> {
         let Some(family) = Family::ALL.get(self.family) else {
             *self = Self::default();

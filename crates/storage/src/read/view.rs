@@ -119,27 +119,27 @@ impl ReadView {
     }
 
     /// Whether members that have applied the same entries have the same
-    /// [`Self::state_digest`]. They don't after a migration of etcd's data,
-    /// which ends at a different entry on each member, until the leader
-    /// proposes a `DigestBase`.
+    /// [`Self::state_digest`]. False after a migration from etcd until the
+    /// leader proposes a `DigestBase`, because the migration ends at a
+    /// different entry on each member.
     pub fn digest_is_comparable(&self) -> bool {
         !self.cluster.digest_is_local
     }
 
-    /// How far the log of etcd went whose data was migrated, if it was. Until the
-    /// `DigestBase` of the leader is applied ([`Self::digest_is_comparable`]), it
-    /// describes the log of this member, then that of the leader.
+    /// The terms at which etcd's raft log ended, if the data was migrated from etcd. Until the
+    /// leader's `DigestBase` is applied ([`Self::digest_is_comparable`]), they describe the log
+    /// that this member migrated; afterwards, the log that the leader migrated.
     pub fn taken_over(&self) -> Option<TakenOver> {
         self.cluster.taken_over
     }
 
-    /// Whether all rows have been deleted that are obsolete at the compact revision.
+    /// Whether all rows that are obsolete at the compact revision have been deleted.
     pub fn compaction_finished(&self) -> bool {
         self.state.finished_compaction >= self.state.compact_revision
     }
 
     /// Whether the history still has every change after `revision`. Compactions delete changes that
-    /// were followed by others.
+    /// later ones have superseded.
     pub fn has_every_change_after(&self, revision: i64) -> bool {
         self.state.compaction_position.main <= revision
     }
@@ -166,7 +166,8 @@ impl ReadView {
         Ok(())
     }
 
-    /// Answers a read-only transaction with its conditions. The response has no outer header.
+    /// Executes a read-only transaction, including its conditions. The response has no outer
+    /// header.
     pub fn read_txn(&self, request: &pb::TxnRequest) -> Result<pb::TxnResponse, ReadError> {
         let source = self.source();
         let mut path = Path::decide(&source, request)?;
@@ -176,8 +177,9 @@ impl ReadView {
     }
 
     /// Like [`Self::read_txn`], but appends the encoded fields of the response
-    /// to `answer`, without the header. The transaction must not be nested.
-    /// Returns the number of ranges. `rest` is that of [`Self::encode_range`].
+    /// to `answer`, without the header. The transaction must not contain nested
+    /// transactions. Returns the number of ranges. `rest` is called as in
+    /// [`Self::encode_range`].
     pub fn encode_read_txn(
         &self,
         request: &pb::TxnRequest,
@@ -260,7 +262,8 @@ impl ReadView {
         })
     }
 
-    /// The number of live keys in `[key, range_end)`; `range_end` is that of a range request.
+    /// The number of live keys in `[key, range_end)`; `range_end` is interpreted as in a range
+    /// request.
     pub fn count(&self, key: &[u8], range_end: &[u8]) -> Result<i64, Fault> {
         self.source()
             .count(KeySpan::new(key, range_end), self.state.revision)
@@ -304,8 +307,8 @@ impl ReadView {
     /// the previous revision is compacted in this view.
     ///
     /// As in etcd, earlier changes in the same revision don't count as previous
-    /// versions. But if the same revision first deleted the key, the event did
-    /// create it.
+    /// versions. However, if the key was deleted earlier in the same revision,
+    /// the event counts as creating it.
     pub fn previous(&self, event: &Event) -> Result<Option<mvccpb::KeyValue>, Fault> {
         let before = event.revision.main - 1;
         if before < self.state.compact_revision {
@@ -315,7 +318,7 @@ impl ReadView {
             Some(previous) if previous.main <= before => {
                 history::version_at(&*self.snapshot, previous).map(Some)
             }
-            // The same revision has changed the key before.
+            // The key was changed earlier in the same revision.
             Some(_) => self.key_at(&event.key, before),
             None => Ok(None),
         }
@@ -401,7 +404,7 @@ impl ReadView {
         &self.cluster.auth
     }
 
-    /// The permissions of a user at this state.
+    /// The permissions of a user in this view.
     pub fn rights<'a>(&'a self, who: AuthInfo<'a>) -> Rights<'a> {
         Rights::new(&self.cluster.auth, &*self.snapshot, who)
     }

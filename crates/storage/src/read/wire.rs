@@ -18,12 +18,12 @@ use sternpost_proto::etcdserverpb as pb;
 
 /// The size of the first buffer. Most responses are small.
 const FIRST_PIECE_BYTES: usize = 1 << 10;
-/// The maximum size of a buffer. Larger ones cost memory, smaller ones time.
+/// The maximum size of a buffer. Larger buffers waste memory, and smaller ones are slower.
 const PIECE_BYTES_MAX: usize = 256 << 10;
 /// Responses up to this size are encoded without a pause.
 const LONG_BYTES: usize = 1 << 20;
-/// A response inside a transaction is copied up to this size. The buffers of a
-/// larger one are appended instead.
+/// A range response inside a transaction is copied if it is at most this large.
+/// For a larger response, its buffers are appended without copying.
 const COPIED_BYTES_MAX: usize = 4 << 10;
 
 /// The wire type of length-delimited fields.
@@ -44,7 +44,8 @@ pub struct EncodedResponse {
 }
 
 impl EncodedResponse {
-    /// Starts with `prefix` reserved bytes, to be filled at the end, and the fields of a message.
+    /// Creates a response that starts with `prefix` reserved bytes, followed by the encoded
+    /// `fields`. The reserved bytes are filled in by `into_pieces`.
     pub fn new(prefix: usize, fields: &impl Message) -> Self {
         let mut answer = Self::default();
         answer.room(prefix).put_bytes(0, prefix);

@@ -11,11 +11,11 @@ use super::{
 };
 use crate::ids::Revision;
 
-/// The size of a row's key without the mark of a deletion.
+/// The size of a row's key without the tombstone marker.
 const KEY_BYTES: usize = 17;
 const DELETION: u8 = b't';
-/// The largest accepted number. No real history reaches it, and calculations
-/// with it can't overflow.
+/// The largest main revision or sub-revision that is accepted. No real history
+/// reaches it, and it leaves enough headroom that arithmetic can't overflow.
 pub(crate) const NUMBER_MAX: i64 = i64::MAX >> 1;
 
 /// Appends the key of a row.
@@ -46,8 +46,9 @@ pub(crate) fn put_value(out: &mut Vec<u8>, revision: Revision, row: &LogRow<'_>)
     }
 }
 
-/// Decodes a row. etcd's rows don't contain the replaced version. Returns
-/// `None` unless the row is, byte for byte, what etcd writes.
+/// Decodes a row. etcd's rows don't record which version they replaced, so
+/// `previous` is `None`. Returns `None` unless the row is, byte for byte, what
+/// etcd writes.
 pub(crate) fn decode<'a>(key: &[u8], value: &'a [u8]) -> Option<(Revision, LogRow<'a>)> {
     let (revision, mark) = key.split_at_checked(KEY_BYTES)?;
     let (main, rest) = revision.split_first_chunk()?;
@@ -110,8 +111,8 @@ impl<'a> Fields<'a> {
     }
 
     /// Accepts each field at most once, in ascending order, and no empty ones.
-    /// So every row has only one encoding, and its hash here equals the one at
-    /// its origin.
+    /// Every row thus has only one encoding, and hashes to the same value here
+    /// as in the source store.
     fn split(mut rest: &'a [u8]) -> Option<Self> {
         let mut fields = Self::default();
         let mut last = 0;

@@ -24,34 +24,34 @@ pub(crate) const INSTALLED: &[u8] = b"I";
 pub(crate) const AUTH: &[u8] = b"A";
 /// An empty row. It exists while the state digest can't be compared with other members.
 pub(crate) const LOCAL_DIGEST: &[u8] = b"D";
-/// [`TakenOver`], in a store whose data was taken over from etcd.
+/// [`TakenOver`]. Exists only if the data was migrated from etcd.
 pub(crate) const TAKEN_OVER: &[u8] = b"E";
 
-/// Alarms. The key continues with member and type.
+/// Prefix of alarm rows, followed by the member ID and the alarm type.
 pub(crate) const ALARM: u8 = b'a';
-/// Count blocks. The key continues with the first key of the block.
+/// Prefix of count block rows, followed by the first key of the block.
 pub(crate) const COUNT: u8 = b'b';
-/// Attached keys. The key continues with the lease and the attached key.
+/// Prefix of the rows that attach keys to leases, followed by the lease ID and the attached key.
 pub(crate) const LEASE_KEY: u8 = b'k';
-/// Leases. The key continues with the lease ID.
+/// Prefix of lease rows, followed by the lease ID.
 pub(crate) const LEASE: u8 = b'l';
-/// Roles (`internal::RoleRecord`). The key continues with the name.
+/// Prefix of role rows (`internal::RoleRecord`), followed by the name.
 pub(crate) const ROLE: u8 = b'p';
-/// Removed members. The key continues with the member ID.
+/// Prefix of the rows of removed members, followed by the member ID.
 pub(crate) const REMOVED: u8 = b'r';
-/// Published attributes of members (`internal::MemberRecord`). The key
-/// continues with the member ID.
+/// Prefix of the rows with a member's published attributes
+/// (`internal::MemberRecord`), followed by the member ID.
 pub(crate) const ATTRIBUTES: u8 = b't';
-/// Users (`internal::UserRecord`). The key continues with the name.
+/// Prefix of user rows (`internal::UserRecord`), followed by the name.
 pub(crate) const USER: u8 = b'u';
 
-/// How far the log of etcd went whose data was migrated into this store.
+/// For data migrated from etcd: the terms at which etcd's raft log ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TakenOver {
     /// The term of the last entry known to be committed.
     pub committed_term: u64,
-    /// The term of the last entry. No committed entry had a newer one, on any member that the
-    /// owner of the log could be elected by.
+    /// The term of the last entry. No member that could have voted for the owner of this log had a
+    /// committed entry with a higher term.
     pub last_term: u64,
 }
 
@@ -71,7 +71,7 @@ impl TakenOver {
                 committed_term,
                 last_term,
             }),
-            _ => Err(corrupt(Family::Meta, TAKEN_OVER, "two terms are expected")),
+            _ => Err(corrupt(Family::Meta, TAKEN_OVER, "expected two terms")),
         }
     }
 }
@@ -178,7 +178,7 @@ pub(crate) fn decode_installed(mut row: &[u8]) -> Result<LogMark, Fault> {
     }
 }
 
-/// The key of a lease. The sign bit is flipped, so that the keys are in the order of the IDs.
+/// The key of a lease. The sign bit is flipped, so that the keys sort by lease ID.
 pub(crate) fn lease(id: LeaseId) -> [u8; 9] {
     numbered(LEASE, ordered(id.0))
 }
@@ -231,7 +231,7 @@ pub(crate) fn decode_alarm(key: &[u8]) -> Result<(u64, i32), Fault> {
         .and_then(|(head, kind)| Some((number(head).ok()?, kind.try_into().ok()?)));
     match parts {
         Some((member, kind)) => Ok((member, i32::from_be_bytes(kind))),
-        None => Err(corrupt(Family::Meta, key, "not an alarm")),
+        None => Err(corrupt(Family::Meta, key, "invalid alarm key")),
     }
 }
 
@@ -250,7 +250,7 @@ pub(crate) fn decode_name(key: &[u8]) -> Result<&str, Fault> {
     let name = key.get(1..).map(std::str::from_utf8);
     match name {
         Some(Ok(name)) => Ok(name),
-        _ => Err(corrupt(Family::Meta, key, "name is not text")),
+        _ => Err(corrupt(Family::Meta, key, "name is not valid UTF-8")),
     }
 }
 
@@ -281,7 +281,7 @@ fn numbered(letter: u8, number: u64) -> [u8; 9] {
 fn number(key: &[u8]) -> Result<u64, Fault> {
     match key.get(1..).and_then(|rest| <[u8; 8]>::try_from(rest).ok()) {
         Some(rest) => Ok(u64::from_be_bytes(rest)),
-        None => Err(corrupt(Family::Meta, key, "key without number")),
+        None => Err(corrupt(Family::Meta, key, "key has no valid ID")),
     }
 }
 

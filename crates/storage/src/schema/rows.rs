@@ -12,9 +12,9 @@ pub(crate) struct Header {
     pub lease: i64,
 }
 
-/// Values of at least this size are stored only in `log`. Writing them to
-/// `cur`, too, would cost more than the additional lookup. Smaller values are
-/// stored next to their keys, where a list reads them sequentially.
+/// Values of at least this size are stored only in `log`. Also writing them to
+/// `cur` would cost more than the additional lookup. Smaller values are stored
+/// next to their keys, where a range scan reads them sequentially.
 pub(crate) const LARGE_VALUE_BYTES: usize = 16 << 10;
 
 /// The value in a `cur` row.
@@ -223,9 +223,9 @@ fn split_log(row: &[u8]) -> Option<LogRow<'_>> {
 /// The size of the revision at the end of a `ver` key.
 const VER_REVISION_BYTES: usize = 16;
 
-/// Appends the user's key with an escape: 0x00 becomes 0x00 0xff, and 0x00 0x01
-/// marks the end. So the encoded keys are in the order of the user's keys,
-/// whatever follows them.
+/// Appends the user's key in escaped form: 0x00 becomes 0x00 0xff, and 0x00
+/// 0x01 marks the end. The escaped keys thus sort in the same order as the
+/// user's keys, regardless of any suffix.
 pub(crate) fn put_ver_prefix(out: &mut Vec<u8>, key: &[u8]) {
     for part in key.split_inclusive(|&byte| byte == 0) {
         out.extend_from_slice(part);
@@ -243,7 +243,7 @@ pub(crate) fn put_ver_key(out: &mut Vec<u8>, key: &[u8], revision: Revision) {
     out.extend_from_slice(&(!revision.sub as u64).to_be_bytes());
 }
 
-/// Appends a key for a seek. It is before all versions of `key` with main
+/// Appends a seek key, which sorts before all versions of `key` with main
 /// revision `main` or older, and after all newer ones.
 pub(crate) fn put_ver_seek(out: &mut Vec<u8>, key: &[u8], main: i64) {
     put_ver_prefix(out, key);

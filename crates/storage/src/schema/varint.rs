@@ -13,13 +13,13 @@ pub(crate) fn put(out: &mut Vec<u8>, mut value: u64) {
 }
 
 /// Appends a signed number in two's complement: 0 and small positive numbers
-/// take one byte, negative ones (as some lease IDs are) ten.
+/// take one byte, and negative ones, such as some lease IDs, take ten.
 pub(crate) fn put_signed(out: &mut Vec<u8>, value: i64) {
     put(out, value as u64);
 }
 
-/// Removes a number from the start of `bytes`. Returns `None` if it is
-/// truncated or exceeds 64 bits.
+/// Decodes a number from the start of `bytes` and advances past it. Returns
+/// `None` if the number is truncated or exceeds 64 bits.
 pub(crate) fn take(bytes: &mut &[u8]) -> Option<u64> {
     let mut value = 0u64;
     for (at, &byte) in bytes.iter().enumerate().take(VARINT_BYTES_MAX) {
@@ -36,7 +36,7 @@ pub(crate) fn take(bytes: &mut &[u8]) -> Option<u64> {
     None
 }
 
-/// Removes a number that [`put_signed`] has written.
+/// Decodes a number written by [`put_signed`] and advances past it.
 pub(crate) fn take_signed(bytes: &mut &[u8]) -> Option<i64> {
     take(bytes).map(|value| value as i64)
 }

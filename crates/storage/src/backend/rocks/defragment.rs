@@ -1,20 +1,21 @@
 //! Reclaims the space of deleted rows on request.
 //!
-//! Compactions are rate-limited, so the time depends on how many files are read. The families that
-//! count towards the quota lose all their garbage, but files without any are left alone. `cur`
-//! doesn't count, and is rewritten only if that frees a good part of it.
+//! Compactions are rate-limited, so the duration depends on how many files are read. All garbage is
+//! removed from the families that count towards the quota, but files without garbage are left
+//! alone. `cur` doesn't count towards the quota, and is rewritten only if that frees a significant
+//! part of it.
 
 use super::{Database, fault};
 use crate::{error::Fault, schema::Family};
 use rocksdb::{BottommostLevelCompaction, CompactOptions, properties};
 
-/// `cur` is rewritten if one in this many bytes is in a file that overlaps an older one. Automatic
-/// compactions leave about one in ten.
+/// `cur` is rewritten if at least 1/N of its bytes are in files that overlap older files. Automatic
+/// compactions leave about 1/10.
 const REPLACED_BYTES_SHARE: u64 = 4;
-/// `cur` is also rewritten if one in this many rows is a tombstone.
+/// `cur` is also rewritten if at least 1/N of its rows are tombstones.
 const TOMBSTONE_SHARE: u64 = 64;
 
-/// The rows in the files of a family.
+/// The number of rows in the files of a family.
 struct RowCounts {
     all: u64,
     tombstones: u64,
@@ -44,7 +45,8 @@ impl Database {
         self.reporting_errors(|| self.rewrite_large_values())
     }
 
-    /// Runs manual compactions, which don't return their errors.
+    /// Runs `compact`, and fails if RocksDB has counted a background error in the meantime. Manual
+    /// compactions don't return their errors.
     fn reporting_errors(&self, compact: impl FnOnce() -> Result<(), Fault>) -> Result<(), Fault> {
         // RocksDB counts background errors for the whole database, under its default family.
         let errors = || {
@@ -70,11 +72,12 @@ impl Database {
             || rows.tombstones * TOMBSTONE_SHARE >= rows.all)
     }
 
-    /// For a family whose rows are written once: merges the newer files with those of the
-    /// bottommost level that they overlap.
+    /// Drops tombstones by merging the newer files with the bottommost files that they overlap.
+    /// Meant for families whose rows are never overwritten.
     fn drop_tombstones(&self, family: Family) -> Result<(), Fault> {
         self.compact(family, BottommostLevelCompaction::Skip);
-        // A snapshot has kept them during an earlier compaction, or a file was only moved.
+        // Tombstones remain if a snapshot pinned them during an earlier compaction, or if a file
+        // was moved down a level without being rewritten.
         if self.row_counts(family)?.tombstones > 0 {
             self.rewrite(family);
         }
@@ -85,7 +88,8 @@ impl Database {
     fn rewrite_large_values(&self) -> Result<(), Fault> {
         self.set_blob_collection("true")?;
         self.rewrite(Family::Log);
-        // Otherwise each compaction would copy all large values that it finds.
+        // If blob garbage collection stayed on, every compaction would copy all the large values
+        // that it comes across.
         self.set_blob_collection("false")
     }
 
@@ -114,7 +118,7 @@ impl Database {
             .compact_range_cf_opt(self.family(family), from, to, &options);
     }
 
-    /// Reads the counts from the files. RocksDB's numeric properties only sample some of them.
+    /// Reads the counts from the files. RocksDB's numeric properties only sample some of the files.
     fn row_counts(&self, family: Family) -> Result<RowCounts, Fault> {
         let text = self
             .db

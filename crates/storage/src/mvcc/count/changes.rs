@@ -35,7 +35,7 @@ impl Counts {
         &self.table
     }
 
-    /// Adds a new key, whose row has `bytes` bytes.
+    /// Counts a new key; `bytes` is the size of its row.
     pub(crate) fn created(&mut self, key: &[u8], bytes: usize) {
         let block = self.touch(key);
         block.0.keys += 1;
@@ -44,7 +44,7 @@ impl Counts {
         self.table.total += 1;
     }
 
-    /// Records that a key has a new row of `bytes` bytes.
+    /// Records that a key was overwritten; `bytes` is the size of the new row.
     pub(crate) fn rewritten(&mut self, key: &[u8], bytes: usize) {
         let bytes = bytes as u64;
         if bytes >= LARGE_ROW_BYTES {
@@ -53,15 +53,15 @@ impl Counts {
         }
     }
 
-    /// Removes a deleted key. Its block must have counted it, because the key
-    /// was read from the same state.
+    /// Subtracts a deleted key from the count. Its block must include the key,
+    /// because the key was read from the state that this table describes.
     pub(crate) fn deleted(&mut self, key: &[u8]) -> Result<(), Fault> {
         let block = self.touch(key);
         let (Some(keys), Some(run)) = (block.0.keys.checked_sub(1), block.1.checked_sub(1)) else {
             return Err(corrupt(
                 Family::Meta,
                 &meta::count(key),
-                "more keys than its block counted",
+                "the block has more keys than its count says",
             ));
         };
         let burden = &mut block.0.burden;
@@ -169,9 +169,9 @@ impl Counts {
         Ok(())
     }
 
-    /// Merges a small block into the previous one, or the next one into it,
-    /// unless the result would be too large. Returns the position of the merged
-    /// block.
+    /// Merges a small block into the previous one, or the next block into the
+    /// small one, unless the result would be too large. Returns the position of
+    /// the merged block.
     fn merge(&mut self, at: BlockPosition, overlay: &mut Overlay) -> Option<BlockPosition> {
         let fits =
             |other: BlockPosition| self.table.block(other).can_merge_with(self.table.block(at));
@@ -194,7 +194,7 @@ impl Counts {
             (None, Some(next)) => (at, next),
             (None, None) => return None,
         };
-        // The first one of the two blocks is kept, so its position doesn't change.
+        // The first of the two blocks is kept, so its position doesn't change.
         let removed = self.table.remove(gone);
         let run = self.table.run_mut(kept.run);
         run.keys += removed.keys;

@@ -11,7 +11,7 @@ const ROW_COST: u64 = 64;
 /// The cost of opening a scan, in bytes: it takes as long as reading a hundred small rows.
 const OPENING_COST: u64 = 32 << 10;
 
-/// A range of keys, perhaps without an upper bound.
+/// A range of keys with an optional upper bound.
 type KeyRange<'a> = (&'a [u8], Option<&'a [u8]>);
 
 /// Counts the keys in up to two ranges, one key per step, and tracks the cost.
@@ -35,8 +35,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Adds the cost of opening a scan in advance. So the walk starts only if
-    /// the other one takes long.
+    /// Charges the cost of opening a scan up front, so that this walk starts
+    /// only if the competing walk turns out to be expensive.
     pub(super) fn with_opening_cost(mut self) -> Self {
         self.cost = OPENING_COST;
         self
