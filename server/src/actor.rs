@@ -30,7 +30,7 @@ pub struct Connection {
     /// The common name of the client's certificate, empty if the certificate has none. `None` if
     /// the client presented no certificate.
     pub certificate: Option<Arc<str>>,
-    /// The memory account that the connection's calls are charged to.
+    /// Tracks the memory that the connection's calls hold.
     pub account: ConnectionMemory,
 }
 
@@ -47,16 +47,16 @@ pub enum Actor {
 /// A remote client that makes a call.
 #[derive(Clone, Debug)]
 pub struct Client {
-    /// The client's credentials. `None` if the client sent none, or if authentication can't
-    /// matter to the call.
+    /// The client's credentials. `None` if the client sent none, or if the call will never check
+    /// them.
     pub credentials: Option<Arc<Credentials>>,
     /// The connection of the call.
     pub connection: Connection,
     /// Whether the call came through the JSON gateway.
     pub by_gateway: bool,
-    /// The audit context for the single requests of a stream; `None` without an audit log.
+    /// The audit context for the individual requests of a stream; `None` without an audit log.
     pub audit: Option<Arc<AuditContext>>,
-    /// Counts the call for its client, if enabled.
+    /// Records the call in the per-client usage statistics, if enabled.
     pub meter: Option<Arc<ClientMeter>>,
 }
 
@@ -87,7 +87,7 @@ impl Actor {
         }
     }
 
-    /// The memory account of the client's connection; an empty account for this member itself.
+    /// The memory tracker of the client's connection; a no-op one for this member itself.
     pub fn account(&self) -> ConnectionMemory {
         match self {
             Self::Client(client) => client.connection.account.clone(),
@@ -167,7 +167,7 @@ impl Principal {
     }
 
     /// Like [`Principal::check_permission`], for an operation that was permitted when it started,
-    /// such as a watch. The user that was resolved then still counts after the token has expired.
+    /// such as a watch. The user resolved at the start stays valid after the token has expired.
     pub fn recheck_permission<E>(
         &self,
         view: &ReadView,

@@ -24,7 +24,7 @@ pub struct AuthenticatedUser {
 /// Resolves tokens to users.
 pub trait TokenVerifier: Send + Sync {
     /// Returns the token's user, or an error if the token is not valid in `auth`. The call counts
-    /// as a use of the token and extends its life.
+    /// as a use of the token and extends its lifetime.
     fn login(&self, token: &str, auth: &AuthStore) -> Result<AuthenticatedUser, ApiError>;
 }
 
@@ -36,7 +36,7 @@ pub enum RawCredential {
     Certificate(Arc<str>),
 }
 
-/// A client's credential and the authority that resolves it to a user.
+/// A client's credential and the verifier that resolves it to a user.
 pub struct Credentials {
     shown: RawCredential,
     authority: Arc<dyn TokenVerifier>,
@@ -68,7 +68,7 @@ impl Credentials {
     }
 
     /// Like [`Credentials::authenticate`], for an operation that has started already: the user
-    /// resolved before still counts, even if the token has expired since.
+    /// resolved earlier stays valid, even if the token has expired since.
     pub fn authenticate_ongoing(&self, auth: &AuthStore) -> Result<AuthenticatedUser, ApiError> {
         match self.known.get() {
             None => self.authenticate(auth),
@@ -100,7 +100,7 @@ impl fmt::Debug for Credentials {
             RawCredential::Token(_) => "token",
             RawCredential::Certificate(_) => "certificate",
         };
-        f.debug_struct("Proof")
+        f.debug_struct("Credentials")
             .field("shown", &kind)
             .field("known", &self.known.get())
             .finish()

@@ -1,7 +1,7 @@
 //! Control of failpoints through the environment and HTTP, compatible with etcd's gofail. Exists
 //! only in builds with the feature `testing`, which `make release` doesn't enable.
 //!
-//! `GOFAIL_FAILPOINTS="name=terms;name=terms"` arms failpoints at the start. `GOFAIL_HTTP` is a
+//! `GOFAIL_FAILPOINTS="name=terms;name=terms"` arms failpoints at startup. `GOFAIL_HTTP` is a
 //! loopback address for HTTP control:
 //!
 //! | request | effect |
@@ -25,7 +25,7 @@ use sternpost_process::logging::FATAL;
 use sternpost_storage::failpoints::{self, ArmError};
 use tokio::net::TcpListener;
 
-/// Variable with the failpoints to arm at the start.
+/// Variable with the failpoints to arm at startup.
 const ARMED: &str = "GOFAIL_FAILPOINTS";
 
 /// Variable with the address for HTTP control.
@@ -96,13 +96,13 @@ fn listen(address: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Only loopback addresses are allowed, because every caller can end the process.
+/// Only loopback addresses are allowed, because any caller can kill the process.
 fn loopback(address: &str) -> io::Result<Vec<net::SocketAddr>> {
     let found: Vec<_> = net::ToSocketAddrs::to_socket_addrs(address)?.collect();
     match found.iter().all(|found| found.ip().is_loopback()) {
         true => Ok(found),
         false => Err(io::Error::other(
-            "every caller can end this process, so it must be a loopback address, such as 127.0.0.1:22381",
+            "must be a loopback address, such as 127.0.0.1:22381, because any caller can kill this process",
         )),
     }
 }

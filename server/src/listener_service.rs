@@ -161,7 +161,7 @@ pub struct ConnectionService {
 }
 
 impl ConnectionService {
-    /// The connection's memory account.
+    /// The memory that the server holds for this connection.
     pub fn account(&self) -> &ConnectionMemory {
         &self.connection.account
     }

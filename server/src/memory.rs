@@ -12,7 +12,7 @@
 //! - The memory watchdog (`transport/watchdog.rs`) closes the connections that hold the most memory
 //!   without making progress.
 //!
-//! Responses in preparation are not counted here, but in `read/pool.rs`.
+//! Responses that are still being built are not counted here, but in `read/pool.rs`.
 
 use rlimit::Resource;
 use std::{
@@ -26,7 +26,7 @@ use tokio::sync::Notify;
 
 /// Connections may hold `1 / SHARE` of the available memory.
 const SHARE: u64 = 4;
-/// Lower and upper limit of the budget.
+/// Lower and upper bounds of the budget.
 const BYTES_MIN: u64 = 64 << 20;
 const BYTES_MAX: u64 = 768 << 20;
 /// Approximate memory of a call without its messages.
@@ -132,13 +132,15 @@ impl Drop for Entry {
     }
 }
 
-/// The memory that the server holds for one connection. The default account counts nothing.
+/// The memory that the server holds for one connection. The default value tracks nothing.
 #[derive(Clone, Default)]
 pub struct ConnectionMemory(Option<Arc<Entry>>);
 
 impl fmt::Debug for ConnectionMemory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Account").field(&self.load()).finish()
+        f.debug_tuple("ConnectionMemory")
+            .field(&self.load())
+            .finish()
     }
 }
 
@@ -181,7 +183,7 @@ pub struct MemoryReservation {
 }
 
 impl MemoryReservation {
-    /// The size of the reservation. Always 0 on the default account.
+    /// The size of the reservation. Always 0 for a default `ConnectionMemory`.
     pub fn bytes(&self) -> usize {
         self.bytes as usize
     }

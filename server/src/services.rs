@@ -94,7 +94,7 @@ impl Services {
 
     fn start_tasks(self: &Arc<Self>) {
         let member = &self.member;
-        // Admission depends on the member's role and on whether authentication matters, so both
+        // Admission depends on the member's role and on whether calls need authentication, so both
         // must be known before the first call.
         member.update_role();
         let all = self.clone();
@@ -120,7 +120,7 @@ impl Services {
             self.proposer.clone(),
             self.published.clone(),
         ));
-        // The flags have been checked before the data was opened.
+        // Errors can be ignored: the flags were validated before the data directory was opened.
         if let Ok(Some(plan)) = BackupPlan::new(&member.config) {
             let (reader, prober) = (self.reader.clone(), self.prober.clone());
             self.tasks

@@ -25,7 +25,7 @@ use tonic::Status;
 
 /// The size of the data in a message, as in etcd.
 const MESSAGE_BYTES: usize = 32 << 10;
-/// The maximum number of concurrent snapshots. Each needs some mebibytes of memory and pins a view.
+/// The maximum number of concurrent snapshots. Each needs a few MiB of memory and pins a view.
 const SNAPSHOTS_MAX: usize = 8;
 /// How long a client may stop reading before the snapshot is aborted.
 const TAKEN_WITHIN: Duration = Duration::from_secs(300);
@@ -42,7 +42,7 @@ pub struct Snapshots {
 }
 
 impl Snapshots {
-    /// No snapshot has been requested yet.
+    /// Starts without any running snapshots.
     pub fn new(reader: Arc<Reader>) -> Self {
         Self {
             reader,
@@ -111,8 +111,8 @@ impl SnapshotReceiver {
     }
 }
 
-/// The length of the last message's data. Other messages are longer, because a file consists of
-/// whole pages.
+/// The length of the digest, which is the last message's data. All other messages are longer,
+/// because the snapshot file consists of whole pages.
 const DIGEST_BYTES: usize = 32;
 
 /// The side that creates the snapshot, in a task.

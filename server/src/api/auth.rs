@@ -94,7 +94,7 @@ pub(super) async fn enable(
 ) -> Result<pb::AuthEnableResponse, Status> {
     let enable = Change::Enabled(true);
     let header = change(&services, &actor, enable).await?;
-    // Admission must authenticate all calls from this response on.
+    // Admission must authenticate every call that arrives after this response.
     services.member.update_role();
     tracing::info!(by = %actor, "enabled authentication");
     Ok(pb::AuthEnableResponse { header })
@@ -148,8 +148,8 @@ async fn authenticate(
     Ok(login?)
 }
 
-/// Verifies a password and issues a token. If the password changes in the meantime, the new one
-/// is verified.
+/// Verifies a password and issues a token. If the user's password changes meanwhile, verification
+/// is repeated against the new hash.
 async fn login(
     services: &Services,
     request: pb::AuthenticateRequest,
@@ -216,8 +216,8 @@ async fn simple_token(
     Ok((token.with_index(outcome.index), outcome.revision))
 }
 
-/// Rejects callers without the root role before an expensive password hash is computed. The
-/// permission is checked again with the newest state, because this member may be behind.
+/// Rejects callers without the root role before an expensive password hash is computed. A failed
+/// check is repeated after a read index, because this member may be behind.
 async fn check_admin(services: &Services, actor: &Actor) -> Result<(), ApiError> {
     let admin = || {
         services
@@ -241,7 +241,7 @@ pub(super) async fn user_add(
         options: request.options,
         ..Default::default()
     };
-    // Without the option, even an empty password is hashed and stored.
+    // Unless `no_password` is set, even an empty password is hashed and stored.
     if !request.options.is_some_and(|options| options.no_password) {
         Passwords::check(&request.password)?;
         check_admin(&services, &actor).await?;

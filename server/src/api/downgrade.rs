@@ -33,7 +33,7 @@ pub async fn downgrade(
             return Ok(answer);
         }
         DowngradeAction::Enable => target(&view, &request.version)?,
-        // As in etcd, cancelling without a downgrade is no error.
+        // As in etcd, cancelling is not an error if no downgrade is in progress.
         DowngradeAction::Cancel if view.downgrade_target().is_none() => return Ok(answer),
         DowngradeAction::Cancel => String::new(),
     };

@@ -62,8 +62,8 @@ async fn elected(
     if found.is_some_and(|own| own.value != value)
         && let Err(error) = proclaimed(caller, &leader, value).await
     {
-        // As in etcd, a candidate that can't store its new value leaves the election. If that
-        // fails too, its lease removes the key.
+        // As in etcd, a candidate that can't store its new value leaves the election. If leaving
+        // fails too, the key is deleted when its lease expires.
         let _ = place.leave().await;
         return Err(error);
     }

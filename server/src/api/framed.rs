@@ -56,7 +56,7 @@ fn framed(answer: EncodedResponse) -> (Pieces, u64) {
     (pieces, bytes as u64)
 }
 
-/// An encoded response, together with its memory reservation `held`, which is released once the
+/// Combines an encoded response with its memory reservation `held`, which is released once the
 /// response is sent.
 pub fn sent(pieces: Pieces, held: Option<ResponseReservation>) -> Result<Framed, Status> {
     let held = held.map(|held| Box::new(held) as Box<dyn Send + Sync>);

@@ -1,5 +1,5 @@
-//! The standard gRPC health service. It knows only the server as a whole, whose service name is
-//! empty.
+//! The standard gRPC health service. It reports only the overall server status, under the empty
+//! service name.
 
 use crate::{
     actor::Actor,
@@ -13,7 +13,7 @@ use tonic_health::pb::{
     HealthCheckRequest, HealthCheckResponse, health_check_response::ServingStatus,
 };
 
-/// Adds the service's methods. Their answer is constant: the server is healthy while it responds.
+/// Adds the service's methods. They always report `SERVING`: a server that responds is healthy.
 pub fn add(methods: Methods) -> Methods {
     let nothing = Arc::new(());
     methods

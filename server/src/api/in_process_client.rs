@@ -21,8 +21,8 @@ use sternpost_proto::{
 };
 use tonic::Status;
 
-/// The TTL of a lease that is granted for a client without one, as in etcd. The client has to
-/// renew it.
+/// The TTL of the lease that is granted if the client passes none, as in etcd. The client has to
+/// renew that lease.
 const LEASE_TTL_SECS: i64 = 60;
 
 /// The prefix of the error texts that etcd's own client recognizes.
@@ -41,7 +41,7 @@ impl InProcessClient {
         Self { services, actor }
     }
 
-    /// Returns the given lease, or grants a new one for 0.
+    /// Returns the given lease, or grants a new one if `given` is 0.
     pub async fn lease(&self, given: i64) -> Result<i64, Status> {
         if given != 0 {
             return Ok(given);
@@ -109,7 +109,7 @@ type OneRequest = Iter<IntoIter<Result<pb::WatchRequest, Status>, 1>>;
 pub struct Changes(WatchStream<OneRequest>);
 
 impl Changes {
-    /// The next events; `None` if a compaction removed events that were due.
+    /// The next events; `None` if a compaction removed events that weren't delivered yet.
     pub async fn next(&mut self) -> Result<Option<pb::WatchResponse>, Status> {
         while let Some(framed) = self.0.next().await {
             let response = whole(framed.map_err(status_of)?)?;
@@ -127,7 +127,7 @@ impl Changes {
     }
 }
 
-/// Decodes the events of a response, which are encoded for the wire.
+/// Builds a complete response by decoding its pre-encoded events.
 fn whole(framed: Framed) -> Result<pb::WatchResponse, Status> {
     let (header, fields, events) = framed.response.into_parts(framed.head);
     let events = pb::WatchResponse::decode(events)

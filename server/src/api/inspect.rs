@@ -20,7 +20,7 @@ use tonic::Status;
 
 /// How long a diagnosis observes the member.
 const OBSERVATION: Duration = Duration::from_secs(1);
-/// A count gives up its reader thread after this many steps. It ends there if the client has left.
+/// A census yields its reader thread after this many steps, and stops if the client is gone.
 const STEPS_AT_ONCE: usize = 100;
 
 /// Adds the service's methods.
@@ -46,7 +46,7 @@ async fn usage(
     Ok(counts(&services, request.recount || !has_census).await?)
 }
 
-/// A new census or the last one, which is empty if there is none, with the traffic.
+/// Returns a new census if `recount`, else the last one (empty if none), plus traffic statistics.
 async fn counts(services: &Services, recount: bool) -> Result<pb::UsageResponse, ApiError> {
     let new = if recount {
         Some(count(services).await?)
@@ -60,7 +60,7 @@ async fn counts(services: &Services, recount: bool) -> Result<pb::UsageResponse,
     Ok(usage.with_traffic(new.or_else(|| usage.census()).unwrap_or_default()))
 }
 
-/// Counts this member's state. That needs no quorum, so that it also works in an outage.
+/// Takes a census of this member's store. It needs no quorum, so it also works during an outage.
 async fn count(services: &Services) -> Result<pb::UsageResponse, ApiError> {
     let view = services.member.node.reads().view();
     let mut census = Census::begin(&view);

@@ -1,4 +1,4 @@
-//! The LeaseKeepAlive stream. Renewals are answered one by one, in their order.
+//! The LeaseKeepAlive stream. Renewals are answered one at a time, in order.
 //!
 //! Many clients open a stream for a single renewal, so opening one must be cheap: it allocates no
 //! buffers except for responses, and no future unless a renewal has to wait.
@@ -23,7 +23,7 @@ use std::{
 use sternpost_proto::etcdserverpb as pb;
 use tonic::Status;
 
-/// Responses are collected up to this size before they are sent.
+/// Responses are batched up to this size.
 const TOGETHER_BYTES: usize = 16 << 10;
 
 type Answer = Result<pb::LeaseKeepAliveResponse, ApiError>;

@@ -33,8 +33,8 @@ pub fn add(methods: Methods, services: &Arc<Services>) -> Methods {
         .with("/etcdserverpb.KV/Compact", services, compact)
 }
 
-/// The response is encoded on the thread that reads the keys, and charged to the read pool until
-/// it is sent.
+/// The response is encoded on the thread that reads the keys, and charged to the read pool's memory
+/// budget until it is sent.
 async fn range(
     services: Arc<Services>,
     actor: Actor,

@@ -88,8 +88,8 @@ async fn granted(
     })
 }
 
-/// Replaces an error by that of an active alarm. etcd finds the error when it applies the
-/// request, and checks alarms first.
+/// Returns the error of an active alarm, or else `error`. etcd detects `error` only when it applies
+/// the request, after it has checked the alarms.
 fn alarm_or(services: &Services, error: ApiError) -> ApiError {
     let view = services.member.node.reads().view();
     let has = |kind: AlarmType| view.alarms().iter().any(|alarm| alarm.alarm() == kind);

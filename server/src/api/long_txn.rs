@@ -24,7 +24,7 @@ use tonic::Status;
 /// A transaction of this size may hold a few thousand operations, which take about half a
 /// millisecond.
 const SHORT_BYTES_MAX: usize = 16 << 10;
-/// The minimum weight of an operation. A put always has this weight, whatever its value.
+/// The minimum weight of an operation. A put always has this weight, however large its value.
 const OPERATION_BYTES: usize = 64;
 
 /// Field numbers of a transaction's operations, and the tag of a put in an operation.
@@ -36,7 +36,7 @@ const PUT_KEY: u8 = 2 << 3 | WireType::LengthDelimited as u8;
 enum Checked {
     /// Contains only ranges.
     Reads(pb::TxnRequest),
-    /// Writes, and so needs a log entry.
+    /// Contains writes, so it needs a log entry.
     Writes(Result<Counted<Prepared>, ApiError>),
 }
 
@@ -46,7 +46,7 @@ pub fn is_long(bytes: &[u8]) -> bool {
     bytes.len() > SHORT_BYTES_MAX && weight(bytes).is_none_or(|weight| weight > SHORT_BYTES_MAX)
 }
 
-/// The weight of an encoded transaction; `None` if it is malformed.
+/// Estimates the work of decoding a transaction, in bytes; `None` if it is malformed.
 fn weight(mut bytes: &[u8]) -> Option<usize> {
     let mut weight = 0;
     while !bytes.is_empty() && weight <= SHORT_BYTES_MAX {

@@ -89,7 +89,7 @@ fn status_of(member: &Member) -> pb::StatusResponse {
     }
 }
 
-/// The value of the quota flag, or the default quota if it is 0.
+/// The value of the quota flag, or the default quota if the flag is 0.
 fn shown_quota(config: &Config) -> i64 {
     match config.quota_backend_bytes {
         0 => config

@@ -38,7 +38,7 @@ struct Observer {
 }
 
 impl Observer {
-    /// The next response; `None` if a compaction removed events that were due.
+    /// The next response; `None` if a compaction removed events that weren't delivered yet.
     async fn next(&mut self) -> Result<Option<pb::LeaderResponse>, Status> {
         loop {
             if let Some(seen) = self.seen.pop_front() {
@@ -63,7 +63,7 @@ impl Observer {
         }
     }
 
-    /// The current leader, or the next one if there is none.
+    /// Returns the current leader, or waits for the next one if there is none.
     async fn find(&mut self) -> Result<Option<pb::LeaderResponse>, Status> {
         let (header, kv) = self.caller.first(self.queue.oldest()).await?;
         let (header, kv) = match kv {

@@ -1,7 +1,7 @@
 //! The queue behind a lock or an election.
 //!
-//! A client that waits creates a key below the lock's name, attached to its lease. The client
-//! with the oldest key holds the lock or leads the election. Example for the lock `jobs`,
+//! Each waiting client creates a key with the lock's name as its prefix, attached to its lease. The
+//! client with the oldest key holds the lock or leads the election. Example for the lock `jobs`,
 //! requested with the leases `1a` and `2b`:
 //!
 //! | key | created at | client |
@@ -9,8 +9,8 @@
 //! | `jobs/1a` | revision 7 | holds the lock |
 //! | `jobs/2b` | revision 9 | waits until `jobs/1a` is deleted |
 //!
-//! The keys equal those of etcd's client library (`concurrency`), so clients that use the library
-//! and clients that use this service share one queue.
+//! The keys have the same format as in etcd's client library (`concurrency`), so clients that use
+//! the library and clients that use this service share one queue.
 
 use super::in_process_client::InProcessClient;
 use bytes::{BufMut as _, Bytes, BytesMut};
@@ -101,7 +101,7 @@ pub struct QueueEntry {
 pub struct EnterResult {
     /// The caller's entry.
     pub place: QueueEntry,
-    /// Removes the entry when dropped, unless the caller gets the lock or the office.
+    /// Removes the entry when dropped, unless the caller gets the lock or wins the election.
     pub waiting: LeaveOnDrop,
     /// Whether no other entry is older.
     pub is_first: bool,
@@ -120,8 +120,8 @@ impl QueueEntry {
         value: Bytes,
     ) -> Result<EnterResult, Status> {
         let put = Self::put(caller.clone(), queue.clone(), lease, value);
-        // Runs in a separate task to completion: if the caller disconnected during the
-        // transaction, its key would remain in the queue.
+        // A separate task runs the transaction to completion. Otherwise a caller that disconnects
+        // midway would leave its key in the queue.
         let entered = tokio::spawn(put).await;
         entered.map_err(|error| Status::internal(error.to_string()))?
     }
@@ -157,7 +157,7 @@ impl QueueEntry {
             key,
             revision,
         };
-        // A caller that was first already, from an earlier request, keeps its entry.
+        // A caller whose entry from an earlier request is already first keeps that entry.
         let had_turn = own.is_some() && is_first;
         Ok(EnterResult {
             waiting: LeaveOnDrop((!had_turn).then(|| place.clone())),
@@ -185,7 +185,7 @@ impl QueueEntry {
         Ok(is_there.then_some(header))
     }
 
-    /// Waits until a key is deleted. Also returns if a compaction hides whether it was.
+    /// Waits until a key is deleted. Also returns if a compaction may have removed the event.
     async fn wait_deleted(&self, key: Bytes, seen_at: i64) -> Result<(), Status> {
         // Copied, because the key is a slice of a response that would stay in memory during the
         // wait.
@@ -227,7 +227,7 @@ pub async fn leave(
 pub struct LeaveOnDrop(Option<QueueEntry>);
 
 impl LeaveOnDrop {
-    /// Keeps the entry: the caller has the lock or the office.
+    /// Keeps the entry: the caller holds the lock or has won the election.
     pub fn disarm(mut self) {
         self.0 = None;
     }
@@ -235,7 +235,7 @@ impl LeaveOnDrop {
 
 impl Drop for LeaveOnDrop {
     fn drop(&mut self) {
-        // Without a runtime, the process is ending. The lease removes the key then.
+        // Without a runtime, the process is exiting. The key is deleted when its lease expires.
         if let (Some(place), Ok(runtime)) = (self.0.take(), Handle::try_current()) {
             runtime.spawn(async move {
                 if let Err(error) = place.leave().await {

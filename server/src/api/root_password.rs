@@ -10,11 +10,11 @@ use tonic::Status;
 const ROOT: &str = "root";
 const RETRY_EVERY: Duration = Duration::from_millis(200);
 
-/// The password for a missing user `root`. An existing user keeps its password.
+/// The password with which the user `root` is created. An existing `root` keeps its password.
 pub struct RootPassword(String);
 
 impl RootPassword {
-    /// Reads the file, without its line end; `None` if the flag is not set.
+    /// Reads the file, without its trailing newline; `None` if the flag is not set.
     pub fn read(config: &Config) -> Result<Option<Self>, String> {
         let path = &config.sternpost_root_password_file;
         if path.as_os_str().is_empty() {
@@ -27,12 +27,12 @@ impl RootPassword {
             .trim_start_matches('\u{feff}')
             .trim_end_matches(['\r', '\n']);
         if password.is_empty() || Passwords::check(password).is_err() {
-            return Err(failed("the password must have 1 to 72 bytes"));
+            return Err(failed("the password must be 1 to 72 bytes long"));
         }
         Ok(Some(Self(password.to_owned())))
     }
 
-    /// Returns once authentication is enabled. Other members may be doing the same.
+    /// Returns once authentication is enabled. Other members may be enabling it concurrently.
     pub async fn enable_authentication(&self, services: &Arc<Services>) {
         while !services.member.node.reads().view().auth().is_enabled() {
             if let Err(status) = self.next_step(services.clone()).await {

@@ -21,7 +21,7 @@ use sternpost_proto::{
 use sternpost_storage::{ReadView, Response as Answer};
 use tonic::Status;
 
-/// Checks quota and request. Returns the transaction's cost for the quota.
+/// Checks the quota and validates the request. Returns the transaction's quota cost.
 pub async fn check(services: &Services, request: &pb::TxnRequest) -> Result<u64, Status> {
     let cost = quota::txn_cost(request);
     services.quota.check(cost).await?;
@@ -54,7 +54,7 @@ pub async fn read(
     sent(pieces, held)
 }
 
-/// Executes any other validated transaction.
+/// Executes a validated transaction that needs a log entry.
 pub async fn write(
     services: &Services,
     actor: &Actor,

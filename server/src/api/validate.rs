@@ -1,5 +1,5 @@
-//! Validates requests before anything else is done for them. The checks depend only on the
-//! request and run in etcd's order.
+//! Validates requests before any other processing. The checks depend only on the request and run in
+//! etcd's order.
 
 use crate::{error::ApiError, read::has_revision_filter};
 use std::{
@@ -16,10 +16,10 @@ use sternpost_proto::{
     every_operation,
 };
 
-/// Maximum depth of nested transactions. The protobuf decoder allows 100 nested messages, a level
-/// takes two, and the log wraps the request in two more. A deeper request could be written to the
-/// log, but not be decoded from it, so it is rejected with "too many operations". etcd limits
-/// only the number of operations.
+/// Maximum depth of nested transactions. The protobuf decoder allows 100 nested messages, each
+/// level of nesting takes two, and the log wraps the request in two more. A deeper request could be
+/// written to the log, but not be decoded from it, so it is rejected with "too many operations".
+/// etcd limits only the number of operations.
 pub const NESTED_TXN_DEPTH_MAX: usize = 46;
 
 /// Validates a range.
@@ -85,8 +85,8 @@ pub fn txn(request: &pb::TxnRequest, ops_max: usize) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Validates the operations. A nested transaction may use the part of the operation limit that
-/// its parent leaves.
+/// Validates the operations. A nested transaction may use only what its parent leaves of the
+/// operation limit.
 fn txn_shape(request: &pb::TxnRequest, ops_max: usize, depth_left: usize) -> Result<(), ApiError> {
     let ops = request
         .compare
@@ -114,9 +114,9 @@ fn txn_shape(request: &pb::TxnRequest, ops_max: usize, depth_left: usize) -> Res
     Ok(())
 }
 
-/// Whether no put shares its key with another put or delete of the whole transaction, whatever
-/// their branches. Then there are no duplicates. This is nearly always so, and it is cheaper to
-/// check than which writes of a nested transaction can run together.
+/// Fast path: whether no put shares its key with another put or a delete anywhere in the
+/// transaction, ignoring branches. This rules out duplicates, is nearly always true, and is cheaper
+/// than working out which writes of nested transactions can run together.
 fn has_no_put_conflicts(request: &pb::TxnRequest) -> bool {
     let (mut puts, mut deletes) = (Vec::new(), Vec::new());
     for operation in every_operation(request) {
@@ -198,7 +198,7 @@ impl<'a> Writes<'a> {
     }
 }
 
-/// Orders two sets by size, the smaller one first.
+/// Returns the two sets with the smaller one first.
 fn in_size<T>(one: T, other: T, len: impl Fn(&T) -> usize) -> (T, T) {
     if len(&one) <= len(&other) {
         (one, other)
@@ -207,7 +207,7 @@ fn in_size<T>(one: T, other: T, len: impl Fn(&T) -> usize) -> (T, T) {
     }
 }
 
-/// Key ranges that don't overlap: each start with its end.
+/// Disjoint key ranges, as a map from start to end.
 #[derive(Default)]
 struct Ranges<'a>(BTreeMap<&'a [u8], End<'a>>);
 

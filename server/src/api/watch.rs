@@ -25,10 +25,10 @@ use tonic::{
     codec::{BufferSettings, DecodeBuf, Decoder, EncodeBuf, Encoder},
 };
 
-/// Initial size of a stream's two buffers, which idle streams keep.
+/// Initial size of a stream's two buffers. An idle stream's buffers stay this small.
 const IDLE_BUFFER_BYTES: usize = 256;
 
-/// Ready responses are collected up to this size before they are sent.
+/// Ready responses are batched up to this size.
 const SEND_TOGETHER_BYTES: usize = 32 << 10;
 
 /// Adds the service's only method.
@@ -63,8 +63,8 @@ fn open(services: &Services, actor: Actor, requests: Requests) -> Body {
     encoded(ResponseEncoder::default(), stream)
 }
 
-/// The interval between progress notifications of one stream. Up to 10 % are added at random, so
-/// that streams opened together don't send them together.
+/// The interval between progress notifications of one stream. It has up to 10 % of jitter, so that
+/// streams opened together don't all notify at the same time.
 fn with_jitter(interval: Duration) -> Duration {
     interval + interval.mul_f64(rand::random_range(0.0..0.1))
 }
@@ -139,7 +139,6 @@ fn put_fields(fields: &pb::WatchResponse, target: &mut impl BufMut) {
     }
 }
 
-/// Decodes requests with prost.
 struct RequestDecoder;
 
 impl Decoder for RequestDecoder {

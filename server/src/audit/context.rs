@@ -31,7 +31,7 @@ pub struct AuditContext {
 
 impl AuditContext {
     /// Writes one audit line with the request `what` and its result `code`. `took` is set when a
-    /// call ends; the single requests of a stream have no duration.
+    /// call ends; the individual requests of a stream have no duration.
     pub fn write_line(&self, what: Value, code: Code, took: Option<Duration>) {
         let mut line = Map::new();
         let mut put = |name: &str, value: Value| line.insert(name.to_owned(), value);
@@ -63,7 +63,7 @@ impl AuditContext {
 
 impl fmt::Debug for AuditContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Trail")
+        f.debug_struct("AuditContext")
             .field("method", &self.method)
             .finish()
     }

@@ -20,7 +20,7 @@ pub(super) struct LogFile {
     bytes_max: u64,
     file: File,
     bytes: u64,
-    /// Dropped lines that the audit log doesn't mention yet.
+    /// Dropped lines that aren't reported in the audit log yet.
     pub(super) lost: u64,
     /// The last write failed, so the file may end in an incomplete line.
     pub(super) is_torn: bool,
@@ -94,8 +94,8 @@ impl LogFile {
         let previous = earlier(&self.path, 1);
         let begun = fs::rename(&self.path, &previous).and_then(|()| {
             open(&self.path).inspect_err(|_| {
-                // Otherwise the next rotation would find no file to rename. The error of `open` is
-                // reported.
+                // Undo the rename, or the next rotation would find no file to rename. The error
+                // that is logged is the one from `open`.
                 let _ = fs::rename(&previous, &self.path);
             })
         });
@@ -106,7 +106,7 @@ impl LogFile {
                 tracing::error!(
                     "audit log: cannot rotate {path}: {error}; the file exceeds its size limit"
                 );
-                // Retry only after another `bytes_max`, not for each line.
+                // Retry after another `bytes_max` bytes, not on every line.
                 self.bytes = 0;
             }
         }

@@ -1,8 +1,8 @@
 //! The audit log: one JSON line for each call, with the caller, the method, the keys or names it
 //! concerns, the result and the duration. Values, passwords and tokens are never written.
 //!
-//! Calls never wait for the audit log. Lines go through a bounded queue to a writer thread. If
-//! the queue or the disk is full, lines are dropped. The server's log reports that at once; the
+//! Calls never wait for the audit log. Lines go through a bounded queue to a writer thread. If the
+//! queue or the disk is full, lines are dropped. The server's log reports the loss immediately; the
 //! audit log gets a line with the number of dropped lines as soon as it can be written again.
 
 mod context;
@@ -25,7 +25,7 @@ use std::{
     time::Duration,
 };
 
-/// Lines that may wait for the disk: a few megabytes.
+/// Maximum number of queued lines, which take a few megabytes.
 const QUEUE_LINES_MAX: usize = 16 << 10;
 /// Queued lines are joined into one write of about this size.
 const TOGETHER_BYTES: usize = 64 << 10;
@@ -33,7 +33,6 @@ const TOGETHER_BYTES: usize = 64 << 10;
 /// How long shutdown waits for the last lines.
 const FINISH_MAX: Duration = Duration::from_secs(5);
 
-/// An item of the queue to the writer thread.
 enum Item {
     Line(String),
     /// Answered once all earlier lines are written.

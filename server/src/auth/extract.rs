@@ -11,7 +11,7 @@ const GATEWAY: HeaderName = HeaderName::from_static("grpcgateway-accept");
 const TOKEN_BYTES_MAX: usize = 16 << 10;
 
 /// Returns the token, or else the common name of the client's certificate if `certificates_count`
-/// (`--client-cert-auth`). A call through a JSON gateway never uses the certificate, because it
+/// (`--client-cert-auth`). A call through a JSON gateway never uses the certificate, which
 /// identifies the gateway, not the caller.
 pub fn extract_credential(
     headers: &HeaderMap,

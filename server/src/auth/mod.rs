@@ -1,9 +1,9 @@
 //! Authentication: issues and verifies tokens, hashes and verifies passwords.
 //!
 //! Authorization is not decided here, but by `sternpost_storage::Rights`, which each view of the
-//! state machine provides. Nothing in this module is persistent. Tokens are not revoked one by
-//! one: the user records hold the log indexes of the last password change and of enabling
-//! authentication, and older tokens are invalid.
+//! state machine provides. Nothing in this module is persistent. Tokens are not revoked
+//! individually: the auth store holds the log indexes at which each user's password last changed
+//! and at which authentication was enabled, and older tokens are invalid.
 //!
 //! There are two kinds of tokens, selected by `--auth-token`:
 //!
@@ -42,8 +42,8 @@ pub enum Tokens {
 }
 
 impl Tokens {
-    /// Creates the token provider that `--auth-token` selects. The error is one sentence about
-    /// unusable keys.
+    /// Creates the token provider that `--auth-token` selects. The error says why the keys are
+    /// unusable.
     pub fn load(config: &Config) -> Result<Self, String> {
         match &config.auth_token {
             AuthToken::Simple => Ok(Self::Simple(SimpleTokens::new(config.auth_token_ttl))),

@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 
 /// bcrypt ignores the bytes of a password after this length.
 const PASSWORD_BYTES_MAX: usize = 72;
-/// Queued logins. At the default cost, the last one would wait for minutes.
+/// Maximum number of queued logins. At the default cost, the last one would wait for minutes.
 const QUEUE_MAX: usize = 4096;
 
 type Job = Box<dyn FnOnce() + Send>;
@@ -49,7 +49,7 @@ impl Passwords {
         }
     }
 
-    /// Hashes a new password for the log.
+    /// Hashes a new password, to be stored in the raft log.
     pub async fn hash(&self, password: String) -> Result<Bytes, ApiError> {
         Self::check(&password)?;
         let cost = self.cost;
@@ -67,7 +67,7 @@ impl Passwords {
         .await
     }
 
-    /// Runs a job on the thread pool. The job is skipped if the caller has gone by then.
+    /// Runs a job on the thread pool. The job is skipped if the caller is gone before it starts.
     async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,

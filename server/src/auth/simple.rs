@@ -20,10 +20,10 @@ const LETTERS_COUNT: usize = 16;
 
 /// The lifetime of an unused token if `--auth-token-ttl` is 0, as in etcd.
 const TTL_DEFAULT: Duration = Duration::from_secs(300);
-/// Tokens of one user; above the limit, the least recently used one is evicted. A script that
-/// logs in every second has 300 tokens at the default lifetime, a third of the limit.
+/// Maximum number of tokens per user. Above it, the least recently used one is evicted. A script
+/// that logs in every second has 300 tokens at the default lifetime, a third of the limit.
 const USER_TOKENS_MAX: usize = 1000;
-/// Tokens of all users: a few megabytes.
+/// Maximum number of tokens in total, which take a few megabytes.
 const TOKENS_MAX: usize = 64 << 10;
 /// Tokens that are evicted together when [`TOKENS_MAX`] is reached.
 const TOKENS_PER_ROUND: usize = TOKENS_MAX / 16;
@@ -113,7 +113,7 @@ impl SimpleTokens {
     }
 
     /// The user of a token. The token is invalid if it has expired, if the user's password has
-    /// changed or the user was deleted since the login, or if authentication was enabled again.
+    /// changed or the user was deleted since the login, or if authentication was re-enabled.
     pub fn user(&self, token: &str, auth: &AuthStore) -> Option<Arc<str>> {
         self.user_at(token, auth, Instant::now())
     }
@@ -138,7 +138,7 @@ impl SimpleTokens {
 }
 
 impl TokenTable {
-    /// Removes expired tokens, at most 16 times per lifetime.
+    /// Removes expired tokens, at most 16 times per `ttl`.
     fn sweep(&mut self, now: Instant, ttl: Duration) {
         if self
             .swept
@@ -157,7 +157,7 @@ impl TokenTable {
         over.into_iter().for_each(|index| self.forget(index));
     }
 
-    /// Evicts the least recently used tokens if there is no space for another one of this user.
+    /// Evicts the least recently used tokens if needed to make room for a new token of `user`.
     fn make_room(&mut self, user: &str) {
         if let Some(own) = self.by_user.get(user)
             && own.len() >= USER_TOKENS_MAX

@@ -1,22 +1,22 @@
 //! Decides which member takes the cluster's backups.
 //!
-//! The leader asks one member with each probe, a follower if there is one that can. A member that is
-//! no longer asked stops after [`TERM`], and only then does the leader ask another one. So two
-//! members take backups at the same time only if their clocks run at very different speeds, which
-//! costs space, but no backup.
+//! The leader assigns the duty to one member, preferably a follower, and renews the assignment with
+//! each probe. An assignment that isn't renewed expires after [`TERM`], and only then does the
+//! leader pick another member. So two members take backups at the same time only if their clocks
+//! run at very different speeds. Such an overlap wastes space but loses no backup.
 
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
-/// How long a member takes backups after it was asked. Members are probed every two seconds.
+/// How long an assignment lasts unless it is renewed. Members are probed every two seconds.
 const TERM: Duration = Duration::from_secs(10);
-/// The leader waits longer, because requests take time.
+/// How long the leader waits before it reassigns the duty: longer, to allow for request latency.
 const TERM_OF_OTHERS: Duration = Duration::from_secs(12);
-/// An older answer doesn't count.
+/// Probe responses older than this are ignored.
 const ANSWER_AGE_MAX: Duration = Duration::from_secs(6);
 
-/// This member's part in the decision.
+/// This member's backup assignment and, on the leader, the state for choosing the assignee.
 pub struct BackupDuty {
     is_configured: bool,
     state: Mutex<State>,
@@ -24,29 +24,29 @@ pub struct BackupDuty {
 
 #[derive(Default)]
 struct State {
-    /// This member takes backups until then.
+    /// When this member's assignment expires.
     until: Option<Instant>,
-    /// Whether this member is uploading a snapshot, which another one would have to repeat.
+    /// Whether this member is uploading a snapshot, which a successor would have to restart.
     is_uploading: bool,
-    /// As the leader: the last answer of each member.
+    /// On the leader: each member's last probe response.
     answers: BTreeMap<u64, Answer>,
-    /// As the leader: the member that is asked, and when it was last asked.
+    /// On the leader: the assigned member, and when its assignment was last renewed.
     chosen: Option<(u64, Instant)>,
 }
 
-/// What a member has answered to a probe.
+/// A member's response to a probe.
 #[derive(Clone, Copy, Debug)]
 pub struct Answer {
-    /// Whether it is configured to take backups.
+    /// Whether the member is configured to take backups.
     pub can: bool,
-    /// Whether it takes them now.
+    /// Whether the member is currently taking backups.
     pub takes: bool,
-    /// When it answered.
+    /// When the response arrived.
     pub at: Instant,
 }
 
 impl BackupDuty {
-    /// The duty of a member that was just started.
+    /// Starts without an assignment.
     pub fn new(is_configured: bool) -> Self {
         Self {
             is_configured,
@@ -54,13 +54,13 @@ impl BackupDuty {
         }
     }
 
-    /// Whether this member is to take backups now.
+    /// Whether this member should take backups now.
     pub fn is_ours(&self) -> bool {
         let until = self.state.lock().until;
         self.is_configured && until.is_some_and(|until| Instant::now() < until)
     }
 
-    /// Records that this member is uploading a snapshot, or has ended that.
+    /// Records whether this member is uploading a snapshot.
     pub fn set_uploading(&self, is_uploading: bool) {
         self.state.lock().is_uploading = is_uploading;
     }
@@ -73,13 +73,13 @@ impl BackupDuty {
         (self.is_configured, self.is_ours())
     }
 
-    /// Records an answer to a probe.
+    /// Records a probe response.
     pub fn answered(&self, id: u64, answer: Answer) {
         self.state.lock().answers.insert(id, answer);
     }
 
-    /// Chooses the member to ask, before each round of probes. `leads_since` is `None` unless this
-    /// member leads. `followers` are those that have caught up.
+    /// Chooses the assignee before each round of probes. `leads_since` is `None` unless this member
+    /// leads. `followers` lists only the followers that have caught up.
     pub fn choose(&self, own: u64, leads_since: Option<Instant>, followers: &[u64], alone: bool) {
         let now = Instant::now();
         let mut state = self.state.lock();
@@ -99,7 +99,7 @@ impl BackupDuty {
         }
     }
 
-    /// Whether this leader asks that member to take backups.
+    /// Whether this leader has assigned the backups to member `id`.
     pub fn asks(&self, id: u64) -> bool {
         let chosen = self.state.lock().chosen;
         chosen.is_some_and(|(chosen, _)| chosen == id)
@@ -107,8 +107,8 @@ impl BackupDuty {
 }
 
 impl State {
-    /// `own` is this member, if it can take backups. Unless `may_choose`, a member that the previous
-    /// leader has asked may still take them.
+    /// `own` is this member's ID if it can take backups. `may_choose` is false while the previous
+    /// leader's assignee may still be taking backups.
     fn choose(&mut self, now: Instant, may_choose: bool, own: Option<u64>, followers: &[u64]) {
         let can = |id: &u64| {
             let answer = self.answers.get(id);

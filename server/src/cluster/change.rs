@@ -1,6 +1,6 @@
 //! Membership changes.
 //!
-//! Any member accepts a request. The leader makes etcd's safety checks and changes the membership;
+//! Any member accepts a request. The leader runs etcd's safety checks and changes the membership;
 //! the other members forward the request to it.
 
 use super::{
@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout_at};
 /// How much of the leader's log, in percent, a learner must have before it may be promoted.
 const READY_PERCENT: u64 = 90;
 
-/// A member counts as healthy only if it has answered for this long, as in etcd.
+/// A member counts as healthy only after it has been responding for this long, as in etcd.
 const STEADY_AFTER: Duration = Duration::from_secs(5);
 
 /// A membership change.
@@ -88,12 +88,12 @@ fn may_promote(members: Members<'_>) -> bool {
     started + 1 >= quorum(voters + 1)
 }
 
-/// Whether a change with an unknown outcome has been made after all.
+/// Whether a change with an unknown outcome did take effect.
 fn is_made(change: &Change, members: Members<'_>, is_removed: impl Fn(u64) -> bool) -> bool {
     let find = |id: u64| members.iter().find(|(known, _)| known.0 == id);
     match change {
-        // The ID was generated for this change, so if a member with that ID was removed, the change
-        // had been made.
+        // The ID was generated for this change, so a removed member with that ID also proves that
+        // the change took effect.
         Change::Add { id, .. } => find(*id).is_some() || is_removed(*id),
         Change::Promote { id } => find(*id).is_some_and(|(_, record)| !record.is_learner),
         Change::Remove { id } => is_removed(*id),
@@ -140,7 +140,7 @@ impl From<Asked> for Change {
     }
 }
 
-/// Makes and forwards membership changes.
+/// Executes membership changes or forwards them to the leader.
 pub struct Membership {
     /// State that all parts of the server share.
     pub member: Arc<Member>,
@@ -160,8 +160,8 @@ impl Membership {
         }
     }
 
-    /// Changes the membership, at the leader if that is another member, and waits until the change
-    /// is applied on this member.
+    /// Changes the membership, forwarding to the leader if necessary, and waits until the change is
+    /// applied on this member.
     pub async fn change(&self, actor: &Actor, change: &Change) -> Result<(), ApiError> {
         self.member
             .check_permission(actor, |rights| rights.admin())?;
@@ -205,9 +205,9 @@ impl Membership {
         self.member.wait_applied(index, deadline).await
     }
 
-    /// Without a leader, the member that received the request makes the checks, as in etcd, where
+    /// Without a leader, the member that received the request runs the checks, as in etcd, where
     /// each member uses its own view of the connections. This function must not be used after the
-    /// request was sent to a leader, because the change may have been made already.
+    /// request was sent to a leader, because the change may already have taken effect.
     async fn check_without_leader(&self, change: &Change) -> Result<(), ApiError> {
         if self.member.leadership.has_leader() {
             return Ok(());
@@ -320,8 +320,7 @@ impl Membership {
         let (voters, _) = voters(members, None);
         drop(view);
         let steady = self.steady_voters().await;
-        // An inactive member is not part of the working quorum, so removing it doesn't weaken that
-        // quorum.
+        // An inactive member is not part of the working quorum, so removing it is safe.
         if id != self.member.identity.member_id
             && !self.prober.probes.is_active_for(id, Duration::ZERO)
         {
@@ -333,7 +332,7 @@ impl Membership {
         Ok(())
     }
 
-    /// The number of voters, this member included, that answer now and have answered for
+    /// The number of voters, this member included, that have been responding for at least
     /// [`STEADY_AFTER`]. All members are probed first, because one that has stopped since the last
     /// regular probe could leave the new configuration without a quorum.
     async fn steady_voters(&self) -> usize {
@@ -367,7 +366,7 @@ impl Membership {
         Ok(())
     }
 
-    /// Rejects invalid URLs. etcd accepts any text here, and some of these texts keep it from
+    /// Rejects invalid URLs. etcd accepts any string here, and some strings prevent it from
     /// starting.
     fn check_update(&self, id: u64, peer_urls: &[String]) -> Result<(), ApiError> {
         let view = self.member.node.reads().view();

@@ -1,9 +1,8 @@
 //! Compares the data of all members to detect corruption. If a member differs from the majority,
-//! the leader raises the alarm CORRUPT for it through the log, and the cluster rejects writes.
+//! the leader raises the CORRUPT alarm for it through the log, and the cluster rejects writes.
 //!
-//! The state digests are compared continuously, as part of the probes (`probe`). The data on the
-//! disks is compared by means of HashKV, which reads the whole history, so this check only runs if
-//! flags ask for it.
+//! The state digests are compared continuously, as part of the probes (`probe`). The data on disk
+//! is compared with HashKV. That reads the whole history, so it only runs if a flag enables it.
 
 use super::probe::Prober;
 use crate::{error::ApiError, read::Reader, write::propose::Proposer};
@@ -16,14 +15,12 @@ use sternpost_proto::{
 use sternpost_storage::{HashKv, ReadView};
 use tokio::time::{interval, timeout};
 
-/// How long a member may take to hash all its data. A gigabyte takes some seconds.
+/// How long a member may take to hash all its data. A gigabyte takes a few seconds.
 const HASH_MAX: Duration = Duration::from_secs(60);
 
-/// Instructions for the operator.
 const ADVICE: &str = "take a backup from a healthy member, replace the corrupt one (etcdctl member remove, \
      then member add with an empty data directory), then etcdctl alarm disarm";
 
-/// The result of a comparison.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Verdict {
     /// Members that differ from the majority, or all members if there is no majority.

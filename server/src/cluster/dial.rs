@@ -18,7 +18,7 @@ use tokio::{
     net::UnixStream,
 };
 
-/// The host name that a certificate must be valid for if the URL of a Unix socket contains none.
+/// The host name used to verify the certificate if a Unix socket's URL has no host.
 const LOCAL_HOST: &str = "localhost";
 
 /// The transport for connections to other members, configured by the flags.
@@ -118,7 +118,8 @@ impl AsyncRead for Counted {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        // Another member may have the old address now, and would keep the connection open.
+        // Drop the connection if the route has changed: another member may own the old address by
+        // now, and would keep the connection open.
         if let Some(route) = &self.route
             && route.routes.redirect(&route.listed) != route.target
         {

@@ -89,7 +89,7 @@ impl LeaderLink {
         request
     }
 
-    /// Waits until there is a leader. Returns etcd's error if there is none until `deadline`.
+    /// Waits until there is a leader. Returns etcd's error if there is still none at `deadline`.
     pub async fn find_leader(&self, deadline: Instant) -> Result<CurrentLeader, ApiError> {
         loop {
             let waited = self.member.leadership.wait_for_leader(deadline).await;
@@ -111,7 +111,7 @@ impl LeaderLink {
         }
     }
 
-    /// Pauses between two attempts.
+    /// Pauses between two attempts; fails if `deadline` is reached.
     pub async fn pause_before_retry(&self, deadline: Instant) -> Result<(), ApiError> {
         let until = (Instant::now() + RETRY_EVERY).min(deadline);
         tokio::time::sleep_until(until).await;
@@ -228,7 +228,7 @@ impl LeaderLink {
 
 /// Why a forwarded membership change was not confirmed.
 pub enum ForwardError {
-    /// The change was not made: that member doesn't lead or was not reached. Retry.
+    /// The change was not made: the target isn't the leader or refused the peer call. Retry.
     Again,
     /// The outcome is unknown.
     Perhaps,
@@ -243,7 +243,7 @@ enum CallError {
     Not,
     /// The request may have been executed.
     Perhaps,
-    /// The leader returned this error for the client.
+    /// The leader returned this error, which is meant for the client.
     By(ApiError),
 }
 
@@ -252,8 +252,8 @@ impl From<Status> for CallError {
         match ApiError::from_status(&status) {
             Some(ApiError::NotLeader) => Self::Not,
             Some(error) => Self::By(error),
-            // The request didn't reach the handler: no connection, a member of another cluster, or
-            // a removed member.
+            // The request didn't reach the handler: for example, the peer belongs to another
+            // cluster, or this member was removed.
             None if [
                 Code::FailedPrecondition,
                 Code::PermissionDenied,

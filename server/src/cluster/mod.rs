@@ -3,7 +3,7 @@
 //!
 //! - `leader` forwards requests to the leader. `dial` opens connections to members.
 //! - `probe` checks periodically which members answer. `consistency` compares their data.
-//! - `change` implements membership changes, and `promote` makes learners voters automatically.
+//! - `change` implements membership changes, and `promote` promotes learners automatically.
 //! - `backup_duty` decides which member takes the cluster's backups.
 //! - `publish` writes this member's name and client URLs to the member list. `version` sets the
 //!   cluster version.

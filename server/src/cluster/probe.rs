@@ -1,8 +1,8 @@
 //! Probes the other members periodically, as etcd does for its metrics.
 //!
-//! A member counts as active from the first contact on, in either direction. Since a starting
-//! member probes all others at once, they notice immediately that it is back. A member that was
-//! removed from the cluster learns about it from the responses, if it has not done so before.
+//! A member counts as active from the first contact in either direction. A starting member probes
+//! all others right away, so they notice immediately that it is back. A removed member learns of
+//! its removal from the probe responses at the latest.
 //!
 //! Each response contains the state digest after an entry that both members have applied. So
 //! corruption is detected by the next probe.
@@ -27,13 +27,12 @@ use tonic::{Request, transport::Channel};
 
 /// The interval between probes. It is short, so that a removed member stops soon.
 const PROBE_EVERY: Duration = Duration::from_secs(2);
-/// The interval for inactive members, equal to that of etcd's connection attempts. It is short,
+/// The probe interval for inactive members, the same as etcd's reconnect interval. It is short,
 /// because some operations wait until a member has been active for a certain time.
 const PROBE_LOST_EVERY: Duration = Duration::from_millis(100);
 /// A member that takes longer to answer counts as inactive.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
-/// The pause before a member is asked again for the digest after an entry that it has not applied
-/// yet.
+/// The retry delay when a member hasn't yet applied the entry whose digest was requested.
 const DIGEST_RETRY_EVERY: Duration = Duration::from_millis(50);
 
 /// The health of the other members.
@@ -86,9 +85,9 @@ struct Link {
 pub struct Prober {
     /// State that all parts of the server share.
     pub member: Arc<Member>,
-    /// The results.
+    /// Which members are active.
     pub probes: Probes,
-    /// The answers, for reports.
+    /// The members' last responses, for `Inspect` reports.
     pub states: PeerStates,
     /// Whether this member takes the cluster's backups.
     pub backup_duty: BackupDuty,
@@ -112,7 +111,7 @@ pub async fn run(prober: Arc<Prober>) {
 }
 
 impl Prober {
-    /// No member has been probed yet.
+    /// Creates a prober that hasn't probed any member yet.
     pub fn new(member: Arc<Member>, leader_link: Arc<LeaderLink>) -> Self {
         let takes_backups = !member.config.sternpost_backup_url.is_empty();
         Self {
@@ -142,9 +141,9 @@ impl Prober {
         self.leader_link.request(to, message)
     }
 
-    /// The state digests of all members after the newest entry that is applied here, and the index
-    /// of that entry. Members that don't answer in time, or whose log position is too far away, are
-    /// left out.
+    /// The index of the last entry applied on this member, and each member's state digest at that
+    /// index. Members that don't answer in time, or whose log position is too far away, are left
+    /// out.
     pub async fn digests(&self) -> Option<(u64, Vec<(u64, u32)>)> {
         let own = self.member.node.reads().digest_at(u64::MAX)?;
         let others = self.others().into_iter();
@@ -177,7 +176,7 @@ impl Prober {
         }
     }
 
-    /// Compares another member's state digest with this member's after the same entry.
+    /// Compares another member's state digest with this member's at the same log index.
     fn compare(&self, theirs: pb::StateDigest) {
         let theirs = StateDigest {
             index: theirs.index,
@@ -223,7 +222,6 @@ impl Prober {
         duty.choose(own, leads_since, &near, others.is_empty());
     }
 
-    /// Probes the inactive members.
     async fn probe_lost(&self) {
         let mut lost = self.others();
         lost.retain(|(id, _)| !self.probes.is_active_for(*id, Duration::ZERO));

@@ -1,5 +1,6 @@
-//! Promotes learners automatically. This concerns members that were added as voters and start as
-//! learners until they have caught up. If a flag is set, it concerns all learners.
+//! Promotes learners automatically. By default, this applies only to members that were added as
+//! voters, which start as learners until they have caught up. With `--sternpost-promote-learners`,
+//! it applies to all learners.
 
 use super::change::{Change, Membership};
 use crate::member::Member;

@@ -14,8 +14,8 @@ use tokio_util::sync::CancellationToken;
 /// The pause after a failed attempt.
 const RETRY_EVERY: Duration = Duration::from_millis(200);
 
-/// Publishes the attributes and then cancels `published` to signal that. Each attempt first reads
-/// the current state, so that a proposal that succeeded with an unknown outcome is not repeated.
+/// Publishes the attributes, then signals success by cancelling `published`. Each attempt first
+/// reads the current state, so that a proposal that timed out but took effect is not repeated.
 pub async fn run(reader: Arc<Reader>, proposer: Arc<Proposer>, published: CancellationToken) {
     while let Err(error) = step_all(&reader, &proposer).await {
         tracing::warn!(

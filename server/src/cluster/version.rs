@@ -1,8 +1,8 @@
 //! The cluster version: the version of the features that all members support, or an older one
 //! during a downgrade. The leader sets it.
 //!
-//! The leader also sets the entry from which on state digests are comparable. That is needed after
-//! a takeover from etcd, because then each member's digest starts at another entry.
+//! The leader also sets the entry from which state digests are comparable. This is needed after a
+//! takeover from etcd, where each member's digest starts at a different entry.
 
 use crate::{actor::Actor, error::ApiError, write::propose::Proposer};
 use std::time::Duration;
@@ -13,8 +13,8 @@ use sternpost_storage::ReadView;
 /// How often the leader checks the version. Reading the current view is cheap.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Checks the version until the server stops. Any member may have to do this, since the previous
-/// leader may have failed before it was done.
+/// Checks the version until the server stops. Every member runs this loop, because a new leader may
+/// have to finish what its predecessor left undone.
 pub async fn decide(proposer: &Proposer) {
     let member = &proposer.member;
     let mut leadership = member.node.leadership();
@@ -38,13 +38,13 @@ pub async fn decide(proposer: &Proposer) {
         let base = Verb::DigestBase(DigestBase { etcd_term });
         if !is_comparable && let Err(error) = proposer.propose(&Actor::System, base).await {
             let error = error.text();
-            tracing::warn!(error, "setting the start of state digests failed; retrying");
+            tracing::warn!(error, "setting the state digest base failed; retrying");
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
 }
 
-/// The version to set, or `None` if the current one is right.
+/// The version to set, or `None` if no change is needed.
 fn next(view: &ReadView) -> Option<String> {
     let wanted = view.downgrade_target().unwrap_or(CLUSTER_VERSION);
     (view.cluster_version() != Some(wanted)).then(|| wanted.to_owned())

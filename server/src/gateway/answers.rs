@@ -57,7 +57,7 @@ impl ResponseMessages {
         }
     }
 
-    /// Reports progress of the response to the memory accounting.
+    /// Reports sent bytes, which the memory watchdog counts as progress.
     pub fn moved(&self, bytes: usize) {
         if let ResponseBody::Framed(answer) = &self.body {
             answer.moved(bytes);

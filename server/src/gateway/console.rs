@@ -1,7 +1,7 @@
 //! Serves `/console/`: the files, and a second JSON gateway with only the console's methods.
 //!
-//! Unlike `/v3/`, it accepts a client certificate as the user. Browsers send certificates with the
-//! requests of any site, so calls need a header that other sites can't set.
+//! Unlike `/v3/`, it accepts a client certificate as the user. Browsers attach the certificate to
+//! cross-site requests too, so calls need a header that other sites can't set.
 
 use super::{errors, translator::Translator};
 use crate::{
@@ -21,7 +21,7 @@ use tonic::Status;
 pub struct Console {
     translator: Translator,
     hosts: OriginPolicy,
-    /// A metrics URL without TLS must not be a way around client certificates.
+    /// Keeps a metrics URL without TLS from bypassing client certificate checks.
     needs_certificate: bool,
 }
 

@@ -22,8 +22,8 @@ const OF_CALLS: [&str; 8] = [
     "user-agent",
 ];
 
-/// The headers of the gRPC call. Of the headers that grpc-gateway adds, those that no method uses
-/// are omitted (`grpcgateway-*`, `x-forwarded-*`).
+/// The headers of the gRPC call. grpc-gateway also adds `grpcgateway-*` and `x-forwarded-*`, which
+/// are omitted here because no method uses them.
 pub fn of_call(headers: &HeaderMap) -> Result<HeaderMap, Status> {
     let mut passed = HeaderMap::new();
     if let Some(given) = headers.get(TIMEOUT)
@@ -49,7 +49,7 @@ pub fn of_call(headers: &HeaderMap) -> Result<HeaderMap, Status> {
 }
 
 /// Normalizes a timeout to gRPC's form with at most eight digits. `None` means no deadline; as in
-/// Go, that includes a timeout of 0.
+/// Go, a timeout of 0 also means no deadline.
 fn timeout(given: &HeaderValue) -> Result<Option<HeaderValue>, Status> {
     let text = String::from_utf8_lossy(given.as_bytes());
     let Some(nanos) = parse(&text) else {

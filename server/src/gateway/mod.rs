@@ -4,11 +4,11 @@
 //!
 //! 1. `translator` finds the gRPC method of the path, `/etcdserverpb.KV/Put`, and encodes the
 //!    JSON as a protobuf message.
-//! 2. The message passes the same RPC pipeline as that of a gRPC client ([`crate::rpc`]), in
-//!    this process.
+//! 2. The message goes through the same RPC pipeline as a gRPC client's ([`crate::rpc`]), in this
+//!    process.
 //! 3. The response is printed as JSON: `{"header":{...}}`.
 //!
-//! The gateway has no code for single methods or messages. The conversion is derived from the
+//! The gateway has no code specific to any method or message. The conversion is derived from the
 //! protobuf descriptors, and all checks are left to the pipeline and the handlers.
 
 mod answers;
@@ -31,7 +31,7 @@ use std::sync::Arc;
 use sternpost_proto::ROUTES;
 use translator::Translator;
 
-/// etcd's text for clients whose certificate would identify a user outside of the gateway.
+/// etcd's error for a gateway client whose certificate would identify a user over gRPC.
 const NO_CERTIFICATE: &str = "CommonName of client sending a request against gateway will be \
     ignored and not used as expected";
 

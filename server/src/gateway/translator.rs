@@ -33,7 +33,7 @@ pub struct Translator {
     pub calls: Arc<RpcServer>,
     /// Routes and message types.
     pub schema: Arc<Schema>,
-    /// Whether a client certificate identifies no user, as in etcd's gateway.
+    /// Whether client certificates are ignored for authentication, as in etcd's gateway.
     pub ignores_certificates: bool,
     reader: Arc<Reader>,
 }
@@ -88,7 +88,7 @@ impl Translator {
         let message = self.message(route.request, body, connection).await?;
         let mut answers = self.call(route, headers, message.into(), connection).await;
         let answer = answers.next().await;
-        let answer = answer.ok_or_else(|| Status::internal("a call ended without an answer"))??;
+        let answer = answer.ok_or_else(|| Status::internal("call ended without a response"))??;
         let schema = self.schema.clone();
         let mut printer = Printer::new(schema, route.answer, answer, Escapes::Json);
         let mut first = String::new();
@@ -101,7 +101,7 @@ impl Translator {
         let rest = iter::from_fn(move || {
             let mut part = String::new();
             let printed = (!is_over).then(|| printer.print(&mut part, TOGETHER_BYTES))?;
-            // The memory reservation of the response shrinks with each part that is sent.
+            // Each part counts as progress for the memory watchdog.
             answers.moved(part.len());
             is_over = *printed.as_ref().unwrap_or(&true);
             Some(printed.map(|_| part))

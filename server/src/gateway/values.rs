@@ -1,4 +1,4 @@
-//! Splits the body of a request into its JSON values. A call has one; a stream has any number.
+//! Splits a request body into its JSON values. A unary call has one; a stream has any number.
 
 use crate::{
     error::message_too_large,
@@ -15,8 +15,8 @@ use std::{
 use sternpost_protojson::{JsonError, ScanResult, Scanner};
 use tonic::Status;
 
-/// The maximum size of a byte in JSON: base64 turns three bytes into four characters, and each of
-/// these may be written as `\u0041`.
+/// The maximum JSON size per message byte: base64 turns three bytes into four characters, and each
+/// of these may be written as `\u0041`.
 const JSON_PER_BYTE: usize = 8;
 
 /// The maximum size of the JSON of a message of `message_max` bytes.
@@ -37,7 +37,7 @@ pub struct JsonValues {
     waiting: MemoryReservation,
 }
 
-/// The status for invalid JSON, as from the grpc-gateway.
+/// The status for invalid JSON, as grpc-gateway returns it.
 pub fn invalid_json(error: JsonError) -> Status {
     Status::invalid_argument(error.0)
 }
@@ -55,7 +55,7 @@ impl JsonValues {
         }
     }
 
-    /// Charges incomplete values to this memory account.
+    /// Charges incomplete values to this connection's memory.
     pub fn on(mut self, account: &ConnectionMemory) -> Self {
         self.waiting = account.charge(0);
         self

@@ -9,7 +9,7 @@ use std::{fmt::Write as _, sync::Arc, time::Duration};
 use sternpost_proto::etcdserverpb::{AlarmType, RangeRequest};
 use tokio::time::timeout;
 
-/// How often a health check that waits for a read checks whether the member's disk is stuck.
+/// How often to check for a stuck disk while a health check waits for a read.
 const STUCK_LOOK: Duration = Duration::from_millis(100);
 
 /// A check of `/livez` or `/readyz`. Its name is also its sub-path.
@@ -159,7 +159,7 @@ impl Probe {
     }
 }
 
-/// A line about the backups, which never affects readiness. It is empty if there are to be none.
+/// A status line for backups, which never affects readiness. Empty if backups aren't configured.
 fn backups(member: &Member) -> String {
     let metrics = &member.metrics.backup;
     if member.config.sternpost_backup_url.is_empty() {
@@ -242,9 +242,8 @@ fn alarm(member: &Member, counts: impl Fn(AlarmType) -> bool) -> Option<AlarmTyp
         .find(|kind| counts(*kind))
 }
 
-/// The reason why this member can't write to its disk; such a follower also falls behind. A
-/// leader is excluded: it transfers leadership if another member can write. If none can, it still
-/// serves reads.
+/// Why this follower can't write to its disk, and so falls behind. Always `None` on the leader: it
+/// transfers leadership if another member can write, and otherwise still serves reads.
 fn write_blocked_reason(member: &Member) -> Option<String> {
     let leads = member.leadership.leading_term().is_some();
     member.node.stuck().filter(|_| !leads)
@@ -263,7 +262,7 @@ async fn linearizable(member: &Member) -> Result<(), String> {
     }
 }
 
-/// Returns once the member can't write. A linearizable read would only run into its timeout then.
+/// Returns once the member can't write. A linearizable read would then just time out.
 async fn until_stuck(member: &Member) -> String {
     loop {
         if let Some(why) = write_blocked_reason(member) {

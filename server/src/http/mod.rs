@@ -1,8 +1,8 @@
 //! The HTTP pages: `/health`, `/livez`, `/readyz`, `/version`, `/metrics`, `/debug/vars`, and the
-//! JSON gateway below `/v3/`.
+//! JSON gateway under `/v3/`.
 //!
 //! The listeners call [`Pages::answer`] for each request that is not gRPC. Status codes, headers
-//! and texts equal those of etcd, which are partly those of Go's HTTP server.
+//! and texts match etcd's, some of which come from Go's HTTP server.
 
 mod debug;
 mod health;

@@ -6,7 +6,7 @@
 use http::{Method, Uri};
 use std::fmt::Write as _;
 
-/// The path prefix of the JSON gateway, and its name in etcd 3.3.
+/// The path prefix of the JSON gateway, and the prefix that etcd 3.3 used.
 const GATEWAY: &str = "/v3/";
 const GATEWAY_BETA: &str = "/v3beta/";
 
@@ -16,7 +16,7 @@ const ENDLESS: &str = "a string takes all that is written";
 pub struct Path {
     decoded: Vec<u8>,
     /// The path as the client sent it. If it contains characters that must be escaped, it is
-    /// escaped like in Go.
+    /// escaped as Go does.
     escaped: String,
 }
 
@@ -35,7 +35,7 @@ impl Path {
         Some(Self { decoded, escaped })
     }
 
-    /// Replaces the gateway's old prefix by the current one. Client URLs accept both.
+    /// Replaces the gateway's old prefix with the current one. Client URLs accept both.
     pub fn with_current_prefix(self) -> Self {
         let Some(rest) = self.decoded.strip_prefix(GATEWAY_BETA.as_bytes()) else {
             return self;
@@ -50,8 +50,8 @@ impl Path {
         &self.decoded
     }
 
-    /// Replaces the path of the URI by the decoded path, by which pages are found. A path with
-    /// characters that have a special meaning in a URI is left as it is: no page has one.
+    /// Replaces the URI's path with the decoded path, which the router matches on. A path with
+    /// reserved URI characters is left unchanged, because no page has such a path.
     pub fn put(&self, uri: &mut Uri) {
         let decoded = str::from_utf8(&self.decoded).ok();
         let Some(decoded) = decoded.filter(|path| path.bytes().all(is_safe) && *path != uri.path())
@@ -72,8 +72,8 @@ impl Path {
         first.is_some_and(|first| first == b"v3") && elements.next().is_some()
     }
 
-    /// Whether the path has no escaped slashes, which are part of an element instead of
-    /// separating two.
+    /// Whether the path has no escaped slash (`%2F`), which would be part of a segment, not a
+    /// separator.
     pub fn is_plain(&self) -> bool {
         let slashes = |path: &[u8]| path.iter().filter(|byte| **byte == b'/').count();
         slashes(&self.decoded) == slashes(self.escaped.as_bytes())

@@ -13,7 +13,7 @@ use std::{
     sync::Arc,
 };
 
-/// Answers a scrape with any HTTP method, as in etcd. The page has thousands of lines, so a
+/// Serves a scrape, whatever its HTTP method, as in etcd. The page has thousands of lines, so a
 /// blocking thread generates it instead of the RPC thread.
 pub async fn metrics(State(services): State<Arc<Services>>, headers: HeaderMap) -> Response<Body> {
     let is_short = wants_gzip(&headers);

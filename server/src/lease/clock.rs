@@ -1,9 +1,10 @@
 //! The countdown of leases on the leader.
 //!
-//! The countdown makes no decision for the cluster: for an expired lease, the leader proposes a
-//! revocation, and the lease ends when that entry is applied. The caller passes the current time to
-//! all functions, so that tests can control it. Times are in microseconds, because etcd rounds the
-//! remaining time down: a lease that was just granted for 60 seconds has 59 whole seconds left.
+//! The countdown itself never ends a lease: for an expired lease, the leader proposes a revocation,
+//! and the lease ends when that entry is applied. The caller passes the current time to all
+//! functions, so that tests can control it. Times are in microseconds, because the remaining time
+//! is rounded down, as in etcd: a lease that was just granted for 60 seconds has 59 whole seconds
+//! left.
 //!
 //! Leases are divided into shards, because all RPC threads renew them. Each shard has a heap with
 //! one wake-up per lease. A renewal doesn't touch the heap. It only looks up the lease and stores
@@ -21,27 +22,25 @@ use sternpost_storage::LeaseInfo;
 const SHARDS: usize = 64;
 /// The interval between checkpoints. Only leases with more time left than this get one.
 pub const CHECKPOINT_EVERY_US: u64 = 5 * 60 * 1_000_000;
-/// How many outdated wake-ups a heap may contain, in addition to two per lease, before they are
-/// removed.
+/// Stale wake-ups are removed when a heap holds more than two entries per lease plus this many.
 const STALE_MAX: usize = 64;
 
 /// The result of a renewal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Renewal {
-    /// The lease was renewed and now has this many seconds.
+    /// The lease was renewed to this TTL in seconds.
     Renewed(i64),
     /// The lease is not in the countdown.
     Unknown,
-    /// The lease has expired and is about to be revoked. The caller has to wait for that.
+    /// The lease has expired and is about to be revoked. The caller must wait for the revocation.
     Expired,
-    /// A checkpoint of the lease is being written. The caller has to wait for that.
+    /// A checkpoint of the lease is being written. The caller must wait until it is done.
     Checkpointing,
     /// The lease has a checkpoint. It must be cleared first, because otherwise a new leader would
     /// use it and shorten the renewed lease.
     Checkpointed,
 }
 
-/// A lease in the countdown.
 struct Lease {
     ttl_secs: i64,
     /// See [`LeaseInfo`].
@@ -49,13 +48,13 @@ struct Lease {
     /// The remaining seconds in the last checkpoint; 0 for none.
     checkpoint_secs: i64,
     deadline_us: u64,
-    /// The time of the valid wake-up in `expiries`.
+    /// The time of this lease's current wake-up in `expiries`; its other wake-ups are stale.
     expiry_wake_us: u64,
-    /// The time of the valid wake-up in `checkpoints`, if there is one.
+    /// The time of this lease's current wake-up in `checkpoints`, if there is one.
     checkpoint_wake_us: Option<u64>,
     /// The lease has expired, so it can't be renewed any more.
     expiring: bool,
-    /// A checkpoint is being written, so the lease can't be renewed until that has finished.
+    /// A checkpoint is being written, which blocks renewals until it is done.
     checkpointing: bool,
 }
 
@@ -191,7 +190,7 @@ impl Countdown {
         shard.drop_stale();
     }
 
-    /// Renews a lease if its state allows that.
+    /// Renews a lease, or reports why it can't be renewed now.
     pub fn renew(&self, id: i64, now_us: u64) -> Renewal {
         let mut shard = self.shard(id).lock();
         let Some(lease) = shard.leases.get_mut(&id) else {
@@ -257,7 +256,7 @@ impl Countdown {
         shard.leases.get(&id).is_some_and(|lease| lease.expiring)
     }
 
-    /// Schedules an expired lease again for `again_us`, because its revocation has failed. It still
+    /// Schedules a retry at `again_us` for a lease whose revocation has failed. The lease still
     /// can't be renewed.
     pub fn retry_expiry(&self, id: i64, again_us: u64) {
         let mut shard = self.shard(id).lock();
@@ -360,8 +359,8 @@ impl Shard {
         }
     }
 
-    /// Removes outdated wake-ups if there are many. They would otherwise stay until they fire,
-    /// which can take years.
+    /// Removes stale wake-ups if there are many. They would otherwise stay until they fire, which
+    /// can take years.
     fn drop_stale(&mut self) {
         let leases = &self.leases;
         if self.expiries.len() > 2 * leases.len() + STALE_MAX {

@@ -1,12 +1,12 @@
 //! Leases on the server side: expiry, renewal and checkpoints.
 //!
-//! Only the leader measures the time. For example, a client grants lease 7 with a TTL of 60
+//! Only the leader tracks lease deadlines. For example, a client grants lease 7 with a TTL of 60
 //! seconds. The grant goes through the log, and all members store the lease, but only the leader's
 //! countdown (`clock`) starts. Each keep-alive resets the countdown in memory, without a log entry.
 //! If 60 seconds pass without one, the leader proposes to revoke the lease. Once that entry is
 //! applied, the lease and its keys are gone on all members.
 //!
-//! `renew` handles keep-alives and questions about the remaining time, on any member.
+//! `renew` handles keep-alives and time-to-live queries, on any member.
 
 mod clock;
 mod renew;
@@ -41,7 +41,7 @@ use tokio::{
 /// How often the leader looks for expired leases, as in etcd.
 const EXPIRY_EVERY: Duration = Duration::from_millis(500);
 /// The maximum number of expired leases that wait to be revoked, so that many expiries at once
-/// don't delay client requests. etcd takes 500.
+/// don't delay client requests. etcd's limit is 500.
 const EXPIRIES_PER_TICK: usize = 1000;
 /// The maximum number of concurrent revocations.
 const REVOKES_MAX: usize = 64;
@@ -60,9 +60,8 @@ pub struct Leases {
     countdown: Countdown,
     /// The term for which all leases are loaded into the countdown; 0 for none.
     term: AtomicU64,
-    /// The raft index up to which the countdown has followed changes of leases. It is also sent
-    /// again when leases are loaded, a term ends or a checkpoint is finished, to wake waiting
-    /// requests.
+    /// The raft index up to which the countdown reflects lease changes. To wake waiting requests,
+    /// the channel is also notified when leases are loaded, a term ends or a checkpoint finishes.
     followed: watch::Sender<u64>,
     started: Instant,
     ttl_min_secs: i64,
@@ -70,7 +69,7 @@ pub struct Leases {
 }
 
 impl Leases {
-    /// An empty countdown.
+    /// Starts with an empty countdown.
     pub fn new(reader: Arc<Reader>, proposer: Arc<Proposer>, leader_link: Arc<LeaderLink>) -> Self {
         let member = reader.member.clone();
         let config = &member.config;
@@ -88,7 +87,7 @@ impl Leases {
         }
     }
 
-    /// The TTL that is granted for a requested one.
+    /// The TTL to grant: the requested one, raised to the minimum TTL.
     pub fn granted_ttl_secs(&self, asked_secs: i64) -> i64 {
         asked_secs.max(self.ttl_min_secs)
     }
@@ -97,7 +96,7 @@ impl Leases {
         u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
 
-    /// Waits until the countdown has followed the changes that this command made to leases.
+    /// Waits until the countdown reflects the lease changes of this command.
     pub async fn wait_followed(&self, outcome: &Outcome) {
         if outcome.changed {
             let mut followed = self.followed.subscribe();
@@ -213,8 +212,8 @@ impl CountdownTask {
         self.expired.clear();
         self.leases.unload();
         let Some(term) = term else { return };
-        // The error was logged where it occurred. Without the leases, none expires, and renewals
-        // time out instead of failing with "lease not found".
+        // The error was logged where it occurred. While the leases aren't loaded, no lease expires,
+        // and renewals time out instead of failing with "lease not found".
         let Some(leases) = read_leases(&self.leases, self.leases.member.node.reads().view()).await
         else {
             return;
@@ -319,7 +318,7 @@ async fn revoke(leases: Arc<Leases>, id: i64, term: u64) -> Done {
     });
     match leases.proposer.propose_in_term(revoke, term).await {
         Ok(_) => leases.member.metrics.server.lease_expired.inc(),
-        // The lease was revoked by another request. The feed reports that to the countdown.
+        // The lease was revoked by another request. The countdown learns of it from the feed.
         Err(ApiError::LeaseNotFound) => {}
         Err(error) => {
             tracing::warn!(

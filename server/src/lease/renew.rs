@@ -1,6 +1,6 @@
 //! Lease renewal, and queries for the remaining time and the keys of a lease.
 //!
-//! The leader has the countdown, so other members forward these requests to it. The member that
+//! The countdown runs on the leader, so other members forward these requests to it. The member that
 //! receives a request checks the client's permissions. The leader doesn't repeat the check for
 //! forwarded requests.
 
@@ -24,14 +24,14 @@ use tokio::time::{Instant, timeout_at};
 /// How long the leader waits until committed entries are applied, as in etcd.
 const APPLIED_MAX: Duration = Duration::from_secs(1);
 
-/// Limit for checking the permissions for a lease's keys on an RPC thread. Larger checks run on the
-/// read pool.
+/// Read budget for checking the permissions on a lease's keys on an RPC thread. Larger checks run
+/// on the read pool.
 const RENEWAL_CHECK: ReadBudget = ReadBudget {
     rows: 64,
     bytes: 64 << 10,
 };
 
-/// Whether the user may renew a lease. That needs write permission for all its keys.
+/// Whether the user may renew a lease. Renewal needs write permission for all attached keys.
 fn may_renew(rights: &Rights<'_>, id: i64) -> Result<(), ReadError> {
     rights.login()?;
     rights.write_lease(LeaseId(id))
@@ -94,9 +94,9 @@ impl Leases {
                 self.member.metrics.lease.renewed.inc();
                 Some(ttl_secs)
             }
-            // With a single member, an unknown lease doesn't exist, unless the term ended
-            // meanwhile. With several members, it may have been granted through a member that is
-            // ahead of this one.
+            // In a single-member cluster, a lease missing from the countdown doesn't exist, unless
+            // the term ended meanwhile. With several members, it may have been granted through a
+            // member that is ahead of this one.
             Renewal::Unknown
                 if self.member.node.is_alone() && self.counting_term() == Some(term) =>
             {
@@ -193,7 +193,7 @@ impl Leases {
             let ids: Vec<i64> = match leases.counting_term() {
                 Some(_) => {
                     let mut ids = leases.countdown.by_deadline();
-                    // The countdown may not have followed a revocation yet.
+                    // The countdown may still contain a lease that was just revoked.
                     ids.retain(|id| known.contains(id));
                     ids
                 }
@@ -235,8 +235,8 @@ impl Leases {
         }
     }
 
-    /// Whether a lease that is missing in the countdown exists after all, because the entry that
-    /// granted it was not applied yet.
+    /// Whether a lease missing from the countdown does exist: its grant may be committed but not
+    /// yet applied.
     async fn may_be_granted(&self, id: i64, deadline: Instant) -> Result<bool, ApiError> {
         if self.member.node.is_alone() {
             return Ok(false);
@@ -257,7 +257,7 @@ impl Leases {
             .lease(LeaseId(id))?
             .is_some();
         if granted && self.countdown.remaining(id, 0).is_none() {
-            // The countdown follows the grant in a moment.
+            // Wait for the countdown to pick up the grant.
             let _ = timeout_at(limit, followed.changed()).await;
         }
         Ok(granted)
@@ -284,7 +284,7 @@ impl Leases {
         }
     }
 
-    /// Renews a lease if this member is confirmed as the leader by a quorum.
+    /// Renews a lease locally, provided that a quorum confirms this member's leadership.
     pub async fn renew_here(&self, id: i64, deadline: Instant) -> Result<i64, ApiError> {
         let mut followed = self.followed.subscribe();
         loop {

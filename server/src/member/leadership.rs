@@ -43,7 +43,7 @@ impl LeadershipView {
         self.now().leader.is_some()
     }
 
-    /// The current term if this member leads it and has the support of a quorum.
+    /// The current term if this member is the leader and a quorum supports it.
     pub fn leading_term(&self) -> Option<u64> {
         let now = self.now();
         (now.leads && now.leader == Some(self.member_id)).then_some(now.term)
@@ -70,7 +70,7 @@ impl LeadershipView {
         let mut receiver = self.receiver.clone();
         let lost = receiver.wait_for(|now| now.leader != Some(leader));
         if lost.await.is_err() {
-            // The node has stopped. Callers notice that in another way.
+            // The node has stopped. Callers detect the stop by other means.
             std::future::pending::<()>().await;
         }
     }

@@ -42,7 +42,7 @@ pub struct Member {
     pub metrics: Metrics,
     /// The member and cluster ID.
     pub identity: Identity,
-    /// The current leader. Reading it needs no lock across an await.
+    /// The current leader. Can be read without holding a lock across an await.
     pub leadership: LeadershipView,
     /// The role of this member in the cluster.
     pub role: Arc<MemberRole>,
@@ -50,11 +50,11 @@ pub struct Member {
     pub tokens: Arc<Tokens>,
     /// Cancelled when this member stops.
     pub stopping: CancellationToken,
-    /// The counts by prefix and by client, if they are enabled.
+    /// Usage statistics by prefix and by client, if enabled.
     pub usage: Option<Arc<Usage>>,
     /// When this member started.
     pub started: Instant,
-    /// The size of the store at that time.
+    /// The size of the store at startup.
     pub db_bytes_at_start: u64,
 }
 
@@ -117,7 +117,7 @@ impl Member {
         actor.check_permission(&self.node.reads().view(), ask)
     }
 
-    /// Counts a range request for the usage by prefix.
+    /// Records a range request in the per-prefix usage statistics.
     pub fn count_read(&self, request: &pb::RangeRequest) {
         if let Some(usage) = &self.usage {
             usage.read(&request.key);
@@ -187,8 +187,8 @@ impl Admission for Member {
         let applied = self.node.status().applied_index;
         let is_ahead = self.tokens.needs_catch_up(token, applied, auth_revision);
         is_ahead.then(|| {
-            // After a read index, everything is applied here that was committed when the token was
-            // issued.
+            // After a read index, this member has applied everything that was committed when the
+            // token was issued.
             Box::pin(async { Ok(self.node.read_index().await?) }) as BoxFuture<'_, _>
         })
     }

@@ -1,5 +1,5 @@
 //! Receives events from the node's threads: updates the metrics, logs with etcd's messages, and
-//! ends the process after a fatal error.
+//! exits the process after a fatal error.
 
 use crate::{
     member::{MemberRole, restart},
@@ -20,7 +20,7 @@ use sternpost_storage::{Applied, Entry, EntryPayload, StateChange};
 /// The exit code after a fatal error.
 const EXIT_FATAL: i32 = 1;
 
-/// A slower sync of the log is logged as a warning, as in etcd.
+/// A raft log sync that takes longer is logged as a warning, as in etcd.
 const SYNC_WARNING: Duration = Duration::from_secs(1);
 
 /// Updates metrics and log for the node's events.
@@ -28,7 +28,7 @@ pub struct NodeObserver {
     metrics: Metrics,
     apply_warning: Duration,
     role: Arc<MemberRole>,
-    /// The member's directory, if an older copy in it is replaced automatically.
+    /// The member's directory; `None` unless a stale copy of the data is replaced automatically.
     replaceable: Option<PathBuf>,
 }
 
@@ -45,14 +45,14 @@ impl NodeObserver {
         })
     }
 
-    /// Restarts as a new member if the node has failed because its data is an older copy, and the
-    /// flags allow that. Returns otherwise.
+    /// Restarts as a new member if the node failed because its data is a stale copy and
+    /// `--sternpost-replace-lost-members` is set. Otherwise it just returns.
     pub fn replace_older_copy(&self) {
         if let Some(dir) = &self.replaceable
             && sternpost_raft::is_older_copy(dir)
         {
             let error = restart::exec(Restart::Rejoin, dir);
-            tracing::error!(error, "membership: can't replace the older copy");
+            tracing::error!(error, "membership: can't replace the stale copy");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Starts the program again in the same process, for automatic membership. Neither a service manager
+//! Re-executes the program in the same process, for automatic membership. Neither a service manager
 //! nor the kubelet sees an exit, so there is no back-off.
 
 use std::{
@@ -11,17 +11,17 @@ use sternpost_autojoin::Restart;
 use sternpost_config::Config;
 use sternpost_datadir::bootstrap;
 
-/// Overrides `--force-new-cluster` for one start, from whichever source the flags come.
+/// Overrides `--force-new-cluster` for one start, wherever the flags come from.
 const FORCED: &str = "STERNPOST_RESTART_AS_NEW_CLUSTER";
 
-/// Applies the request of the previous start, if there was one.
+/// Applies the override that the process passed on when it re-executed itself, if any.
 pub fn resume(config: &mut Config) {
     if let Ok(forced) = env::var(FORCED) {
         config.force_new_cluster = forced == "true";
     }
 }
 
-/// Restarts the member in `<data-dir>/member`. Returns only with an error.
+/// Restarts the member in `<data-dir>/member`. Returns only on failure.
 pub fn exec(restart: Restart, member: &Path) -> String {
     match restart {
         Restart::Rejoin => match bootstrap::retire(member) {
@@ -34,7 +34,8 @@ pub fn exec(restart: Restart, member: &Path) -> String {
             tracing::warn!("membership: recovery requested; restarting as the only member")
         }
     }
-    // The link also works after an upgrade has deleted the file, but changes the process's name.
+    // `/proc/self/exe` is only the fallback: it still works after an upgrade has deleted the
+    // binary, but it changes the process name.
     let program = env::current_exe().ok().filter(|path| path.exists());
     let mut arguments = env::args_os();
     let error = Command::new(program.unwrap_or_else(|| PathBuf::from("/proc/self/exe")))

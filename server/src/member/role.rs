@@ -18,13 +18,13 @@ impl MemberRole {
         self.learner.load(Relaxed)
     }
 
-    /// Whether requests need authentication: it is on, or it may have been turned on without this
-    /// member having applied that yet.
+    /// Whether requests need authentication: it is enabled, or may have been enabled by an entry
+    /// that this member hasn't applied yet.
     pub fn requires_authentication(&self) -> bool {
         self.asks_who.load(Relaxed)
     }
 
-    /// Records that this member was removed from the cluster. That is permanent.
+    /// Records that this member was removed from the cluster. Removal is permanent.
     pub fn set_removed(&self) {
         self.removed.cancel();
     }

@@ -53,7 +53,7 @@ impl PeerServices {
                 .path()
                 .starts_with("/sternpost.internal.Join/")
         {
-            return tonic::Status::unavailable("it has just started").into_http();
+            return tonic::Status::unavailable("the member is still starting").into_http();
         }
         let caller = request.headers().get(FROM).and_then(|id| id.to_str().ok());
         let caller = caller.and_then(|id| u64::from_str_radix(id, 16).ok());

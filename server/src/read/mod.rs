@@ -1,7 +1,7 @@
 //! Linearizable and serializable reads.
 //!
-//! A read runs where it does the least harm. A single key, or a short range, is read directly on
-//! the RPC thread of its connection. A long range runs on a bounded thread pool, so that listing a
+//! Where a read runs depends on its size. A single key, or a short range, is read directly on the
+//! RPC thread of its connection. A long range runs on a bounded thread pool, so that listing a
 //! million keys can't delay a put on the same thread.
 //!
 //! The size of a range is not known in advance. So a range that looks short is tried on the RPC
@@ -32,14 +32,14 @@ use tokio::time::{Instant, timeout_at};
 /// Rows that a range may read on the RPC thread. Reading them takes about as long as encoding and
 /// sending the response.
 const INLINE_KEYS_MAX: u64 = 64;
-/// Additional rows that may be read there to count the keys beyond a limit. They are in the two
-/// blocks at the ends of the range in the count table.
+/// Additional rows that the RPC thread may read to count the keys beyond a request's limit. These
+/// rows lie in the two count table blocks at the ends of the range.
 const INLINE_COUNTED_MAX: u64 = 1024;
-/// Bytes that may be read there. This takes less than a millisecond, even if the data is
-/// compressed.
+/// Bytes that a range may read on the RPC thread. Reading them takes less than a millisecond, even
+/// if the data is compressed.
 const INLINE_BYTES_MAX: u64 = 512 << 10;
-/// Responses of the RPC thread that are larger than this are charged to the pool's memory budget
-/// until they are sent.
+/// Responses built on the RPC thread that are larger than this are charged to the pool's memory
+/// budget until they are sent.
 const UNCHARGED_BYTES_MAX: u64 = 64 << 10;
 /// Ranges that may have more keys than this go directly to the pool. Most smaller ones are short
 /// enough for the RPC thread.
@@ -60,7 +60,7 @@ type Read<T> = Result<(T, u64), ApiError>;
 /// Records the duration of a read, and whether it succeeded.
 type Observe = fn(&Metrics, bool, Duration);
 
-/// Where a read runs, and the maximum number of its keys.
+/// Where a read runs, with an upper bound on its number of keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Weight {
     /// On the RPC thread: single keys.
@@ -269,7 +269,7 @@ impl Reader {
                 return Ok((result, Some(held)));
             }
         }
-        // A read on the pool takes a new view when it starts, so that a waiting read pins none.
+        // A read on the pool takes a new view when it starts, so a waiting read pins no view.
         drop(view);
         let (result, held) = Box::pin(self.read_on_pool(actor.account(), keys, task)).await?;
         Ok((result, Some(held)))

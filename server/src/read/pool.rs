@@ -1,17 +1,17 @@
 //! The thread pool for long reads, and the memory budget for their responses.
 //!
 //! Before a read starts, it reserves memory for its response. If the budget is used up, it waits,
-//! and fails after [`BUDGET_WAIT_MAX`]. Short and long reads have separate budgets. A response that
-//! alone is larger than its budget is allowed.
+//! and fails after [`BUDGET_WAIT_MAX`]. Short and long reads have separate budgets. A single
+//! response may be larger than the whole budget.
 //!
 //! The reservation lasts until the client has received the response, but a slow client must not
-//! block other reads. So it ends after [`SENDING_MAX`], and only the memory budget of all
-//! connections (`memory.rs`) limits the responses of slow clients. While that one is exceeded,
-//! reservations continue, and further reads wait.
+//! block other reads. So the reservation is released after [`SENDING_MAX`], and from then on only
+//! the shared connection budget (`memory.rs`) limits the responses of slow clients. While the
+//! connection budget is exceeded, reservations aren't released early, and further reads wait.
 //!
-//! The connections' budget can't replace the budgets of this pool. It counts a response only when
-//! it is complete, and can then only reject calls and close connections. Here reads wait before
-//! they need memory: if many clients list everything at once, all of them are served.
+//! The connection budget can't replace this pool's budgets. It counts a response only when it is
+//! complete, and can then only reject calls and close connections. The pool makes reads wait before
+//! they allocate: if many clients list everything at once, all of them are served.
 
 use crate::{error::ApiError, memory::ConnectionMemory};
 use parking_lot::Mutex;
@@ -43,7 +43,7 @@ const BUDGET_WAIT_MAX: Duration = Duration::from_secs(300);
 /// The class of a read. Each class has its own threads, so that the classes don't delay each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadClass {
-    /// Client reads that take at most some milliseconds.
+    /// Client reads that take at most a few milliseconds.
     Short,
     /// All other client reads.
     Long,
@@ -115,8 +115,9 @@ impl ReadPool {
         })
     }
 
-    /// Runs a read for `account` with a result of about `bytes`. The read returns the actual size,
-    /// which stays reserved until the returned reservation is dropped.
+    /// Runs a read whose result is estimated at `bytes`, for the connection that `account` tracks.
+    /// The read returns the actual size, which stays reserved until the returned reservation is
+    /// dropped.
     pub async fn run_reserved<T: Send + 'static>(
         &self,
         account: &ConnectionMemory,
@@ -154,7 +155,7 @@ const NEVER_CLOSED: &str = "the pool's semaphores are never closed";
 struct ResponseBudget {
     bytes_max: u64,
     free: Arc<Semaphore>,
-    /// The reservations of the responses that are being sent, and since when.
+    /// The reservations of the responses that are being sent, each with its start time.
     sending: Mutex<Vec<(Instant, Weak<Permit>)>>,
 }
 
@@ -191,8 +192,8 @@ impl ResponseBudget {
         }
     }
 
-    /// Adjusts a reservation to the actual size of the response. If the budget is too small for
-    /// that, only the available part is reserved.
+    /// Adjusts a reservation to the actual size of the response. If too little of the budget is
+    /// free, only the available part is reserved.
     fn sending(&self, mut charge: OwnedSemaphorePermit, bytes: u64) -> ResponseReservation {
         let taken = units(bytes, self.bytes_max) as usize;
         match charge.num_permits().checked_sub(taken) {

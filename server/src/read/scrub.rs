@@ -5,15 +5,14 @@ use super::{ReadClass, Reader};
 use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
 
-/// The interval between steps. Each step reads the number of bytes that the flag allows per second.
+/// The interval between steps. Each step reads `--sternpost-scrub-rate` bytes.
 const STEP_EVERY: Duration = Duration::from_secs(1);
 /// The pause after a step, as a multiple of its duration. It limits the load on a slow disk.
 const RESTS: u32 = 20;
 /// The minimum time between the starts of two scrubs.
 const ROUND_EVERY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Instructions for the operator.
-const ADVICE: &str = "the disk returns other data than was written. Replace this member soon: etcdctl member remove, \
+const ADVICE: &str = "the data read differs from what was written. Replace this member soon: etcdctl member remove, \
      then member add with an empty data directory on another disk";
 
 /// Scrubs repeatedly until the server stops.

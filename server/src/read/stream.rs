@@ -43,7 +43,7 @@ struct OpenStream {
 }
 
 impl Streams {
-    /// No stream is open yet.
+    /// Starts without any open streams.
     pub fn new(reader: Arc<Reader>) -> Self {
         Self {
             reader,
@@ -111,7 +111,7 @@ impl Streams {
             reader.read_index().await?;
         }
         let reads = reader.member.node.reads().clone();
-        // Counting keys at an old revision may take long.
+        // Counting keys at an old revision may be slow.
         let class = match request.revision > 0 {
             true => ReadClass::Long,
             false => ReadClass::Short,
@@ -148,7 +148,7 @@ impl Streams {
             ready,
         };
         let parts = stream::unfold((Some(parts), kept), |(parts, mut kept)| async move {
-            // The client requests the next chunk after it has received the last one.
+            // The next chunk is polled only after the client has received the previous one.
             let parts = parts?;
             Some(match parts.next().await {
                 Ok((part, rest)) => {
@@ -226,7 +226,7 @@ fn bytes(kvs: &[mvccpb::KeyValue]) -> usize {
     kvs.iter().map(mvccpb::KeyValue::encoded_len).sum()
 }
 
-/// The rest of a stream.
+/// The part of a range stream that hasn't been sent yet.
 struct ChunkedRange {
     reader: Arc<Reader>,
     /// The store's revision when the stream was opened.

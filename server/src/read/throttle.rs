@@ -1,5 +1,5 @@
-//! Throttles long background reads while there are writes. If all cores are busy, a write to the
-//! log waits several times as long for the disk (docs/benchmarks.md).
+//! Throttles long background reads while there are writes. If all cores are busy, a raft log write
+//! waits several times longer for the disk (docs/benchmarks.md).
 
 use super::Reader;
 use std::time::{Duration, Instant};
@@ -7,17 +7,17 @@ use std::time::{Duration, Instant};
 /// How long writes count as ongoing after an entry was applied.
 const TRAFFIC: Duration = Duration::from_millis(100);
 
-/// The length of a pause in relation to the step before it.
+/// The length of a pause, as a multiple of the preceding step's duration.
 const RESTS: u32 = 2;
-/// The maximum length of a pause. A step may only have been long because its thread was not
-/// scheduled.
+/// The maximum length of a pause. A step may have been slow merely because its thread was
+/// descheduled.
 const REST_MAX: Duration = Duration::from_millis(20);
 
 /// Throttles one long operation, which calls `pause` after each step.
 pub struct Throttle<'a> {
     reader: &'a Reader,
     applied: Option<u64>,
-    /// When a new applied entry was last noticed.
+    /// When the applied index was last seen to advance.
     traffic: Option<Instant>,
     /// The end of the last pause.
     step: Option<Instant>,

@@ -60,7 +60,7 @@ impl<B> RequestBody<B> {
         self
     }
 
-    /// Accounts for the received bytes. Most bodies arrive in one piece and skip this.
+    /// Reserves memory for the received bytes. Most bodies arrive in one piece and skip this.
     fn keep(&mut self, came: usize, is_over: bool) {
         let kept = match &mut self.gathered {
             Some(_) if is_over => return,
@@ -169,7 +169,7 @@ pub struct CallBody {
 pub struct StreamLimits<'a> {
     /// The client's deadline.
     pub deadline: Option<Instant>,
-    /// Cancelled at shutdown, for streams without an end.
+    /// Cancelled at shutdown; ends the streams that would otherwise run forever.
     pub stopping: &'a CancellationToken,
     /// Cancelled when the leader is lost, if the client requires one.
     pub absence: Option<CancellationToken>,

@@ -21,7 +21,7 @@ use std::{
 use sternpost_inspect::ClientMeter;
 use tonic::{Code, Status};
 
-/// A running call. Exactly one result is recorded for each: a call that is dropped without a
+/// A running call. Exactly one result is recorded per call: a call that is dropped without a
 /// response counts as cancelled. Metrics, audit log and slow-call warnings are all written here.
 pub struct CallRecorder {
     method: Arc<Method>,
@@ -32,7 +32,7 @@ pub struct CallRecorder {
     finished: bool,
     /// Data for the audit log, if enabled.
     audit_entry: Option<Box<AuditEntry>>,
-    /// Counts the call for its client, if enabled.
+    /// Records the call in the per-client usage statistics, if enabled.
     pub meter: Option<Arc<ClientMeter>>,
 }
 

@@ -120,7 +120,7 @@ pub fn put_frame(message: &impl Message, target: &mut BytesMut) -> Result<(), St
 /// The prefix of a message of this length.
 pub fn prefix(length: usize) -> Result<[u8; PREFIX_LEN], Status> {
     let length = u32::try_from(length)
-        .map_err(|_| Status::resource_exhausted("the answer takes more than 4 GiB"))?;
+        .map_err(|_| Status::resource_exhausted("the response exceeds 4 GiB"))?;
     let mut prefix = [0; PREFIX_LEN];
     prefix[1..].copy_from_slice(&length.to_be_bytes());
     Ok(prefix)
@@ -148,7 +148,6 @@ where
     ))
 }
 
-/// Encodes messages with prost.
 struct Plain<A>(PhantomData<fn(A)>);
 
 impl<A: Message> Encoder for Plain<A> {

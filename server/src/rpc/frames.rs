@@ -23,7 +23,7 @@ pub struct FrameCounts {
 }
 
 impl Frames {
-    /// Bytes received of an incomplete message.
+    /// Bytes of the current incomplete message that have arrived.
     pub fn unfinished(&self) -> usize {
         match self.rest {
             0 => 0,

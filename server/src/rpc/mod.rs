@@ -1,5 +1,5 @@
-//! The gRPC server: the pipeline that every client call passes, on the client port and from the
-//! JSON gateway.
+//! The gRPC server: the pipeline that every client call goes through, on the client port and from
+//! the JSON gateway.
 //!
 //! hyper and h2 handle HTTP/2. This module does the rest of a gRPC server's work: method lookup,
 //! admission, authentication, deadlines, message sizes, metrics and the audit log. Services in
@@ -85,12 +85,12 @@ pub trait Admission: Send + Sync {
     ) -> Option<Arc<Credentials>> {
         None
     }
-    /// Waits until this member has applied what the issuer of a token had applied. `None` if it can
-    /// verify the token already.
+    /// Waits until this member has caught up with the member that issued the token. `None` if the
+    /// token can already be verified.
     fn catch_up(&self, _credentials: &Credentials) -> Option<BoxFuture<'_, Result<(), ApiError>>> {
         None
     }
-    /// The counts by client, if they are enabled.
+    /// Per-client usage statistics, if enabled.
     fn usage(&self) -> Option<&Usage> {
         None
     }
@@ -202,7 +202,7 @@ impl RpcServer {
     }
 
     /// Starts a bidirectional stream. If the caller's token may be newer than this member's state,
-    /// the stream waits for it.
+    /// the stream first waits for this member to catch up.
     fn stream(
         self: Arc<Self>,
         handler: BidiStreamingHandler,
@@ -279,7 +279,7 @@ impl RpcServer {
         }
     }
 
-    /// Admission: all client calls pass here, and only here is the [`Actor`] of a client created.
+    /// Admission for every client call, and the only place that creates a client's [`Actor`].
     fn admit<B>(
         &self,
         method: &Arc<Method>,
@@ -348,8 +348,8 @@ impl RpcServer {
         if call::wants_leader(headers) && !self.admission.has_leader() {
             return Err(ApiError::NoLeader.into());
         }
-        // The timer counts whole milliseconds, so it would let a call start whose deadline has
-        // passed. The client has already given up on it.
+        // The timer has millisecond resolution, so it could let a call start after its deadline,
+        // when the client has already given up.
         if deadline.is_some_and(|deadline| deadline <= Instant::now()) {
             return Err(ApiError::ContextDeadlineExceeded.into());
         }
@@ -373,7 +373,7 @@ where
     }
 }
 
-/// Waits for a call without a time limit, until shutdown.
+/// Runs a call that may wait forever, and fails it at shutdown.
 async fn until(stopping: CancellationToken, answering: ResponseFuture) -> Response<ResponseBody> {
     let answered = stopping.run_until_cancelled_owned(answering).await;
     answered.unwrap_or_else(|| {

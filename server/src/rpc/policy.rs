@@ -15,7 +15,7 @@ pub enum MethodPolicy {
     Root,
 }
 
-/// The policy of a method, the same as in etcd.
+/// The access policy of a method, as in etcd.
 pub fn method_policy(path: &str) -> MethodPolicy {
     let (service, method) = path.rsplit_once('/').unwrap_or((path, ""));
     match (service, method) {

@@ -70,7 +70,7 @@ impl SlowCallLog {
     }
 }
 
-/// etcd's name for a slow read; `None` for other calls.
+/// The `prefix` field of etcd's warning about a slow read; `None` for other calls.
 fn read(path: &str, message: &Bytes) -> Option<&'static str> {
     match path {
         "/etcdserverpb.KV/Range" => Some("read-only range "),

@@ -1,4 +1,4 @@
-//! `--check-config`: runs all checks of a start that need neither a socket nor the data directory.
+//! `--check-config`: runs all startup checks that need neither a socket nor the data directory.
 
 use crate::{api::RootPassword, auth::Tokens, backup::BackupPlan};
 use std::{fs, os::unix::fs::DirBuilderExt as _, path::PathBuf};
@@ -42,7 +42,7 @@ impl Scratch {
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        // An error leaves a few small files in the system's directory for temporary files.
+        // A failure only leaves a few small files in the system's temporary directory.
         let _ = fs::remove_dir_all(&self.0);
     }
 }

@@ -1,4 +1,4 @@
-//! Connects automatic membership (`--sternpost-join`) to the life of the process.
+//! Connects automatic membership (`--sternpost-join`) to the process lifecycle.
 
 use super::{signals::Signals, sockets::Sockets};
 use crate::{
@@ -18,7 +18,7 @@ use tokio::{runtime::Handle, signal::unix::SignalKind};
 
 /// The state that is needed before the node is open.
 pub struct AutoJoin {
-    /// Whether and where the other members are reached.
+    /// Whether this member may talk to the other members, and at which addresses.
     pub routes: Arc<PeerRoutes>,
     /// The identity of a new member.
     pub bootstrap: Option<Bootstrap>,
@@ -27,7 +27,7 @@ pub struct AutoJoin {
 
 impl AutoJoin {
     /// If the data directory has no usable member, waits until this process is added to the cluster
-    /// or may found it, or until a signal arrives. `None` without `--sternpost-join`.
+    /// or may bootstrap it, or until a signal arrives. `None` without `--sternpost-join`.
     pub fn start(
         config: &Config,
         tls: &Tls,
@@ -58,7 +58,7 @@ impl AutoJoin {
         Ok(ControlFlow::Continue(Some(join)))
     }
 
-    /// The task for the running member.
+    /// Creates the supervisor, which manages the membership once the node is running.
     pub fn supervisor(self, config: &Config, node: &RaftNode, tls: &Tls) -> Arc<Supervisor> {
         Arc::new(Supervisor::new(
             config,
@@ -101,7 +101,7 @@ impl AutoJoin {
     }
 }
 
-/// A waiting process is alive, but not ready.
+/// The health endpoints of a process that is waiting to join: alive, but not ready.
 fn probes(metrics: Metrics) -> Router {
     let scrape =
         move || std::future::ready(([(CONTENT_TYPE, metrics::CONTENT_TYPE)], metrics.text(|| {})));

@@ -43,8 +43,8 @@ use tokio::signal::unix::SignalKind;
 /// The time that requests in flight get to finish at shutdown.
 const DRAIN_MAX: Duration = Duration::from_secs(5);
 
-/// Runs a server and returns its exit code. A process that is ended by a signal dies of that
-/// signal, as etcd does.
+/// Runs a server and returns its exit code. After a shutdown on a signal, the process re-raises
+/// that signal, as etcd does.
 pub fn run(program: &str, arguments: &[String]) -> i32 {
     let variables: Vec<(String, String)> = env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
@@ -113,8 +113,9 @@ fn with_host(mut config: Config) -> Result<Config, String> {
     Ok(config)
 }
 
-/// Starts the log for a refused configuration. If it goes to a file only, stderr is added, because
-/// the operator looks there first. If the log settings are the error, stderr is the only output.
+/// Starts logging for a rejected configuration. If the log goes only to a file, stderr is added,
+/// because the operator looks there first. If the log settings themselves are invalid, stderr is
+/// the only output.
 fn start_log_of_refusal(config: &mut Config) {
     let outputs = &mut config.log_outputs;
     if !outputs
@@ -151,8 +152,8 @@ fn check_config(loaded: Loaded) -> i32 {
     }
 }
 
-/// Locks the process's memory if `--memory-mlock` is set, so that it is not swapped out. Reserved
-/// but unused memory is not loaded.
+/// Locks the process's memory if `--memory-mlock` is set, so that it is not swapped out. Pages that
+/// are reserved but unused are not faulted in.
 fn lock_memory(config: &Config) -> Result<(), String> {
     let how = libc::MCL_CURRENT | libc::MCL_FUTURE | libc::MCL_ONFAULT;
     // SAFETY: the call changes no memory.
@@ -160,7 +161,7 @@ fn lock_memory(config: &Config) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "--memory-mlock: {}: raise the limit of locked memory (ulimit -l, LimitMEMLOCK=), or leave the flag out",
+        "--memory-mlock: {}: raise the locked memory limit (ulimit -l, LimitMEMLOCK=), or omit the flag",
         io::Error::last_os_error()
     ))
 }
@@ -221,13 +222,13 @@ fn open_audit_log(config: &Config) -> Result<Option<Arc<Audit>>, String> {
         .map_err(|error| format!("--audit-log {}: {error}", path.display()))
 }
 
-/// The reason why a server ends.
+/// Why the server exits.
 enum ExitReason {
     /// It received a signal.
     Told(SignalKind),
     /// The cluster has removed this member.
     Removed,
-    /// Automatic membership needs a new start.
+    /// Automatic membership requires a restart.
     Restart(Restart),
 }
 
@@ -377,8 +378,8 @@ async fn close(
     report::closing(&member.config, "closed etcd server");
 }
 
-/// Starts RocksDB's threads with background priority. Otherwise a flush delays each put by some
-/// milliseconds at every thread that the put crosses.
+/// Starts RocksDB's threads with background priority. Otherwise a flush would delay each put by a
+/// few milliseconds on every thread that the put passes through.
 fn start_engine_threads() {
     let start = || {
         Background::Long.apply_to_this_thread();

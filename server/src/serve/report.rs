@@ -1,5 +1,4 @@
-//! Log messages about the start and the end of a server, in etcd's words, and metrics that never
-//! change.
+//! Startup and shutdown log messages, with etcd's wording, and metrics that never change.
 
 use crate::{member::Member, metrics::Metrics, transport::Listener};
 use sternpost_config::version::{self, ETCD_VERSION};

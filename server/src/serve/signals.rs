@@ -1,4 +1,4 @@
-//! Signals: SIGTERM and SIGINT end the server, SIGUSR1 and SIGUSR2 change the log level.
+//! Signals: SIGTERM and SIGINT stop the server, SIGUSR1 and SIGUSR2 change the log level.
 
 use std::io;
 use sternpost_config::LogLevel;
@@ -11,7 +11,7 @@ pub struct Signals {
     interrupt: Signal,
     /// SIGUSR1: log level `debug`.
     louder: Signal,
-    /// SIGUSR2: the log level of the flag.
+    /// SIGUSR2: back to the level of `--log-level`.
     usual: Signal,
     log_level: LogLevel,
 }
@@ -28,7 +28,7 @@ impl Signals {
         })
     }
 
-    /// Waits for a signal that ends the server, and handles the others meanwhile.
+    /// Waits for a signal that stops the server, and handles the others meanwhile.
     pub async fn next(&mut self) -> SignalKind {
         loop {
             tokio::select! {
@@ -44,9 +44,9 @@ impl Signals {
 /// The process ID of the first process of a container or system.
 const INIT: u32 = 1;
 
-/// Ends the process by the signal itself, so that its parent sees the cause. Returns an exit code
-/// if the signal is blocked, and for process 1: the system delivers no fatal signal to it, and a
-/// requested end is no error.
+/// Re-raises the signal with its default action, so that the parent sees why the process exited.
+/// Returns an exit code if the signal is blocked. For PID 1 it is 0: the kernel delivers no fatal
+/// signal to it, and a requested shutdown is not an error.
 pub fn exit_by_signal(signal: SignalKind) -> i32 {
     if std::process::id() == INIT {
         return 0;

@@ -9,7 +9,7 @@ use sternpost_raft::Stores;
 /// The interval of progress checks.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-/// The progress of a start.
+/// Startup progress so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Reached {
     applied: u64,
@@ -35,8 +35,8 @@ pub async fn report_progress(member: &Member) -> ! {
     }
 }
 
-/// The status line; `None` without progress, so that a member that waits in vain reaches the
-/// service manager's timeout.
+/// The status line; `None` without progress, so that a stalled member hits the service manager's
+/// timeout.
 fn status(last: Reached, now: Reached) -> Option<String> {
     if now.received > last.received {
         let mebibytes = now.received >> 20;

@@ -18,15 +18,14 @@ use std::{
 };
 use sternpost_process::descriptors::{self, ConnectionSlot, ConnectionSlots, ListenerClass};
 
-/// Pause after a failed `accept`, between two checks for a free descriptor, and after closing a
-/// connection, whose socket takes a moment to be released.
+/// The pause after a failed `accept`, between checks for a free descriptor, and after closing a
+/// connection (its socket takes a moment to be released).
 const REST: Duration = Duration::from_millis(20);
-/// How often an idle listener checks whether files run short of descriptors.
+/// How often an idle listener checks whether enough descriptors are left for opening files.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Minimum interval between two warnings about the descriptor limit.
 const TOLD_EVERY: Duration = Duration::from_secs(60);
 
-/// The loop of an accept thread.
 struct AcceptLoop {
     listener: Arc<Listener>,
     places: ConnectionSlots,
@@ -109,8 +108,8 @@ impl AcceptLoop {
         self.listener.socket.try_clone().ok()
     }
 
-    /// Closes the newest client connections while even the descriptors reserved for files are in
-    /// use.
+    /// Closes the newest client connections until the descriptors reserved for files are free
+    /// again.
     fn close_newest_clients(&self) {
         if self.places.share() != ListenerClass::Clients {
             return;

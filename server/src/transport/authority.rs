@@ -25,8 +25,8 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const HEAD_BYTES: usize = 9;
 /// h2 closes connections that send longer frames.
 const PAYLOAD_MAX_BYTES: usize = 16 << 10;
-/// Longer header blocks pass unchanged: h2 rejects them anyway, because these frames hold as much
-/// as it accepts for one request.
+/// Longer header blocks pass unchanged: h2 rejects them anyway, because this many frames already
+/// hold its maximum header size for a request.
 const BLOCK_FRAMES_MAX: usize = 4;
 
 const HEADERS: u8 = 1;
@@ -36,10 +36,10 @@ const END_STREAM: u8 = 0x1;
 const END_HEADERS: u8 = 0x4;
 const PADDED: u8 = 0x8;
 const PRIORITY: u8 = 0x20;
-/// Length of the fields that this flag adds.
+/// Length of the fields that the `PRIORITY` flag adds.
 const PRIORITY_BYTES: usize = 5;
 
-/// A frame header.
+/// An HTTP/2 frame header.
 struct Head {
     length: usize,
     kind: u8,

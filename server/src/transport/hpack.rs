@@ -4,8 +4,9 @@
 //! value, and official clients send a socket path, a list of addresses or `#initially=[...]`.
 //! [`repair`] replaces a value that h2 would reject and leaves the rest of the block unchanged.
 //!
-//! This works without a dynamic table. The new value has the same decoded length as the old one, so
-//! both take the same space in the table, and h2's table evicts the same entries as the client's.
+//! The repair doesn't need to track the dynamic table. The new value has the same decoded length as
+//! the old one, so both take the same space in the table, and h2's table evicts the same entries as
+//! the client's.
 
 use super::huffman;
 use http::uri::Authority;
@@ -20,7 +21,7 @@ const AUTHORITY_INDEX: usize = 1;
 /// Indexes of the regular fields in the static table. No pseudo-header may follow a regular field.
 const REGULAR: Range<usize> = 15..62;
 
-/// Longer values pass unchanged: decoding them takes time, and no real client has so many
+/// Longer values pass unchanged: decoding them takes time, and no real client lists that many
 /// addresses.
 const VALUE_MAX_BYTES: usize = 4 << 10;
 
@@ -81,7 +82,7 @@ impl<'a> Reader<'a> {
         if value < max {
             return Some(value);
         }
-        // h2 accepts no more bytes either.
+        // h2 doesn't accept longer integers either.
         for shift in [0, 7, 14, 21] {
             let byte = usize::from(self.byte()?);
             value += (byte & 0x7f) << shift;

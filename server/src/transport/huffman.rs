@@ -1,6 +1,6 @@
 //! Decoder for the Huffman code of HPACK strings (RFC 7541, appendix B).
 //!
-//! The code is canonical: codes of the same length ascend in the order of their bytes, so a table
+//! The code is canonical: codes of the same length are assigned in ascending byte order, so a table
 //! of lengths defines it.
 
 const LENGTH_MAX: usize = 30;

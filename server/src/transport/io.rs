@@ -24,8 +24,8 @@ const GATHERED_MAX: usize = 128 << 10;
 const KEPT_MAX: usize = 64 << 10;
 /// Size of a shrunk buffer.
 const KEPT: usize = 16 << 10;
-/// Time slice for reading. After it, the connection yields to the others of the thread: a client
-/// that sends faster than the server processes would block them.
+/// Time slice for reading. When it is used up, the connection yields to the thread's other
+/// connections. Otherwise a client that sends faster than the server can process would starve them.
 const TURN_MAX: Duration = Duration::from_millis(1);
 
 /// A socket with a write buffer. Clones share the socket.
@@ -51,7 +51,7 @@ impl<S> Drop for DeferredIo<S> {
 struct WriteBuffer<S> {
     socket: S,
     bytes: Vec<u8>,
-    /// Sent bytes at the start of `bytes`.
+    /// How many bytes at the start of `bytes` have been sent.
     sent: usize,
     /// Whether the socket has no buffered data left. A TLS stream may keep the last record until it
     /// is flushed.
@@ -77,7 +77,7 @@ enum ReadTimeSlice {
     /// Nothing was read yet.
     #[default]
     Begun,
-    /// One read, which is enough for most polls: they don't need the clock.
+    /// One read so far. Most polls read only once, and so never read the clock.
     Read,
     /// Further reads, with the time of the second one.
     Since(Instant),
@@ -169,8 +169,8 @@ impl<S: AsyncWrite + Unpin> DeferredIo<S> {
         })))
     }
 
-    /// Whether a clone exists. After the end of the HTTP connection, this is an upgraded
-    /// connection, such as a WebSocket.
+    /// Whether a clone exists. Once the HTTP connection has ended, a remaining clone means that it
+    /// was upgraded, for example to a WebSocket.
     pub fn is_shared(&self) -> bool {
         self.0.lock().clones > 0
     }
@@ -204,7 +204,7 @@ impl<S: AsyncWrite + Unpin> DeferredIo<S> {
         }
     }
 
-    /// Sends the buffer as far as the socket accepts it. Wakes `cx` when the socket accepts more,
+    /// Sends as much of the buffer as the socket accepts. Wakes `cx` when the socket accepts more,
     /// or if a writer is waiting for buffer space.
     pub fn push(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut gathered = self.0.lock();

@@ -15,7 +15,8 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// Reads the flags: 0 streams mean no limit, and 0 for either time disables pings.
+    /// Reads the flags. A stream limit of 0 means unlimited. A ping interval or timeout of 0
+    /// disables pings.
     pub fn new(config: &Config) -> Self {
         Self {
             streams_max: match config.max_concurrent_streams {

@@ -1,4 +1,4 @@
-//! Graceful end of an HTTP/1 connection while the client is still sending.
+//! Lingering close of an HTTP/1 connection while the client is still sending.
 //!
 //! The server may respond before it has read the whole request, for example if the body is too
 //! large or the page doesn't exist. Closing the socket with unread bytes resets the connection, and

@@ -5,7 +5,7 @@
 //! fewest connections. There is one RPC thread per core, each with a single-threaded Tokio runtime,
 //! so a request normally stays on one core.
 //!
-//! Between a socket and the HTTP library stand these layers:
+//! These layers sit between a socket and the HTTP library:
 //!
 //! - `handshakes`: the TLS handshake, if the listener uses TLS.
 //! - `io`: collects written data and sends it once for each poll of the connection.
@@ -86,7 +86,7 @@ impl Transport {
         })
     }
 
-    /// Starts to accept connections. `share` determines the file descriptors reserved for them.
+    /// Starts to accept connections. `share` selects their file descriptor reserve.
     pub fn listen(
         &mut self,
         listener: Listener,
@@ -113,7 +113,7 @@ impl Transport {
     }
 
     /// Stops, waits at most `grace` for running requests, then closes the remaining connections.
-    /// Returns their number.
+    /// Returns how many it had to close.
     pub fn drain(mut self, grace: Duration) -> usize {
         self.stop();
         let deadline = Instant::now() + grace;

@@ -23,7 +23,7 @@ use tokio_rustls::server::TlsStream;
 /// Connections that the kernel queues until they are accepted.
 const BACKLOG: i32 = 4096;
 
-/// The kernel closes the connection of a vanished client after a few unanswered probes.
+/// The kernel closes the connection of an unreachable client after a few unanswered probes.
 const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(30))
     .with_interval(Duration::from_secs(30));
@@ -31,7 +31,7 @@ const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
 /// Protocols that a listener accepts. With neither, it closes all connections.
 #[derive(Clone, Default)]
 pub struct Protocols {
-    /// Without encryption.
+    /// Plaintext, without TLS.
     pub plain: bool,
     /// TLS, with the acceptor for its handshakes.
     pub tls: Option<Arc<TlsAcceptor>>,
@@ -118,7 +118,7 @@ fn go_text(error: &io::Error) -> String {
     })
 }
 
-/// Binds the first address of the host that exists on this machine.
+/// Binds the first of the host's addresses that is available on this machine.
 fn bind_tcp(url: &Url, config: &Config) -> io::Result<Socket> {
     let mut addresses = addresses(url.host())?.into_iter();
     let bind = |ip| bind_address(SocketAddr::new(ip, url.port()), config);

@@ -15,7 +15,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// total, to transfer what it holds. Slow clients are closed only while the budget is exceeded.
 const LOOKS_MAX: u64 = 600;
 
-/// Transferred bytes of each connection at the last check, by thread and connection number.
+/// Bytes that each connection had transferred at the last check, by thread and connection number.
 type Seen = HashMap<(usize, u64), u64>;
 
 /// The watchdog thread, which runs until this value is dropped. It is separate from the RPC

@@ -41,17 +41,17 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// Time limit for sending the rest of the buffer after a connection has finished.
 const LAST_FLUSH_MAX: Duration = Duration::from_secs(5);
-/// Upper limit of the time until a thread's next timer. Most deadlines are later.
+/// The period of the timer in `keep_a_timer_near`. Most request deadlines are further away.
 const NEAR: Duration = Duration::from_secs(1);
 /// Size limit for the headers of a request, far above real ones. A client can occupy this much
 /// memory with unfinished headers.
 const HEADERS_MAX_BYTES: u32 = 64 << 10;
 /// Large enough to transfer a big value in few round trips.
 const STREAM_WINDOW_BYTES: u32 = 512 << 10;
-/// h2 also derives a second limit from this window: unread small frames may cost at most half of
-/// it, where each frame costs 256 bytes minus its payload. A stream window full of the smallest
-/// requests costs 36 times the stream window. Above the limit h2 closes the connection, so that a
-/// burst of watch requests would be treated as an attack.
+/// h2 derives a second limit from this window: it charges each unread small frame 256 bytes minus
+/// its payload, and closes the connection if the total exceeds half of the window. A stream window
+/// full of the smallest requests is charged 36 times its size. So with a smaller connection window,
+/// h2 would mistake a burst of watch requests for an attack.
 const CONNECTION_WINDOW_BYTES: u32 = 64 << 20;
 const _: () = assert!(CONNECTION_WINDOW_BYTES / 2 > STREAM_WINDOW_BYTES * 36);
 /// Streams that a client may reset at a time. The limit is high, because clients cancel many
@@ -72,7 +72,7 @@ pub struct Accepted {
     pub(super) place: ConnectionSlot,
 }
 
-/// An open connection, for code that may have to close it.
+/// A handle for inspecting and closing an open connection.
 pub struct OpenConnection {
     /// The memory that the server holds for the connection.
     pub account: ConnectionMemory,
@@ -85,7 +85,7 @@ pub struct OpenConnection {
 struct Connections {
     /// Includes connections that are still in the queue of the thread.
     count: AtomicUsize,
-    /// By number, in the order of their arrival.
+    /// Keyed by connection number, which is the order of arrival.
     open: Mutex<BTreeMap<u64, OpenConnection>>,
     budget: Arc<MemoryBudget>,
 }
@@ -278,7 +278,7 @@ fn builder(limits: Limits) -> Builder<TokioExecutor> {
         .http1()
         .timer(TokioTimer::new())
         .max_buf_size(HEADERS_MAX_BYTES as usize)
-        // As Go writes them: some scripts search for `Content-Type`.
+        // Capitalizes header names as Go does, because some scripts search for `Content-Type`.
         .title_case_headers(true);
     builder
         .http2()
@@ -328,8 +328,8 @@ async fn serve(
     }
     if !stops.is_cut() {
         let flushed = tokio::time::timeout(LAST_FLUSH_MAX, poll_fn(|cx| io.push(cx))).await;
-        // HTTP/2 clients don't need this: they have the whole response before the connection
-        // closes.
+        // HTTP/2 clients need no lingering close: they have the whole response before the
+        // connection closes.
         if matches!(flushed, Ok(Ok(()))) && is_http1.load(Ordering::Relaxed) {
             // Boxed, because most connections never use it.
             stops.this.run_until_cancelled(Box::pin(linger(&io))).await;

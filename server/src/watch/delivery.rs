@@ -4,9 +4,9 @@
 //! New events arrive through [`Delivery::publish`], old ones from the history through
 //! [`Delivery::catch_up`]. Each client request has its own method.
 //!
-//! `matched` is the revision up to which new events were matched: everything that a synced watcher
-//! must receive up to there is in its queue. A progress notification may promise this revision and
-//! no newer one, although the store may be ahead.
+//! `matched` is the last revision whose events were matched against the watchers: every synced
+//! watcher has all its events up to that revision in its queue. A progress notification may promise
+//! this revision and no newer one, although the store may be ahead.
 
 mod events;
 
@@ -36,7 +36,7 @@ pub struct Limits {
     /// If all queues together are larger than this, the limit for each queue is much lower, so that
     /// many slow streams don't add up.
     pub all_queues_bytes: usize,
-    /// That lower limit.
+    /// The limit for each queue while `all_queues_bytes` is exceeded.
     pub crowded_queue_bytes: usize,
     /// The size at which responses are split, for watches with `fragment`.
     pub fragment_bytes: usize,
@@ -70,7 +70,7 @@ pub struct CreateRequest {
     pub progress_notify: bool,
 }
 
-/// The numbers for the metrics.
+/// The values that the watch metrics report.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Open streams.
@@ -98,7 +98,7 @@ pub struct Delivery {
     awaiting_progress: Vec<SessionKey>,
     members: Vec<WatcherKey>,
     /// The auth revision at which the permissions of all watches were checked, and whether
-    /// authentication was on. This pair only grows.
+    /// authentication was enabled. Compared as a tuple, this pair never decreases.
     permitted_at: (u64, bool),
 }
 
@@ -118,7 +118,7 @@ impl Delivery {
         }
     }
 
-    /// The current numbers for the metrics.
+    /// The current values for the watch metrics.
     pub fn counts(&self) -> Counts {
         Counts {
             streams: self.sessions.len(),
@@ -148,7 +148,7 @@ impl Delivery {
     }
 
     /// Returns the next response of a stream and the number of its events, or the reason why the
-    /// server ended the stream. If there is neither, `waker` is called as soon as there is.
+    /// server ended the stream. If neither is available, `waker` is woken when that changes.
     pub fn poll(&mut self, key: SessionKey, waker: &Waker) -> Option<Result<(Response, u64), End>> {
         let session = &mut self.sessions[key as usize];
         if let Some(end) = session.ended() {
@@ -265,8 +265,8 @@ impl Delivery {
     }
 
     /// Cancels the watches that are no longer permitted, if users or roles have changed in `view`.
-    /// The check uses the newest state, because a watch may have been created with permissions from
-    /// there.
+    /// The check uses the newest state, because a watch may have been created under permissions
+    /// that are newer than `view`.
     pub fn check_permissions(&mut self, view: &ReadView, newest: impl FnOnce() -> Arc<ReadView>) {
         let state = |view: &ReadView| (view.auth().revision(), view.auth().is_enabled());
         if state(view) <= self.permitted_at {
@@ -370,8 +370,8 @@ impl Delivery {
         }
     }
 
-    /// Whether a watcher's queue contains all its events up to `matched`, and the watch has started
-    /// by then.
+    /// Whether a watcher's queue contains all its events up to `matched`, and the watch's start
+    /// revision is no later than `matched`.
     fn is_current(&self, key: WatcherKey) -> bool {
         let watch = &self.registry.get(key).watch;
         self.registry.is_synced(key)

@@ -50,7 +50,7 @@ pub struct Notice {
     pub canceled: bool,
     /// The compact revision, if a compaction has ended the watch.
     pub compact_revision: i64,
-    /// The reason, if the watch has ended for another one.
+    /// Why the watch has ended, unless a compaction ended it.
     pub cancel_reason: Cow<'static, str>,
 }
 
@@ -112,7 +112,7 @@ impl Response {
     }
 }
 
-/// Events that are delivered together, with their encodings so far.
+/// Events that are delivered together, with a cache of their encodings.
 pub struct EventBatch<'a> {
     view: &'a ReadView,
     events: Vec<&'a Event>,
@@ -139,7 +139,7 @@ impl<'a> EventBatch<'a> {
         }
     }
 
-    /// All events. Their position is the number by which hits refer to them.
+    /// All events. A hit is an index into this slice.
     pub fn events(&self) -> &[&'a Event] {
         &self.events
     }

@@ -5,8 +5,8 @@
 //! exists to make the types `Send`, and it is never held across an await.
 //!
 //! Watchers that are behind take turns. In each turn, the hub reads one batch from the history.
-//! Long reads run on the runtime's blocking pool. The last few revisions are read directly, so that
-//! a watcher can catch up even if new events arrive very fast.
+//! Long reads run on the runtime's blocking pool. The last few revisions are read on the hub's
+//! thread, so that a watcher can catch up even if new events arrive very fast.
 
 use super::{
     delivery::{Counts, Delivery, Limits},
@@ -24,14 +24,14 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-/// The maximum number of revisions in a turn. etcd puts as many into a response.
+/// The maximum number of revisions in a turn. etcd has the same limit per response.
 const TURN_REVISIONS_MAX: usize = 1000;
 
 /// The maximum number of bytes in a turn, so that a turn is short and a slow stream costs little.
 const TURN_BYTES_MAX: usize = 1 << 20;
 
-/// Up to this number of revisions, the history is read directly, because new revisions are still in
-/// memory.
+/// A watcher that is fewer revisions behind than this is served on the hub's thread, because recent
+/// revisions are still in memory.
 const IN_PLACE_REVISIONS_MAX: i64 = 64;
 
 /// If there is no leader for this many election timeouts, streams that require a leader end.
@@ -55,7 +55,7 @@ pub struct Hubs {
 }
 
 impl Hubs {
-    /// No hub is running yet.
+    /// Starts no hub yet: each one starts on first use.
     pub fn new(node: RaftNode, metrics: Metrics, options: HubOptions) -> Self {
         Self {
             node,
@@ -120,7 +120,7 @@ impl Hub {
         &self.node
     }
 
-    /// The metrics of its streams.
+    /// The metrics that this hub's streams update.
     pub fn metrics(&self) -> &Metrics {
         &self.metrics
     }
@@ -249,7 +249,7 @@ impl Hub {
         }
     }
 
-    /// When streams that require a leader end, if none is elected.
+    /// When to end the streams that require a leader, unless one is elected first.
     fn deadline(&self, leadership: &Receiver<Leadership>) -> Option<Instant> {
         let leaderless = leadership.borrow().leader.is_none();
         leaderless
@@ -264,7 +264,7 @@ async fn finished(turn: &mut Option<JoinHandle<HistoryRead>>) -> HistoryRead {
     }
 }
 
-/// Waits for a change of leadership, and forever after the node has stopped.
+/// Waits for a leadership change. Never returns once the node has stopped.
 async fn changed(leadership: &mut Receiver<Leadership>) {
     if leadership.changed().await.is_err() {
         pending().await

@@ -1,10 +1,10 @@
 //! An interval tree that finds all key ranges that contain a key.
 //!
 //! It is a treap, ordered by the start of the ranges. Each node stores the greatest end in its
-//! subtree, so a lookup skips subtrees that end before the key. Inserting and removing take O(log
-//! n), and a lookup O(log n) plus a little for each hit. The priorities are derived from a counter,
-//! so the same sequence of calls always creates the same tree. Hits are reported in the order of
-//! the ranges.
+//! subtree, so a lookup skips subtrees that end before the key. Insertion and removal take
+//! O(log n); a lookup takes O(log n) plus a small cost per hit. The priorities are derived from a
+//! counter, so the same sequence of calls always creates the same tree. Hits are reported in the
+//! order of the ranges.
 
 use bytes::Bytes;
 
@@ -27,7 +27,7 @@ impl End {
     }
 }
 
-/// Stands for a missing node.
+/// The null node index.
 const NIL: u32 = u32::MAX;
 
 struct Node {

@@ -1,5 +1,5 @@
-//! Permissions of watches. A watch is cancelled when its user loses the permission. etcd continues
-//! such a watch, so the user would see all changes for as long as the stream lives
+//! Permissions of watches. A watch is cancelled when its user loses the permission. etcd keeps such
+//! a watch running, so the user would see all changes for as long as the stream lives
 //! (docs/compat.md).
 
 use crate::{
@@ -13,8 +13,7 @@ use sternpost_storage::ReadView;
 pub struct Permission(Principal);
 
 impl Permission {
-    /// Checks the permission for a create request. An empty key stands for the smallest one, as in
-    /// etcd.
+    /// Checks the permission for a create request. An empty key means the smallest key, as in etcd.
     pub fn ask(
         actor: &Actor,
         view: &ReadView,

@@ -1,4 +1,4 @@
-//! The watchers of a hub, and how events find them. There are no clocks and channels here.
+//! The watchers of a hub, and the index that matches events to them. No clocks or channels.
 //!
 //! Watchers with the same key or range form a group, so an event is matched against distinct ranges
 //! instead of watchers. A watcher is in one of three states:
@@ -30,14 +30,14 @@ pub type GroupKey = u32;
 pub enum Selector {
     /// One key.
     Key(Bytes),
-    /// All keys from the first one up to the end, which is excluded.
+    /// A half-open range: from the start key up to, but not including, the end.
     Range(Bytes, End),
 }
 
 impl Selector {
-    /// Parses etcd's pair of fields. An empty key stands for the smallest one, and a range end of
-    /// one zero byte means that there is no end. Returns `None` for an empty range. The bytes are
-    /// copied, so that a watch doesn't keep the buffer of its request in memory.
+    /// Parses etcd's `key` and `range_end`. An empty key means the smallest key, and a range end of
+    /// `\0` means an unbounded range. Returns `None` for an empty range. The bytes are copied, so
+    /// that a watch doesn't keep the buffer of its request in memory.
     pub fn parse(key: &[u8], range_end: &[u8]) -> Option<Self> {
         let key = Bytes::copy_from_slice(if key.is_empty() { &[0] } else { key });
         match range_end {
@@ -116,7 +116,7 @@ struct GroupSlot {
     position: u32,
 }
 
-/// A group with matching events, and the numbers of these events in ascending order.
+/// A group with matching events, and the indexes of these events in ascending order.
 pub type Hits = (GroupKey, Vec<u32>);
 
 /// All watchers of one hub.
@@ -279,7 +279,7 @@ impl Registry {
         members.extend_from_slice(&self.synced.groups[group as usize].members);
     }
 
-    /// The group of a watcher, if that is catching up.
+    /// The group of a watcher that is catching up; `None` for other watchers.
     pub fn catching_up_group(&self, key: WatcherKey) -> Option<GroupKey> {
         match self.get(key).place {
             WatcherState::CatchingUp { seat, .. } => Some(seat.group),

@@ -33,7 +33,7 @@ pub struct Session {
     pub stalled: BTreeSet<WatcherKey>,
     /// Whether the stream ends when there is no leader.
     pub require_leader: bool,
-    /// The revision of a progress request that waits until the hub has matched it.
+    /// The revision that the hub must match before it answers a pending progress request.
     pub awaited_progress: Option<i64>,
     next_id: i64,
     queue: VecDeque<Queued>,
@@ -50,7 +50,7 @@ struct Queued {
     events: u64,
 }
 
-/// The amount of queued data, or a change of it.
+/// An amount of queued data: a total or a difference.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Load {
     /// Bytes of memory.
@@ -68,8 +68,8 @@ impl Session {
         }
     }
 
-    /// Chooses the ID of a new watch: the requested one, or the next free one for 0. Returns `None`
-    /// if the requested ID is in use.
+    /// Chooses the ID of a new watch: the requested one, or the next free one if `wanted` is 0.
+    /// Returns `None` if the requested ID is in use.
     pub fn choose_id(&mut self, wanted: i64) -> Option<i64> {
         if wanted != 0 {
             return (!self.watches.contains_key(&wanted)).then_some(wanted);
@@ -95,7 +95,7 @@ impl Session {
         }
     }
 
-    /// Queues a response with this number of events. Returns by how much the queue has grown.
+    /// Queues a response with this number of events. Returns how much the queue has grown.
     pub fn push(&mut self, response: Response, events: u64) -> Load {
         let bytes = response.event_bytes();
         let shared = self
@@ -116,7 +116,7 @@ impl Session {
         }
     }
 
-    /// Takes the oldest response from the queue. Returns by how much the queue has shrunk, too.
+    /// Takes the oldest response from the queue. Also returns how much the queue has shrunk.
     pub fn pop(&mut self) -> Option<(Response, Load)> {
         let Queued {
             response,
@@ -136,7 +136,7 @@ impl Session {
         ))
     }
 
-    /// Ends the stream and drops the queued responses.
+    /// Ends the stream. Queued responses are no longer sent.
     pub fn end(&mut self, end: End) {
         self.end.get_or_insert(end);
         self.wake();

@@ -29,7 +29,7 @@ use tonic::Code;
 
 use pb::{watch_create_request::FilterType, watch_request::RequestUnion};
 
-/// Responses that are sent before the next request is handled, while both are available.
+/// How many responses are sent per handled request while both are pending.
 const RESPONSES_PER_REQUEST: u32 = 16;
 
 /// Requests that are handled in one poll, so that other connections aren't delayed.
@@ -38,7 +38,7 @@ const REQUESTS_PER_POLL: u32 = 64;
 /// The approximate memory of a watch.
 const WATCH_BYTES: usize = 512;
 
-/// A response with the other header fields.
+/// A queued response, with the header fields that are needed to encode it.
 pub struct Framed {
     /// The header fields that don't depend on the watch.
     pub head: Head,
@@ -72,7 +72,8 @@ pub struct WatchStream<R> {
 }
 
 impl<R> WatchStream<R> {
-    /// Opens a stream. Watches that request it get a progress notification about once per interval.
+    /// Opens a stream. Watches with `progress_notify` are notified about once per
+    /// `progress_interval`.
     pub fn open(
         hub: Arc<Hub>,
         actor: Actor,

@@ -1,8 +1,7 @@
-//! Clears the NOSPACE alarm automatically when the store is well below its quota again. A flag
-//! enables this.
+//! Clears the NOSPACE alarm automatically when the store is well below its quota again.
+//! `--sternpost-disarm-nospace` enables this.
 //!
-//! With it, operators that compact and defragment on a schedule don't have to disarm alarms as
-//! well.
+//! Operators who compact and defragment on a schedule then don't have to disarm the alarm too.
 
 use super::quota::Quota;
 use crate::actor::Actor;
@@ -57,7 +56,7 @@ impl Quota {
     }
 
     /// The members whose alarm can be cleared: this member, if its store is far enough below the
-    /// limit, and on the leader also removed members, which can't clear their alarms themselves.
+    /// limit. The leader also returns removed members, which can't clear their own alarms.
     fn clearable_alarms(&self) -> Vec<u64> {
         let member = &self.proposer.member;
         let view = member.node.reads().view();

@@ -118,7 +118,7 @@ impl Plan {
 }
 
 /// Keeps the history of one retention period. The current revision is sampled regularly, and the
-/// sample that is one period old is compacted.
+/// store is compacted at the sample that is one period old.
 struct Periodic {
     sample_every: Duration,
     compact_every: Duration,

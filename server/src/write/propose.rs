@@ -18,11 +18,11 @@ use tokio::{
     time::{Instant, timeout, timeout_at},
 };
 
-/// The version of the rules by which commands of this server version are applied.
+/// The version of the apply semantics for the commands that this server proposes.
 const FEATURE_LEVEL: u32 = 1;
 
-/// The maximum number of concurrent writes whose responses may contain values. With values of the
-/// maximum size, and a copy of each on the way to the client, they need half a gibibyte of memory.
+/// The maximum number of concurrent writes whose responses may contain values. With maximum-size
+/// values, each copied once on its way to the client, these writes need half a gibibyte of memory.
 const TURNS: usize = 128;
 
 /// The result of a command.
@@ -39,9 +39,9 @@ pub struct Outcome {
 }
 
 /// Generates request IDs that are unique across members and restarts. As in etcd, the first 16 bits
-/// are from the member ID. etcd continues with the start time, but here the counter starts at a
-/// random number. If the clock were set back, a start time could repeat old IDs, and a command from
-/// before the restart could be taken for a new one.
+/// are from the member ID. etcd fills the next bits with its start time; this counter starts at a
+/// random number instead. If the clock were set back, a start time could repeat old IDs, and a
+/// command from before the restart could be mistaken for a new one.
 struct RequestIds(AtomicU64);
 
 impl RequestIds {
@@ -58,7 +58,7 @@ impl RequestIds {
 }
 
 /// The size that etcd's log entry would have for this command. etcd's size limit applies to the
-/// entry, and clients should find the same limit here.
+/// entry, and clients should hit the same limit here.
 fn size_in_etcd(id: u64, verb: &Verb) -> usize {
     let body = match verb {
         Verb::Put(request) => request.encoded_len(),
@@ -85,9 +85,9 @@ fn size_in_etcd(id: u64, verb: &Verb) -> usize {
 /// A command with the request kind for its metrics.
 pub type Counted<C> = (RequestKind, C);
 
-/// Records the metrics of a proposal. It counts as pending until this is dropped, and then as
-/// failed unless `applied` is set. So a proposal also counts as failed if the client disconnects
-/// and the future is dropped.
+/// Records the metrics of a proposal. The proposal counts as pending until this guard is dropped,
+/// and then as failed unless `applied` is set. So a proposal also counts as failed if the client
+/// disconnects and the future is dropped.
 struct Pending<'a> {
     member: &'a Member,
     kind: RequestKind,
@@ -169,8 +169,8 @@ impl Proposer {
     }
 
     /// Proposes a command immediately. The returned future waits until the command is applied on
-    /// this member, at most for the request timeout. The future is small, because thousands of them
-    /// wait at the same time: it doesn't contain the command.
+    /// this member, at most for the request timeout. Thousands of these futures wait at the same
+    /// time, so they are kept small: they don't contain the command.
     pub fn propose<'a>(
         &'a self,
         actor: &Actor,

@@ -2,7 +2,7 @@
 //!
 //! The state machine stores the alarms but doesn't check sizes, because the size of the store
 //! differs between members. So each member checks the quota here: before a proposal, and again
-//! after it was applied. The second check can only replace the response by an error.
+//! after it was applied. The second check can only replace the response with an error.
 
 use super::propose::Proposer;
 use crate::{actor::Actor, error::ApiError};
@@ -44,7 +44,7 @@ struct Limit(Option<u64>);
 
 impl Limit {
     /// Whether a request of this size would exceed the limit. `known` is the last known size of the
-    /// store. The exact size is only measured if `known` exceeds the limit.
+    /// store. The exact size is measured only if `known + cost` reaches the limit.
     fn is_exceeded(&self, cost: u64, known: u64, measure: impl Fn() -> u64) -> bool {
         let Some(limit) = self.0 else {
             return false;
@@ -100,7 +100,7 @@ impl Quota {
     fn exceeds(&self, cost: u64) -> bool {
         let reads = self.proposer.member.node.reads();
         // While the alarm is active, the state machine rejects such requests anyway. Skip the
-        // measurement, in case there are many of them.
+        // measurement, which would otherwise run for every one of them.
         let measure = || {
             if self.has_raised_no_space() {
                 u64::MAX
@@ -143,7 +143,7 @@ impl Quota {
     }
 }
 
-/// Clears a flag when it is dropped, so also when the request that set the flag is cancelled.
+/// Clears a flag on drop, even if the request that set the flag is cancelled.
 struct ClearOnDrop<'a>(&'a AtomicBool);
 
 impl Drop for ClearOnDrop<'_> {

@@ -4,8 +4,8 @@
 use parking_lot::Mutex;
 use std::{collections::HashMap, mem, sync::Arc};
 
-/// Size of a generation. When the new one is full, it replaces the old one, whose tokens were not
-/// used in the meantime.
+/// Tokens per generation. When the new generation is full, it replaces the old one, which evicts
+/// the tokens that weren't used in the meantime.
 const TOKENS_MAX: usize = 2 << 10;
 /// Longer tokens are not cached.
 const TOKEN_BYTES_MAX: usize = 2 << 10;

@@ -55,7 +55,6 @@ impl Method {
     }
 }
 
-/// A key that can sign.
 enum Signer {
     Secret(hmac::Key),
     Rsa(rsa::KeyPair, &'static signature::RsaSignatureEncoding),
@@ -166,7 +165,7 @@ impl Signer {
 
     fn public(&self, method: Method) -> Result<ParsedPublicKey, String> {
         let key = match self {
-            // An HMAC secret has no public key. The caller handles it earlier.
+            // An HMAC secret has no public key. The caller has already handled that case.
             Self::Secret(_) => None,
             Self::Rsa(key, _) => parsed(method, key.public_key().as_ref()),
             Self::Ecdsa(key) => parsed(method, key.public_key().as_ref()),
@@ -201,8 +200,8 @@ fn parsed(method: Method, key: &[u8]) -> Option<ParsedPublicKey> {
     key.ok()
 }
 
-/// The blocks of a PEM file. Their labels are ignored: as in Go, any block that can be parsed as
-/// the key counts.
+/// The blocks of a PEM file. Their labels are ignored: as in Go, any block that parses as the key
+/// is accepted.
 fn blocks(file: &[u8]) -> impl Iterator<Item = Vec<u8>> + '_ {
     let blocks = Pem::iter_from_buffer(file);
     blocks.map_while(Result::ok).map(|block| block.contents)

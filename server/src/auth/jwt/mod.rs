@@ -22,7 +22,7 @@ use std::{
 };
 use sternpost_config::JwtOptions;
 
-/// URL-safe base64 without padding. Like Go, it ignores the unused last bits.
+/// URL-safe base64 without padding. Like Go, it ignores unused trailing bits.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &alphabet::URL_SAFE,
     GeneralPurposeConfig::new()
@@ -109,8 +109,8 @@ impl Jwt {
         Ok(token)
     }
 
-    /// The claims of a token, if its signature is valid and the current time is within its
-    /// validity.
+    /// The claims of a token, if its signature is valid and the current time is within its validity
+    /// period.
     pub fn check(&self, token: &str) -> Option<Claims> {
         let seen = self.keys.is_slow().then(|| self.seen.get(token)).flatten();
         let claims = match seen {

@@ -40,12 +40,12 @@ use tokio_util::io::InspectReader;
 
 /// The protocol version of RFC 6455.
 const VERSION: HeaderValue = HeaderValue::from_static("13");
-/// Browsers can't set headers for a WebSocket, so the token is sent as the subprotocol after this
-/// one.
+/// Browsers can't set headers for a WebSocket, so they send the token in the subprotocol list,
+/// right after this entry.
 const BEARER: &str = "Bearer";
 /// Size of the buffers of each WebSocket. Most of them carry short events.
 const BUFFER_BYTES: usize = 8 << 10;
-/// Header of a client's ping or pong, with its mask.
+/// Header size of a client's ping or pong frame, including the mask.
 const CONTROL_HEADER_BYTES: usize = 6;
 
 /// Whether a request asks for an upgrade to WebSocket.
@@ -231,7 +231,8 @@ where
         let request = match message? {
             Message::Text(text) => text.into(),
             Message::Binary(bytes) => bytes,
-            // The next call of `next` answers a ping, or a close frame before it returns `None`.
+            // The following `next()` call sends the pong. After a close frame, it sends the close
+            // reply and returns `None`.
             Message::Ping(payload) | Message::Pong(payload) => {
                 unfinished.subtract(CONTROL_HEADER_BYTES + payload.len());
                 continue;
@@ -246,8 +247,8 @@ where
     Ok(())
 }
 
-/// The memory of the client's current message. The WebSocket buffers a message until it is complete,
-/// so the bytes are counted where they are read from the socket.
+/// The memory held by the message being received. The WebSocket library buffers a message until it
+/// is complete, so the bytes are counted where they are read from the socket.
 struct MessageMemory(Mutex<MemoryReservation>);
 
 impl MessageMemory {

@@ -26,8 +26,8 @@ impl Delivery {
         self.advance_to(published.view.revision());
     }
 
-    /// Continues with the events after `revision`, because the feed was just opened or this hub has
-    /// missed a part of it. Synced watchers that lack events have to catch up.
+    /// Skips ahead to `revision`, because the feed was just opened or this hub has missed part of
+    /// it. Synced watchers that missed events have to catch up.
     pub fn skip_to(&mut self, revision: i64) {
         let missed_from = self.matched + 1;
         for key in self.registry.all_synced() {
