@@ -1,13 +1,13 @@
 //! Everything that happens to a data directory before a member runs on it.
 //!
-//! - [`bootstrap`] opens the directory and decides how the member starts: it restarts, founds a
-//!   cluster, joins one, or continues from data of etcd.
+//! - [`bootstrap`] opens the directory and decides how the member starts: it restarts, bootstraps a
+//!   cluster, joins one, or takes over etcd's data.
 //! - [`takeover`] builds our store and log from the files of a stopped etcd member.
 //! - [`migrate`] copies a running etcd cluster and follows its changes.
 //! - [`snapshot`] reads and writes snapshots in etcd's file format.
 //!
-//! A directory is always complete or absent: new data is built next to its place, and one rename
-//! installs it.
+//! A directory is always complete or absent: new data is built next to its final path, and one
+//! rename installs it.
 
 pub mod bootstrap;
 pub mod migrate;

@@ -1,16 +1,16 @@
 //! File descriptor limits: which connections are rejected first when descriptors run short.
 //!
 //! The limit (`ulimit -n`) is divided into reserves for files, for peer connections and for health
-//! probes. Clients get the rest. When it is used up, new clients wait, but members still replicate
-//! and probes are still answered.
+//! probes. Clients get the rest. When the clients' share is used up, new clients wait, but members
+//! still replicate and probes are still answered.
 //!
 //! Descriptors must never run out for files: if RocksDB can't open one, it assumes a broken disk
 //! and rejects all further writes. So connections never get the last descriptors, and this module
-//! replaces libc's `open` by a version that retries while none is free.
+//! replaces libc's `open` with a version that retries while no descriptor is free.
 //!
 //! The reserve alone is not enough, whatever its size. An operator can lower the limit below the
 //! number of open descriptors (`prlimit`), and other processes can use up the system's file table.
-//! Without retries, the next flush would then end the process, although the server frees
+//! Without retries, the next flush would then make the process exit, even though the server frees
 //! descriptors within a second by closing client connections.
 
 use rlimit::Resource;
@@ -23,19 +23,21 @@ use std::{
     time::Duration,
 };
 
-/// With a lower limit no descriptors would be left for clients. etcd refuses to start, too.
+/// With a lower limit no descriptors would be left for clients. etcd also refuses to start with
+/// such a limit.
 const LIMIT_MIN: u64 = 150;
 /// Reserved for log segments, for the tables of a flush or compaction, for snapshots in transfer,
 /// and for outgoing connections.
 const FILES_KEPT: u64 = 32;
-/// Reserved for incoming connections of other members.
+/// Reserved for incoming connections from other members.
 const PEERS_KEPT: usize = 24;
 /// Reserved for health probes and scrapes on the metrics URLs.
 const PROBES_KEPT: usize = 8;
 /// If fewer descriptors are free, client connections are closed.
 const FREE_MIN: u64 = 8;
-/// Descriptors that must be free below those. One is not enough: a thread that waits in `accept`
-/// occupies the lowest free descriptor, although no connection has arrived.
+/// The number of descriptors that must be free in addition to `FREE_MIN`. One is not enough: a
+/// thread that waits in `accept` occupies the lowest free descriptor, although no connection has
+/// arrived.
 const SPARES: usize = 4;
 /// Tables that RocksDB keeps open: `1 / TABLES_SHARE` of the limit, between `TABLES_MIN` and
 /// `TABLES_MAX`.
@@ -43,7 +45,7 @@ const TABLES_SHARE: u64 = 8;
 const TABLES_MAX: u64 = 1000;
 const TABLES_MIN: u64 = 20;
 
-/// Every RPC thread needs a few descriptors, so there is at most one thread for this many
+/// Every RPC thread needs a few descriptors, so at most one thread is started per `THREADS_SHARE`
 /// descriptors.
 const THREADS_SHARE: u64 = 16;
 
@@ -102,7 +104,7 @@ impl ConnectionSlot {
 }
 
 impl ConnectionSlots {
-    /// All slots of this class are free.
+    /// Creates the slots for a class of connections, all of them free.
     pub fn of(share: ListenerClass) -> Self {
         Self {
             share,
@@ -115,9 +117,9 @@ impl ConnectionSlots {
         self.share
     }
 
-    /// Takes a slot for a connection, unless too few descriptors are left. `descriptor` must be the
-    /// lowest that was free: the system assigns numbers in ascending order, so the number shows how
-    /// many are in use.
+    /// Takes a slot for a connection, unless too few descriptors are left. `descriptor` must be
+    /// newly allocated: the kernel always assigns the lowest free number, so its number shows how
+    /// many descriptors are in use.
     pub fn take(&self, descriptor: &impl AsRawFd) -> Option<ConnectionSlot> {
         self.take_below(descriptor.as_raw_fd(), limit())
     }
@@ -138,7 +140,7 @@ impl ConnectionSlots {
 }
 
 /// Whether descriptors are free for files, probes and members. Otherwise client connections must be
-/// closed. Finds out by duplicating `any` descriptor for a moment.
+/// closed. The check briefly duplicates `any`, which can be any open descriptor.
 pub fn has_reserve(any: &impl AsFd) -> bool {
     let spares = (0..SPARES).map(|_| any.as_fd().try_clone_to_owned());
     let spares: io::Result<Vec<_>> = spares.collect();
@@ -193,7 +195,7 @@ pub fn are_exhausted(error: &io::Error) -> bool {
 /// RocksDB has no other hook for that.
 ///
 /// # Safety
-/// As for libc's `open`: `path` must end with a zero byte.
+/// As for libc's `open`: `path` must be NUL-terminated.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn open(path: *const c_char, flags: c_int, mode: libc::mode_t) -> c_int {
     // SAFETY: the caller upholds the requirements of `openat`.

@@ -1,7 +1,7 @@
-//! The connection between the process and the operating system: logging, messages to the service
-//! manager, priorities of threads, file descriptor limits, and progress reports.
+//! The process's interface to the operating system: logging, messages to the service manager,
+//! thread priorities, file descriptor limits, and progress reports.
 //!
-//! The server and all offline commands use this crate. It holds no state of a member.
+//! The server and all offline commands use this crate. It holds no member state.
 
 pub mod descriptors;
 pub mod logging;

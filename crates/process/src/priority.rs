@@ -4,8 +4,8 @@
 use std::process;
 
 /// Time slice of a background thread: how long it may run before a thread that was woken meanwhile
-/// preempts it. A put crosses five threads, and would otherwise wait for some milliseconds at each.
-/// Linux honours this value from 6.12 on.
+/// preempts it. A put passes through five threads, and with the default time slice it would wait
+/// several milliseconds at each. Linux honours this value from 6.12 on.
 const SLICE_NANOS: u64 = 100_000;
 
 /// The lowest priority on Linux.
@@ -14,18 +14,18 @@ const NICE_MAX: i32 = 19;
 /// Kinds of background work. Each value is added to the nice value of the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Background {
-    /// Long ranges, hashes, TLS handshakes, flushes and compactions: they get a third of the CPU
-    /// time of a thread that serves a put.
+    /// Large range reads, hashes, TLS handshakes, flushes and compactions: they get a third of the
+    /// CPU time of a thread that serves a put.
     Long = 5,
-    /// Password hashing: a tenth of that CPU time.
+    /// Password hashing, which gets a tenth of the CPU time of a thread that serves a put.
     Passwords = 10,
 }
 
 impl Background {
     /// Lowers the priority of the calling thread.
     pub fn apply_to_this_thread(self) {
-        // SAFETY: the call takes and returns numbers. The process ID names the main thread, whose
-        // nice value the operator sets.
+        // SAFETY: the call only takes and returns integers. The process ID identifies the main
+        // thread, whose nice value the operator sets.
         let own = unsafe { libc::getpriority(libc::PRIO_PROCESS, process::id()) };
         // SAFETY: `sched_attr` consists of integers, for which all zeros are valid.
         let mut wanted: libc::sched_attr = unsafe { std::mem::zeroed() };

@@ -1,4 +1,4 @@
-//! Progress reports for long operations on a known number of bytes, at a limited rate.
+//! Rate-limited progress reports for long operations on a known number of bytes.
 
 use std::time::{Duration, Instant};
 
@@ -28,7 +28,7 @@ impl<T: Fn(u64, u64)> Progress<T> {
         self.reach(self.done + bytes);
     }
 
-    /// Like [`Self::add`], with the number of all bytes that are processed so far.
+    /// Like [`Self::add`], but takes the total number of bytes processed so far.
     pub fn reach(&mut self, done: u64) {
         self.done = done;
         if self.told.elapsed() >= self.every {

@@ -12,7 +12,7 @@ use std::{
 const NAME_MAX: usize = 1025;
 
 /// Checks whether the certificate with these names may be used from the address `caller`. The error
-/// gives the reason. A certificate without names may be used from any address.
+/// explains why not. A certificate without names may be used from any address.
 pub async fn check(names: &Names, caller: IpAddr) -> Result<(), String> {
     let caller = caller.to_canonical();
     let (addresses, hosts) = (&names.addresses, &names.hosts);

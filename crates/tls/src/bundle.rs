@@ -1,6 +1,7 @@
 //! Trusted CA certificates, from `--trusted-ca-file` or from the operating system.
 //!
-//! Whether such a certificate may sign others, and until when, is checked for each chain (`x509`).
+//! Whether such a certificate may sign others, and whether it has expired, is checked for each
+//! chain (`x509`).
 
 use super::{identity::certificates, source::Source, x509::Certificate};
 use rustls::{

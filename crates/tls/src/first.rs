@@ -1,5 +1,5 @@
-//! Buffers the first TLS records of a client until an invalid server name in them is masked, see
-//! `hello`.
+//! Buffers a client's first TLS records, so that an invalid server name in them can be masked
+//! before rustls reads them (see `hello`).
 
 use super::hello::{HANDSHAKE, RECORD_HEADER_BYTES, mask};
 use std::{
@@ -13,7 +13,8 @@ use tokio::io::{AsyncRead, ReadBuf};
 const RECORD_MAX_BYTES: usize = 1 << 14;
 /// Read size: nearly every `ClientHello` is shorter.
 const READ_BYTES: usize = 2048;
-/// Type of a record without a message, which a client may send before its second `ClientHello`.
+/// The `ChangeCipherSpec` record type. It carries no handshake message, and a client may send it
+/// before its second `ClientHello`.
 const CHANGE_CIPHER_SPEC: u8 = 20;
 
 /// A filter between a socket and rustls, used until no further `ClientHello` can arrive.
@@ -37,7 +38,7 @@ impl ClientHelloFilter {
         self.is_over && self.held.is_empty()
     }
 
-    /// Reads the inspected bytes.
+    /// Reads from the socket, and passes on only bytes that have been inspected.
     pub fn poll_read<S: AsyncRead + Unpin>(
         &mut self,
         socket: &mut S,
@@ -67,7 +68,7 @@ impl ClientHelloFilter {
         self.ready = self.held.len();
     }
 
-    /// Masks complete records, until no further `ClientHello` can arrive.
+    /// Masks the server name in each complete record, until no further `ClientHello` can arrive.
     fn look(&mut self) {
         while !self.is_over {
             let record = &mut self.held[self.ready..];

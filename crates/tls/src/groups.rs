@@ -7,9 +7,9 @@ use rustls::{
     ffdhe_groups::FfdheGroup,
 };
 
-/// Groups for which nearly every client sends a key share in its first message. If the others were
-/// enabled for these clients, rustls would prefer P-384 to most of these groups, which takes three
-/// times as much CPU time and another round trip.
+/// Groups for which nearly every client sends a key share in its first message. If the other groups
+/// were enabled for these clients, rustls would prefer P-384 to most of the usual ones. P-384 takes
+/// three times as much CPU time and an extra round trip.
 pub const USUAL: [&dyn SupportedKxGroup; 3] = [
     kx_group::X25519MLKEM768,
     kx_group::X25519,
@@ -29,7 +29,7 @@ pub fn has_usual(offered: &[NamedGroup]) -> bool {
     USUAL.iter().any(|group| offered.contains(&group.name()))
 }
 
-/// P-521, the only group of Go that rustls lacks.
+/// P-521, the only group that Go supports and rustls lacks.
 #[derive(Debug)]
 struct P521;
 

@@ -1,13 +1,14 @@
 //! Accepts server names that Go accepts and rustls rejects: `host:2379`, `[::1]`, `a..b`.
 //!
-//! A client sends the name of the server in the first message, the `ClientHello`, unencrypted. etcd
+//! A client sends the server name (SNI) unencrypted in its first message, the `ClientHello`. etcd
 //! has only one certificate and ignores the name, but rustls aborts the handshake if the name isn't
-//! a valid host name, and has no setting for it. So this module changes the type of the extension
-//! with such a name ([`mask`]) before rustls sees it, and rustls skips the unknown extension.
+//! a valid host name, and this check can't be turned off. So this module changes the type of the
+//! extension that carries such a name ([`mask`]) before rustls sees it, and rustls skips the
+//! unknown extension.
 //!
 //! Both ends sign and hash the messages as they were sent. So wherever rustls signs or hashes,
-//! [`original`] restores the type. A mistake in this code can only make a handshake fail, but not
-//! accept a client without permission.
+//! [`original`] restores the type. A mistake in this code can make a handshake fail, but can't
+//! admit an unauthorized client.
 
 use rustls::pki_types::ServerName;
 use std::{borrow::Cow, ops::Range};
@@ -27,7 +28,7 @@ const MESSAGE_HEADER_BYTES: usize = 4;
 const HELLO_START_BYTES: usize = 34;
 
 /// Masks the server name if the record is one complete `ClientHello` with a name that only rustls
-/// rejects. Returns whether it did.
+/// rejects. Returns whether the name was masked.
 pub fn mask(record: &mut [u8]) -> bool {
     let found = record
         .get(RECORD_HEADER_BYTES..)

@@ -21,7 +21,8 @@ pub fn identity(sources: &[Source], files: &[Vec<u8>]) -> Result<CertifiedKey, S
              ECDSA on P-256, P-384 or P-521, or Ed25519",
         )
     })?;
-    // rustls's own comparison doesn't support certificates of version 1.
+    // rustls's own check that the key matches the certificate doesn't support X.509 v1
+    // certificates.
     let (_, own) = X509Certificate::from_der(&chain[0])
         .map_err(|_| sources[0].wrong("holds a malformed certificate"))?;
     if key
@@ -36,7 +37,7 @@ pub fn identity(sources: &[Source], files: &[Vec<u8>]) -> Result<CertifiedKey, S
     Ok(CertifiedKey::new(chain, key))
 }
 
-/// All certificates of a file. A file without one is an error.
+/// All certificates in a file. A file without any is an error.
 pub fn certificates(source: &Source, file: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(file).collect();
     match found {
@@ -48,7 +49,8 @@ pub fn certificates(source: &Source, file: &[u8]) -> Result<Vec<CertificateDer<'
     }
 }
 
-/// Describes an invalid PEM file. The parser's own message may contain a whole private key.
+/// Describes an invalid PEM file. The parser's own message isn't used, because it may contain a
+/// whole private key.
 fn damage(error: &pem::Error) -> &'static str {
     match error {
         pem::Error::IllegalSectionStart { .. } => {

@@ -27,8 +27,8 @@ use tokio_rustls::{LazyConfigAcceptor, server::TlsStream};
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 /// Time limit for a rejected client to read the TLS alert.
 const FAREWELL_MAX: Duration = Duration::from_secs(1);
-/// Minimum interval between two warnings about rejected connections. Each warning has the number of
-/// rejections since the last one.
+/// Minimum interval between two warnings about rejected connections. Each warning includes the
+/// number of rejections since the previous warning.
 const TOLD_EVERY: Duration = Duration::from_secs(1);
 
 /// Accepts TLS connections for one kind of listener.
@@ -129,8 +129,8 @@ impl TlsAcceptor {
                 return Err(error);
             }
         };
-        // The client sends the last message of a handshake, and the server doesn't answer it.
-        // Without an immediate TCP acknowledgement, many clients' kernels delay the first request.
+        // The client sends the last message of a handshake, and the server sends no reply. Without
+        // an immediate TCP acknowledgement, many clients' kernels delay the first request.
         stream.get_ref().0.acknowledge();
         let shown = stream.get_ref().1.peer_certificates();
         let Some(shown) = shown.and_then(<[_]>::first) else {

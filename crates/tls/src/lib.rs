@@ -1,20 +1,20 @@
 //! TLS for clients, for metrics URLs, and between members.
 //!
 //! [`Tls`] is the entry point: it reads the flags and files, and provides an acceptor for each kind
-//! of listener and a connector for outgoing connections. rustls does the protocol. This module adds
-//! etcd's behaviour: changed certificate files apply to the next handshake without a restart, and
-//! certificates are verified by the rules of Go's `crypto/x509`, some of which differ from
+//! of listener and a dialer for outgoing connections. rustls implements the protocol. This crate
+//! adds etcd's behaviour: changed certificate files apply to the next handshake without a restart,
+//! and certificates are verified by the rules of Go's `crypto/x509`, some of which differ from
 //! rustls's.
 //!
 //! - Configuration: `settings` and `suites` read the flags; `self_signed` generates the certificate
 //!   for `--auto-tls`.
 //! - Files: `source`, `identity`, `bundle` and `revoked` parse them. `reloadable` reloads a changed
 //!   file, `state` builds the rustls configuration from all of them, and `reloader` provides the
-//!   newest one.
+//!   current configuration.
 //! - Verification: `rules` decides whether to accept a certificate, `x509` verifies its chain,
 //!   `names` and `address` compare its names.
-//! - Handshakes: `incoming` and `outgoing`, on the threads in `thread`; `movable` moves the socket
-//!   from there to the thread that uses it. `reach` connects sockets.
+//! - Handshakes: `incoming` and `outgoing`, on the threads in `thread`; `movable` then moves the
+//!   socket to the thread that uses it. `reach` opens TCP connections.
 //! - Server names that rustls rejects and etcd accepts: `first`, `hello` and `unmask`.
 
 mod address;

@@ -61,7 +61,7 @@ impl<S: Socket> MovableSocket<S> {
         }
     }
 
-    /// The socket of a client, on the current runtime.
+    /// A socket accepted from a client, on the current runtime.
     pub fn of_client(socket: S) -> Self {
         Self {
             socket: Some(socket),

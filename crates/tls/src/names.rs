@@ -5,7 +5,7 @@ use super::x509::{Certificate, address_of};
 use rustls::pki_types::CertificateDer;
 use std::net::IpAddr;
 
-/// The names of a certificate's owner.
+/// The names of a certificate's subject.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Names {
     /// The last common name of the subject; empty if there is none.
@@ -44,8 +44,8 @@ impl Names {
     }
 }
 
-/// Compares a DNS name with a host. A wildcard matches exactly one label, the first. If either
-/// isn't a valid host name, both must be equal except for case.
+/// Compares a DNS name with a host. A wildcard matches only the leftmost label. If either name
+/// isn't a valid host name, the two are compared literally, ignoring case.
 fn fits(name: &str, host: &str) -> bool {
     let whole = host.strip_suffix('.').unwrap_or(host);
     if !(is_host(whole, false) && is_host(name, true)) {

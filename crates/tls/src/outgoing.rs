@@ -1,4 +1,4 @@
-//! Outgoing TLS connections: to other members, and to servers that this process uses as a client.
+//! Outgoing TLS connections: to other members, and to servers of which this process is a client.
 
 use super::{
     movable::{MovableSocket, Socket},
@@ -20,7 +20,7 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 /// A TLS connection to a member.
 pub type TlsConnection = TlsStream<MovableSocket<TcpStream>>;
 
-/// TLS options of a client, with the flags of etcdctl.
+/// A client's TLS options, which correspond to etcdctl's flags.
 #[derive(Clone, Debug, Default)]
 pub struct ClientFiles {
     /// `--cacert`: trusted CA certificates; `None` for those of the operating system.
@@ -33,7 +33,7 @@ pub struct ClientFiles {
 
 /// Opens TLS connections.
 pub struct TlsDialer {
-    /// Whether to offer no application protocol, so that the server speaks HTTP/1.
+    /// Whether to skip ALPN, so that the server speaks HTTP/1.
     is_http1: bool,
     reloader: Arc<TlsReloader>,
     /// The name that server certificates must have, if it differs from the host in the URL.
@@ -74,14 +74,14 @@ impl TlsDialer {
         Self { from, ..self }
     }
 
-    /// A connector for the discovery service, from the flags.
+    /// A dialer for the discovery service, from the flags.
     pub fn to_discovery(config: &Config) -> Result<Self, String> {
         let settings = Settings::of_discovery(config)?;
         let reloader = TlsReloader::open(settings, Suites::new(config)?)?;
         Ok(Self::new(Arc::new(reloader)))
     }
 
-    /// A connector for a client with these options. Invalid files are an error.
+    /// A dialer for a client with these options. Invalid files are an error.
     pub fn of_client(files: ClientFiles) -> Result<Self, String> {
         let source = |flag: &str, path| Source {
             flag: flag.to_owned(),

@@ -1,4 +1,4 @@
-//! The TLS setup of the process, created once at the start from the flags.
+//! The TLS setup of the process, created once from the flags at startup.
 
 use super::{
     incoming::TlsAcceptor, outgoing::TlsDialer, reloader::TlsReloader, settings::Settings,
@@ -8,7 +8,7 @@ use prometheus::IntGauge;
 use std::{path::Path, sync::Arc};
 use sternpost_config::{Config, Url};
 
-/// TLS acceptors and connectors of the process.
+/// The process's TLS acceptors and its dialer.
 pub struct Tls {
     /// For client URLs; `None` if no client URL uses TLS.
     pub clients: Option<Arc<TlsAcceptor>>,
@@ -18,7 +18,7 @@ pub struct Tls {
     pub members: Option<Arc<TlsAcceptor>>,
     /// For connections to other members.
     pub outgoing: Arc<TlsDialer>,
-    /// Metrics with the expiry of the certificates.
+    /// Gauges for the certificates' expiry times.
     pub expiries: Vec<IntGauge>,
 }
 
@@ -48,7 +48,8 @@ impl Tls {
             clients: clients
                 .clone()
                 .map(|reloader| Arc::new(TlsAcceptor::of_clients(reloader, false))),
-            // As in etcd, the addresses of callers are checked on metrics URLs, as for members.
+            // As in etcd, metrics URLs check the caller's address against its certificate, just as
+            // peer URLs do.
             metrics: clients.map(|reloader| Arc::new(TlsAcceptor::of_clients(reloader, true))),
             members: url.map(|_| incoming()),
             outgoing: Arc::new(outgoing(config, members)),
@@ -56,11 +57,11 @@ impl Tls {
     }
 }
 
-/// The connector for other members.
+/// The dialer for connections to other members.
 ///
 /// With DNS discovery and the operating system's CA certificates, an attacker who can change SRV
-/// records could redirect members to hosts with valid certificates of their own. So, as in etcd,
-/// every member's certificate must then be valid for the discovery domain.
+/// records could redirect members to hosts for which the attacker holds valid certificates. So, as
+/// in etcd, every member's certificate must then be valid for the discovery domain.
 fn outgoing(config: &Config, members: Arc<TlsReloader>) -> TlsDialer {
     let outgoing = TlsDialer::new(members).bound_to(config.member_address());
     let domain = &config.discovery_srv;
@@ -74,8 +75,8 @@ fn encrypted(urls: &[Url]) -> Option<&Url> {
     urls.iter().find(|url| url.scheme.is_tls())
 }
 
-/// Opens the TLS files for clients, if a client or metrics URL uses TLS. Otherwise the files may be
-/// invalid.
+/// Opens the TLS files for clients, if a client or metrics URL uses TLS. Otherwise the files aren't
+/// read, so invalid ones cause no error.
 fn open_clients(config: &Config, suites: Suites) -> Result<Option<Arc<TlsReloader>>, String> {
     say_ignored(config);
     let urls = [&config.listen_client_urls, &config.listen_client_http_urls];

@@ -1,7 +1,7 @@
 //! Values that are parsed from files, and parsed again when the files change.
 //!
-//! Files are checked when their value is needed, and not watched. This works on every file system
-//! and through symbolic links, and costs nothing while there are no connections.
+//! Files aren't watched; they are checked whenever their value is needed. This works on every file
+//! system and through symbolic links, and costs nothing while there are no connections.
 
 use super::source::Source;
 use aws_lc_rs::digest::{Context, SHA256};
@@ -11,8 +11,8 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-/// A file that was modified less than this before it was read is read again at the next check,
-/// because another change could leave its timestamp unchanged.
+/// If a file was younger than this when it was read, the next check reads it again, because a
+/// second change so soon could leave its timestamp unchanged.
 const SETTLED_AFTER: Duration = Duration::from_secs(2);
 
 /// Parses the contents of all files. The error is one sentence.
@@ -122,8 +122,8 @@ impl<T> ReloadableFiles<T> {
 }
 
 impl LastRead {
-    /// Must be called before the files are read, so that the next check detects a change in
-    /// between.
+    /// Must be called before the files are read, so that the next check detects a change made
+    /// between this call and the read.
     fn stamped(sources: &[Source]) -> Self {
         let stamps: Vec<_> = sources.iter().map(Stamp::of).collect();
         Self {

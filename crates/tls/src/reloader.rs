@@ -30,7 +30,7 @@ const WAITING_MAX: usize = 1024;
 /// The TLS files and configuration for clients or for members.
 pub struct TlsReloader {
     shared: Arc<Shared>,
-    /// Metric with the expiry of the certificate; `None` without a certificate.
+    /// Gauge for the certificate's expiry time; `None` without a certificate.
     pub expires: Option<IntGauge>,
     /// Requests for a check; `None` if no files are configured.
     looks: Option<SyncSender<oneshot::Sender<()>>>,
@@ -38,7 +38,7 @@ pub struct TlsReloader {
 
 struct Shared {
     newest: Mutex<Arc<State>>,
-    /// Start of the running check.
+    /// When the check in progress started.
     looking: Mutex<Option<Instant>>,
 }
 
@@ -78,7 +78,7 @@ impl TlsReloader {
         })
     }
 
-    /// The configuration after a check of the files that started during this call.
+    /// Requests a new check of the files, waits for it, and returns the current configuration.
     pub async fn current(&self) -> Arc<State> {
         let (done, looked) = oneshot::channel();
         if let Some(looks) = &self.looks
@@ -94,10 +94,10 @@ impl TlsReloader {
     }
 }
 
-/// Metric with the expiry of the certificate in use. It changes when a renewed certificate is
-/// loaded.
+/// Creates the gauge for the expiry time of the certificate in use. It changes when a renewed
+/// certificate is loaded.
 fn end_of(side: Side, at: i64) -> IntGauge {
-    let help = "When the certificate in use ends, in seconds since 1970.";
+    let help = "When the certificate in use expires, in seconds since 1970.";
     let side = match side {
         Side::Clients => "client",
         Side::Members => "peer",
@@ -116,8 +116,8 @@ fn look(
     shared: &Shared,
     expires: Option<&IntGauge>,
 ) {
-    // The first random bytes of a process take 100 ms. Generate them here, so that the first
-    // handshake doesn't block its thread.
+    // Generating the first random bytes in a process takes 100 ms. Generate them here, so that the
+    // first handshake doesn't block its thread.
     let _ = aws_lc_rs::rand::fill(&mut [0]);
     while let Ok(first) = asked.recv() {
         *shared.looking.lock() = Some(Instant::now());
@@ -132,7 +132,7 @@ fn look(
         }
         *shared.looking.lock() = None;
         for done in waiting {
-            // Fails if the handshake no longer waits.
+            // Sending fails if the handshake has stopped waiting.
             let _ = done.send(());
         }
     }

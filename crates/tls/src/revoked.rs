@@ -40,7 +40,8 @@ impl Revoked {
         self.serials.contains(certificate.serial)
     }
 
-    /// Whether a CA certificate was revoked by its issuer. Only the list of this issuer counts.
+    /// Whether a CA certificate was revoked by its issuer. The list counts only if it comes from
+    /// that issuer.
     pub fn holds_authority(&self, authority: &Certificate<'_>) -> bool {
         authority.issuer == self.issuer
             && authority.issuer != authority.subject

@@ -135,8 +135,8 @@ fn tls13_signature(
     verify_tls13_signature_with_raw_key(message, &key, signed, algorithms)
 }
 
-/// Restores handshake messages as the client sent them, from those that rustls was given, see
-/// `hello`.
+/// Converts the handshake messages that rustls saw back to those that the client sent (see
+/// `hello`).
 pub type RestoreMessages = fn(&[u8]) -> Cow<'_, [u8]>;
 
 /// Verifies client certificates.

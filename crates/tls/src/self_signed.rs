@@ -1,5 +1,5 @@
 //! Self-signed certificates for `--auto-tls` and `--peer-auto-tls`. They are stored in
-//! `<data-dir>/fixtures`, as by etcd, so that either server can use the other's.
+//! `<data-dir>/fixtures`, as in etcd, so that etcd and Sternpost can use each other's certificates.
 
 use rcgen::{
     CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
@@ -68,7 +68,7 @@ fn make(urls: &[&Url], years: u64) -> Result<(String, String), rcgen::Error> {
     Ok((params.self_signed(&key)?.pem(), key.serialize_pem()))
 }
 
-/// Writes the file atomically: a truncated one would make every later start fail.
+/// Writes the file atomically: a truncated file would make every later start fail.
 fn write(path: &Path, text: &str) -> io::Result<()> {
     let new = path.with_extension("new");
     let mut file = fs::OpenOptions::new()

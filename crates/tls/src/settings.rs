@@ -10,7 +10,7 @@ use sternpost_config::{Config, Url};
 /// The kind of connections that settings apply to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
-    /// Connections of clients.
+    /// Client connections.
     Clients,
     /// Connections between members.
     Members,
@@ -52,11 +52,12 @@ pub struct Settings {
     pub allowed: Allowed,
     /// Requires client certificates to be valid for the IP address of the caller.
     pub checks_address: bool,
-    /// The members use self-signed certificates: accept all.
+    /// Whether to accept any server certificate, as when the members use self-signed ones.
     pub is_self_made: bool,
 }
 
-/// etcd's summary in the log at the start. It contains paths, never the contents of files.
+/// The summary that is logged at startup, in etcd's format. It contains paths, never the contents
+/// of files.
 impl fmt::Display for Settings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [certificate, key] = paths(&self.served);
@@ -172,8 +173,8 @@ impl Settings {
         Ok(Self::of_client(shown, authorities, believes_all))
     }
 
-    /// Settings of a pure client: its certificate, trusted CA certificates, and whether to accept
-    /// every server certificate.
+    /// Settings for outgoing connections only: its certificate, trusted CA certificates, and
+    /// whether to accept every server certificate.
     pub fn of_client(
         shown: Option<[Source; 2]>,
         authorities: Option<Source>,

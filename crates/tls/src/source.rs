@@ -1,7 +1,7 @@
 //! Files that flags refer to, and error messages about them.
 //!
 //! Some of these files contain private keys, and the messages are logged. So a message consists
-//! only of the flag, the path and a fixed text, never of a parser's output.
+//! only of the flag, the path and a fixed text, and never includes a parser's output.
 
 use std::{
     fmt,
@@ -52,7 +52,7 @@ impl Source {
     }
 }
 
-/// The system's error message without its number.
+/// The operating system's error message without the error number.
 fn plain(error: &io::Error) -> String {
     let text = error.to_string();
     text.split(" (os error")

@@ -30,7 +30,7 @@ use x509_parser::{certificate::X509Certificate, prelude::FromDer as _};
 /// Protocols for ALPN. Browsers may use HTTP/2 for pages, too.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
-/// The TLS files. Each is reloaded separately, so an invalid file doesn't block changes of the
+/// The TLS files. Each is reloaded separately, so an invalid file doesn't block changes to the
 /// others.
 pub struct Files {
     settings: Settings,
@@ -55,8 +55,8 @@ impl Files {
         let revoked = revoked.map(|file| ReloadableFiles::open(vec![file], Revoked::parse));
         let (served, mut shown) = (pair(&settings.served)?, pair(&settings.shown)?);
         if settings.side == Side::Clients {
-            // Not used, since the server never connects to clients. But the files must be valid, as
-            // in etcd.
+            // The certificate for outgoing connections is unused, since the server never connects
+            // to clients. Its files must still be valid, as in etcd.
             shown = None;
         }
         Ok(Self {
@@ -119,12 +119,13 @@ pub struct State {
     served: Option<Arc<CertifiedKey>>,
     /// The certificate for outgoing connections.
     shown: Option<Arc<CertifiedKey>>,
-    /// For clients that support a usual group, and for all others, see `groups`.
+    /// One configuration for clients that support a group in `groups::USUAL`, and one for all other
+    /// clients.
     incoming: Option<[Arc<ServerConfig>; 2]>,
     outgoing: OnceLock<Arc<ClientConfig>>,
 }
 
-/// `Suites::new` has checked this combination.
+/// `Suites::new` has already checked the combination of versions and cipher suites.
 const TRIED: &str = "versions and suites fit together";
 
 impl State {
@@ -149,8 +150,8 @@ impl State {
         made.clone()
     }
 
-    /// When the first of the certificates for incoming and outgoing connections expires, in seconds
-    /// since 1970. `None` without a certificate.
+    /// The earliest expiry time of the certificates for incoming and outgoing connections, in
+    /// seconds since 1970. `None` without a certificate.
     pub fn expires(&self) -> Option<i64> {
         let certificates = self.served.iter().chain(&self.shown);
         let expiries = certificates.filter_map(|certificate| {

@@ -1,4 +1,4 @@
-//! TLS versions and cipher suites, which the flags name as Go does.
+//! TLS versions and cipher suites, which the flags specify by their Go names.
 
 use super::groups;
 use rustls::{
@@ -46,7 +46,7 @@ const NAMED: [(&str, u16); 27] = [
 pub struct Suites {
     /// The cryptography provider with all key exchange groups and the allowed suites.
     pub provider: Arc<CryptoProvider>,
-    /// The same provider with the usual groups only, see `groups`.
+    /// Like `provider`, but with only the key exchange groups in `groups::USUAL`.
     pub usual: Arc<CryptoProvider>,
     /// The allowed versions.
     pub versions: Vec<&'static SupportedProtocolVersion>,

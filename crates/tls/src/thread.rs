@@ -32,8 +32,9 @@ struct Running {
 }
 
 impl HandshakeThreads {
-    /// One thread for members, whose handshakes are few and urgent. For clients, as many as half of
-    /// the cores, with background priority, so that open connections are served first.
+    /// Members get one thread, because their handshakes are few and urgent. Clients get half as
+    /// many threads as there are cores, at background priority, so that established connections are
+    /// served first.
     pub fn of(side: Side) -> Self {
         Self {
             side,
@@ -60,7 +61,7 @@ impl HandshakeThreads {
     }
 }
 
-/// Empty if the system can't start more threads.
+/// Starts the threads. The result is empty if the system can't create them.
 fn start(side: Side) -> Vec<Running> {
     let count = match side {
         Side::Members => 1,
@@ -68,7 +69,7 @@ fn start(side: Side) -> Vec<Running> {
     };
     let started: io::Result<Vec<_>> = (0..count).map(|_| Running::start(side)).collect();
     started.unwrap_or_else(|error| {
-        tracing::warn!(%error, "no threads for TLS handshakes; they may delay other requests");
+        tracing::warn!(%error, "can't start threads for TLS handshakes; handshakes may delay other requests");
         Vec::new()
     })
 }

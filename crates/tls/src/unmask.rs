@@ -1,5 +1,5 @@
 //! Signatures and hashes for connections whose server name was masked (see `hello`). rustls only
-//! knows the changed message, but the client has signed and hashed the original one. So the
+//! sees the modified message, but the client has signed and hashed the original one. So the
 //! original is restored here first.
 
 use super::hello::original;

@@ -6,7 +6,7 @@
 //! <data-dir>/member/state      store; state.2 and so on after a snapshot from another member
 //! ```
 //!
-//! Store and log belong together: a start with only one of them is refused.
+//! The store and the log form a pair: a member refuses to start if it has only one of them.
 
 use super::{
     directory::{has_store, lock, make, path_error},
@@ -16,7 +16,7 @@ use std::{fs::File, path::PathBuf};
 use sternpost_config::Config;
 use sternpost_raft::{Stores, wal::Contents};
 
-/// The directory in which a restore builds the member.
+/// The directory in which a restore builds the member's data.
 pub(super) const RESTORING: &str = "restoring";
 
 /// A data directory that is locked by this process. Dropping it releases the lock.
@@ -32,7 +32,7 @@ pub struct DataDir {
     /// Whether the member has run before: its log has entries.
     pub initialized: bool,
     _lock: File,
-    /// Locks etcd's database, so that no etcd continues with the data that was taken over.
+    /// Locks etcd's database, so that etcd can't run on the data that was taken over.
     _etcd_lock: Option<etcd::EtcdLock>,
 }
 

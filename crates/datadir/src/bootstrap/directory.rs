@@ -15,7 +15,7 @@ const SHARED: u32 = 0o077;
 const LOCK: &str = "lock";
 
 /// Whether a directory contains a store. Other files don't count: the directory may be a volume,
-/// which is never quite empty.
+/// which is never completely empty.
 pub(super) fn has_store(dir: &Path) -> bool {
     let is_of_one = |name: &str| name == "CURRENT" || name.ends_with(".sst");
     fs::read_dir(dir).is_ok_and(|entries| {
@@ -28,8 +28,9 @@ pub(super) fn path_error(path: &Path, error: &io::Error) -> String {
     format!("{}: {error}", path.display())
 }
 
-/// Creates a directory with mode 0700. An existing one may be a volume or belong to the operator:
-/// it keeps its mode, with a warning, and only the member's own files in it become private.
+/// Creates a directory with mode 0700. An existing directory may be a volume or belong to the
+/// operator, so its mode is left unchanged, with a warning if it differs. Only the member's files
+/// in it are made private.
 pub(super) fn make(dir: &Path) -> Result<(), String> {
     DirBuilder::new()
         .recursive(true)
@@ -59,9 +60,9 @@ pub(super) fn make(dir: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Removes the access of group and others from the files in a directory that the member has created,
-/// or etcd before it. Files of the operator are left alone. An error doesn't stop the others
-/// from being changed; the first one is returned.
+/// Removes group and other permissions from the files in `dir` that this member, or etcd before it,
+/// has created. The operator's files are left alone. If one file's mode can't be changed, the
+/// remaining files are still processed, and the first error is returned.
 fn restrict_access(dir: &Path) -> io::Result<()> {
     let is_store = has_store(dir);
     let mut outcome = Ok(());
@@ -96,7 +97,7 @@ fn is_of_log(name: &str) -> bool {
     stem.is_some_and(|stem| stem == "spare" || is_number(stem))
 }
 
-/// Whether a file belongs to etcd: a segment of its log, a snapshot or its database. It creates
+/// Whether a file belongs to etcd: a segment of its log, a snapshot or its database. etcd creates
 /// snapshots with the mode that the umask allows.
 fn is_of_etcd(name: &str) -> bool {
     name == "db"
@@ -111,8 +112,8 @@ fn is_of_etcd(name: &str) -> bool {
 /// The umask is necessary because RocksDB has no option for file modes. Socket files and log files
 /// are created before this call, so they follow the operator's umask.
 pub(super) fn lock(member: &Path) -> Result<File, String> {
-    // SAFETY: the call changes no memory. All threads share the umask, and those that run already
-    // create their files without access for others.
+    // SAFETY: the call changes no memory. All threads share the umask, and the threads that are
+    // already running create only files that other users can't access.
     unsafe { libc::umask(SHARED) };
     let path = member.join(LOCK);
     let file = File::options()

@@ -1,9 +1,10 @@
 //! Takes over the data directory of a stopped etcd.
 //!
-//! The takeover runs at the start of a member and only reads etcd's files. If etcd has run again on
-//! them since, the next start compares the two: newer data of etcd is taken over again, as long as
-//! no client has written to Sternpost since. If clients have written to both, one side's writes
-//! would be lost, so the start is refused and the operator decides.
+//! The takeover runs when a member starts, and never writes to etcd's files. If etcd has run on
+//! those files again afterwards, the next start compares etcd's data with Sternpost's. Newer etcd
+//! data is taken over again, provided that no client has written to Sternpost since the last
+//! takeover. If clients have written to both, one side's writes would be lost, so the start is
+//! refused and the operator decides.
 
 use super::{
     directory::{has_store, path_error},
@@ -19,14 +20,15 @@ use std::{
 use sternpost_config::Config;
 use sternpost_raft::{Stores, wal::Contents};
 
-/// The lock on etcd's database. An etcd that is started on it waits until this is dropped.
+/// The lock on etcd's database. An etcd process that starts on this database blocks until the lock
+/// is dropped.
 #[derive(Debug)]
 pub(super) struct EtcdLock {
     _lock: File,
 }
 
-/// Takes over the data of etcd in `member`, if there is any that hasn't been taken over. `wal` is
-/// the log directory, which holds the logs of both.
+/// Takes over the etcd data in `member`, unless there is none or it has already been taken over.
+/// `wal` is the log directory, which holds both etcd's log and ours.
 pub(super) fn take_over(
     config: &Config,
     member: &Path,
@@ -74,7 +76,7 @@ pub(super) fn take_over(
     };
     let built = build(config, &source, &building, replaced);
     if built.is_err() {
-        // Remove the failed attempt. If that fails, the next start does it.
+        // Remove the files of the failed attempt. If the removal fails, the next start cleans up.
         let _ = building.remove();
     }
     let why = |why: String| {
@@ -90,13 +92,13 @@ pub(super) fn take_over(
     Ok(Some(left))
 }
 
-/// Refuses a log of etcd without its database: the data is incomplete, and must not be taken for an
-/// empty directory.
+/// Fails if there is an etcd log but no database. Such data is incomplete, and must not be mistaken
+/// for an empty directory.
 fn check_no_log(source: &Source, database: &Path) -> Result<(), String> {
     let log = takeover::log_files(&source.wal).map_err(|error| path_error(&source.wal, &error))?;
     match log.first() {
         Some(file) => Err(format!(
-            "{} belongs to a raft log of etcd, but its database {} is missing: restore it, or use another --data-dir",
+            "{} belongs to an etcd raft log, but its database {} is missing: restore it, or use another --data-dir",
             file.display(),
             database.display()
         )),
@@ -104,8 +106,8 @@ fn check_no_log(source: &Source, database: &Path) -> Result<(), String> {
     }
 }
 
-/// Refuses a first takeover if the log of etcd, or the store of an existing log of ours, is
-/// missing. `has_begun`: an earlier takeover was interrupted, and may have left a log.
+/// Refuses a first takeover if etcd's log is missing, or if there is a Sternpost log without its
+/// store. `has_begun` means that an earlier takeover was interrupted and may have left such a log.
 fn check_first(source: &Source, state: &Path, has_begun: bool) -> Result<(), String> {
     let wal = &source.wal;
     let log = takeover::log_files(wal).map_err(|error| path_error(wal, &error))?;
@@ -129,8 +131,8 @@ fn check_first(source: &Source, state: &Path, has_begun: bool) -> Result<(), Str
 }
 
 /// Checks whether etcd has written to its data since the takeover. If the data must be taken over
-/// again, returns what the new log must respect of the replaced one. Refused if that would lose
-/// writes.
+/// again, returns the term, vote and end of our current log, which the new log must respect. Fails
+/// if another takeover would lose writes.
 fn check_retakeover(
     source: &Source,
     state: &Path,
@@ -138,8 +140,8 @@ fn check_retakeover(
 ) -> Result<Option<ReplacedLog>, String> {
     let found = Contents::of(&source.wal).map_err(|error| path_error(&source.wal, &error))?;
     if !found.has_log {
-        // Our log is missing. An older log of etcd must not replace it: the caller reports the
-        // loss.
+        // Our log is missing. Don't replace it with etcd's older log; the caller reports the
+        // missing log.
         return Ok(None);
     }
     let note = building.record_path();
@@ -169,8 +171,8 @@ fn check_retakeover(
     if let Some(new) = new
         && let Err(error) = new.write(&note)
     {
-        // The record only saves the comparison: without it, the next start compares the logs again.
-        tracing::warn!(%error, file = %note.display(), "takeover: failed to write its record; the next start compares the logs again");
+        // The note is only an optimisation: without it, the next start compares the logs again.
+        tracing::warn!(%error, file = %note.display(), "takeover: failed to write the takeover note; the next start compares the logs again");
     }
     Ok(None)
 }
@@ -204,7 +206,7 @@ fn build(
     building.finish(&TakeoverNote::new(last, files))
 }
 
-/// Takes the same lock on the database as a running etcd.
+/// Locks the database file. The lock conflicts with the one that a running etcd holds.
 fn lock(database: &Path) -> Result<File, String> {
     let file = File::open(database).map_err(|error| path_error(database, &error))?;
     match file.try_lock_shared() {

@@ -1,8 +1,8 @@
 //! The first start of a new cluster (`--initial-cluster-state=new`).
 //!
-//! The initial members don't talk to each other for this. Each computes the same cluster ID, member
-//! IDs and first log entry from `--initial-cluster` and `--initial-cluster-token`. The flags are
-//! checked with etcd's messages.
+//! The initial members bootstrap the cluster without coordinating. Each computes the same cluster
+//! ID, member IDs and first log entry from `--initial-cluster` and `--initial-cluster-token`.
+//! Invalid flags produce the same error messages as in etcd.
 
 use super::{
     ids::{self, InitialMember},
@@ -14,11 +14,11 @@ use sternpost_config::{Config, Url, join_urls, names, urls_of};
 use sternpost_proto::internal::Node;
 use sternpost_raft::{Bootstrap, Identity, peer::GrpcTransport};
 
-/// The time to wait for members of a cluster that runs already, as in etcd.
+/// How long to wait for responses from members that are already running, as in etcd.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The options for a restart. The log contains the member's identity and the members, so the flags
-/// are not checked; the identity returned here is not used.
+/// The options for a restart. The log contains the member's identity and the member list, so the
+/// flags are not checked; the identity returned here is not used.
 pub fn restart(config: &Config) -> Bootstrap {
     let (members, cluster_id) =
         ids::initial_members(&config.initial_cluster, &config.initial_cluster_token);
@@ -45,8 +45,8 @@ pub(super) fn initial_identity(config: &Config) -> Result<(Identity, Vec<Initial
     Ok((identity, members))
 }
 
-/// Checks the flags, and asks the other members whether they know this member already: then it has
-/// lost its data.
+/// Checks the flags, and asks the other members whether this member has been started before. If so,
+/// it has lost its data.
 pub fn new_cluster(config: &Config, way: &GrpcTransport) -> Result<Bootstrap, String> {
     let (identity, members) = initial_identity(config)?;
     let own = identity.member_id;
@@ -88,7 +88,7 @@ pub(super) fn peer_urls_of_others(config: &Config, members: &[InitialMember]) ->
     urls
 }
 
-/// The entry of this member, with etcd's error if there is none.
+/// Finds this member in `members`, or returns etcd's error message if it isn't listed.
 pub(super) fn local<'a>(
     config: &Config,
     members: &'a [InitialMember],
@@ -160,7 +160,7 @@ pub(super) fn check_duplicates(config: &Config) -> Result<(), String> {
     Ok(())
 }
 
-/// The members for the first log entry. It has no client URLs: members publish them later.
+/// The members for the first log entry. Client URLs are left out: members publish them later.
 pub(super) fn nodes(members: &[InitialMember]) -> Vec<Node> {
     let nodes = members.iter().map(|member| Node {
         id: member.id,

@@ -37,8 +37,8 @@ pub fn cluster_id(member_ids: &[u64]) -> u64 {
     first_eight(hash)
 }
 
-/// The ID of a cluster that is restored from a snapshot. It depends on the data, so that members
-/// restored from different snapshots, or from none, refuse each other.
+/// The ID of a cluster that is restored from a snapshot. The ID depends on the data, so that a
+/// member rejects peers that were restored from a different snapshot, or not restored at all.
 pub fn restored_cluster_id(cluster_id: u64, digest: u32) -> u64 {
     let mut hash = Sha1::new();
     hash.update(cluster_id.to_be_bytes());

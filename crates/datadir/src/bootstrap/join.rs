@@ -1,7 +1,8 @@
 //! The first start of a member that was added to a running cluster
 //! (`--initial-cluster-state=existing`).
 //!
-//! The member asks the listed members for the member list and finds its ID there by its peer URLs.
+//! The member fetches the member list from the members in `--initial-cluster`, and looks up its own
+//! ID in that list by its peer URLs.
 
 use super::{
     first::{already_started, check_duplicates, local, peer_urls_of_others},
@@ -14,7 +15,7 @@ use sternpost_config::Config;
 use sternpost_proto::internal::{ClusterMember, MembersResponse, Node};
 use sternpost_raft::{Bootstrap, Identity, peer::GrpcTransport};
 
-/// The time to wait for an answer of a listed member, as in etcd.
+/// How long to wait for a response from a member in `--initial-cluster`, as in etcd.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 
 /// Fetches the member list from a listed member and compares `--initial-cluster` with it.
@@ -59,8 +60,9 @@ fn identify(
     })
 }
 
-/// Finds this member among the running cluster's members. Each of them must be in
-/// `--initial-cluster` with its peer URLs; the one listed under this member's name is this member.
+/// Finds this member among the running cluster's members. Every running member must appear in
+/// `--initial-cluster` with the same peer URLs. This member is the one whose URLs are listed there
+/// under its name.
 fn matching<'a>(
     config: &Config,
     listed: &[InitialMember],

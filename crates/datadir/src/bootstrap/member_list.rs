@@ -1,11 +1,12 @@
-//! Fetches the member list from the members in `--initial-cluster`, before this member has a node.
+//! Fetches the member list from the members in `--initial-cluster`, before this member's raft node
+//! exists.
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use std::time::Duration;
 use sternpost_proto::internal::{MembersRequest, MembersResponse};
 use sternpost_raft::peer::{Caller, GrpcTransport, Purpose, Route, Transport as _};
 
-/// Asks all members in parallel; returns the answers that arrive in time.
+/// Asks all members in parallel; returns the responses that arrive in time.
 pub fn fetch_all(
     members: &GrpcTransport,
     urls: &[String],
@@ -14,7 +15,7 @@ pub fn fetch_all(
     ask(&members.with_patience(limit), urls, limit, usize::MAX)
 }
 
-/// Asks all members in parallel; returns the first answer that contains members.
+/// Asks all members in parallel; returns the first response with a non-empty member list.
 pub fn fetch_first(
     members: &GrpcTransport,
     urls: &[String],
@@ -47,7 +48,7 @@ fn ask(
         }
         known
     };
-    // A separate thread, because the caller's may already run a Tokio runtime.
+    // Use a separate thread, because the calling thread may already be running a Tokio runtime.
     std::thread::scope(|scope| {
         let asked = scope.spawn(|| match runtime {
             Ok(runtime) => runtime.block_on(asking),

@@ -2,13 +2,13 @@
 //!
 //! `serve` calls this module before it opens the node. There are four cases:
 //!
-//! - The directory has a log: restart. The log contains the members and their IDs, so the flags
-//!   about the initial cluster have no effect.
-//! - It is empty, with `--initial-cluster-state=new`: create a cluster. All initial members derive
-//!   the same IDs and the same first log entry from their flags.
-//! - It is empty, with `existing`: join a running cluster. The member asks the listed members for
-//!   its ID.
-//! - It is a directory of etcd: take over its data, then restart.
+//! - The directory has a log: restart. The log contains the members and their IDs, so the initial
+//!   cluster flags have no effect.
+//! - The directory is empty, with `--initial-cluster-state=new`: bootstrap a cluster. All initial
+//!   members derive the same IDs and the same first log entry from their flags.
+//! - The directory is empty, with `existing`: join a running cluster. The member asks the listed
+//!   members for its ID.
+//! - The directory holds etcd's data: take the data over, then continue as for a restart.
 //!
 //! A member that has lost its data must never start under its old ID, because it may have voted.
 
@@ -39,7 +39,7 @@ use sternpost_process::descriptors;
 use sternpost_raft::{Bootstrap, NodeOptions, Observer, RaftNode, peer::GrpcTransport};
 use sternpost_storage::{Durability, StorageOptions};
 
-/// Checks the flags about the initial cluster for a first start, without asking other members.
+/// Validates the initial cluster flags for a first start, without contacting other members.
 pub fn check(config: &Config) -> Result<(), String> {
     let is_first = !config.data_dir.join("member").exists();
     let is_listed = config.discovery_srv.is_empty() && config.discovery_endpoints.is_empty();

@@ -1,10 +1,10 @@
 //! The steps of a takeover on disk: building a new store and a new log, and putting them in place.
 //!
 //! The store is built in `member/takeover`, and the log in `takeover` below the log directory,
-//! which may be another volume. The file `built` marks both as complete and durable. From then on
-//! every start finishes the remaining steps: it moves the old log and the old store aside, then the
-//! new log and the new store into their places. At any moment there is one usable pair of log and
-//! store; the old pair is removed last.
+//! which may be on another volume. The file `built` marks both as complete and durable. From then
+//! on every start finishes the remaining steps: it moves the old log and the old store aside, then
+//! the new log and the new store into their places. At any moment there is one usable pair of log
+//! and store; the old pair is removed last.
 
 use super::directory::{make, path_error, remove};
 use crate::takeover::{EntryId, FileStamp, TakeoverNote};
@@ -20,13 +20,13 @@ use sternpost_raft::{
 
 /// The name of the directory in which a takeover is built.
 const NAME: &str = "takeover";
-/// The file that lists the files of etcd from which the store is built.
+/// The file that records which etcd files the store is being built from.
 const BEGUN: &str = "begun";
 /// The file that marks store and log as complete.
 const BUILT: &str = "built";
 /// The directory for the old store or log.
 const PREVIOUS: &str = "previous";
-/// The record of the last completed takeover.
+/// The file that holds the note of the last completed takeover.
 const HANDOVER: &str = "handover";
 
 /// A takeover in progress.
@@ -43,7 +43,7 @@ impl<'a> PendingTakeover<'a> {
         Self { member, wal }
     }
 
-    /// The path of the record of the last completed takeover.
+    /// The path of the last completed takeover's note.
     pub(super) fn record_path(&self) -> PathBuf {
         self.member.join(HANDOVER)
     }
@@ -86,8 +86,8 @@ impl<'a> PendingTakeover<'a> {
         make(&self.log())
     }
 
-    /// Removes a log that version 0.1 has begun in its final place. It contains nothing of value as
-    /// long as there is no store.
+    /// Removes an unfinished log that Sternpost 0.1 wrote directly into the log directory. Without
+    /// a store, such a log contains nothing of value.
     pub(super) fn remove_old_log(&self) -> Result<(), String> {
         remove_log(self.wal).map_err(|error| path_error(self.wal, &error))
     }
@@ -102,8 +102,8 @@ impl<'a> PendingTakeover<'a> {
             .map_err(|error| path_error(&self.dir(), &error))
     }
 
-    /// Moves store and log into place if they are complete. It can be repeated after a crash at any
-    /// moment.
+    /// Moves store and log into place if they are complete. The call is safe to repeat after a
+    /// crash at any point.
     pub(super) fn install(&self) -> Result<(), String> {
         let built = self.dir().join(BUILT);
         if !built.exists() {
@@ -146,8 +146,8 @@ impl<'a> PendingTakeover<'a> {
         sync(self.member)
     }
 
-    /// Removes the files of a takeover that is finished or given up. The mark goes first, so that
-    /// no start takes an incomplete rest for a complete takeover.
+    /// Removes the files of a finished or abandoned takeover. The `built` marker is removed first,
+    /// so that a later start can't mistake the leftovers for a complete takeover.
     pub(super) fn remove(&self) -> io::Result<()> {
         if self.dir().exists() {
             match fs::remove_file(self.dir().join(BUILT)) {

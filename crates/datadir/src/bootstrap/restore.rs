@@ -1,7 +1,7 @@
 //! Builds a data directory from a snapshot, for `snapshot restore` and `migrate`.
 //!
-//! The member is built in `<data-dir>/restoring` and moved into place by one rename, so a partially
-//! restored directory is never served.
+//! The member's data is built in `<data-dir>/restoring` and moved into place by one rename, so a
+//! partially restored directory is never served.
 
 use super::{
     data_dir::RESTORING,
@@ -25,9 +25,9 @@ const OF_A_VOLUME: &str = "lost+found";
 /// The directory for temporary files.
 const SCRATCH: &str = "scratch";
 
-/// Builds the member that the flags describe. `fill` writes the rows of the store, and returns the
-/// revisions up to which compactions are finished and scheduled. It may use the directory that it
-/// gets for temporary files.
+/// Builds the data directory of the member that the flags describe. `fill` writes the rows of the
+/// store, and returns the revisions of the last finished and the last scheduled compaction. Its
+/// second argument is a directory for temporary files.
 pub fn restore(
     config: &Config,
     fill: impl FnOnce(&mut Importer, &Path) -> Result<(i64, i64), String>,
@@ -37,7 +37,7 @@ pub fn restore(
     make(&config.data_dir)?;
     let building = config.data_dir.join(RESTORING);
     make(&building)?;
-    // The lock file becomes the member's own with the rename.
+    // After the rename, this lock file is the member's lock file.
     let _lock = lock(&building)?;
     let state = building.join("state");
     let scratch = building.join(SCRATCH);
@@ -93,7 +93,7 @@ fn check_free(config: &Config) -> Result<(), String> {
     Ok(())
 }
 
-/// Syncs all directories, then moves the member into place.
+/// Syncs all directories, then moves the member's directory into place.
 fn install(config: &Config, building: &Path, wal: &Path) -> io::Result<()> {
     let sync = |dir: &Path| File::open(dir)?.sync_all();
     for dir in [&building.join("state"), wal, building] {

@@ -10,7 +10,8 @@ use std::{
 };
 use sternpost_raft::Stores;
 
-/// The locked data of a stopped member. No server starts on it until this is dropped.
+/// The locked data of a stopped member. No server can start on the data until this value is
+/// dropped.
 #[derive(Debug)]
 pub struct StoppedMember {
     /// The raft log.

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, net::ToSocketAddrs as _};
 
-/// Compares two lists, first as texts, then with all host names resolved.
+/// Compares two lists, first as strings, then with all host names resolved.
 pub(super) fn same_urls(one: &[String], other: &[String]) -> Result<(), String> {
     if one.len() != other.len() {
         return Err(format!("len({}) != len({})", quoted(one), quoted(other)));

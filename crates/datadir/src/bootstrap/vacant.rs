@@ -1,8 +1,8 @@
 //! Data directories without a usable member, for `--sternpost-join`.
 //!
-//! The file `member/retired` marks the data of a member that was removed, or an older copy. The data
-//! stays in place until the cluster has admitted a successor. Then it moves to `<data-dir>/retired`,
-//! where it replaces the data that was retired before.
+//! The file `member/retired` marks the data of a member that was removed, or a stale copy of a
+//! member's data. The data stays in place until the cluster has admitted the replacement member.
+//! Then it moves to `<data-dir>/retired`, where it replaces the data that was retired before.
 
 use super::{
     DataDir,
@@ -17,7 +17,8 @@ use sternpost_config::Config;
 use sternpost_raft::wal::{Contents, move_log};
 
 const RETIRED: &str = "retired";
-/// Receives a log without entries, which a start left that was interrupted early.
+/// The directory to which an empty log is moved. A start that is interrupted early leaves such a
+/// log behind.
 const UNFINISHED: &str = "unfinished";
 
 /// Marks the data in `<data-dir>/member` as retired.

@@ -8,15 +8,15 @@ use sternpost_proto::etcdserverpb::RangeRequest;
 use sternpost_storage::{HashKv, ReadError, ReadView};
 use tonic::Code;
 
-/// Size limit, in bytes, for asking the source for its hash. etcd blocks writes while it computes
-/// one: for about two seconds per gigabyte, or ten if it is compacted at the same time. For a
-/// larger source, the hash is computed here from another snapshot.
+/// The largest source, in bytes, that is asked to compute its own hash. etcd blocks writes while it
+/// hashes: for about two seconds per gigabyte, or ten during a compaction. For a larger source, a
+/// new snapshot is downloaded and hashed locally.
 const HASHED_THERE_MAX: u64 = 64 << 20;
 /// Rows that are hashed in one step.
 const STEP_ROWS: usize = 64 << 10;
 /// Keys that are compared in one step.
 const PAGE_KEYS: i64 = 1000;
-/// How often the comparison is repeated because of a concurrent compaction.
+/// The maximum number of attempts; a concurrent compaction forces a retry.
 const ATTEMPTS: usize = 10;
 
 /// The result of a successful comparison.
@@ -24,8 +24,8 @@ const ATTEMPTS: usize = 10;
 pub struct Equal {
     /// The copy is equal to the source up to this revision.
     pub revision: i64,
-    /// The HashKV of both. `None` if the source hashes by other rules, so that each key was
-    /// compared instead.
+    /// The HashKV of both the copy and the source. `None` if the source computes its hash
+    /// differently and the keys were compared one by one instead.
     pub hash: Option<u32>,
 }
 
@@ -64,7 +64,7 @@ pub fn compare(replica: &mut Replica<'_>, scratch: &Path) -> Result<Equal, Migra
         }
         // The hashes differ, although the data may be equal. At the compact revision itself, etcd
         // may return the hash from before the compaction, and versions before 3.4.34 and 3.5.16
-        // treat a deletion at that revision in another way.
+        // treat a deletion at that revision differently.
         compare_keys(replica, &view, revision)?;
         return Ok(Equal {
             revision,
@@ -76,7 +76,8 @@ pub fn compare(replica: &mut Replica<'_>, scratch: &Path) -> Result<Equal, Migra
     ))
 }
 
-/// The source's hash. `None` if the member that answered is behind, or if the source was compacted.
+/// The source's hash. `None` if the member that responded is behind, or if the source was
+/// compacted.
 fn their_hash(
     replica: &Replica<'_>,
     revision: i64,
@@ -124,7 +125,7 @@ fn compare_keys(replica: &Replica<'_>, view: &ReadView, revision: i64) -> Result
         if theirs.count != ours.count || other.is_some() {
             let key = other.map_or(&[][..], |(theirs, _)| &theirs.key);
             return Err(MigrateError::Final(format!(
-                "the copy differs from the source at revision {revision} (key {:?}, {} keys there, {} here): \
+                "the copy differs from the source at revision {revision} (key {:?}, {} keys in the source, {} in the copy): \
                  please report this",
                 String::from_utf8_lossy(key),
                 theirs.count,

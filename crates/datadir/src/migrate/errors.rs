@@ -1,4 +1,4 @@
-//! The errors of a migration, classified by how it reacts to them.
+//! Migration errors, classified by how the migration recovers from them.
 
 use sternpost_storage::Fault;
 use tonic::{Code, Status};
@@ -8,7 +8,7 @@ use tonic::{Code, Status};
 pub enum MigrateError {
     /// Changes were missed and can't be read any more: the copy has to start again.
     Missed(String),
-    /// The source doesn't answer at the moment.
+    /// The source is temporarily unreachable.
     Unreachable(String),
     /// The error is permanent.
     Final(String),
@@ -53,7 +53,7 @@ impl From<String> for MigrateError {
     }
 }
 
-/// Whether the request may succeed later, or at another member.
+/// Whether the request may succeed later, or on another member.
 pub fn is_transient(status: &Status) -> bool {
     matches!(
         status.code(),
@@ -67,7 +67,7 @@ pub fn is_transient(status: &Status) -> bool {
     )
 }
 
-/// Whether a new token may help.
+/// Whether the request may succeed with a new auth token.
 pub fn wants_login(status: &Status) -> bool {
     let texts = [
         "user name is empty",

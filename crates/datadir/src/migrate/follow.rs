@@ -9,8 +9,8 @@ use tokio::time::sleep;
 /// The pause before a watch is reopened.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Writes all changes from revision `next` on to the journal, until a change was missed or an error
-/// is permanent.
+/// Writes all changes from revision `next` on to the journal, until a change is missed or a
+/// permanent error occurs.
 pub async fn follow(source: Arc<Source>, next: i64, journal: Arc<Journal>) {
     let mut heard = WatchPosition {
         next,
@@ -30,7 +30,7 @@ pub async fn follow(source: Arc<Source>, next: i64, journal: Arc<Journal>) {
 struct WatchPosition {
     /// The first revision that is not in the journal yet.
     next: i64,
-    /// The events received so far of a response that is split into fragments.
+    /// The events received so far from a fragmented watch response.
     part: Vec<Event>,
 }
 

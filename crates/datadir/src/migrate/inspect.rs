@@ -1,4 +1,5 @@
-//! Calls the service `Inspect` of a running member, with the login and the retries of a migration.
+//! Calls the `Inspect` service of a running member, reusing the migration client's authentication
+//! and retries.
 
 use super::{
     SourceOptions,
@@ -9,14 +10,14 @@ use sternpost_proto::sternpostpb::{self as pb, inspect_client::InspectClient};
 use sternpost_tls::TlsDialer;
 use tonic::{Code, Status};
 
-/// A member that is down is a result here, so there are few retries.
+/// Retries are kept short, because finding that a member is down is a valid result here.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// A client for `sternpost usage` and `sternpost doctor`.
 pub struct Inspector(Source);
 
 impl Inspector {
-    /// Uses the first of `urls` that answers, with the credentials in `options`.
+    /// Uses the first of `urls` that responds, with the credentials in `options`.
     pub fn new(options: &SourceOptions, urls: Vec<String>) -> Result<Self, String> {
         let tls = TlsDialer::of_client(options.tls.clone())?;
         let mut source = Source::new(tls, urls, options.login.clone());

@@ -16,11 +16,11 @@ use std::{
 };
 use sternpost_proto::{etcdserverpb::WatchResponse, mvccpb::Event};
 
-/// When all changes were taken and the file is larger than this, it is truncated. Otherwise its
-/// space is reused.
+/// Once the queue is drained, the file is truncated if it is larger than this. Otherwise its space
+/// is reused.
 const KEPT_BYTES: u64 = 64 << 20;
 
-/// Whole revisions, in order.
+/// A file-backed queue of complete revisions, in order.
 pub struct Journal {
     inner: Mutex<Inner>,
     changed: Condvar,

@@ -7,8 +7,8 @@
 //! 2. Download a snapshot and import it.
 //! 3. Apply the changes from the watch until the copy has caught up, and keep following the source.
 //! 4. Compare the copy with the source.
-//! 5. When the operator asks for the end, wait until the source has no more writes, apply the last
-//!    ones, and finish the directory.
+//! 5. When the operator asks to finish, wait until writes to the source have stopped, apply the
+//!    last changes, and finalize the directory.
 //!
 //! - `source` is the client of the source cluster. `errors`: the errors of a migration.
 //! - `follow` receives the changes from the watch and writes them to the `journal`. It starts
@@ -48,11 +48,11 @@ use std::{path::Path, sync::Arc};
 use sternpost_tls::TlsDialer;
 use tokio::runtime::{Builder, Runtime};
 
-/// How often a copy starts, including restarts after missed changes.
+/// The maximum number of attempts. The copy restarts from scratch if changes were missed.
 const ATTEMPTS: u32 = 5;
 
-/// Copies the source until the operator asks for the end and the source has no more writes. `told`
-/// receives the progress.
+/// Copies the source until the operator asks to finish and writes to the source have stopped.
+/// `told` receives the progress.
 pub fn migrate(
     order: MigrateOptions,
     asked: &StopSignal,
@@ -73,8 +73,8 @@ pub fn migrate(
     }
 }
 
-/// Downloads a snapshot of a running cluster to `path`, and verifies its SHA-256. Returns it with the
-/// cluster ID. `told` is called with the number of bytes received so far.
+/// Downloads a snapshot of a running cluster to `path`, and verifies its SHA-256. Returns the file
+/// and the cluster ID. `told` is called with the number of bytes received so far.
 pub fn save_snapshot(
     options: &SourceOptions,
     path: &Path,
@@ -122,7 +122,7 @@ fn attempt(
         return Ok(session.report());
     };
     let trouble = trouble.unwrap_or(MigrateError::Final(text));
-    // The source has to accept writes again.
+    // The attempt has failed, so unblock writes on the source.
     match session.release() {
         Ok(()) => Err(trouble),
         Err(why) => Err(MigrateError::Final(format!(

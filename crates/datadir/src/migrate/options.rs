@@ -20,8 +20,8 @@ pub struct MigrateOptions {
     pub source: SourceOptions,
     /// The configuration of the new member.
     pub config: Config,
-    /// Whether to finish as soon as the copy is equal, without waiting for a stop signal.
+    /// Whether to finish as soon as the copy matches the source, without waiting for a stop signal.
     pub ends_by_itself: bool,
-    /// Whether to make the source refuse writes before the end.
+    /// Whether to block writes on the source for the final phase.
     pub stops_writes: bool,
 }

@@ -1,4 +1,4 @@
-//! Puts keys of a backup into a running cluster.
+//! Restores keys from a backup into a running cluster.
 
 use super::{SourceOptions, connect, errors::MigrateError, runtime, source::Source};
 use sternpost_proto::{
@@ -6,19 +6,19 @@ use sternpost_proto::{
     mvccpb::KeyValue,
 };
 
-/// What happens to a key.
+/// The outcome for one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PutBack {
-    /// It does not exist in the cluster.
+    /// The key was missing from the cluster.
     Created,
-    /// It has another value there.
+    /// The key had a different value in the cluster.
     Replaced,
-    /// Somebody else has changed it in the meantime, so it was left alone.
+    /// Another client changed the key concurrently, so it was left alone.
     Skipped,
 }
 
 impl PutBack {
-    /// The word for it in the output.
+    /// The label for this outcome in the command's output.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -29,9 +29,9 @@ impl PutBack {
     }
 }
 
-/// Creates missing keys, and replaces the values of others. A dry run changes nothing. `told` is
-/// called for each key that is different. Returns the number of changes. Leases are not restored:
-/// most have expired since.
+/// Creates missing keys, and overwrites keys whose values differ. A dry run changes nothing. `told`
+/// is called for each key that differs from the backup. Returns the number of changes. Leases are
+/// not restored: most have expired since the backup was taken.
 pub fn put_back(
     options: &SourceOptions,
     keys: &[KeyValue],

@@ -21,21 +21,23 @@ pub struct Replica<'a> {
     pub runtime: &'a Runtime,
     /// The size of the first snapshot.
     pub bytes: u64,
-    /// The newest revision, and the number of the last change within it.
+    /// The newest revision, and the sub-revision of its last change.
     at: (i64, i64),
-    /// Changes that were not applied yet, because the source didn't answer the request for their
+    /// Changes that are not applied yet, because the source didn't respond to a lookup of their
     /// leases.
     waiting: Vec<Event>,
     /// The last scheduled and the last finished compaction.
     compactions: Compactions,
     /// The granted TTL of each lease, in seconds.
     leases: BTreeMap<i64, i64>,
-    /// The result of [`Source::users`] from before the users were read.
+    /// The result of [`Source::users`] from just before users and roles were last copied. It is
+    /// used to detect changes.
     users: String,
 }
 
 impl<'a> Replica<'a> {
-    /// Starts with the content of a snapshot. `users` is from before the snapshot was taken.
+    /// Starts with the content of a snapshot. `users` must have been fetched before the snapshot
+    /// was taken.
     pub fn begin(
         (source, runtime): (&'a Source, &'a Runtime),
         store: &'a mut Importer,
@@ -72,8 +74,8 @@ impl<'a> Replica<'a> {
     }
 
     /// Applies changes of the source: whole revisions, in order. Changes that the snapshot already
-    /// contained are skipped. If the source doesn't answer a question about a lease, the changes
-    /// are kept and applied with the next ones.
+    /// contained are skipped. If the source doesn't respond to a lease lookup, the changes are kept
+    /// and applied by the next call.
     pub fn apply(&mut self, events: Vec<Event>) -> Result<(), MigrateError> {
         self.waiting.extend(events);
         let kvs = self.waiting.iter().filter_map(|event| event.kv.as_ref());
@@ -106,9 +108,9 @@ impl<'a> Replica<'a> {
         Ok(())
     }
 
-    /// Synchronizes what a watch doesn't report: leases, compactions, users and roles. With `all`,
-    /// known leases are requested again, too, because a lease may have been revoked and its ID
-    /// granted again.
+    /// Synchronizes the state that a watch doesn't report: leases, compactions, users and roles.
+    /// With `all`, known leases are requested again, too, because a lease may have been revoked and
+    /// its ID granted again.
     pub fn sync_metadata(&mut self, all: bool, scratch: &Path) -> Result<(), MigrateError> {
         self.level_leases(all)?;
         self.level_users(scratch)?;
@@ -154,7 +156,8 @@ impl<'a> Replica<'a> {
 
     fn add_lease(&mut self, id: i64) -> Result<(), MigrateError> {
         let granted = self.runtime.block_on(self.source.granted_secs(id))?;
-        // If the lease is gone, its keys are deleted as well. The watch reports that soon.
+        // If the lease is gone, its keys have been deleted too, and the watch will soon report the
+        // deletions.
         let Some(ttl_secs) = granted else {
             return Ok(());
         };

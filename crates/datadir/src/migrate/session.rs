@@ -26,13 +26,13 @@ const WAIT: Duration = Duration::from_millis(20);
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// How often leases, users and compactions are synchronized.
 const LEVEL_EVERY: Duration = Duration::from_secs(10);
-/// How often the comparison is repeated. For a large source it needs another snapshot.
+/// The interval between comparisons. For a large source, each comparison downloads a new snapshot.
 const COMPARE_EVERY: Duration = Duration::from_secs(600);
-/// The final comparison is only made if the last one took no longer than this, because writes are
-/// stopped meanwhile.
+/// The final comparison runs while writes are stopped, so it is skipped if the previous comparison
+/// took longer than this.
 const COMPARE_IN_THE_END: Duration = Duration::from_millis(300);
-/// The source counts as idle if it had no write for this long. If it refuses writes, there is no
-/// need to wait.
+/// The source counts as idle after this long without a write. The wait is skipped if this migration
+/// has blocked writes on the source.
 const STANDS_STILL: Duration = Duration::from_millis(200);
 /// The copy has caught up if it is at most this many revisions behind.
 const LEVEL_REVISIONS: i64 = 1000;
@@ -42,7 +42,7 @@ const LEVEL_REVISIONS: i64 = 1000;
 pub enum MigrateProgress {
     /// The number of bytes of the snapshot that were downloaded.
     Fetched(u64),
-    /// The number of bytes of the snapshot that were imported, and its size.
+    /// The number of snapshot bytes imported so far, and the snapshot's total size.
     Imported(u64, u64),
     /// The newest revision of the copy, and that of the source.
     Following(i64, i64),
@@ -51,9 +51,10 @@ pub enum MigrateProgress {
     /// The copy has caught up. Writers may be stopped at any time, and a stop signal now finishes
     /// the migration.
     Ready,
-    /// A stop signal was received, but the source has made this many more revisions.
+    /// A stop signal was received, but the source is still taking writes and has advanced by this
+    /// many revisions.
     StillWritten(i64),
-    /// The source doesn't answer. The request is repeated.
+    /// The source doesn't respond, and the request will be retried.
     Silent(String),
     /// Changes were missed, so the copy starts again.
     Again(String),
@@ -68,13 +69,13 @@ pub struct Report {
     pub equal: Equal,
     /// The maximum number of revisions by which the copy was behind after it had caught up.
     pub lag_max: i64,
-    /// The time from the stop signal to the finished directory. If the source was made to refuse
-    /// writes, it counts from just before that.
+    /// The time from the stop signal to the finished directory. If the migration blocked writes on
+    /// the source, the time is measured from just before they were blocked.
     pub ending: Duration,
     /// The time since the first request.
     pub took: Duration,
-    /// The number of revisions that the source has made since and that the copy lacks. `None` if
-    /// the source no longer answers.
+    /// The number of revisions that the source has created since the copy was finished, which the
+    /// copy therefore lacks. `None` if the source no longer responds.
     pub missed: Option<i64>,
 }
 
@@ -168,7 +169,8 @@ impl<'a> Session<'a> {
         Ok(replica.compactions())
     }
 
-    /// Follows the source until a stop signal was received and the copy was compared.
+    /// Follows the source until the copy has passed a comparison and a stop signal has arrived, if
+    /// one is required.
     fn follow(
         &mut self,
         replica: &mut Replica<'_>,
@@ -255,7 +257,7 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// Applies the last changes, and returns as soon as the source has no new ones.
+    /// Applies the last changes, and returns as soon as the source has no further changes.
     fn end(
         &mut self,
         replica: &mut Replica<'_>,
@@ -285,8 +287,8 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Catches up with the source. Returns the number of revisions that the source has made
-    /// meanwhile.
+    /// Catches up with the source. Returns the number of revisions that the source has created in
+    /// the meantime.
     fn catch_up(
         &mut self,
         replica: &mut Replica<'_>,
@@ -305,7 +307,7 @@ impl<'a> Session<'a> {
         if !self.has_stopped_writes {
             std::thread::sleep(STANDS_STILL);
         }
-        // Changes of users, and turning authentication on or off, don't create a revision.
+        // Changes to users, and turning authentication on or off, don't create a revision.
         replica.sync_metadata(false, scratch)?;
         let newest = self.runtime.block_on(self.source.revision())?;
         Ok(newest - replica.revision())
@@ -346,8 +348,8 @@ fn is_due(last: Option<Instant>, every: Duration) -> bool {
     last.is_none_or(|last| last.elapsed() >= every)
 }
 
-/// Reports an unreachable source as progress instead of as an error, because the request is
-/// repeated later.
+/// Reports an unreachable source as progress instead of as an error, because the request is retried
+/// later.
 fn tolerate_unreachable(
     done: Result<(), MigrateError>,
     told: &mut dyn FnMut(MigrateProgress),

@@ -1,7 +1,7 @@
-//! A client of the cluster that is copied.
+//! A client for the source cluster of a migration.
 //!
-//! Requests that fail temporarily are repeated for a while, each time at the next endpoint.
-//! Examples are a stopped member, a member without a leader, and an expired token.
+//! After a transient error, a request is retried for a while, each time on the next endpoint.
+//! Examples of such errors are a stopped member, a member without a leader, and an expired token.
 
 use super::errors::{self, MigrateError};
 use bytes::Bytes;
@@ -29,8 +29,8 @@ use tonic::{
     transport::Channel,
 };
 
-/// The keep-alive timeout of connections. A ping is sent after half of this time. It can't be
-/// shorter, because etcd closes connections that ping more often than every five seconds.
+/// The keep-alive timeout of connections. A ping is sent after half of this time. The timeout can't
+/// be much shorter, because etcd closes connections that ping more often than every five seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(12);
 /// The timeout of short requests.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
@@ -40,11 +40,11 @@ pub const HASH_WITHIN: Duration = Duration::from_secs(1800);
 const PATIENCE: Duration = Duration::from_secs(15);
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(200);
-/// Limit for responses. A revision may contain changes of any number of keys.
+/// The size limit for responses. A single revision may change any number of keys.
 const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
-/// Part of the error text for a login when authentication is off.
+/// Part of the error message that a login returns when authentication is disabled.
 const NOT_ENABLED: &str = "authentication is not enabled";
-/// As key and range end: the range of all keys.
+/// Selects all keys when used as both the key and the range end.
 pub const ALL: &[u8] = b"\0";
 
 /// The credentials for the source.
@@ -114,13 +114,13 @@ impl Source {
         Ok(self.cluster.get().copied().unwrap_or_default())
     }
 
-    /// Fails if a response comes from another cluster than the first response.
+    /// Fails if a response comes from a different cluster than the first response did.
     pub fn check_cluster(&self, header: &pb::ResponseHeader) -> Result<(), MigrateError> {
         match *self.cluster.get_or_init(|| header.cluster_id) == header.cluster_id {
             true => Ok(()),
             false => Err(MigrateError::Final(format!(
                 "the endpoints belong to several clusters, or the source was restored meanwhile: \
-                 {:x} answers in place of {:x}",
+                 got cluster ID {:x}, expected {:x}",
                 header.cluster_id,
                 self.cluster.get().copied().unwrap_or_default()
             ))),
@@ -136,7 +136,7 @@ impl Source {
         Ok(asked.await?)
     }
 
-    /// Watches all keys from a revision on.
+    /// Watches all keys, starting at revision `from`.
     pub async fn watch(&self, from: i64) -> Result<Streaming<pb::WatchResponse>, MigrateError> {
         let create = pb::WatchCreateRequest {
             key: ALL.into(),
@@ -155,7 +155,7 @@ impl Source {
         self.ask(ANSWER_WITHIN, create, |channel, request| async move {
             let (mut metadata, extensions, create) = request.into_parts();
             // With this header, a member that has lost its leader closes the watch instead of
-            // keeping it silent.
+            // leaving it open without events.
             metadata.insert("hasleader", AsciiMetadataValue::from_static("true"));
             let create = pb::WatchRequest {
                 request_union: Some(RequestUnion::CreateRequest(create)),
@@ -250,8 +250,8 @@ impl Source {
         Ok(asked.await?.kvs.pop())
     }
 
-    /// Sends a transaction, and returns whether its conditions were true. It must be harmless to
-    /// repeat.
+    /// Sends a transaction, and returns whether its comparisons succeeded. The transaction must be
+    /// safe to retry.
     pub async fn txn(&self, txn: pb::TxnRequest) -> Result<bool, MigrateError> {
         let asked = self.ask(ANSWER_WITHIN, txn, |channel, request| async move {
             KvClient::new(channel).txn(request).await
@@ -281,9 +281,9 @@ impl Source {
         Ok((lease.granted_ttl > 0).then_some(lease.granted_ttl))
     }
 
-    /// A text that changes whenever users or roles change, or authentication is turned on or off.
-    /// etcd 3.4 has no revision for that, so there it is the list of all users and roles. That list
-    /// doesn't contain passwords.
+    /// A string that changes whenever users or roles change, or authentication is turned on or off.
+    /// etcd 3.4 doesn't report an auth revision, so for that version the string lists all users and
+    /// roles. The list doesn't include passwords.
     pub async fn users(&self) -> Result<String, MigrateError> {
         let request = pb::AuthStatusRequest {};
         let asked = self.ask(ANSWER_WITHIN, request, |channel, request| async move {
@@ -296,7 +296,8 @@ impl Source {
         }
     }
 
-    /// Whether authentication is on. The error for a login without a name shows that.
+    /// Whether authentication is on. This is inferred from the error that a login with an empty
+    /// name returns.
     async fn has_authentication(&self) -> Result<bool, MigrateError> {
         let nobody = pb::AuthenticateRequest::default();
         let asked = self.ask(ANSWER_WITHIN, nobody, |channel, request| async move {
@@ -404,8 +405,8 @@ impl Source {
         }
     }
 
-    /// Whether a login may help. Without a token, etcd uses the name in the client certificate, and
-    /// that user may have fewer permissions.
+    /// Whether logging in may fix this error. Without a token, etcd uses the name in the client
+    /// certificate, and that user may have fewer permissions.
     fn login_helps(&self, status: &Status) -> bool {
         let is_other = || self.line.lock().token.is_none();
         self.login.is_some()

@@ -13,7 +13,7 @@ use tokio::{
     signal::unix::{Signal, SignalKind, signal},
 };
 
-/// This many signals end the process immediately.
+/// The process exits immediately after this many signals.
 const TIMES_MAX: u32 = 3;
 
 /// The number of stop signals received so far.
@@ -22,7 +22,7 @@ pub struct StopSignal(Arc<AtomicU32>);
 
 impl StopSignal {
     /// Counts signals from now on. `is_ready` tells whether there is a copy that can be finished.
-    /// If not, the first signal ends the process.
+    /// If not, the process exits on the first signal.
     pub fn by_signals(is_ready: impl Fn() -> bool + Send + 'static) -> io::Result<Self> {
         let asked = Self::default();
         let runtime = Builder::new_current_thread().enable_all().build()?;

@@ -14,7 +14,8 @@ use sternpost_storage::{Fault, HistoryRows, ReadView};
 /// A step ends after this many rows or bytes, which takes about a millisecond.
 const STEP_ROWS: usize = 1024;
 const STEP_BYTES: usize = 256 << 10;
-/// Steps in one call. With long values, they are enough to fill a piece.
+/// The maximum number of steps per call. With large values, this many steps are enough to fill a
+/// piece.
 const STEPS_MAX: usize = 16;
 /// Minimum size of a piece, except for the last one.
 const PIECE_BYTES: usize = 1 << 20;
@@ -141,7 +142,7 @@ fn put_all(
     Ok(())
 }
 
-/// The rows are sorted and equal in both passes, so any error of the writer is a fault.
+/// Both passes see the same sorted rows, so any error from the writer is a fault.
 fn broken(error: sternpost_bolt::Error) -> Fault {
     Fault::Backend(format!("the snapshot can't be written: {error}"))
 }

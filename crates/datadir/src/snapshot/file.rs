@@ -4,14 +4,14 @@ use aws_lc_rs::digest;
 use std::{fs, io::Read as _, path::Path};
 use sternpost_bolt::{Reader, Value};
 
-/// The length of the SHA-256 at the end of a snapshot. The length of a database file without one is
-/// a multiple of the sector size.
+/// The length of the SHA-256 at the end of a snapshot. The length of a database file without a
+/// digest is a multiple of the sector size.
 const DIGEST_BYTES: u64 = 32;
 const SECTOR_BYTES: u64 = 512;
 /// Size of the read buffer for verifying the digest.
 const READ_BYTES: usize = 1 << 20;
 
-/// An open file. All errors begin with its path.
+/// An open file. All error messages begin with its path.
 pub struct File {
     name: String,
     /// The length without the digest.
@@ -52,7 +52,7 @@ impl File {
         self.reader.bytes()
     }
 
-    /// Reads the whole file and compares it with its SHA-256.
+    /// Reads the whole file and verifies its SHA-256.
     pub fn check(&self) -> Result<(), String> {
         if !self.has_digest {
             return Err(self.wrong(
@@ -115,7 +115,7 @@ impl File {
         Ok(())
     }
 
-    /// The value of a key. This reads the whole bucket, so it is only meant for small ones.
+    /// The value of a key. This reads the whole bucket, so it is only meant for small buckets.
     pub fn value(&self, bucket: &str, key: &str) -> Result<Option<Vec<u8>>, String> {
         let mut found = None;
         self.each(bucket.as_bytes(), &mut |name, value| {
@@ -136,7 +136,7 @@ impl File {
     }
 }
 
-/// Formats bytes like Go, and so like etcdutl.
+/// Formats bytes as Go does, to match etcdutl's output.
 fn listed(bytes: &[u8]) -> String {
     let numbers: Vec<String> = bytes.iter().map(u8::to_string).collect();
     format!("[{}]", numbers.join(" "))

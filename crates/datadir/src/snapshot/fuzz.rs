@@ -18,8 +18,9 @@ const BUCKETS: [&str; 8] = [
     "other",
 ];
 
-/// Each row has a byte for the bucket, one for the length of the key and one for that of the value,
-/// followed by both. Every such file must either be read to its end or be rejected.
+/// Each row in the input consists of one byte each for the bucket, the key length and the value
+/// length, followed by the key and the value. Every such file must either be read to its end or be
+/// rejected.
 pub fn fuzz_snapshot(data: &[u8]) {
     thread_local! {
         static PLACE: TempDir = TempDir::new().expect("a temporary directory");
@@ -43,7 +44,7 @@ pub fn fuzz_snapshot(data: &[u8]) {
         let _ = hash_kv(&file, 0);
         let _ = Compactions::of(&file);
         let store = place.path().join("store");
-        // Creating a store is slow, so only a part of the inputs is imported.
+        // Creating a store is slow, so only some inputs are imported.
         if data.first().is_some_and(|first| first % 16 == 0) {
             let options = StorageOptions::at(&store);
             let mut importer = Importer::create(&options).expect("there is room");

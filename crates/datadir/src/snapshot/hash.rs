@@ -1,5 +1,5 @@
 //! Computes the HashKV of a snapshot file by etcd's rules. `storage` implements the same rules on
-//! an open store. Here, the live keys are kept in memory instead.
+//! an open store. This module has no store, so it tracks the live keys in memory.
 
 use super::{
     File,
@@ -10,10 +10,10 @@ use super::{
 use std::collections::{BTreeMap, BTreeSet};
 use sternpost_storage::Rejection;
 
-/// The result, equal to the response of the member.
+/// The result, which equals the member's own HashKV response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HashKv {
-    /// The CRC-32C, computed like in etcd.
+    /// The CRC-32C, computed as in etcd.
     pub hash: u32,
     /// The revision up to which the history was hashed.
     pub hash_revision: i64,

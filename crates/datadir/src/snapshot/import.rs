@@ -26,7 +26,7 @@ pub struct Compactions {
 }
 
 impl Compactions {
-    /// Reads them from the file.
+    /// Reads both compaction revisions from the file.
     pub fn of(file: &File) -> Result<Self, String> {
         let revision = |name| -> Result<i64, String> {
             let Some(value) = file.value(META, name)? else {
@@ -43,8 +43,8 @@ impl Compactions {
     }
 }
 
-/// Imports everything except the members, because a restored cluster has new ones. `told` is called
-/// with the size of each row of the history.
+/// Imports everything except the members, because a restored cluster has new members. `told` is
+/// called with the size of each row of the history.
 pub fn import(
     file: &File,
     store: &mut Importer,
@@ -76,7 +76,7 @@ pub fn leases(file: &File) -> Result<Vec<LeaseInfo>, String> {
     Ok(leases)
 }
 
-/// Replaces the users and roles of a store by those in a file.
+/// Replaces the users and roles of a store with those in a file.
 pub fn import_auth(file: &File, store: &mut Importer) -> Result<(), String> {
     let rows = |bucket: &str| {
         let mut rows = Vec::new();
@@ -97,7 +97,7 @@ pub fn import_auth(file: &File, store: &mut Importer) -> Result<(), String> {
     import_auth_rows(&rows, store)
 }
 
-/// Replaces the users and roles of a store by these.
+/// Replaces the users and roles of a store with those in `rows`.
 pub fn import_auth_rows(rows: &AuthRows, store: &mut Importer) -> Result<(), String> {
     store.forget_auth();
     let value = |name: &str| {

@@ -4,12 +4,12 @@
 const DELETION: u8 = b't';
 const REVISION_BYTES: usize = 17;
 
-/// The revision in a row's key. The order of these bytes is the order of revisions.
+/// The revision in a row's key. These byte strings sort in revision order.
 pub type Revision = [u8; REVISION_BYTES];
 
 /// The parsed fields of a row.
 pub struct Row<'r> {
-    /// The revision and the number of the change within it.
+    /// The main revision and the sub-revision.
     pub revision: Revision,
     /// The revision that clients see.
     pub main: i64,

@@ -1,4 +1,4 @@
-//! etcd's database schema: the names of the buckets, and the rows of the small ones.
+//! etcd's database schema: the names of the buckets, and the rows of the small buckets.
 
 use prost::Message;
 use serde_json::json;
@@ -13,7 +13,7 @@ use sternpost_storage::{LeaseId, LeaseInfo, MemberId, ReadView};
 pub const KEY: &str = "key";
 /// Leases by ID.
 pub const LEASE: &str = "lease";
-/// Active alarms. The row keys contain everything, the values are empty.
+/// Active alarms. Each alarm is encoded in its row key; the values are empty.
 pub const ALARM: &str = "alarm";
 /// Whether authentication is on, and the auth revision.
 pub const AUTH: &str = "auth";
@@ -51,7 +51,7 @@ pub struct StoredLease {
     id: i64,
     #[prost(int64, tag = "2")]
     ttl_secs: i64,
-    /// The remaining seconds at the last checkpoint; 0 for none.
+    /// The remaining TTL in seconds at the last checkpoint; 0 if there was no checkpoint.
     #[prost(int64, tag = "3")]
     remaining_secs: i64,
 }
@@ -107,7 +107,8 @@ fn archived((key, value): Row) -> ArchivedRow {
     }
 }
 
-/// The buckets that come after the history, except for the first one, which [`leases`] creates.
+/// The buckets that come after the history, except for the lease bucket, whose rows come from
+/// [`leases`].
 pub fn buckets_after(view: &ReadView) -> [Bucket; 3] {
     let mut members: Vec<Row> = view.members().iter().map(member).collect();
     members.sort_unstable();

@@ -16,12 +16,12 @@ pub struct Database {
     pub index: u64,
     /// The term of that entry. etcd stores it since version 3.5.
     pub term: Option<u64>,
-    /// Whether the database contains the member list. It does since etcd 3.6.
+    /// Whether the database contains the member list. This is true for etcd 3.6 and later.
     pub knows_members: bool,
 }
 
 impl Database {
-    /// Opens a database. Rejects one with a newer storage version than ours.
+    /// Opens a database. Fails if its storage version is newer than ours.
     pub fn open(path: &Path) -> Result<Self, String> {
         let file = File::open(path)?;
         let number = |name| -> Result<Option<u64>, String> {
@@ -50,8 +50,8 @@ impl Database {
         })
     }
 
-    /// Imports all rows into a store and finishes it as of the last entry that etcd had applied.
-    /// `told` is called with the size of each row of the history.
+    /// Imports all rows into a store and finalizes the store at the last entry that etcd had
+    /// applied. `told` is called with the size of each row of the history.
     pub(super) fn import(
         &self,
         mut store: Importer,
@@ -106,8 +106,8 @@ pub fn v2_store(dir: &Path, index: u64) -> Result<Option<V2Store>, String> {
         .collect();
     found.sort_unstable();
     let mut refused = None;
-    // A truncated file does no harm: the log still contains the entries since the snapshot before
-    // it.
+    // A truncated file does no harm: the log still contains the entries since the previous
+    // snapshot.
     while let Some((at, path)) = found.pop() {
         match read_snapshot(&path) {
             Ok(json) => return Ok(Some(V2Store { index: at, json })),

@@ -1,7 +1,7 @@
 //! Finds out what etcd and Sternpost have each written to a directory since the takeover.
 //!
-//! The two logs begin with the same entries and diverge at some index. Entries after that point are
-//! missing in the other log.
+//! The two logs begin with the same entries and diverge at some index. After that index, each log's
+//! entries are missing from the other.
 
 use super::{
     database::Database,
@@ -18,14 +18,14 @@ use sternpost_raft::LogReader;
 pub enum WrittenEntries {
     /// No entries.
     None,
-    /// Only entries that members write on their own: elections, names, versions.
+    /// Only entries that members generate internally: for elections, member names and versions.
     Internal,
     /// Writes that were acknowledged to clients, or that may have been.
     Writes,
 }
 
-/// Facts about a Sternpost log that a takeover replaces, which the new log must respect. The
-/// default means that no log is replaced.
+/// The state of the Sternpost log that a takeover replaces. The new log must respect this state.
+/// The default means that no log is replaced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReplacedLog {
     /// The newest term.
@@ -45,7 +45,7 @@ pub struct Divergence {
     pub ours: WrittenEntries,
     /// The note that replaces the old one if the member continues with Sternpost's data.
     pub note: Option<TakeoverNote>,
-    /// Our log, in case a new takeover replaces it.
+    /// The state of our log, which is needed if a new takeover replaces the log.
     pub replaced: ReplacedLog,
 }
 
@@ -65,7 +65,7 @@ impl Divergence {
 }
 
 /// Compares etcd's files with our log, which is in the same directory, and with the store in
-/// `state`. `known` is the takeover note; older versions didn't write one.
+/// `state`. `known` is the takeover note; older versions of Sternpost didn't write one.
 pub fn find_divergence(
     source: &Source,
     state: &Path,
@@ -78,8 +78,8 @@ pub fn find_divergence(
     let last = known.map(|note| note.last);
     let log = files(&source.wal).map_err(|error| format!("{}: {error}", source.wal.display()))?;
     if log.is_empty() {
-        // Without a raft log, etcd has not run on this directory, but it may have used another
-        // --wal-dir.
+        // There is no etcd log, so etcd has not run with this log directory. It may still have run
+        // with another `--wal-dir`.
         let checked = last.map_or(Ok(()), |last| check_database(source, last));
         return checked.map(|()| Divergence::unchanged(None));
     }
@@ -108,7 +108,7 @@ struct Logs {
     ours: Traces,
     /// The index of the last entry that both logs contain, if there is one.
     fork: Option<u64>,
-    /// That entry.
+    /// The entry at `fork`.
     shared: EntryId,
     /// The last entry of etcd's log.
     end: EntryId,
@@ -222,8 +222,8 @@ impl Traces {
         Some(last)
     }
 
-    /// The kind of the entries after an index. Entries that have been purged may have been writes,
-    /// so they count as writes.
+    /// Classifies the entries after `index`. Entries that have been purged may have been writes, so
+    /// they count as writes.
     fn written_after(&self, index: u64) -> WrittenEntries {
         if self.first > index + 1 {
             return WrittenEntries::Writes;

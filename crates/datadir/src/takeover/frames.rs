@@ -4,8 +4,7 @@
 //! to a multiple of eight bytes. The highest byte of the length gives the number of padding bytes.
 //! Each record contains the CRC-32C of the data of all records up to it, so the records form a
 //! checksum chain. Each file begins with a record that repeats the checksum from the end of the
-//! previous file. Zeros follow the last record of a file, because etcd allocates its files in
-//! advance.
+//! previous file. Zeros follow the last record of a file, because etcd preallocates its files.
 //!
 //! A crash can interrupt the last write. That write was never synced and so never acknowledged, and
 //! the reader drops it. Damage anywhere else is an error.
@@ -39,7 +38,7 @@ const LENGTH_BYTES: u64 = 8;
 const SECTOR_BYTES: u64 = 512;
 /// Size of the read buffer.
 const READ_BYTES: usize = 1 << 20;
-/// Maximum size of a record before its data: three tags, two numbers and a length.
+/// Maximum size of the record header that precedes the data: three tags, two numbers and a length.
 const HEAD_BYTES_MAX: u64 = 33;
 const TAG_TYPE: u8 = 1 << 3;
 const TAG_CRC: u8 = 2 << 3;
@@ -54,14 +53,14 @@ pub struct Frames {
     offset: u64,
     /// The checksum up to that offset.
     crc: u32,
-    /// Whether this is the last file of the log. Only that one may end in an interrupted write.
+    /// Whether this is the last file of the log. Only the last file may end in a torn write.
     is_last: bool,
-    /// Whether the file is truncated. etcd allocates files in advance, so a complete file ends with
+    /// Whether the file is truncated. etcd preallocates its files, so a complete file ends with
     /// zeros.
     is_cut: bool,
 }
 
-/// A record whose checksum is right.
+/// A record whose checksum has been verified.
 pub struct LocatedRecord {
     /// The record.
     pub record: Record,
@@ -75,7 +74,7 @@ enum Frame {
     Record(Record, u64),
     /// The end of the log: zeros, or the end of the file.
     End,
-    /// An interrupted write: no valid record, and at least one of its sectors was never written.
+    /// A torn write: no valid record, and at least one of its sectors was never written.
     Torn,
     /// No valid record, although all its sectors were written.
     Damaged,
@@ -141,7 +140,7 @@ impl Frames {
         let (offset, crc) = (self.offset, self.crc);
         let is_torn = match self.frame(offset)? {
             Frame::End => {
-                // A length field that was damaged to 0 looks like the end of the log.
+                // A length field that was zeroed by corruption looks like the end of the log.
                 let is_wrong =
                     self.is_last && (self.has_wrong_length()? || self.was_synced(entry)?);
                 return Ok(if is_wrong { Err(Damaged) } else { Ok(None) });
@@ -192,8 +191,8 @@ impl Frames {
         Ok(record.is_some_and(|record| chained(self.crc, &record).is_some()))
     }
 
-    /// Whether the damaged record had been synced and acknowledged. That is proved if a later
-    /// record has a commit index beyond `entry`.
+    /// Whether the damaged record had been synced and acknowledged. A later record with a commit
+    /// index beyond `entry` proves that it had.
     fn was_synced(&mut self, entry: u64) -> io::Result<bool> {
         let mut at = self.offset;
         while let Some(place) = self.skip_zeros(at + LENGTH_BYTES)? {
@@ -297,7 +296,7 @@ impl Frames {
         self.file.seek_relative(by)
     }
 
-    /// Whether a frame has a sector that consists of zeros only.
+    /// Whether a frame has an all-zero sector.
     fn has_unwritten_sector(&mut self, from: u64, to: u64) -> io::Result<bool> {
         let mut at = from + LENGTH_BYTES;
         self.seek(at)?;

@@ -25,21 +25,21 @@ pub struct EtcdLog {
     pub identity: Identity,
     /// The raft hard state: term, vote and commit index.
     pub state: HardState,
-    /// The last entry of a snapshot that was received from another member and is in force. The log
-    /// continues after it.
+    /// The last entry of a snapshot that was received from another member and has taken effect. The
+    /// log continues after it.
     pub received: Option<LogMark>,
     /// The positions of the entries.
     pub positions: Positions,
     /// The index in the name of the first file that was read: all entries after it were read.
     pub begins: u64,
-    /// The entries that may change the member list, including those without a position.
+    /// The entries that may change the member list, including those that `positions` doesn't cover.
     pub about_members: Vec<Entry>,
 }
 
 impl EtcdLog {
     /// Reads the log in `dir`. It records the positions of the entries after `after`, and collects
-    /// the entries after `members_after` that concern members. `told` is called with the size of
-    /// each file that was read.
+    /// the entries after `members_after` that may change the member list. `told` is called with the
+    /// size of each file that was read.
     pub fn read(
         dir: &Path,
         after: u64,
@@ -83,8 +83,8 @@ impl EtcdLog {
         entry.map_err(|what| format!("{}: {what}", path.display()))
     }
 
-    /// The checksum of the whole log up to an entry. It identifies the log: another log has another
-    /// checksum there.
+    /// The checksum of the whole log up to an entry. The checksum identifies the log: a different
+    /// log has a different checksum at the same entry.
     fn checksum(&self, position: &Position) -> Result<u32, String> {
         let (path, file) = &self.files[position.file];
         read_again(path, file, position.offset).map(|record| record.crc)
@@ -145,7 +145,7 @@ struct Scan {
     members_after: u64,
     metadata: Option<Metadata>,
     state: HardState,
-    /// The newest snapshot that doesn't belong to the entries read so far.
+    /// The newest snapshot record, until its index is committed and `receive` handles it.
     snapshot: Option<LogMark>,
     received: Option<LogMark>,
     positions: Positions,
@@ -234,9 +234,9 @@ impl Scan {
         Ok(())
     }
 
-    /// Handles a snapshot that was received from another member, which shows in that it contradicts
-    /// the log's own entries. It is in force once its index is committed. Before that, etcd had not
-    /// switched to it.
+    /// Handles a snapshot that was received from another member. Such a snapshot is recognized
+    /// because it doesn't match the log's own entries. It takes effect once its index is committed;
+    /// until then, etcd had not switched to it.
     fn receive(&mut self) {
         let Some(snapshot) = self.snapshot.filter(|s| s.index <= self.state.commit) else {
             return;
@@ -250,7 +250,7 @@ impl Scan {
     fn end(self, dir: &Path, files: Vec<PathBuf>, begins: u64) -> Result<EtcdLog, String> {
         let Some(metadata) = self.metadata else {
             return Err(format!(
-                "{} contains no readable raft log of etcd",
+                "{} contains no readable etcd raft log",
                 dir.display()
             ));
         };

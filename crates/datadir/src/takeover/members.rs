@@ -1,8 +1,8 @@
-//! The member list in etcd's data, and how entries of the log change it.
+//! The member list in etcd's data, and how log entries change it.
 //!
-//! Since version 3.6, etcd's database contains the list. Before that, the list is in the v2 store,
-//! which the newest snapshot file contains, and later changes are in the log. The database of such
-//! a version may still list members that were removed long ago.
+//! Since version 3.6, etcd's database contains the list. In older versions, the list is in the v2
+//! store, which is saved in the newest snapshot file, and later changes are in the log. The
+//! database of an older version may still list members that were removed long ago.
 
 use super::{frames::decode, request};
 use crate::snapshot::File;
@@ -74,7 +74,7 @@ impl Members {
             Some(value) => serde_json::from_slice(&value).map_err(|error| wrong(&error))?,
             None => Votes::default(),
         };
-        // etcd 3.5 recorded promotions only there.
+        // etcd 3.5 recorded learner promotions only in `confState`.
         for (id, member) in &mut members.known {
             member.is_learner &= !votes.voters.contains(id);
         }
@@ -115,7 +115,7 @@ impl Members {
                     .is_some())
             }
             EntryType::EntryConfChange => {
-                let change: ConfChange = decode("a change of members", &entry.data)?;
+                let change: ConfChange = decode("a membership change", &entry.data)?;
                 self.change(&change, learners_max)
             }
             EntryType::EntryConfChangeV2 => Err(format!(
@@ -209,7 +209,7 @@ impl Members {
     }
 
     /// The membership for an entry of our log. It leaves out names and client URLs, so that all
-    /// members create the same entry, no matter how far their stores are.
+    /// members create the same entry, no matter how many entries each has applied.
     pub fn membership(&self) -> Membership {
         let voters = self.known.iter().filter(|(_, member)| !member.is_learner);
         let ids: Vec<u64> = voters.map(|(id, _)| *id).collect();
@@ -225,7 +225,7 @@ impl Members {
         }
     }
 
-    /// The membership for a store that ends with this entry.
+    /// The membership record for a store whose last applied entry is the given one.
     pub fn stored(&self, LogMark { term, index }: LogMark) -> Bytes {
         let stored = StoredMembership {
             log_id: Some(LogId { term, index }),

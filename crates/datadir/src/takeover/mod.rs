@@ -8,13 +8,13 @@
 //!
 //! For example, etcd stopped with a database that ends with entry 1,000 and a raft log that ends
 //! with entry 1,010. The new store contains entries 1 to 1,000. The new raft log contains 1,001 to
-//! 1,010, and some entries before them for members that are behind.
+//! 1,010, and some earlier entries so that lagging members can catch up.
 //!
 //! - `frames`, `positions`, `log`: reading etcd's raft log.
 //! - `database`: etcd's database and its snapshot files.
 //! - `members`: the member list. `request`: translates etcd's requests into our commands.
 //! - `progress`: progress messages.
-//! - `source`: the location of etcd's files, with their sizes and times.
+//! - `source`: the location of etcd's files, with their sizes and modification times.
 //! - `note`: the note in which a takeover records where it ended.
 //! - `divergence`: finds entries that etcd or Sternpost has written since the takeover. `trace`:
 //!   the part of an entry that this comparison needs.
@@ -53,7 +53,8 @@ pub use divergence::{Divergence, ReplacedLog, WrittenEntries, find_divergence};
 pub use note::TakeoverNote;
 pub use source::{EntryId, FileStamp, Source, files as log_files, stamps};
 
-/// Limit for entries that our log keeps only for members that are behind.
+/// The size limit for already applied entries, which our log keeps only so that lagging members can
+/// catch up.
 const KEPT_BYTES_MAX: usize = 32 << 20;
 /// Entries are appended to our log in batches of this size.
 const BATCH_BYTES_MAX: usize = 4 << 20;
@@ -99,7 +100,7 @@ pub fn take_over(config: &Config, source: &Source, target: &Target<'_>) -> Resul
     found.log.last()
 }
 
-/// etcd's data after it was read and before anything is built.
+/// The data read from etcd's files, from which the store and the log are built.
 struct EtcdData {
     database: Database,
     log: EtcdLog,
@@ -232,13 +233,15 @@ impl EtcdData {
             .map_err(text)
     }
 
-    /// The entry directly before our log. The log begins at or before the end of the store, and a
-    /// little earlier if possible, because other members may be behind. It doesn't reach back
-    /// beyond the last membership change, because the member list before that change is unknown.
+    /// The entry directly before the first entry of our log. The log must continue from the store's
+    /// last applied entry, and begins a little earlier if possible, because other members may be
+    /// behind. It never begins before the last membership change, because the member list before
+    /// that change is unknown.
     ///
-    /// It also doesn't reach back beyond `replaced`, the end of the Sternpost log that is replaced.
-    /// A member that has been off since then may still have that log, which can contain other
-    /// entries with the same terms and indexes. Such a member must receive a snapshot.
+    /// Nor does the log begin before `replaced`, the end of the Sternpost log that is being
+    /// replaced. A member that has been down in the meantime may still have that old log, which can
+    /// contain different entries with the same terms and indexes. Such a member must receive a
+    /// snapshot.
     fn first_kept(&self, replaced: u64) -> LogMark {
         let positions = &self.log.positions;
         let changes = self.log.about_members.iter().rev();
@@ -273,15 +276,16 @@ impl EtcdData {
             .positions
             .term_at(last)
             .unwrap_or(self.applied.term);
-        // No vote is recorded for this term: record a vote for this member itself. This is safe,
-        // because it only campaigns in the next term.
+        // If no vote is recorded for this term, record one for this member. This is safe, because
+        // the member won't campaign before the next term.
         match state.term >= last_term && state.vote != 0 {
             true => (state.term, state.vote),
             false => (state.term.max(last_term), own),
         }
     }
 
-    /// The last term of etcd's log, and the last one known to have committed an entry.
+    /// The last term of etcd's log, and the last term in which an entry is known to have been
+    /// committed.
     fn taken_over(&self) -> TakenOver {
         let positions = &self.log.positions;
         let last_term = positions.term_at(positions.last());

@@ -1,5 +1,6 @@
 //! The takeover note: the last entry that etcd's log and ours have in common, and the sizes and
-//! times of etcd's files. With it, a later start can tell whether etcd has run in between.
+//! modification times of etcd's files. A later start uses the note to tell whether etcd has run
+//! since the takeover.
 
 use super::source::{EntryId, FileStamp};
 use serde::{Deserialize, Serialize};
@@ -32,8 +33,8 @@ impl TakeoverNote {
         }
     }
 
-    /// Reads a note. A missing or unreadable note is treated as none, because the same facts can be
-    /// derived from the logs, only more slowly.
+    /// Reads a note. Returns `None` if it is missing or unreadable. This is not an error, because
+    /// the same facts can be derived from the logs, only more slowly.
     pub fn read(path: &Path) -> Option<Self> {
         let bytes = fs::read(path).ok()?;
         let note: Self = serde_json::from_slice(&bytes).ok()?;

@@ -1,4 +1,4 @@
-//! The positions of the entries that are in force in etcd's log.
+//! The file positions of the entries in etcd's log that have not been superseded.
 
 use sternpost_storage::LogMark;
 
@@ -74,11 +74,11 @@ impl Positions {
         self.before = Some(before);
     }
 
-    /// Adds an entry and removes all entries from its index on. Returns false if there would be a
-    /// gap before the new entry.
+    /// Adds an entry, replacing all existing entries from its index on. Returns false if there
+    /// would be a gap before the new entry.
     pub fn push(&mut self, index: u64, position: Position) -> bool {
         if self.before.is_none() && self.all.is_empty() {
-            // A file may begin with entries that replace some in the file before it.
+            // A file may begin with entries that overwrite entries of the previous file.
             self.first = index;
         }
         let Some(at) = index.checked_sub(self.first) else {

@@ -1,4 +1,4 @@
-//! Reports the progress of long work in the log and to the service manager.
+//! Reports the progress of long operations in the log and to the service manager.
 
 use std::time::Duration;
 use sternpost_process::logging::notify;
@@ -7,7 +7,7 @@ use sternpost_process::progress::Progress;
 /// The interval between reports.
 const TELL_EVERY: Duration = Duration::from_secs(3);
 
-/// Reports on work over `total` bytes; 0 if the total is unknown.
+/// Creates a progress reporter for an operation on `total` bytes. Pass 0 if the total is unknown.
 pub fn progress(what: &'static str, total: u64) -> Progress<impl Fn(u64, u64)> {
     notify::starting(what);
     let tell = move |done_bytes: u64, total_bytes: u64| {

@@ -15,7 +15,7 @@ use sternpost_proto::{
     },
 };
 
-/// The reason for rejecting a member that has keys of the v2 API.
+/// The error message for a member whose data contains v2 API keys.
 pub const V2_KEYS: &str = "there are keys of the v2 API, which Sternpost does not support: move them to the v3 API with etcd 3.4 \
                            (ETCDCTL_API=3 etcdctl migrate), or delete them";
 
@@ -99,8 +99,9 @@ impl Rules {
         })
     }
 
-    /// The change that a request makes to users and roles. All other requests that get here only
-    /// read, or create a token, which doesn't outlive the process.
+    /// The change that a request makes to users and roles. Returns `None` for all other requests
+    /// that reach this function: they are read-only, or create an auth token, which doesn't survive
+    /// a restart.
     fn change(&self, entry: &[u8], request: Request) -> Option<Change> {
         Some(match request {
             Request::AuthEnable(_) => Change::Enabled(true),
@@ -136,7 +137,7 @@ impl Rules {
     }
 
     /// The hash of a password. Old versions of etcd wrote the password itself to the log, and each
-    /// member computed a hash with another salt. Here, all members compute the same hash.
+    /// member hashed it with a different salt. Here, all members compute the same hash.
     fn hash(&self, entry: &[u8], password: &str, hashed: &str) -> Option<Bytes> {
         match password.is_empty() {
             true => STANDARD.decode(hashed).ok().map(Into::into),

@@ -1,5 +1,5 @@
-//! The location of etcd's data, with the sizes and times of the files. A later start compares these
-//! to tell whether etcd has run in between.
+//! The location of etcd's data, with the sizes and modification times of the files. A later start
+//! compares them to tell whether etcd has run since the takeover.
 
 use serde::{Deserialize, Serialize};
 use std::{
@@ -29,8 +29,8 @@ pub struct EntryId {
     pub checksum: u32,
 }
 
-/// The size and time of a file. Each start of etcd writes to its database and to the newest file of
-/// its log, so it changes at least one of them.
+/// The size and modification time of a file. Every start of etcd writes to its database and to its
+/// newest log file, so at least one stamp changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileStamp {
     name: String,
@@ -65,7 +65,7 @@ pub fn number(path: &Path, which: usize) -> Option<u64> {
     numbers[which]
 }
 
-/// The current sizes and times of etcd's database and of its newest log file.
+/// The current sizes and modification times of etcd's database and of its newest log file.
 pub fn stamps(source: &Source) -> Result<Vec<FileStamp>, String> {
     let mut paths = vec![source.snap.join("db")];
     let log = files(&source.wal).map_err(|error| wrong(&source.wal, &error))?;

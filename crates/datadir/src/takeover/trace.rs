@@ -1,5 +1,5 @@
-//! The facts about a log entry that the comparison of etcd's log with ours needs: what identifies
-//! it, and whether its loss would matter.
+//! A summary of a log entry, for comparing etcd's log with ours: the entry's identity, and whether
+//! losing it would matter.
 //!
 //! Client requests carry a unique ID, which is the same in both logs. A compaction doesn't count as
 //! a write: it only removes history, so losing it loses no data.
@@ -12,10 +12,10 @@ use sternpost_proto::{
     internal::{Command, LogEntry, command::Verb, log_entry::Payload},
 };
 
-/// The term of the entries with which etcd creates a cluster's first members.
+/// The term of the entries that add the initial members when etcd bootstraps a cluster.
 const FOUNDING_TERM: u64 = 1;
 
-/// The facts about one entry.
+/// The summary of one entry.
 #[derive(Clone, Copy, Debug)]
 pub struct Trace {
     /// The term of the entry.
@@ -59,15 +59,16 @@ impl Trace {
             Some(Payload::Command(encoded)) => match Command::decode(encoded.clone()) {
                 Ok(command) => {
                     let header = command.header.unwrap_or_default();
-                    // The takeover names no member in commands from etcd's log. Members exchange
-                    // such entries, so this log may have some that etcd's log here has never had.
+                    // Commands converted from etcd's log have no member ID. Such entries are
+                    // replicated between members, so our log may contain some that the local etcd
+                    // log never had.
                     let is_etcds = header.member_id == 0;
                     let is_write = command.verb.as_ref().is_none_or(is_asked_for);
                     (header.id, is_write && !is_etcds)
                 }
                 Err(_) => (0, true),
             },
-            // Entry 0 creates the cluster.
+            // Entry 0 bootstraps the cluster.
             Some(Payload::Membership(_)) => (0, at.index > 0),
             Some(Payload::Blank(_)) | None => (0, false),
         };
@@ -78,13 +79,13 @@ impl Trace {
         }
     }
 
-    /// Whether both may be the same entry.
+    /// Whether the two traces may describe the same entry.
     pub fn is_like(&self, other: &Self) -> bool {
         self.term == other.term && self.id == other.id
     }
 }
 
-/// Whether a request to etcd changes anything that a client can request.
+/// Whether an etcd request is a write that a client can issue.
 fn changes(request: &Request) -> bool {
     match request {
         Request::V2(request) => request.path.starts_with("/1/"),
@@ -106,7 +107,7 @@ fn changes(request: &Request) -> bool {
     }
 }
 
-/// Whether a client requested this command. The others are proposed by members on their own.
+/// Whether a client requested this command. All other commands are proposed internally by members.
 fn is_asked_for(verb: &Verb) -> bool {
     match verb {
         Verb::LeaseRevoke(revoke) => revoke.expired_in_term == 0,

@@ -1,8 +1,9 @@
-//! `--log-outputs=systemd/journal`: sends lines to journald by its native protocol, with the same
+//! `--log-outputs=systemd/journal`: sends lines to journald over its native protocol, with the same
 //! fields as etcd.
 //!
-//! An entry is one datagram. If it is too long for that, it is written to a sealed in-memory file,
-//! and the file descriptor is sent. If journald can't be reached, the line goes to stderr.
+//! An entry is one datagram. An entry that is too long for a datagram is written to a sealed
+//! in-memory file, and the file descriptor is sent. If journald can't be reached, the line goes to
+//! stderr.
 
 use socket2::{Domain, MsgHdr, SockAddr, Socket, Type};
 use std::{
@@ -42,7 +43,7 @@ impl Journal {
         })
     }
 
-    /// Sends a line. `caller` is its position in the source.
+    /// Sends a line. `caller` is the source location that logged it.
     pub fn send(&self, level: &str, caller: &str, line: &str) -> io::Result<()> {
         let package = Path::new(caller).parent().and_then(Path::to_str);
         let package = package.filter(|package| !package.is_empty());
@@ -102,7 +103,7 @@ fn is_too_long(error: &io::Error) -> bool {
 /// only sealed files from unprivileged users.
 fn sealed(bytes: &[u8]) -> io::Result<File> {
     let flags = libc::MFD_CLOEXEC | libc::MFD_ALLOW_SEALING;
-    // SAFETY: the name ends with a zero.
+    // SAFETY: the name is NUL-terminated.
     let descriptor = unsafe { libc::memfd_create(c"log".as_ptr(), flags) };
     if descriptor < 0 {
         return Err(io::Error::last_os_error());

@@ -41,8 +41,8 @@ use tracing::{
 };
 use tracing_subscriber::{Layer, Registry, layer::Context, prelude::*, reload};
 
-/// The target of the last message of a process that fails: it is printed with level `fatal`, and no
-/// line follows it.
+/// The `tracing` target for the final message of a failing process. The message is printed at level
+/// `fatal`, and nothing is logged after it.
 pub const FATAL: &str = "sternpost::fatal";
 
 /// The handle that changes the log level while the process runs.
@@ -156,13 +156,13 @@ impl<S: Subscriber> Layer<S> for LineLayer {
         if metadata.target() == FATAL {
             return true;
         }
-        // Libraries log from `warn` on, except at level `debug`: their info messages don't help an
-        // operator.
+        // Unless the log level is `debug`, only warnings and errors from libraries are logged:
+        // their info messages don't help an operator.
         let ours = metadata.target().starts_with("sternpost");
         let least = if ours || self.least == LevelFilter::DEBUG {
             self.least
         } else if metadata.target().starts_with("openraft") {
-            // openraft warns at every failed call to a peer. Sternpost logs a lost peer once.
+            // openraft warns about every failed call to a peer. Sternpost logs a lost peer once.
             self.least.min(LevelFilter::ERROR)
         } else {
             self.least.min(LevelFilter::WARN)
@@ -203,7 +203,7 @@ impl<S: Subscriber> Layer<S> for LineLayer {
             output.put(level, &caller, &line);
         }
         if fatal {
-            // Later errors of other threads are consequences of the exit, not its cause.
+            // Later errors from other threads are consequences of the exit, not its cause.
             outputs.clear();
         }
     }
@@ -218,7 +218,7 @@ fn name(level: Level) -> &'static str {
     }
 }
 
-/// The position in the source: crate or folder, file and line, as in `server/main.rs:12`.
+/// The source location: crate or folder, file and line, as in `server/main.rs:12`.
 fn caller(file: &str, line: u32) -> String {
     let mut parts: Vec<&str> = file.split('/').filter(|part| *part != "src").collect();
     let keep = parts.split_off(parts.len().saturating_sub(2));

@@ -1,5 +1,5 @@
-//! Messages to the service manager (`Type=notify`): the start makes progress, or the server is
-//! ready. Without the variable `NOTIFY_SOCKET` nothing is sent.
+//! Messages to the service manager (`Type=notify`): startup progress and readiness. Without the
+//! variable `NOTIFY_SOCKET` nothing is sent.
 
 use std::{
     env,
@@ -15,8 +15,8 @@ use std::{
     time::Duration,
 };
 
-/// The timeout that each progress message sets. Steps without progress messages, such as the
-/// verification of a received snapshot, must finish within this time.
+/// Each progress message extends the start timeout by this much. Steps without progress messages,
+/// such as the verification of a received snapshot, must finish within this time.
 const EXTENSION: Duration = Duration::from_secs(120);
 /// The timeout for sending, so that a service manager that doesn't read can't block the server.
 const SEND_MAX: Duration = Duration::from_secs(1);
@@ -26,8 +26,8 @@ pub fn ready() {
     notify_manager("READY=1\nSTATUS=ready to serve client requests\n");
 }
 
-/// Reports progress, which extends the start timeout of the unit. Call it every few seconds while
-/// there is progress, and never without.
+/// Reports progress, which extends the start timeout of the unit. Call it every few seconds, but
+/// only while startup is actually making progress.
 pub fn starting(status: &str) {
     notify_manager(&format!(
         "EXTEND_TIMEOUT_USEC={}\nSTATUS={status}\n",

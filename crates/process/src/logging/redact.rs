@@ -1,8 +1,8 @@
-//! Removes secrets from log lines: users and passwords in URLs, and passwords and tokens in flags
-//! and variables.
+//! Removes secrets from log lines: passwords in URLs, and passwords and tokens in flags and
+//! variables.
 //!
-//! Errors quote the flags, lists and requests that they are about, and no parser knows which part
-//! of them is secret. So the log does it once, for every line.
+//! Error messages quote the flags, lists and requests that they refer to, and the parsers don't
+//! know which parts are secret. So secrets are removed centrally, from every log line.
 
 use serde_json::Value;
 use std::borrow::Cow;
@@ -10,10 +10,10 @@ use std::borrow::Cow;
 const HIDDEN: &str = "(hidden)";
 /// The separator between the scheme of a URL and the rest.
 const SCHEME_END: &str = "://";
-/// The ends of the names of flags with secret values.
+/// Name suffixes of the flags whose values are secret.
 const SECRET_NAMES: [&str; 3] = ["password=", "discovery-token=", "discovery-user="];
 
-/// Removes secrets from a text.
+/// Removes secrets from a string.
 pub fn redact_text(text: &str) -> Cow<'_, str> {
     if text.contains(SCHEME_END) && text.contains('@') {
         return redact_urls(text).into();
@@ -22,7 +22,7 @@ pub fn redact_text(text: &str) -> Cow<'_, str> {
         return shown.into();
     }
     match text.split_once('=') {
-        // An `ETCD_` variable without a meaning for Sternpost may still contain a secret.
+        // An `ETCD_` variable that Sternpost doesn't recognize may still contain a secret.
         Some((name, _)) if is_secret_variable(name) => format!("{name}={HIDDEN}").into(),
         _ => text.into(),
     }
@@ -57,7 +57,7 @@ pub fn redact_value(value: Value) -> Value {
 }
 
 /// Hides passwords in URLs. A password may contain commas and slashes: it ends at the last `@`
-/// before the next space, quote or URL. The result looks like Go's.
+/// before the next space, quote or URL. The password is replaced with `xxxxx`, as in Go.
 fn redact_urls(text: &str) -> String {
     let mut parts = text.split(SCHEME_END);
     let mut shown = parts.next().unwrap_or_default().to_owned();

@@ -1,8 +1,8 @@
 //! Log rotation: a log file that is renamed when it reaches its maximum size.
 //!
 //! Names are the same as in etcd: `etcd.log` becomes `etcd-2026-01-31T12-00-00.000.log`. A separate
-//! thread compresses rotated files and deletes those that are too old or too many, so logging only
-//! waits for the rename.
+//! thread compresses rotated files and deletes those that exceed the age or count limit, so logging
+//! only waits for the rename.
 
 use chrono::{DateTime, Local, Utc};
 use flate2::{Compression, write::GzEncoder};
@@ -169,7 +169,7 @@ fn pack(path: &Path) -> io::Result<()> {
     fs::remove_file(path)
 }
 
-/// A time as `2026-01-31T12-00-00.000`. The texts sort like the times.
+/// A time as `2026-01-31T12-00-00.000`. These strings sort chronologically.
 fn stamp(time: SystemTime, local: bool) -> String {
     // A very large maximum age leads to times that the format doesn't cover.
     let time = DateTime::<Utc>::from(time.max(UNIX_EPOCH));

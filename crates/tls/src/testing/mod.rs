@@ -20,7 +20,7 @@ impl Authority {
         Self::with(name, |_| {})
     }
 
-    /// A self-signed CA with changed parameters.
+    /// A self-signed CA whose parameters are adjusted by `change`.
     pub fn with(name: &str, change: impl FnOnce(&mut CertificateParams)) -> Self {
         let mut params = params(name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -43,7 +43,7 @@ impl Authority {
         self.0.pem()
     }
 
-    /// Issues a certificate for a key, with changed parameters.
+    /// Issues a certificate for a key, with parameters adjusted by `change`.
     pub fn sign(&self, key: &KeyPair, change: impl FnOnce(&mut CertificateParams)) -> Certificate {
         let mut params = params("localhost");
         params.subject_alt_names = CertificateParams::new(hosts()).unwrap().subject_alt_names;

@@ -21,7 +21,7 @@ pub struct Certificate<'a> {
     pub serial: &'a [u8],
     /// The encoded name of the issuer.
     pub issuer: &'a [u8],
-    /// The encoded name of the owner.
+    /// The encoded name of the subject.
     pub subject: &'a [u8],
     /// The last common name of the subject; empty if there is none.
     pub common_name: String,
@@ -35,7 +35,7 @@ pub struct Certificate<'a> {
 
 impl<'a> Certificate<'a> {
     /// Parses exactly one certificate; trailing data is an error. The error names the malformed
-    /// part and contains no bytes of it.
+    /// part but never quotes its bytes.
     pub fn read(encoded: &'a [u8]) -> Result<Self, &'static str> {
         let mut outer = Der::new(encoded);
         let mut all = outer.read(tag::SEQUENCE).ok_or("malformed certificate")?;

@@ -1,8 +1,9 @@
 //! Searches for a chain from a certificate to a trusted one, by the rules of Go's `Verify`.
 //!
 //! Some rules differ from RFC 5280 and from OpenSSL, and existing certificates depend on them: a
-//! trusted certificate must be within its validity period, and its purposes and name constraints
-//! apply to the whole chain; a CA certificate is valid as a leaf; a common name isn't a host name.
+//! trusted certificate must be within its validity period, and its extended key usages and name
+//! constraints apply to the whole chain; a CA certificate is valid as a leaf; a common name isn't a
+//! host name.
 
 use super::{certificate::Certificate, constraints, extensions::Purpose, policies};
 use rustls::crypto::WebPkiSupportedAlgorithms;
@@ -42,7 +43,7 @@ impl fmt::Display for Refusal {
             Self::Purpose => "incompatible key usage",
             Self::Names => "an authority is not authorized to sign for one of its names",
             Self::Policy => "no valid certificate policy",
-            Self::Authority => "an authority above it is expired or not authorized to sign it",
+            Self::Authority => "a CA in its chain is expired or not authorized to sign it",
             Self::Unknown => "signed by unknown authority",
         })
     }
@@ -151,8 +152,8 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Order in which issuers are tried: first those whose key identifier matches, then those where one
-/// identifier is missing.
+/// Order in which issuers are tried: first those whose key identifier matches, then those for which
+/// the child or the issuer has no key identifier.
 fn distance(child: &Certificate<'_>, parent: &Certificate<'_>) -> u8 {
     let (wanted, found) = (child.extensions.issuer_key_id, parent.extensions.key_id);
     match wanted == found {
@@ -162,12 +163,12 @@ fn distance(child: &Certificate<'_>, parent: &Certificate<'_>) -> u8 {
     }
 }
 
-/// Whether a certificate may act as a CA at this position: `below` certificates stand below it,
-/// down to the leaf.
+/// Whether a certificate may act as a CA at this position in the chain. `below` is the number of
+/// certificates below it, including the leaf.
 fn may_stand_above(parent: &Certificate<'_>, below: usize, is_root: bool, now: i64) -> bool {
     let extensions = &parent.extensions;
-    // Certificates before version 3 can't be marked as a CA. They count as one if they are trusted
-    // directly.
+    // Certificates before version 3 can't be marked as a CA. They count as CAs if they are trusted
+    // roots.
     let is_authority = extensions
         .is_authority
         .unwrap_or(is_root && parent.version < 3);

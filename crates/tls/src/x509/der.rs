@@ -20,12 +20,12 @@ pub mod tag {
     /// SET.
     pub const SET: u8 = 0x31;
 
-    /// `[number]` around other values.
+    /// The context-specific tag `[number]` in constructed form, which wraps other values.
     pub const fn explicit(number: u8) -> u8 {
         0xa0 | number
     }
 
-    /// `[number]` in place of a universal tag.
+    /// The context-specific tag `[number]` in primitive form, which replaces a universal tag.
     pub const fn implicit(number: u8) -> u8 {
         0x80 | number
     }
@@ -112,8 +112,8 @@ impl<'a> Der<'a> {
         self.typed(tag).map(|value| value.contents)
     }
 
-    /// The contents of the next value, if it has this tag. The inner `None` means that it has
-    /// another tag.
+    /// The contents of the next value, if it has this tag. The inner `None` means that it has a
+    /// different tag.
     #[expect(clippy::option_option, reason = "malformed and absent differ")]
     pub fn optional(&mut self, tag: u8) -> Option<Option<Self>> {
         match self.is_next(tag) {

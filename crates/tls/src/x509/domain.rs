@@ -1,7 +1,7 @@
 //! Domain names in certificates, and the name constraints for them.
 
-/// Whether Go accepts a text as a domain: non-empty labels of printable ASCII characters. The empty
-/// text is valid, too.
+/// Whether Go accepts a string as a domain: non-empty labels of printable ASCII characters. The
+/// empty string is valid, too.
 pub fn is_domain(text: &str) -> bool {
     let is_letter = |byte: u8| byte.is_ascii_graphic();
     text.is_empty()
@@ -10,8 +10,8 @@ pub fn is_domain(text: &str) -> bool {
             .all(|label| !label.is_empty() && label.bytes().all(is_letter))
 }
 
-/// Whether a text is a valid constraint: a domain, or a domain after a dot, which covers subdomains
-/// only.
+/// Whether a string is a valid constraint: a domain, or a domain with a leading dot, which covers
+/// subdomains only.
 pub fn is_subtree(text: &str) -> bool {
     match text.strip_prefix('.') {
         Some(rest) => !rest.is_empty() && is_domain(rest),

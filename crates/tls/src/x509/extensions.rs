@@ -39,7 +39,7 @@ pub struct Extensions<'a> {
     pub path_max: Option<u64>,
     /// The key usage is present and doesn't include signing certificates.
     pub may_not_sign: bool,
-    /// The purposes that the certificate is limited to; empty for no limit.
+    /// The extended key usages; empty if the certificate's purpose isn't restricted.
     usages: Vec<&'a [u8]>,
     /// Subject alternative names.
     pub names: Option<AlternativeNames<'a>>,
@@ -53,12 +53,13 @@ pub struct Extensions<'a> {
     pub issuer_key_id: &'a [u8],
 }
 
-/// The policy extensions. Absent numbers set no limit.
+/// The policy extensions. A count of `None` sets no limit.
 #[derive(Debug, Default)]
 pub struct Policies<'a> {
     /// The policies that the certificate was issued under.
     pub ids: Vec<&'a [u8]>,
-    /// Pairs of a policy of the issuer and its equivalent in certificates below this one.
+    /// Policy mappings: each pairs an issuer's policy with its equivalent in certificates below
+    /// this one.
     pub mappings: Vec<(&'a [u8], &'a [u8])>,
     /// The number of further certificates in the chain after which each needs a valid policy.
     pub explicit_after: Option<u64>,
@@ -94,7 +95,7 @@ impl<'a> Extensions<'a> {
         Some(found)
     }
 
-    /// Whether the certificate may be used for this purpose, itself or as an issuer.
+    /// Whether the certificate may be used for this purpose, as a leaf or as an issuer.
     pub fn serves(&self, purpose: Purpose) -> bool {
         let wanted = match purpose {
             Purpose::Client => CLIENT_AUTH,
@@ -104,8 +105,8 @@ impl<'a> Extensions<'a> {
         self.usages.is_empty() || self.usages.iter().any(serves)
     }
 
-    /// Parses the standard extension with this number. Returns whether it is known, and `None` if
-    /// it is malformed.
+    /// Parses the standard extension with this number. Returns whether it is known, or `None` if it
+    /// is malformed.
     fn standard(&mut self, number: u8, is_critical: bool, value: Der<'a>) -> Option<bool> {
         let mut der = value;
         match number {
@@ -171,7 +172,7 @@ impl<'a> Extensions<'a> {
     }
 }
 
-/// A number of certificates. As in Go, a negative one sets no limit.
+/// Parses a certificate count in the policy constraints. As in Go, a negative count sets no limit.
 #[expect(clippy::option_option, reason = "malformed and absent differ")]
 fn limit(limits: &mut Der<'_>, number: u8) -> Option<Option<u64>> {
     let tag = tag::implicit(number);
@@ -190,7 +191,7 @@ fn policy_ids(mut der: Der<'_>) -> Option<Vec<&[u8]>> {
         let id = list.read(tag::SEQUENCE)?.read(tag::OID)?.bytes();
         let numbers = id.split_inclusive(|byte| byte & 0x80 == 0);
         let is_whole = id.last().is_some_and(|last| last & 0x80 == 0);
-        // Unlike in other identifiers, the components may be of any size.
+        // Unlike other object identifiers, policy IDs may have components of any size.
         if !is_whole || numbers.clone().any(|number| number[0] == 0x80) || !found.insert(id) {
             return None;
         }

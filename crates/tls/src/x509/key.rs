@@ -7,12 +7,13 @@ use rustls::{
     pki_types::{AlgorithmIdentifier, SignatureVerificationAlgorithm, alg_id},
 };
 
-/// 1.2.840.113549.1.1, and the last components of its algorithms.
+/// The PKCS #1 prefix 1.2.840.113549.1.1, followed by the last OID component of each algorithm.
 const PKCS_1: [u8; 8] = [0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1];
 const RSA: u8 = 1;
 const MASK: u8 = 8;
 const RSA_PSS: u8 = 10;
-/// 1.2.840.10045.2.1 for the keys, and the prefix 1.2.840.10045.4.3 for their signatures.
+/// 1.2.840.10045.2.1 for elliptic curve keys, and the prefix 1.2.840.10045.4.3 for their
+/// signatures.
 const EC: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 2, 1];
 const ECDSA: [u8; 7] = [0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3];
 /// 1.3.101.112.
@@ -144,7 +145,7 @@ fn signature_algorithm(encoded: &[u8]) -> Option<AlgorithmIdentifier> {
     })
 }
 
-/// The hash and the salt length of RSA-PSS, if the mask uses the same hash.
+/// The hash and the salt length of RSA-PSS, if its mask generation function uses the same hash.
 fn pss_hash(mut der: Der<'_>) -> Option<(u8, i64)> {
     let mut parameters = der.read(tag::SEQUENCE)?;
     let hash = hash(parameters.read(tag::explicit(0))?)?;
@@ -161,7 +162,7 @@ fn pss_hash(mut der: Der<'_>) -> Option<(u8, i64)> {
     (is_known && is_same && trailer == 1).then_some((hash, salt))
 }
 
-/// The number of a SHA-2 hash. Its parameters must be NULL or absent.
+/// The last OID component of a SHA-2 hash algorithm. Its parameters must be NULL or absent.
 fn hash(mut der: Der<'_>) -> Option<u8> {
     let mut hash = der.read(tag::SEQUENCE)?;
     let id = hash.oid()?;

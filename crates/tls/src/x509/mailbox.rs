@@ -5,9 +5,9 @@ use super::domain::is_domain;
 /// A parsed email address.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Mailbox<'a> {
-    /// The part before the last `@`, without quotes and escapes.
+    /// The local part, without quotes and escapes.
     local: Vec<u8>,
-    /// The part after the last `@`.
+    /// The part after the `@` that ends the local part.
     pub domain: &'a str,
 }
 

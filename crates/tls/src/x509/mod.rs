@@ -3,7 +3,7 @@
 //!
 //! - `der`, `time`, `name`, `uri`, `domain`, `mailbox`: single values.
 //! - `names`, `policies`, `extensions`, `key`, `certificate`: the parts of a certificate, and the
-//!   whole.
+//!   certificate itself.
 //! - `constraints` and `chain`: verification.
 //!
 //! `rules` calls [`Certificate::read`] for each certificate, then [`verify`] for the chain. This

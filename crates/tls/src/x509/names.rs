@@ -75,11 +75,12 @@ pub struct Subtrees<'a> {
 /// The name constraints of a CA certificate.
 #[derive(Debug, Default)]
 pub struct NameConstraints<'a> {
-    /// If a kind is listed here, other names of this kind are forbidden.
+    /// Permitted names. If any are listed for a kind of name, all other names of that kind are
+    /// forbidden.
     pub permitted: Subtrees<'a>,
     /// Forbidden names.
     pub excluded: Subtrees<'a>,
-    /// There are constraints for an unknown kind of names, which can't be checked.
+    /// There are constraints for an unknown kind of name, which can't be checked.
     pub has_others: bool,
 }
 
@@ -109,7 +110,7 @@ impl<'a> NameConstraints<'a> {
 }
 
 impl<'a> Subtrees<'a> {
-    /// Adds a constraint. Returns whether its kind is known, and `None` if it is malformed.
+    /// Adds a constraint. Returns whether its kind is known, or `None` if it is malformed.
     fn add(&mut self, mut subtree: Der<'a>) -> Option<bool> {
         let name = subtree.value()?;
         let bytes = name.contents.bytes();
@@ -157,7 +158,7 @@ impl Network {
             IpAddr::V6(mask) => mask.into(),
         };
         let bits = mask.leading_ones();
-        // A valid mask is a row of ones followed by zeros.
+        // A valid mask is a run of ones followed by zeros.
         let is_prefix = bits + mask.trailing_zeros() >= u128::BITS;
         is_prefix.then_some(Self {
             length: address.len(),

@@ -1,8 +1,8 @@
 //! Certificate policies of a chain, by RFC 5280 as updated by RFC 9618.
 //!
 //! TLS connections accept every policy. So the only question is whether at least one policy is
-//! valid for the whole chain, if a CA requires this. For the answer the lowest layer of the policy
-//! graph is enough, because each of its nodes has a path to the root.
+//! valid for the whole chain, if a CA requires this. The lowest layer of the policy graph is enough
+//! to decide this, because each of its nodes has a path to the root.
 
 use super::{certificate::Certificate, extensions::Policies};
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +14,7 @@ const ANY: &[u8] = &[0x55, 0x1d, 0x20, 0];
 /// next certificate.
 type Layer<'a> = BTreeMap<&'a [u8], BTreeSet<&'a [u8]>>;
 
-/// Numbers of certificates until a restriction applies.
+/// For each restriction, the number of certificates that remain before it applies.
 struct Limits {
     explicit: u64,
     mapping: u64,

@@ -99,7 +99,7 @@ fn is_host(scheme: &str, host: &str) -> bool {
     }
 }
 
-/// Whether the text is empty, or a colon followed by digits.
+/// Whether the string is empty, or a colon followed by digits.
 fn is_port(text: &str) -> bool {
     let digits = text.strip_prefix(':');
     text.is_empty() || digits.is_some_and(|digits| digits.bytes().all(|byte| byte.is_ascii_digit()))

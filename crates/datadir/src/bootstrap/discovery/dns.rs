@@ -2,7 +2,7 @@
 //! parser treats the response as untrusted.
 //!
 //! A resolver crate would cost more than it saves: `hickory-resolver` 0.26 adds 42 crates to the
-//! server, also without TLS and DNSSEC.
+//! server, even without TLS and DNSSEC.
 
 use std::{ffi::CString, io};
 
@@ -15,7 +15,7 @@ pub struct SrvTarget {
     pub port: u16,
 }
 
-/// The maximum size of a DNS response, also over TCP.
+/// The maximum size of a DNS response, even over TCP.
 const ANSWER_MAX: usize = 65_535;
 /// The maximum length of a name in bytes, and so the maximum number of its labels and pointers.
 const NAME_MAX: usize = 255;
@@ -39,8 +39,8 @@ unsafe extern "C" {
 pub fn lookup_srv(name: &str) -> io::Result<Vec<SrvTarget>> {
     let text = CString::new(name).map_err(|_| io::ErrorKind::InvalidInput)?;
     let mut answer = vec![0; ANSWER_MAX];
-    // SAFETY: the name ends with a zero, and the buffer has the length that is passed. The function
-    // keeps its state per thread.
+    // SAFETY: the name is NUL-terminated, and the buffer has the length that is passed. The
+    // function keeps its state per thread.
     let length = unsafe {
         res_search(
             text.as_ptr(),

@@ -2,9 +2,9 @@
 //! discovery service.
 //!
 //! The operator stores the cluster size first: `/_etcd/registry/TOKEN/_config/size`. Each member
-//! writes a key below `/_etcd/registry/TOKEN/members/` and waits until there are enough. The
-//! members whose keys were created first form the cluster. Keys and values are those of etcd, so
-//! that members of both can use the same service.
+//! writes a key below `/_etcd/registry/TOKEN/members/` and waits until that many members have
+//! registered. The members whose keys were created first form the cluster. Keys and values have
+//! etcd's format, so that etcd and Sternpost members can use the same service.
 
 use super::super::ids;
 use super::service::Service;
@@ -13,9 +13,9 @@ use sternpost_config::{Config, InitialPeer, join_urls, names};
 use sternpost_proto::mvccpb::KeyValue;
 use tonic::Status;
 
-/// The prefix of all keys of discovery.
+/// The prefix of all discovery keys.
 const PREFIX: &str = "/_etcd/registry";
-/// The first and the longest pause after a failed attempt. Pauses double.
+/// The initial and the maximum retry backoff. The backoff doubles after each failed attempt.
 const RETRY_PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(64)];
 
 /// Registers this member and waits until all members have registered.
@@ -102,7 +102,7 @@ impl<'a> Registry<'a> {
 
     async fn registered(&self) -> Registered {
         let [key, end] = self.members();
-        let found = retry("reading its members", || self.service.range(&key, &end)).await;
+        let found = retry("listing members", || self.service.range(&key, &end)).await;
         let mut members = found.kvs;
         members.sort_by_key(|member| member.create_revision);
         Registered {
@@ -111,13 +111,13 @@ impl<'a> Registry<'a> {
         }
     }
 
-    /// The range of all members' keys.
+    /// The key range that holds all members' registrations.
     fn members(&self) -> [String; 2] {
         // `0` is the character after `/`, so the range holds all keys with the prefix `members/`.
         ["/", "0"].map(|end| format!("{}/members{end}", self.prefix))
     }
 
-    /// Refuses the start if enough other members have registered before this one.
+    /// Fails if the cluster is full: `size` other members have registered before this one.
     fn check_place(&self, found: &Registered, size: usize) -> Result<(), String> {
         let own = |member: &KeyValue| member.key == self.own.as_bytes();
         let place = found.members.iter().position(own);
@@ -145,7 +145,7 @@ impl<'a> Registry<'a> {
         );
     }
 
-    /// Waits until a member registers. Returns also if the connection fails: the caller reads the
+    /// Waits until a member registers. Also returns if the connection fails: the caller reads the
     /// keys again and retries.
     async fn wait_for_change(&self, since: i64) {
         let [key, end] = self.members();
@@ -178,7 +178,7 @@ where
     }
 }
 
-/// Parses the registered members. Each entry must describe exactly one.
+/// Parses the registered members. Each entry must describe exactly one member.
 fn parse_members(entries: &[KeyValue]) -> Result<Vec<InitialPeer>, String> {
     let mut all: Vec<InitialPeer> = Vec::new();
     let mut known = BTreeSet::new();

@@ -25,7 +25,7 @@ use tonic::{
 /// A client for the discovery service.
 pub struct Service {
     channel: Channel,
-    /// User name and password, if the service has authentication.
+    /// User name and password, if the service requires authentication.
     user: Option<(String, String)>,
     /// The timeout of a request, including the time to connect.
     timeout: Duration,
@@ -87,7 +87,7 @@ impl Service {
         answer.map(drop)
     }
 
-    /// Watches the range from `key` to `range_end` from a revision on.
+    /// Watches the range from `key` to `range_end` starting at `start_revision`.
     pub async fn watch(
         &self,
         key: &str,
@@ -103,7 +103,7 @@ impl Service {
         let create = WatchRequest {
             request_union: Some(RequestUnion::CreateRequest(create)),
         };
-        // The stream of requests never ends, because its end would end the watch.
+        // Keep the request stream open: closing it would end the watch.
         let requests = futures_util::stream::iter([create]);
         let requests = futures_util::StreamExt::chain(requests, futures_util::stream::pending());
         let requests = self.request(requests).await?;
@@ -133,7 +133,7 @@ impl Service {
                 .await?;
             let token: MetadataValue<Ascii> = (answer.into_inner().token)
                 .parse()
-                .map_err(|_| Status::unauthenticated("the token can't be sent"))?;
+                .map_err(|_| Status::unauthenticated("the auth token is not valid text"))?;
             request.metadata_mut().insert("token", token);
         }
         Ok(request)

@@ -8,7 +8,7 @@ use std::{
 };
 use sternpost_config::{Config, InitialPeer, Url, join_urls};
 
-/// The schemes of peer URLs, and the DNS services that list members with them.
+/// Each peer URL scheme, with the SRV service name that lists the members using it.
 const SERVICES: [(&str, &str); 2] = [("https", "etcd-server-ssl"), ("http", "etcd-server")];
 
 /// Finds the members in the records of both services. This member recognises its own record by the
@@ -41,7 +41,7 @@ pub fn find_members(config: &Config) -> Result<Vec<InitialPeer>, String> {
     }
     if !founders.iter().any(|founder| founder.name == config.name) {
         return Err(format!(
-            "cannot find local etcd member {:?} in SRV records: none of them leads to \
+            "cannot find local etcd member {:?} in SRV records: none of them resolves to \
              --initial-advertise-peer-urls={}",
             config.name,
             join_urls(&config.initial_advertise_peer_urls)
@@ -67,8 +67,8 @@ fn own_addresses(config: &Config) -> Result<BTreeSet<(SocketAddr, bool)>, String
     Ok(own)
 }
 
-/// The members at these targets. `known` is the number of members found before. A target without an
-/// address is skipped; if none is left, its error is returned.
+/// Converts SRV targets to members. `known` is the number of members found so far. A target that
+/// doesn't resolve is skipped; if all targets are skipped, the last error is returned.
 fn resolve_members(
     scheme: &str,
     places: &[SrvTarget],

@@ -1,4 +1,4 @@
-//! Writes raft logs in etcd's format, also invalid ones.
+//! Writes raft logs in etcd's format, including invalid ones.
 
 use super::kind;
 use prost::Message;
