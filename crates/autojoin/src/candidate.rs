@@ -1,4 +1,4 @@
-//! A process without data, which waits until it is added to the cluster or may found one.
+//! A process without data, which waits until it is added to the cluster or may bootstrap one.
 
 use crate::{
     founding::Founding,
@@ -28,7 +28,7 @@ pub struct Candidate {
 }
 
 impl Candidate {
-    /// Draws a new member ID.
+    /// Creates a candidate with a new random member ID.
     pub fn new(config: &Config, tls: Arc<TlsDialer>, has_retired_data: bool) -> Self {
         let service = JoinService::new(config, None);
         service.own.lock().has_retired_data = has_retired_data;
@@ -40,7 +40,7 @@ impl Candidate {
         }
     }
 
-    /// Waits, without a time limit, and returns how the member starts.
+    /// Waits indefinitely until this process can join or bootstrap a cluster, and returns which.
     pub async fn wait(mut self, log: &StepLog) -> Bootstrap {
         log.waiting.set(1);
         tracing::info!("membership: this process has no usable data; looking for the cluster");
@@ -62,7 +62,7 @@ impl Candidate {
         }
     }
 
-    /// One survey. The error says why the process still waits.
+    /// Runs one survey. The error says why the process must keep waiting.
     async fn attempt(&mut self, log: &StepLog) -> Result<Bootstrap, String> {
         let own = self.service.status();
         let identity = |cluster_id| Identity {
@@ -102,7 +102,7 @@ impl Candidate {
 /// Why an existing cluster has not added this process.
 fn obstacle(own: &PeerStatus, survey: &Survey) -> &'static str {
     let Some(leader) = survey.statuses().find(|it| it.leads) else {
-        return "the cluster has no leader with --sternpost-join; if most members have lost their data, run `sternpost cluster recover`";
+        return "the cluster has no leader with --sternpost-join; if a majority of members have lost their data, run `sternpost cluster recover`";
     };
     let mut members = leader.members.iter().filter_map(|it| it.node.as_ref());
     match members.find(|member| member.name == own.name) {
@@ -110,10 +110,10 @@ fn obstacle(own: &PeerStatus, survey: &Survey) -> &'static str {
             "a running member has the same --name"
         }
         Some(_) => {
-            "a member with this name has lost its data; the leader replaces one at a time if it has --sternpost-replace-lost-members, otherwise use `etcdctl member remove`"
+            "a member with this name has lost its data; with --sternpost-replace-lost-members the leader replaces such members one at a time; otherwise use `etcdctl member remove`"
         }
         None => {
-            "the leader has not added this process; it must be able to reach --initial-advertise-peer-urls"
+            "the leader has not added this process; check that the leader can reach this process at its --initial-advertise-peer-urls"
         }
     }
 }

@@ -8,8 +8,8 @@ use sternpost_config::{Config, Url};
 
 const HOST_NAME: &str = "/proc/sys/kernel/hostname";
 
-/// Fills in `--name` and the advertised URLs if they have their defaults. `host` is the address of
-/// the default route.
+/// Fills in `--name` and the advertised URLs if they are left at their defaults. `host` is the
+/// address of the default route.
 pub fn complete(config: &mut Config, host: Option<IpAddr>) -> Result<(), String> {
     let defaults = Config::default();
     if config.name == defaults.name || config.name.is_empty() {
@@ -20,7 +20,7 @@ pub fn complete(config: &mut Config, host: Option<IpAddr>) -> Result<(), String>
     if config.initial_advertise_peer_urls == defaults.initial_advertise_peer_urls {
         let url = reachable(&config.listen_peer_urls, host).ok_or(
             "--sternpost-join needs an address that other members can reach: set --listen-peer-urls=http://0.0.0.0:2380, \
-             or also --initial-advertise-peer-urls if there is no default route",
+             and also --initial-advertise-peer-urls if there is no default route",
         )?;
         config.initial_advertise_peer_urls = vec![url];
     }

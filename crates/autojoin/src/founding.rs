@@ -1,26 +1,26 @@
-//! Decides which candidate founds a new cluster. The founder starts alone, and adds the others.
+//! Elects the founder: the candidate that bootstraps a new cluster alone, then adds the others.
 //!
-//! A quorum of empty processes is not enough: two of three members may have lost their volumes while
-//! the third is down. So the founder needs the support of as many candidates as the cluster is to
-//! have members, and an answer from every address. A candidate supports the one with the lowest name,
-//! and keeps that promise until that one withdraws or restarts. So two founders need twice as many
-//! processes as intended, in groups that don't see each other even in DNS.
+//! A quorum of empty processes is not enough: two of three members may have lost their volumes
+//! while the third is down. So the founder needs as many supporters as the intended cluster size,
+//! and a response from every address. Each candidate supports the candidate with the lowest name
+//! until that one withdraws or restarts. Two founders would thus require twice the intended number
+//! of processes, in groups that can't see each other even in DNS.
 
 use crate::survey::Survey;
 use std::collections::{BTreeMap, BTreeSet};
 use sternpost_proto::internal::PeerStatus;
 
-/// A candidate's memory of the other processes.
+/// Tracks the other processes that a candidate has seen.
 #[derive(Default)]
 pub struct Founding {
-    /// The last status under each name. A process that stops answering may still have a cluster.
+    /// The last status seen for each name. A process that stops responding may still have data.
     seen: BTreeMap<String, PeerStatus>,
 }
 
 impl Founding {
     /// Records a survey, and returns the founder to support from now on; 0 for none.
     pub fn observe(&mut self, own: &PeerStatus, survey: &Survey) -> u64 {
-        // Of two processes with one name, the one with data or else the lower ID is inserted last.
+        // If two processes share a name, the one with data wins, or else the one with the lower ID.
         let mut all: Vec<&PeerStatus> = survey.statuses().collect();
         all.sort_by_key(|it| (has_data(it), std::cmp::Reverse(it.member_id)));
         self.seen
@@ -42,8 +42,8 @@ impl Founding {
             .map_or(0, |it| it.member_id)
     }
 
-    /// Succeeds if this process may found the cluster. `own` is its status before the survey. The
-    /// error says why it waits.
+    /// Succeeds if this process may bootstrap the cluster. `own` is its status before the survey.
+    /// The error says why it must wait.
     pub fn check(&self, own: &PeerStatus, survey: &Survey, size: u64) -> Result<(), String> {
         if let Some(member) = self.seen.values().chain([own]).find(|it| has_data(it)) {
             return Err(format!(
@@ -69,7 +69,7 @@ impl Founding {
             .all(|it| it.founder == own.member_id)
         {
             true => Ok(()),
-            false => Err("the members are choosing the founder of a new cluster".to_owned()),
+            false => Err("the members are choosing one to bootstrap the cluster".to_owned()),
         }
     }
 }

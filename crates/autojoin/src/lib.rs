@@ -1,15 +1,15 @@
 //! Automatic membership (`--sternpost-join`): processes with the same command line form a cluster,
 //! scale it, and replace members that have lost their data.
 //!
-//! Every process asks all others for their status, again and again (`survey`, `service`). Nothing
-//! else is exchanged:
+//! Every process repeatedly polls all others for their status (`survey`, `service`). Nothing else
+//! is exchanged:
 //!
-//! - A process without data is a [`Candidate`] with a new random ID. It waits until it finds that ID
-//!   in the member list, or until all others support it as the founder (`founding`).
-//! - A member runs a [`Supervisor`]. On the leader, it compares the answers with the member list and
-//!   the intended size (`size`), and makes the change that `sternpost_raft::roster` selects.
+//! - A process without data is a [`Candidate`] with a new random ID. It waits until that ID is in
+//!   the member list, or until all others elect it to bootstrap the cluster (`founding`).
+//! - A member runs a [`Supervisor`]. On the leader, it compares the responses with the member list
+//!   and the intended size (`size`), and makes the change that `sternpost_raft::roster` selects.
 //! - [`PeerRoutes`] let members reach each other at new addresses before there is a leader.
-//! - [`Recovery`] is the operator's way out of a lost quorum.
+//! - [`Recovery`] lets an operator recover from a lost quorum.
 //!
 //! A process without data never takes the ID of an earlier member, because that member may have voted.
 

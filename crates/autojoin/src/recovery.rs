@@ -8,7 +8,7 @@ use sternpost_proto::internal::{ForceNewClusterRequest, Node, PeerStatus};
 use sternpost_tls::TlsDialer;
 use tokio::time::{sleep, timeout};
 
-/// The time for the restart of the chosen member.
+/// The time limit for the chosen member to restart.
 const RESTART_MAX: Duration = Duration::from_secs(120);
 
 /// The state of a cluster, as the command line tool sees it.
@@ -18,7 +18,7 @@ pub struct Recovery {
 }
 
 impl Recovery {
-    /// Asks the processes at these peer URLs, and the members that they name.
+    /// Surveys the processes at these peer URLs, and the members that they list.
     pub async fn look(join: Vec<Url>, tls: TlsDialer) -> Self {
         let surveyor = Surveyor::new(join, Arc::new(tls));
         surveyor.survey(None).await;
@@ -48,8 +48,8 @@ impl Recovery {
         lines.concat()
     }
 
-    /// Describes the recovery, or says why there must be none. `missing_are_lost` is the operator's
-    /// promise that members that don't answer will not come back.
+    /// Describes the recovery, or says why it is unsafe or unnecessary. `missing_are_lost` is the
+    /// operator's promise that members that don't answer will not come back.
     pub fn plan(&self, missing_are_lost: bool) -> Result<String, String> {
         let (source, missing) = choose(&self.survey, missing_are_lost)?;
         let mut plan = format!(
@@ -66,7 +66,7 @@ impl Recovery {
         Ok(plan)
     }
 
-    /// Carries out the plan if it still holds. Returns the revision once the member leads.
+    /// Executes the plan if it is still valid. Returns the revision once the new leader is elected.
     pub async fn run(&self, missing_are_lost: bool) -> Result<i64, String> {
         let member_id = choose(&self.survey, missing_are_lost)?.0.member_id;
         let now = self.surveyor.survey(None).await;
@@ -92,7 +92,7 @@ impl Recovery {
             }
         };
         let restarted = timeout(RESTART_MAX, restarted).await;
-        restarted.map_err(|_| "the member does not lead yet: see its log")?
+        restarted.map_err(|_| "the member has not become leader yet: see its log")?
     }
 }
 
@@ -112,7 +112,7 @@ fn choose(survey: &Survey, missing_are_lost: bool) -> Result<(&PeerStatus, Vec<&
         .iter()
         .filter(|it| survey.answers.contains_key(&it.id));
     if running.count() > voters.len() / 2 {
-        return Err("most members run with their data, so there is nothing to recover".to_owned());
+        return Err("a majority of members are up with their data: nothing to recover".to_owned());
     }
     let is_known = |voter: &Node| {
         members.clone().any(|it| it.member_id == voter.id)

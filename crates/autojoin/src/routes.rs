@@ -1,7 +1,7 @@
-//! Whether, and at which addresses, consensus reaches the other members.
+//! Controls whether raft may contact the other members, and at which addresses.
 //!
-//! If all members restart with new addresses, they need a leader to publish them, and the addresses
-//! to elect a leader. So connections follow redirects until the member list is updated.
+//! If all members restart with new addresses, publishing them needs a leader, but electing a leader
+//! needs the addresses. So connections follow redirects until the member list is updated.
 
 use crate::survey::Survey;
 use parking_lot::RwLock;
@@ -12,7 +12,7 @@ use tokio::sync::SetOnce;
 /// Shared by the supervisor and the connections to other members.
 #[derive(Debug, Default)]
 pub struct PeerRoutes {
-    /// Maps listed URLs to current ones.
+    /// Maps outdated URLs in the member list to current ones.
     redirects: RwLock<BTreeMap<String, String>>,
     open: SetOnce<()>,
 }
@@ -23,13 +23,13 @@ impl PeerRoutes {
         self.redirects.read().get(listed).cloned()
     }
 
-    /// Whether consensus may talk to other members. A sole voter is isolated until `sole_voter` has
+    /// Whether raft may talk to other members. A sole voter is isolated until `sole_voter` has
     /// checked its data.
     pub fn are_open(&self) -> bool {
         self.open.initialized()
     }
 
-    /// Waits until they are open.
+    /// Waits until raft may talk to other members.
     pub async fn opened(&self) {
         self.open.wait().await;
     }

@@ -17,21 +17,21 @@ use tonic::{Request, Response, Status};
 
 /// A caller's URL is included in surveys for this long, even if `--sternpost-join` doesn't list it.
 const CALLERS_KEPT: Duration = Duration::from_secs(10);
-/// Far more than a cluster has members.
+/// The maximum number of URLs to track; far above the size of any cluster.
 pub const URLS_MAX: usize = 64;
-/// Far more than a status needs.
+/// The maximum message size; far above the size of a status.
 pub const MESSAGE_BYTES_MAX: usize = 64 << 10;
 
-/// Why the process has to start again.
+/// Why the process has to restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Restart {
-    /// The member was removed, or its data is an older copy. It joins under a new ID.
+    /// The member was removed, or its data is a stale copy. It rejoins under a new ID.
     Rejoin,
     /// An operator has chosen this member to recover the cluster.
     ForceNewCluster,
 }
 
-/// Answers other processes.
+/// Serves status and recovery requests from other processes.
 pub struct JoinService {
     /// The parts of the status that don't come from the node.
     pub(crate) own: Mutex<PeerStatus>,
@@ -114,7 +114,7 @@ impl JoinService {
     }
 }
 
-/// An ID for a member or a cluster. 0 means none.
+/// A random member or cluster ID. Never 0, which means "no ID".
 pub fn random_id() -> u64 {
     rand::random::<u64>().max(1)
 }
@@ -130,7 +130,7 @@ impl Join for JoinService {
         if let Some(caller) = request.into_inner().caller {
             if caller.token != status.token {
                 return Err(Status::failed_precondition(
-                    "it has another --initial-cluster-token",
+                    "it has a different --initial-cluster-token",
                 ));
             }
             if let Some(node) = &self.node

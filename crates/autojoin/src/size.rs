@@ -17,7 +17,7 @@ const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 /// The intended size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Size {
-    /// Any members up to this number.
+    /// This many members, regardless of their names.
     Members(u64),
     /// The pods with an ordinal below this number.
     Replicas(u64),
@@ -29,7 +29,7 @@ impl Size {
         count
     }
 
-    /// The members of which the next one may be removed.
+    /// The members that are eligible to be removed next.
     pub fn surplus(self, members: &[ListedMember]) -> Vec<u64> {
         let is_surplus = |member: &&ListedMember| match self {
             // Scaling to zero stops the cluster, which must be able to start again.
@@ -68,7 +68,7 @@ impl SizeSource {
         }
     }
 
-    /// While the members have different flags, the largest size counts.
+    /// The intended size. If the members' flags disagree, the largest value wins.
     pub async fn get(&self, survey: &Survey) -> Result<Size, String> {
         if self.stateful_set.is_empty() {
             return Ok(Size::Members(

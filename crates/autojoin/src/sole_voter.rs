@@ -1,8 +1,8 @@
-//! Checks whether a member that restarts as the only voter has a copy from before its cluster grew.
+//! Checks whether a member that restarts as sole voter has stale data from before the cluster grew.
 //!
-//! Consensus can't tell, because such a member knows no voter to ask. It elects itself, possibly in a
-//! term that it has led before, and writes other entries under the same term and index. So it must not
-//! exchange any entry with other members until this check has passed.
+//! Raft can't detect this, because such a member knows no other voter to ask. It elects itself,
+//! possibly in a term that it has led before, and writes different entries under the same term and
+//! index. So it must not exchange any entry with other members until this check has passed.
 
 use crate::survey::Survey;
 use sternpost_proto::internal::PeerStatus;
@@ -15,7 +15,7 @@ pub enum Verdict {
     OlderCopy,
 }
 
-/// `own` must have applied its whole log. `is_removed` looks at that state.
+/// `own` must have applied its whole log. `is_removed` must read that applied state.
 pub fn check(
     own: &PeerStatus,
     survey: &Survey,
@@ -27,7 +27,7 @@ pub fn check(
         .filter(|it| it.member_id != own.member_id && !is_removed(it.member_id));
     let voters = |peer: &PeerStatus| peer.members.iter().filter(|it| !it.is_learner).count();
     // A second voter alone proves nothing: a learner can receive its promotion before the leader
-    // has written it.
+    // has written that entry to its own log.
     let is_ahead = |it: &PeerStatus| it.leads || it.revision > own.revision || voters(it) > 2;
     let mut voting = others.filter(|it| {
         it.members.iter().any(|member| {

@@ -1,5 +1,5 @@
-//! The task of a running member. It notices when the member was removed and when others have moved.
-//! On the leader, it also changes the membership.
+//! The membership task of a running member. It detects that this member was removed, or that other
+//! members' addresses have changed. On the leader, it also changes the membership.
 
 use crate::{
     routes::PeerRoutes,
@@ -24,9 +24,9 @@ use tokio::time::{Instant, sleep, timeout};
 const IDLE_PAUSE: Duration = Duration::from_secs(5);
 /// A surplus member that has not answered for this long is removed.
 const GONE_AFTER: Duration = Duration::from_secs(60);
-/// The time that a sole voter of a larger cluster waits for addresses that don't answer.
+/// How long a sole voter waits for unresponsive addresses, if the intended size is above one.
 const OTHERS_AWAITED: Duration = Duration::from_secs(30);
-/// The time that a member waits for its removal. Kubernetes kills a pod after 30 seconds.
+/// How long a leaving member waits for its removal. Kubernetes kills a pod after 30 seconds.
 const LEAVE_MAX: Duration = Duration::from_secs(20);
 
 /// Automatic membership for one member.
@@ -37,13 +37,13 @@ pub struct Supervisor {
     node: RaftNode,
     surveyor: Surveyor,
     size: SizeSource,
-    /// Connections to and from other members must obey these.
+    /// Connections to and from other members must follow these routes.
     pub routes: Arc<PeerRoutes>,
     log: StepLog,
 }
 
 impl Supervisor {
-    /// Nothing happens before [`Supervisor::run`].
+    /// Creates the supervisor, which is idle until [`Supervisor::run`].
     pub fn new(
         config: &Config,
         node: RaftNode,
@@ -107,7 +107,7 @@ impl Supervisor {
         }
     }
 
-    /// Waits until the process has to start again.
+    /// Waits until the process has to restart.
     pub async fn restart(&self) -> Restart {
         let mut requests = self.service.restart.subscribe();
         let request = requests.wait_for(Option::is_some).await.ok();
@@ -116,8 +116,8 @@ impl Supervisor {
             .expect("the service holds the sender")
     }
 
-    /// Waits until this member, which has applied its log, may serve clients. A new cluster must not
-    /// keep its first writes on one disk.
+    /// Waits until this member, which has applied its log, may serve clients. A new cluster must
+    /// not accept its first writes while it has only one voter.
     pub async fn may_serve(&self) {
         self.routes.opened().await;
         while is_sole_voter(&self.node)
@@ -174,7 +174,7 @@ impl Supervisor {
         survey
     }
 
-    /// The check of a sole voter's data.
+    /// Checks that a sole voter's data is not a stale copy.
     async fn has_current_data(&self) -> bool {
         let _ = self.node.leadership().wait_for(|it| it.leads).await;
         let begun = Instant::now();

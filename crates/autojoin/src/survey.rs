@@ -1,5 +1,5 @@
 //! Asks all known processes for their status: every address of the `--sternpost-join` URLs, and the
-//! URLs that callers and earlier answers have named.
+//! URLs learned from callers and earlier responses.
 
 use crate::service::{JoinService, MESSAGE_BYTES_MAX, URLS_MAX};
 use futures_util::future::{BoxFuture, join_all};
@@ -24,7 +24,7 @@ use tokio::{
 };
 use tonic::transport::Channel;
 
-/// The time limit for a DNS lookup, and for an answer.
+/// The time limit for a DNS lookup, and for a response.
 pub const ANSWER_MAX: Duration = Duration::from_secs(2);
 /// The pause between surveys while the membership is changing.
 pub const BUSY_PAUSE: Duration = Duration::from_millis(250);
@@ -44,9 +44,9 @@ pub struct Answer {
 /// The result of one round.
 #[derive(Clone, Debug, Default)]
 pub struct Survey {
-    /// By member ID. Includes this process if it has reached itself.
+    /// The responses by member ID. Includes this process if it has reached itself.
     pub answers: BTreeMap<u64, Answer>,
-    /// The errors of addresses in `--sternpost-join`.
+    /// The errors from querying the `--sternpost-join` addresses.
     pub errors: Vec<String>,
 }
 
@@ -59,12 +59,12 @@ impl Survey {
 /// One address of a URL.
 type Target = (Url, SocketAddr);
 
-/// Keeps the connections between rounds.
+/// Runs surveys, and keeps the connections open between rounds.
 pub struct Surveyor {
     join: Vec<Url>,
     tls: Arc<TlsDialer>,
     clients: Mutex<BTreeMap<Target, JoinClient<Channel>>>,
-    /// The URLs in the last answers.
+    /// The URLs learned from the last round's responses.
     learned: Mutex<BTreeSet<String>>,
 }
 

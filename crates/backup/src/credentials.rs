@@ -1,7 +1,7 @@
 //! Checks that credentials for an object store are set.
 //!
-//! Without any, the library would ask the metadata service of the cloud for the role of the machine: a
-//! request that nobody has asked for, to an address outside of the cluster.
+//! Without credentials, `object_store` would ask the cloud's instance metadata service for the
+//! machine's role: an unexpected request to an address outside the cluster.
 
 /// The kinds of object stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,7 +14,7 @@ pub enum Provider {
     Azure,
 }
 
-/// Sets of variables, each of which is sufficient. The first is the one that errors name.
+/// Sets of variables, each of which is sufficient. Error messages suggest the first set.
 fn sufficient(provider: Provider) -> &'static [&'static [&'static str]] {
     match provider {
         Provider::S3 => &[
@@ -25,7 +25,7 @@ fn sufficient(provider: Provider) -> &'static [&'static [&'static str]] {
                 "AWS_CONTAINER_CREDENTIALS_FULL_URI",
                 "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
             ],
-            // Asks for the role of the machine explicitly.
+            // An explicit opt-in to using the machine's role.
             &["AWS_METADATA_ENDPOINT"],
         ],
         Provider::Google => &[

@@ -1,4 +1,4 @@
-//! The description of a backup.
+//! The metadata of a backup.
 
 use serde::{Deserialize, Serialize};
 use sternpost_datadir::snapshot::{self, File, HashKv};
@@ -6,7 +6,7 @@ use sternpost_datadir::snapshot::{self, File, HashKv};
 /// The version of the format.
 const FORMAT: u32 = 1;
 
-/// What a backup contains, as JSON beside it.
+/// The metadata of a backup, stored as a `.json` file next to its snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Description {
     /// The version of this format.
@@ -23,7 +23,7 @@ pub struct Description {
     pub hash: u32,
     /// The size of the snapshot.
     pub bytes: u64,
-    /// The history to which the increments after this backup belong, if the server took it.
+    /// The history ID of the increments that follow this backup; only set if a server took it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history_id: Option<u64>,
 }
@@ -60,14 +60,14 @@ impl Description {
         }
     }
 
-    /// Checks that a downloaded snapshot is the one that was described.
+    /// Checks that a downloaded snapshot matches this metadata.
     pub fn check(&self, file: &File) -> Result<(), String> {
         file.check()?;
         let found = newest_hash(file)?;
         match (found.hash, found.hash_revision) == (self.hash, self.revision) {
             true => Ok(()),
             false => Err(format!(
-                "HashKV is {} at revision {}, but the backup was described with {} at revision {}",
+                "HashKV is {} at revision {}, but the backup's metadata has {} at revision {}",
                 found.hash, found.hash_revision, self.hash, self.revision
             )),
         }

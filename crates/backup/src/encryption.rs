@@ -1,4 +1,4 @@
-//! Encryption for the recipients of age, <https://age-encryption.org>.
+//! Encrypts and decrypts backups with age, <https://age-encryption.org>.
 
 use age::{
     Decryptor, Encryptor, Identity, IdentityFile, Recipient, pq, stream::StreamWriter, x25519,
@@ -14,16 +14,16 @@ use std::{
 /// The beginning of each encrypted file.
 const MAGIC: &[u8] = b"age-encryption.org/";
 
-/// The keys of a location.
+/// The encryption keys for a backup location.
 #[derive(Clone, Default)]
 pub struct Keys {
-    /// New backups are encrypted for them.
+    /// The public keys that new backups are encrypted for.
     pub recipients: Option<Recipients>,
-    /// They open encrypted backups.
+    /// The secret keys that decrypt backups.
     pub identities: Option<Identities>,
 }
 
-/// Those who can read the backups.
+/// The age public keys that backups are encrypted for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recipients(Vec<String>);
 
@@ -32,10 +32,10 @@ impl Recipients {
     pub fn parse(keys: &[String]) -> Result<Option<Self>, String> {
         let keys: Vec<String> = keys.iter().map(|key| key.trim().to_owned()).collect();
         if let Some(wrong) = keys.iter().position(|key| recipient(key).is_none()) {
-            // It may be the secret key, so it is not quoted.
+            // Don't quote the key: it may be a secret key passed by mistake.
             let number = wrong + 1;
             return Err(format!(
-                "key {number} is not a public key of age, such as age1..."
+                "key {number} is not a public key in the age format, such as age1..."
             ));
         }
         Ok((!keys.is_empty()).then_some(Self(keys)))
@@ -49,7 +49,7 @@ impl Recipients {
         Ok(encrypted)
     }
 
-    /// Starts to encrypt a file.
+    /// Starts encrypting a file.
     pub fn cipher(&self) -> io::Result<Cipher> {
         let recipients: Vec<_> = self.0.iter().filter_map(|key| recipient(key)).collect();
         let recipients = recipients.iter().map(|it| &**it as &dyn Recipient);
@@ -79,7 +79,7 @@ pub struct Cipher {
     output: Output,
 }
 
-/// The encrypted data that was not taken yet.
+/// Buffers encrypted data until `Cipher` returns it.
 #[derive(Clone, Default)]
 struct Output(Arc<Mutex<Vec<u8>>>);
 
@@ -95,13 +95,13 @@ impl Write for Output {
 }
 
 impl Cipher {
-    /// Encrypts the next data, and returns what is ready.
+    /// Encrypts the next chunk, and returns the ciphertext that is ready.
     pub fn update(&mut self, data: &[u8]) -> io::Result<Vec<u8>> {
         self.writer.write_all(data)?;
         Ok(std::mem::take(&mut *self.output.0.lock()))
     }
 
-    /// Returns the end of the file.
+    /// Returns the remaining ciphertext.
     pub fn finish(self) -> io::Result<Vec<u8>> {
         self.writer.finish()?;
         Ok(std::mem::take(&mut *self.output.0.lock()))
@@ -113,16 +113,16 @@ impl Cipher {
 pub struct Identities(Arc<Vec<Box<dyn Identity + Send + Sync>>>);
 
 impl Identities {
-    /// Reads a file as `age-keygen` writes it.
+    /// Reads an identity file in the format of `age-keygen`.
     pub fn read(path: &Path) -> Result<Self, String> {
         let wrong = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
         let file = File::open(path).map_err(|error| wrong(&error))?;
-        // Errors name the line and don't quote it.
+        // Parse errors give the line number, but not the line's secret content.
         let keys =
             IdentityFile::from_buffer(BufReader::new(file)).map_err(|error| wrong(&error))?;
         let keys = keys.into_identities().map_err(|error| wrong(&error))?;
         match keys.is_empty() {
-            true => Err(wrong(&"there is no secret key of age in it")),
+            true => Err(wrong(&"the file contains no age secret key")),
             false => Ok(Self(Arc::new(keys))),
         }
     }
@@ -163,8 +163,7 @@ pub fn decrypt_file(path: &Path, identities: Option<&Identities>) -> Result<(), 
 }
 
 /// The error for an encrypted backup without a secret key.
-pub const NO_IDENTITY: &str =
-    "the backup is encrypted: name the file with the secret key by --identity";
+pub const NO_IDENTITY: &str = "the backup is encrypted: pass the secret key file with --identity";
 
 #[cfg(test)]
 #[allow(deprecated, reason = "classic keys, which are short")]

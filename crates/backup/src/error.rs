@@ -1,6 +1,6 @@
-//! The texts of errors from object stores.
+//! Formats errors from object stores.
 
-/// The text of an error without the queries of its URLs: signed URLs have credentials there.
+/// Formats an error, stripping the query strings of URLs: in signed URLs they contain credentials.
 pub fn text(error: object_store::Error) -> String {
     without_queries(&error.to_string())
 }

@@ -1,4 +1,4 @@
-//! The files of the continuous archive: a compressed `internal::Increment` each.
+//! The files of the continuous archive: each is one compressed `internal::Increment`.
 
 use crate::encryption::{Identities, Recipients};
 use prost::Message as _;
@@ -7,10 +7,10 @@ use sternpost_proto::internal::{ArchivedRow, Increment};
 
 /// The version of the format.
 pub const FORMAT: u32 = 1;
-/// Fast, and still half the size for most values.
+/// The zstd level: fast, and still halves the size of most values.
 const LEVEL: i32 = 1;
-/// The maximum size of an increment without compression. They are much smaller, unless a single
-/// revision is larger.
+/// The maximum size of an uncompressed increment. Increments are normally much smaller, unless a
+/// single revision is larger.
 const BYTES_MAX: u64 = 1 << 30;
 
 /// The checksum of an increment's rows.
@@ -21,7 +21,7 @@ pub fn checksum(rows: &[ArchivedRow]) -> u32 {
     })
 }
 
-/// Encrypts the changes. The rest is enough to continue the archive.
+/// Encrypts the changes. The fields left in plaintext suffice to continue the archive.
 pub fn seal(increment: Increment, recipients: &Recipients) -> io::Result<Increment> {
     let Increment {
         times,

@@ -1,7 +1,7 @@
 //! Backups of clusters in a directory or an object store.
 //!
-//! A backup is a snapshot in etcd's file format with a description beside it. Increments contain the
-//! changes between two backups:
+//! A backup is a snapshot in etcd's file format plus a `.json` metadata file (its description).
+//! Increments contain the changes between two backups:
 //!
 //! ```text
 //! <url>/2c1f9a0b7e6d5c43/Full-00000000-00004711-1766571300
@@ -9,12 +9,12 @@
 //! <url>/2c1f9a0b7e6d5c43/Incr-00004712-00004800-1766571310
 //! ```
 //!
-//! The directory is the cluster ID, so clusters may share a location. The description is written
+//! The directory is the cluster ID, so clusters may share a location. The metadata file is written
 //! last: a snapshot without one is an interrupted upload.
 //!
 //! * [`Location`]: a URL with the credentials from the environment;
 //! * [`Name`]: the name of a backup, with its revision and time;
-//! * [`Description`]: what a backup contains, to verify it;
+//! * [`Description`]: the metadata used to verify a backup;
 //! * [`Repository`]: saves, lists, downloads and deletes backups;
 //! * [`BackupPlan`]: the server's flags;
 //! * [`Schedule`]: when backups are due;

@@ -11,13 +11,13 @@ use object_store::{
 };
 use std::{fs::DirBuilder, os::unix::fs::DirBuilderExt as _, sync::Arc};
 
-/// The forms of a location, for errors.
+/// The accepted forms of a location, for error messages.
 const FORMS: &str = "a directory, file:///DIRECTORY, s3://BUCKET/FOLDER, gs://BUCKET/FOLDER or az://CONTAINER/FOLDER";
 
 /// An open store.
 pub(crate) struct Store {
     pub(crate) objects: Arc<dyn ObjectStore>,
-    /// The same store, if it keeps unfinished uploads forever. Azure deletes them after a week.
+    /// `objects` again, if the provider keeps unfinished uploads forever (Azure: only a week).
     pub(crate) bucket: Option<Arc<dyn Bucket>>,
 }
 
@@ -41,7 +41,7 @@ impl Store {
 /// A parsed URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Location {
-    /// A directory of this machine.
+    /// A local directory.
     Directory(String),
     /// A folder in an object store.
     Bucket {
@@ -61,7 +61,7 @@ impl Location {
     pub fn parse(url: &str) -> Result<Self, String> {
         let Some((scheme, rest)) = url.split_once("://") else {
             return match url {
-                "" => Err(format!("the URL is empty: write {FORMS}")),
+                "" => Err(format!("the URL is empty: use {FORMS}")),
                 directory => Ok(Self::Directory(directory.to_owned())),
             };
         };
@@ -70,12 +70,12 @@ impl Location {
             "s3" => Provider::S3,
             "gs" => Provider::Google,
             "az" => Provider::Azure,
-            _ => return Err(format!("unknown kind of URL: write {FORMS}")),
+            _ => return Err(format!("unknown kind of URL: use {FORMS}")),
         };
         let (bucket, folder) = rest.split_once('/').unwrap_or((rest, ""));
         if bucket.is_empty() || rest.contains(['@', '?', '#']) {
             return Err(format!(
-                "the URL must consist of a bucket and a folder: write {FORMS}. Credentials belong in environment \
+                "the URL must consist of a bucket and a folder: use {FORMS}. Credentials belong in environment \
                  variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
             ));
         }
@@ -87,7 +87,7 @@ impl Location {
         })
     }
 
-    /// The location of a directory or an object below this one.
+    /// Splits off the last path segment, and returns the parent location and that segment.
     pub fn split_last(&self) -> Option<(Self, String)> {
         let mut parent = self.clone();
         let path = match &mut parent {
@@ -101,8 +101,8 @@ impl Location {
         (!last.is_empty()).then_some((parent, last))
     }
 
-    /// Opens the store. Returns it with the folder inside of it. `create` creates a missing
-    /// directory. Credentials and endpoints come from the variables of each provider.
+    /// Returns the opened store and the folder's path in it. `create` creates a missing directory.
+    /// Credentials and endpoints come from each provider's environment variables.
     pub(crate) fn open(&self, create: bool) -> Result<(Store, Path), String> {
         let text = |error: object_store::Error| error.to_string();
         match self {

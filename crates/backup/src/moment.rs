@@ -1,4 +1,4 @@
-//! The moment to which a cluster is restored, and the files that are needed for it.
+//! The point in time to restore a cluster to, and the files needed for the restore.
 
 use crate::{name::Backup, repository::Found};
 use chrono::{DateTime, SecondsFormat, Utc};
@@ -12,7 +12,7 @@ pub enum Moment {
     Latest,
     /// A revision.
     Revision(i64),
-    /// The newest revision at a time.
+    /// The newest revision as of a wall-clock time.
     Time(DateTime<Utc>),
 }
 
@@ -27,17 +27,17 @@ impl fmt::Display for Moment {
 }
 
 impl Moment {
-    /// Whether a backup is not after this moment.
+    /// Whether a backup was taken at or before this point in time.
     fn includes(self, backup: &Backup) -> bool {
         match self {
             Self::Latest => true,
             Self::Revision(revision) => backup.name.revision <= revision,
-            // The name's time is rounded down, so a backup of the same second may be newer.
+            // The name's time is rounded down, so a backup from the same second may be newer.
             Self::Time(time) => backup.name.unix_secs < time.timestamp(),
         }
     }
 
-    /// The newest revision of an increment that is not after this moment; `None` if there is none.
+    /// The newest revision of an increment at or before this point in time, if any.
     #[must_use]
     pub fn last_in(self, increment: &Increment) -> Option<i64> {
         let last = match self {
@@ -53,7 +53,7 @@ impl Moment {
     }
 }
 
-/// The files that are needed to restore a cluster to a moment.
+/// The files that are needed to restore a cluster to a point in time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Needed {
     /// The full backup.
@@ -63,8 +63,8 @@ pub struct Needed {
 }
 
 impl Needed {
-    /// Selects from all files of a location. Without a cluster ID, it is the cluster with the newest
-    /// backup.
+    /// Selects the needed files from a location's listing. Without a cluster ID, uses the cluster
+    /// with the newest backup.
     pub fn select(found: &Found, cluster: Option<&str>, moment: Moment) -> Result<Self, String> {
         let of = |backup: &&Backup| cluster.is_none_or(|cluster| backup.cluster == cluster);
         let Some(newest) = found.complete.iter().rfind(of) else {
@@ -74,7 +74,7 @@ impl Needed {
         let mut backups = found.complete.iter().filter(own);
         let Some(full) = backups.rfind(|backup| moment.includes(backup)) else {
             return Err(format!(
-                "there is no backup from before {moment}: `backup list` shows all"
+                "there is no backup from before {moment}: `backup list` shows them"
             ));
         };
         let follows = |backup: &&Backup| {

@@ -4,7 +4,7 @@ use std::{fmt, str::FromStr};
 
 /// The name of a full backup, such as `Full-00000000-00004711-1766571300`, or of an increment, such
 /// as `Incr-00004712-00004800-1766571310`: the first and the last revision, and the time in seconds
-/// since 1970. Names of other files are errors.
+/// since 1970. Any other file name fails to parse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Name {
     /// The first revision of an increment; 0 for a full backup.
@@ -26,7 +26,7 @@ impl Name {
         }
     }
 
-    /// Whether keys have changed in this increment. Changes of users and roles make no revision.
+    /// Whether keys have changed in this increment. User and role changes don't create revisions.
     #[must_use]
     pub fn has_revisions(&self) -> bool {
         self.first <= self.revision
@@ -62,7 +62,7 @@ impl FromStr for Name {
             revision: number()?,
             unix_secs: number()?,
         };
-        // Anything that Sternpost does not write in the same way belongs to somebody else.
+        // Accept only the exact spelling that Sternpost writes; any other file is not ours.
         (name.to_string() == text).then_some(name).ok_or(())
     }
 }

@@ -1,10 +1,10 @@
-//! Partial files of interrupted uploads to a directory. They have the name of the backup, followed by
-//! `#` and a number, and no listing contains them.
+//! Partial files of interrupted uploads to a directory. They have the name of the backup, followed
+//! by `#` and a number, and don't appear in the store's listings.
 
 use crate::name::Name;
 use std::{fs, io, path::Path, time::SystemTime};
 
-/// Deletes those that were last written before a time.
+/// Deletes the partial files that were last modified before `before`.
 pub fn delete(directory: &Path, before: SystemTime) -> io::Result<()> {
     for cluster in fs::read_dir(directory)? {
         let cluster = cluster?;

@@ -22,7 +22,7 @@ pub struct BackupPlan {
 }
 
 impl BackupPlan {
-    /// Reads the flags; `None` if there are to be no backups.
+    /// Reads the flags; `None` if backups are disabled.
     pub fn new(config: &Config) -> Result<Option<Self>, String> {
         let url = &config.sternpost_backup_url;
         if url.is_empty() {

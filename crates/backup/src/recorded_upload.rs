@@ -1,4 +1,4 @@
-//! Uploads to an object store that can be aborted after their process was killed.
+//! Multipart uploads that can still be aborted after the uploading process was killed.
 //!
 //! A store keeps the parts of an unfinished upload and charges for them, but no listing shows them.
 //! So the ID of an upload is recorded in a small object until the upload ends.
@@ -56,7 +56,7 @@ impl UploadTarget {
     }
 
     async fn delete_record(&self) {
-        // Some buckets forbid deletions. A record that stays is deleted with its backup.
+        // Some buckets forbid deletions. A leftover record is deleted with its backup.
         let _ = self.bucket.delete(&self.record).await;
     }
 }
@@ -90,7 +90,7 @@ impl MultipartUpload for RecordedUpload {
         })
     }
 
-    /// The caller has waited for all parts.
+    /// Requires that all parts have finished uploading.
     async fn complete(&mut self) -> Result<PutResult> {
         let parts = self.parts.lock().values().cloned().collect();
         let UploadTarget { bucket, file, .. } = &self.target;

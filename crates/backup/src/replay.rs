@@ -10,11 +10,11 @@ use sternpost_proto::{
 };
 use sternpost_storage::{Fault, Importer, LeaseId, LeaseInfo};
 
-/// The TTL of a lease that was granted and has ended within one increment. Its keys must not stay
-/// forever if the restored moment is in between.
+/// The TTL assumed for a lease that was granted and ended within one increment. If the restore
+/// stops between the two events, the lease's keys must still expire.
 const SHORT_TTL_SECS: i64 = 60;
 
-/// The position in the history, from a full backup on.
+/// Tracks how far a restore has advanced through the history after a full backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Position {
     moment: Moment,
@@ -26,7 +26,7 @@ pub struct Position {
     has_gap: bool,
 }
 
-/// The revisions that are to be taken from an increment.
+/// The range of revisions to apply from an increment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Part {
     first: i64,
@@ -34,7 +34,7 @@ pub struct Part {
 }
 
 impl Position {
-    /// The end of a full backup with this revision.
+    /// Starts at `revision`, the last revision of a full backup.
     #[must_use]
     pub fn new(moment: Moment, revision: i64, history: Option<u64>) -> Self {
         Self {
@@ -46,14 +46,14 @@ impl Position {
         }
     }
 
-    /// Whether the moment is reached, so that no further increment is needed.
+    /// Whether the target has been reached, so that no further increment is needed.
     #[must_use]
     pub fn is_reached(&self) -> bool {
         self.is_reached
     }
 
-    /// Moves on to the end of an increment, or to the moment. Returns `None` if the increment does
-    /// not continue this history.
+    /// Advances to the end of an increment, or to the target if that comes first. Returns `None` if
+    /// the increment does not continue this history.
     pub fn advance(&mut self, increment: &Increment) -> Option<Part> {
         let is_next = increment.first_revision <= self.revision + 1;
         let is_same = self.history.is_none_or(|own| own == increment.history_id);
@@ -102,7 +102,7 @@ impl Part {
     }
 }
 
-/// The leases of the store.
+/// Applies increments to a store, and tracks the store's leases.
 #[derive(Debug, Default)]
 pub struct Replay {
     leases: BTreeSet<i64>,
@@ -148,7 +148,7 @@ impl Replay {
             store.history_row(&row.key, &row.value).map_err(text)?;
         }
         match &increment.auth {
-            // Changes of users are not ordered with those of keys, so they count from the end.
+            // Auth changes aren't ordered relative to key changes: apply them at the end only.
             Some(rows) if part.last == increment.last_revision => {
                 snapshot::import_auth_rows(rows, store)
             }

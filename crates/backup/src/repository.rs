@@ -23,15 +23,15 @@ use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
 };
 
-/// Increments that are downloaded at a time. Most are small, so the time of each request counts.
+/// The number of concurrent increment downloads. Most are small, so request latency dominates.
 const DOWNLOADS_AT_ONCE: usize = 16;
 /// The size of one read from the snapshot file.
 const READ_BYTES: usize = 1 << 20;
-/// Follows the name of a backup in the name of its description.
+/// The suffix of a backup's metadata file.
 const DESCRIPTION: &str = ".json";
-/// Follows the name of a backup in the name of the object with the ID of its upload.
+/// The suffix of the object that records the ID of a backup's upload.
 const UPLOAD_RECORD: &str = ".upload";
-/// Digits of a cluster ID.
+/// The number of hex digits in a cluster ID.
 const CLUSTER_DIGITS: usize = 16;
 
 /// An open location.
@@ -50,7 +50,7 @@ pub struct Found {
     pub complete: Vec<Backup>,
     /// Increments, in no order.
     pub increments: Vec<Backup>,
-    /// Snapshots without a description.
+    /// Snapshots whose `.json` metadata file is missing.
     pub incomplete: Vec<Incomplete>,
 }
 
@@ -90,7 +90,7 @@ impl Repository {
         };
         let mut objects = self.store.list(Some(&folder).filter(|it| !it.is_root()));
         let mut found = Found::default();
-        // The size of the snapshot, and whether it has a description.
+        // The size of the snapshot, and whether its metadata file exists.
         let mut fulls: BTreeMap<(i64, String, Name), (Option<u64>, bool)> = BTreeMap::new();
         while let Some(object) = objects.next().await {
             let object = object.map_err(text)?;
@@ -120,7 +120,7 @@ impl Repository {
                     name,
                     bytes,
                 }),
-                // Without a snapshot, a description is left from an interrupted deletion.
+                // A metadata file without a snapshot is left over from an interrupted deletion.
                 _ => found.incomplete.push(Incomplete { cluster, name }),
             }
         }
@@ -147,7 +147,7 @@ impl Repository {
         })
     }
 
-    /// Writes the description of a snapshot that was uploaded.
+    /// Writes the metadata file of an uploaded snapshot.
     pub async fn describe_upload(
         &self,
         name: Name,
@@ -196,7 +196,7 @@ impl Repository {
         self.describe_upload(name, description).await
     }
 
-    /// The file of an increment, compressed and encrypted.
+    /// Encodes an increment as a file: compressed, and encrypted if there are recipients.
     pub fn encode(&self, increment: Increment) -> std::io::Result<Vec<u8>> {
         match &self.keys.recipients {
             Some(recipients) => increment::encode(&increment::seal(increment, recipients)?),
@@ -242,7 +242,7 @@ impl Repository {
         found.bytes().await.map_err(text)
     }
 
-    /// Reads the description of a backup.
+    /// Reads the metadata file of a backup.
     pub async fn describe(&self, backup: &Backup) -> Result<Description, String> {
         let path = self.path(&backup.cluster, &format!("{}{DESCRIPTION}", backup.name));
         let json = self.read(&path).await?;
@@ -285,9 +285,9 @@ impl Repository {
         }
     }
 
-    /// Keeps the newest `keep` backups of each cluster, or of one, and at least one backup. Returns
-    /// the deleted ones. Also deletes increments that no backup needs, and what interrupted uploads
-    /// have left, if it is older than a day at the time `now`.
+    /// Deletes all but the newest `keep` backups (at least one) of `cluster`, or of each cluster,
+    /// and returns the deleted ones. Also deletes increments that no backup needs, and leftovers of
+    /// interrupted uploads that are more than a day older than `now`.
     pub async fn prune(
         &self,
         cluster: Option<&str>,
@@ -317,8 +317,8 @@ impl Repository {
         Ok(expired)
     }
 
-    /// Deletes a backup. The description goes first: an interrupted deletion leaves an incomplete
-    /// backup.
+    /// Deletes a backup. The metadata file is deleted first, so an interrupted deletion leaves an
+    /// incomplete backup.
     async fn delete(&self, cluster: &str, name: &Name) -> Result<(), String> {
         for suffix in [DESCRIPTION, "", UPLOAD_RECORD] {
             self.remove(cluster, &format!("{name}{suffix}")).await?;

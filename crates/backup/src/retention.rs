@@ -3,13 +3,13 @@
 use crate::name::{Backup, Name};
 use std::collections::BTreeMap;
 
-/// Uploads that are incomplete for longer than this were interrupted.
+/// An upload that is still incomplete after this long is considered interrupted.
 pub const UPLOAD_SECS_MAX: i64 = 24 * 3600;
 
 /// How much the clocks of the members may differ.
 const CLOCK_SECS_MAX: i64 = 3600;
 
-/// A snapshot without a description: an upload that is in progress or was interrupted.
+/// A snapshot without a metadata file: an upload that is in progress or was interrupted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Incomplete {
     /// The cluster ID in hexadecimal.
@@ -18,7 +18,7 @@ pub struct Incomplete {
     pub name: Name,
 }
 
-/// The backups to delete so that each cluster keeps its newest `keep`. The last one is always kept.
+/// The backups to delete so that each cluster keeps its newest `keep`. At least one is kept.
 #[must_use]
 pub fn expired(backups: &[Backup], keep: usize) -> Vec<Backup> {
     let mut expired = Vec::new();
@@ -52,7 +52,7 @@ fn by_cluster(backups: &[Backup]) -> BTreeMap<&str, Vec<&Backup>> {
     clusters
 }
 
-/// The incomplete backups that were interrupted, at the time `now`.
+/// The incomplete backups that are old enough at `now` to be considered interrupted.
 #[must_use]
 pub fn interrupted(incomplete: &[Incomplete], now: i64) -> Vec<Incomplete> {
     let is_old = |found: &&Incomplete| now - found.name.unix_secs > UPLOAD_SECS_MAX;

@@ -39,7 +39,7 @@ pub fn open(bucket: &str, options: &S3Options) -> Result<AmazonS3, String> {
         if !endpoint.contains("://") {
             endpoint.insert_str(0, "https://");
         }
-        // An endpoint such as `http://minio:9000` needs no second setting that allows HTTP.
+        // An endpoint such as `http://minio:9000` implicitly allows plain HTTP.
         if endpoint.starts_with("http://") {
             builder = builder.with_allow_http(true);
         }

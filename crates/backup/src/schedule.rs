@@ -4,7 +4,7 @@ use chrono::{DateTime, Utc};
 use croner::Cron;
 use std::str::FromStr as _;
 
-/// A schedule in the syntax of cron, in UTC.
+/// A schedule in cron syntax, in UTC.
 #[derive(Clone, Debug)]
 pub struct Schedule(Cron);
 
@@ -18,7 +18,7 @@ impl Schedule {
             )
         };
         if fields != 5 && !text.trim().starts_with('@') {
-            return Err(wrong(&format!("{fields} fields in place of 5")));
+            return Err(wrong(&format!("{fields} fields instead of 5")));
         }
         let parsed = Cron::from_str(text.trim());
         parsed.map(Self).map_err(|error| wrong(&error.to_string()))

@@ -1,4 +1,4 @@
-//! An upload in parts, for files of unknown length.
+//! A multipart upload, for files of unknown length.
 
 use crate::{encryption::Cipher, error::text};
 use aws_lc_rs::digest::{self, Context, Digest};
@@ -7,7 +7,7 @@ use object_store::{MultipartUpload, WriteMultipart};
 
 /// The size of an uploaded part. S3 accepts at most 10,000 parts, which is 80 GiB.
 pub const PART_BYTES: usize = 8 << 20;
-/// Parts that are uploaded at a time.
+/// The number of parts uploaded concurrently.
 const PARTS_AT_ONCE: usize = 2;
 
 /// An upload in progress. It must be finished or aborted, or the store keeps its parts.
@@ -28,7 +28,7 @@ impl Upload {
         }
     }
 
-    /// Sends data, after earlier parts.
+    /// Appends data to the upload.
     pub async fn send(&mut self, data: Bytes) -> Result<(), String> {
         let data = match &mut self.cipher {
             Some(cipher) => cipher
@@ -60,7 +60,7 @@ impl Upload {
 
     /// Deletes the parts.
     pub async fn abort(self) {
-        // The store may not answer. The caller has an earlier error.
+        // Ignore errors: the store may be unreachable, and the caller already has an error.
         let _ = self.writer.abort().await;
     }
 }

@@ -13,10 +13,10 @@ use std::{
 use sternpost_datadir::bootstrap::StoppedMember;
 
 /// The advice that is added to errors about damaged data.
-pub const ADVICE: &str = "Do not start the member on it: remove it from the cluster and add it again with an empty data \
+pub const ADVICE: &str = "Do not start the member on this data: remove it from the cluster and add it again with an empty data \
      directory, or restore it from a backup";
 
-/// Reads the whole log and store: checksums, rows, and whether the two fit together. Changes
+/// Verifies the whole raft log and store: checksums, rows, and consistency between the two. Changes
 /// nothing. The exit code is 1 if anything is wrong.
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -30,7 +30,7 @@ pub struct Check {
     /// Data directory, as an alternative to DATA-DIR
     #[arg(long, value_name = "DIR", value_hint = clap::ValueHint::DirPath)]
     data_dir: Option<PathBuf>,
-    /// Log directory, if the member uses --wal-dir
+    /// Raft log directory, if the member uses --wal-dir
     #[arg(long, value_name = "DIR", value_hint = clap::ValueHint::DirPath)]
     wal_dir: Option<PathBuf>,
 }

@@ -1,4 +1,4 @@
-//! `cluster recover`: brings back a cluster with `--sternpost-join` that has lost its quorum.
+//! `cluster recover`: recovers a `--sternpost-join` cluster that has lost its quorum.
 
 use crate::{backup::runtime, source::given};
 use clap::{Args, Subcommand};
@@ -22,30 +22,30 @@ pub enum ClusterCommand {
 
 /// Restarts a cluster that has lost its quorum, from the member with the newest data
 ///
-/// Shows each member's data and the plan, and asks before it changes anything. The flags default to the server's variables
-/// ETCD_STERNPOST_JOIN and ETCD_PEER_*, so inside a member's container the command needs none.
+/// Shows each member's state and the plan, then asks for confirmation. Flags default to the
+/// server's ETCD_STERNPOST_JOIN and ETCD_PEER_*, so none are needed inside a member's container.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
   {bin} cluster recover --join http://etcd.example.org:2380
   kubectl exec -it my-etcd-0 -- {bin} cluster recover")]
 pub struct Recover {
-    /// The members' --sternpost-join
+    /// Value of --sternpost-join on the members
     #[arg(long, value_name = "URLS")]
     join: Option<String>,
-    /// Don't ask
+    /// Don't ask for confirmation
     #[arg(long)]
     yes: bool,
-    /// Continue without members that don't answer; if they still run elsewhere, the cluster splits
+    /// Continue without unreachable members; if they are still running, this causes a split brain
     #[arg(long)]
     missing_are_lost: bool,
     /// CA bundle for the members' peer certificates
     #[arg(long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
     cacert: Option<PathBuf>,
-    /// A peer certificate
+    /// Peer certificate to present to the members
     #[arg(long, value_name = "FILE", requires = "key", value_hint = clap::ValueHint::FilePath)]
     cert: Option<PathBuf>,
-    /// Key of that certificate
+    /// Private key for --cert
     #[arg(long, value_name = "FILE", requires = "cert", value_hint = clap::ValueHint::FilePath)]
     key: Option<PathBuf>,
     /// Don't verify the members' certificates, as with --peer-auto-tls
@@ -72,7 +72,7 @@ impl Recover {
             let recovery = Recovery::look(urls, tls).await;
             eprintln!("{}", recovery.findings());
             eprintln!("{}", recovery.plan(self.missing_are_lost)?);
-            // On another thread, so that the connections stay alive meanwhile.
+            // Prompt on another thread, so that the connections stay alive while we wait.
             if !self.yes && !tokio::task::spawn_blocking(confirm).await.unwrap_or(false) {
                 return Err("nothing was changed: answer yes, or add --yes".to_owned());
             }

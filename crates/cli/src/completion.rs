@@ -3,7 +3,7 @@
 use clap::Args;
 use clap_complete::{Shell, generate};
 
-/// Print a script that completes commands and flags in a shell
+/// Print a shell completion script for commands and flags
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -19,7 +19,7 @@ pub struct Completion {
 }
 
 impl Completion {
-    /// The script for a command line.
+    /// Generates the completion script for a clap command.
     pub fn run(&self, line: &mut clap::Command) -> String {
         let name = line.get_name().to_owned();
         let mut script = Vec::new();

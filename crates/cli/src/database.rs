@@ -1,6 +1,6 @@
 //! Defragments the database of a stopped etcd by rewriting it without its free pages.
 //!
-//! The copy is written next to the original, compared with it, and replaces it by one rename. An
+//! The copy is written next to the original, compared with it, and then renamed over it. An
 //! interruption at any time leaves the original unchanged.
 
 use std::{
@@ -13,10 +13,10 @@ use sternpost_bolt::{Layout, Writer};
 use sternpost_datadir::snapshot::{self, File};
 use sternpost_raft::Stores;
 
-/// The size of a write to the copy.
+/// The copy is written in chunks of this size.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// The database in a data directory of etcd that no Sternpost has taken over.
+/// The path of etcd's database in `data_dir`, unless Sternpost has taken the directory over.
 pub fn of_etcd(data_dir: &Path) -> io::Result<Option<PathBuf>> {
     let member = data_dir.join("member");
     let database = member.join("snap").join("db");
@@ -24,10 +24,10 @@ pub fn of_etcd(data_dir: &Path) -> io::Result<Option<PathBuf>> {
     Ok(is_etcds.then_some(database))
 }
 
-/// Rewrites a database; returns its length before and after.
+/// Rewrites a database; returns its file size before and after.
 pub fn defragment(path: &Path) -> Result<(u64, u64), String> {
     let at = |path: &Path, error: io::Error| format!("{}: {error}", path.display());
-    // etcd keeps this lock as long as it runs.
+    // etcd holds this lock while it is running.
     let original = fs::File::open(path).map_err(|error| at(path, error))?;
     original.try_lock().map_err(|error| match error {
         TryLockError::WouldBlock => format!(
@@ -47,7 +47,7 @@ pub fn defragment(path: &Path) -> Result<(u64, u64), String> {
             replaced.map_err(|error| at(path, error))
         });
     if written.is_err() {
-        // Ignore errors of the removal: the first error is reported.
+        // Ignore a failed removal, so that the original error is reported.
         let _ = fs::remove_file(&copy);
     }
     written?;
@@ -101,7 +101,7 @@ fn verify_copy(rows: &File, copy: &Path) -> Result<(), String> {
     }
 }
 
-/// Replaces the original by the copy, with the same owner and permissions.
+/// Replaces the original with the copy, preserving owner and permissions.
 fn replace(original: &fs::File, copy: &Path, path: &Path) -> io::Result<()> {
     let found = original.metadata()?;
     fs::set_permissions(copy, Permissions::from_mode(found.mode() & 0o777))?;

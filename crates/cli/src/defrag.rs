@@ -7,9 +7,9 @@ use sternpost_datadir::bootstrap::StoppedMember;
 use sternpost_process::descriptors;
 use sternpost_storage::{StorageOptions, offline};
 
-/// Rewrites the data of a stopped member without deleted and compacted data. It can be interrupted
-/// at any time. It also works on a data directory of etcd. For a running member use `etcdctl
-/// defrag`.
+/// Rewrites the files of a stopped member to reclaim the space of deleted and compacted data. It is
+/// safe to interrupt, and also works on an etcd data directory. For a running member, use
+/// `etcdctl defrag`.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  {bin} defrag --data-dir /var/lib/etcd")]
 pub struct Defrag {

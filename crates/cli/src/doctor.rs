@@ -24,7 +24,7 @@ use sternpost_proto::sternpostpb::{Finding, ReportRequest, ReportResponse};
 
 /// Checks a cluster, or the data of a stopped member, and says what to do about each problem
 ///
-/// Changes nothing. The exit code is 0 without findings, 1 with findings, and 2 if nothing could be checked.
+/// Changes nothing. Exit codes: 0 for no findings, 1 for findings, 2 if nothing could be checked.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -35,13 +35,14 @@ pub struct Doctor {
     /// Also check the other members, at their advertised client URLs
     #[arg(long)]
     cluster: bool,
-    /// Write state, metrics, flags and recent logs to this .tar.gz; it has names of keys, but no values, passwords or tokens
+    /// Write state, metrics, flags and recent logs to this .tar.gz; it contains key names, but no
+    /// values, passwords or tokens
     #[arg(long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
     bundle: Option<PathBuf>,
-    /// Check this data directory of a stopped member instead
+    /// Check the data directory of a stopped member instead of a running cluster
     #[arg(long, value_name = "DIR", conflicts_with = "endpoints", value_hint = clap::ValueHint::DirPath)]
     data_dir: Option<PathBuf>,
-    /// Its log directory, if the member uses --wal-dir
+    /// Raft log directory, if the stopped member uses --wal-dir
     #[arg(long, value_name = "DIR", requires = "data_dir", value_hint = clap::ValueHint::DirPath)]
     wal_dir: Option<PathBuf>,
     #[command(flatten)]
@@ -50,7 +51,7 @@ pub struct Doctor {
 
 #[derive(Default)]
 struct Diagnosis {
-    /// The endpoints or the directory.
+    /// The endpoints or the directory that were checked.
     checked: Vec<String>,
     reports: Vec<ReportResponse>,
     findings: Vec<Finding>,
@@ -112,12 +113,12 @@ impl Doctor {
             reports, findings, ..
         } = &mut diagnosis;
         if reports.iter().any(|it| it.cluster_id != first.cluster_id) {
-            findings.push(critical("different-clusters", CLUSTER, "The endpoints belong to different clusters, so clients that use all of them see different data.", "Correct the endpoints, or stop the member that has founded a second cluster."));
+            findings.push(critical("different-clusters", CLUSTER, "The endpoints belong to different clusters, so clients that use all of them see different data.", "Correct the endpoints, or stop the member that bootstrapped a second cluster."));
         } else if reports.iter().any(|it| it.quota_bytes != first.quota_bytes) {
             findings.push(warning(
                 "different-quotas",
                 CLUSTER,
-                "The members have different quotas, and the smallest one stops all writes.",
+                "The members have different quotas, and all writes stop when the smallest one is reached.",
                 "Set the same --quota-backend-bytes on all members.",
             ));
         }
@@ -164,7 +165,7 @@ impl Doctor {
             findings.push(critical(
                 "older-copy",
                 &name,
-                "The data is an older copy: it lacks writes that the member had acknowledged.",
+                "The data is a stale copy: it lacks writes that the member had acknowledged.",
                 check::ADVICE,
             ));
         }
@@ -177,7 +178,7 @@ impl Doctor {
 }
 
 impl Diagnosis {
-    /// Findings that another member has reported already are left out.
+    /// Adds a member's report, skipping findings that another member has already reported.
     fn add(&mut self, url: &str, report: Result<ReportResponse, String>) {
         let mut report = match report {
             Ok(report) => report,
@@ -185,7 +186,7 @@ impl Diagnosis {
                 "endpoint-unreachable",
                 url,
                 &error,
-                "Check that the member runs, and the network and certificates on the way to it.",
+                "Check that the member is running and reachable, and that the TLS certificates are valid.",
             )),
         };
         let key = |it: &Finding| (it.check.clone(), it.subject.clone());

@@ -7,14 +7,14 @@ pub enum Failure {
     Arguments(String),
     /// The result can't be printed in the format that `--write-out` names.
     Format(String),
-    /// The work failed or was interrupted.
+    /// The operation failed or was interrupted.
     Work(String),
     /// `doctor` has found problems. The text is its regular output.
     Findings(String),
 }
 
 impl Failure {
-    /// The exit code, as etcd's tools have it.
+    /// The exit code, matching etcd's tools.
     pub fn code(&self) -> i32 {
         match self {
             Self::Arguments(_) => 128,

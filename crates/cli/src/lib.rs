@@ -1,7 +1,7 @@
 //! Decides whether the process is a server or the offline tool, and runs the offline tool.
 //!
-//! The commands of etcdutl, and a few of Sternpost's own, work on the files of a member that is not
-//! running. `line` parses them; each command has a file with its flags and its work.
+//! etcdutl's commands, and a few that Sternpost adds, work on the files of a member that is not
+//! running. `line` parses them; each command has a file with its flags and implementation.
 
 mod backup;
 mod check;
@@ -37,15 +37,15 @@ use std::{
 pub enum Role {
     /// A server: all arguments are flags.
     Server,
-    /// The offline tool, with the program name for its texts.
+    /// The offline tool, with the program name to use in help texts and messages.
     Tool(&'static str),
     /// One of etcd's proxies, which Sternpost does not have.
     Proxy,
 }
 
-/// The role follows from the program's name and the first argument. A link named `etcd` or
-/// `etcdutl` is that program; under any other name, a command as first argument selects the
-/// offline tool, and so does a flag that only the tool has.
+/// Derives the role from the program name and the first argument. A link named `etcd` or `etcdutl`
+/// acts as that program; under any other name, a command as first argument selects the offline
+/// tool, and so does a flag that only the tool has.
 pub fn role(program: &OsStr, first: Option<&OsStr>) -> Role {
     let name = Path::new(program).file_name().and_then(OsStr::to_str);
     let first = first.and_then(OsStr::to_str);
@@ -73,7 +73,7 @@ pub fn run(program: &'static str, arguments: Vec<OsString>) -> i32 {
         }
         Err(failure) => {
             eprintln!("Error: {}", failure.text());
-            // For the doctor, 1 means findings.
+            // `doctor` reserves exit code 1 for findings.
             if is_doctor { 2 } else { failure.code() }
         }
     }

@@ -22,7 +22,7 @@ Examples:
   {bin} snapshot restore backup.db --name m1 --data-dir /var/lib/etcd
   {bin} help snapshot restore")]
 pub struct Line {
-    /// Output format: simple (for people), table, fields (one line for each) or json
+    /// Output format: simple (for people), table, fields (one line per field) or json
     #[arg(
         short,
         long,
@@ -32,7 +32,7 @@ pub struct Line {
         default_value = "simple"
     )]
     pub write_out: String,
-    /// Accepted for compatibility with etcdutl and ignored: a file in use is refused at once
+    /// Accepted for compatibility with etcdutl and ignored: a locked file causes an immediate error
     #[arg(long = "timeout", global = true, help_heading = GLOBAL, value_name = "DURATION")]
     _timeout: Option<String>,
     /// The command; without one, the help text is printed.
@@ -49,7 +49,7 @@ pub enum Command {
     Usage(Usage),
     Doctor(Doctor),
     Hashkv(snapshot::HashKv),
-    // The abbreviation of etcdutl, which `doctor` would make ambiguous.
+    // etcdutl accepts `d` for `defrag`; without the alias, `doctor` would make it ambiguous.
     #[command(alias = "d")]
     Defrag(Defrag),
     Check(Check),
@@ -103,7 +103,7 @@ pub fn help(program: &'static str, command: &[&str]) -> String {
     printed.map_or_else(|text| named(program, &text), |_| String::new())
 }
 
-/// A text of clap, with `{bin}` replaced by the program's name.
+/// Renders a clap error or help text, with `{bin}` replaced by the program's name.
 pub fn named(program: &str, text: &clap::Error) -> String {
     text.to_string().replace("{bin}", program)
 }

@@ -1,5 +1,5 @@
 //! The flags of the commands that build a data directory. They have the same meaning as for the
-//! server that is started on it later.
+//! server that later runs on that directory.
 
 use clap::Args;
 use sternpost_config::{Config, EarlyExit};
@@ -13,13 +13,13 @@ pub struct MemberFlags {
     /// Data directory to create; it must be empty or absent [default: NAME.etcd]
     #[arg(long, value_name = "DIR", value_hint = clap::ValueHint::DirPath)]
     pub data_dir: Option<String>,
-    /// Directory for the raft log, if it is to be outside the data directory
+    /// Directory for the raft log, to keep it outside the data directory
     #[arg(long, value_name = "DIR", value_hint = clap::ValueHint::DirPath)]
     pub wal_dir: Option<String>,
     /// All members of the new cluster, as NAME=URL,... [default: this member alone]
     #[arg(long, value_name = "MEMBERS")]
     pub initial_cluster: Option<String>,
-    /// Token that keeps clusters with the same URLs apart [default: etcd-cluster]
+    /// Token that distinguishes clusters with the same URLs [default: etcd-cluster]
     #[arg(long, value_name = "TOKEN")]
     pub initial_cluster_token: Option<String>,
     /// URLs at which the other members reach this one [default: http://localhost:2380]

@@ -24,9 +24,9 @@ use sternpost_datadir::migrate::{
 };
 use sternpost_raft::Stores;
 
-/// The copy follows the source while clients still write to it, with all revisions, leases and
-/// users. Once it is ready, stop the writers, finish with Ctrl-C, and start the member on the new
-/// directory. Without --from, this is etcdutl's command, which needs --target-version.
+/// Copies a running cluster, with all revisions, leases and users, while clients keep writing to
+/// it. Once the copy is ready, stop the writers, finish with Ctrl-C, and start the member on the
+/// new directory. Without --from, this is etcdutl's command, which needs --target-version.
 #[derive(Args, Debug, Default)]
 #[command(after_help = "\
 Examples:
@@ -39,14 +39,14 @@ pub struct Migrate {
     /// Finish as soon as the copy is complete, without waiting for Ctrl-C
     #[arg(long)]
     pub now: bool,
-    /// Make the source refuse writes while the copy finishes
+    /// Make the source refuse writes during the final step of the copy
     #[arg(long)]
     stop_writes: bool,
     #[command(flatten)]
     member: MemberFlags,
     #[command(flatten)]
     source: SourceFlags,
-    /// Version of etcd whose format the data in --data-dir should have
+    /// etcd version whose storage format the data in --data-dir should have
     #[arg(long, value_name = "VERSION")]
     target_version: Option<String>,
     /// Accepted for compatibility with etcdutl and ignored
@@ -102,7 +102,7 @@ fn format_report(form: &str, report: &Report, data_dir: &Path) -> Result<String,
     if form == "simple" {
         return Ok(format!(
             "The source is at revision {0}, and so is the copy in {1}; {2}. Switch now: start the member on the copy.\n\
-             The copy took {3:.1} s, the last {4:.3} s without writes; it was at most {5} revisions behind.\n",
+             Copying took {3:.1} s, including {4:.3} s with writes stopped. The maximum lag was {5} revisions.\n",
             report.revision,
             data_dir.display(),
             proof(&report.equal),
@@ -257,7 +257,7 @@ fn change_format(line: &Migrate) -> Result<String, Failure> {
             Ok(String::new())
         }
         _ => Err(Failure::Work(format!(
-            "the data here has one format for all versions of etcd. To go to etcd {version}, save a snapshot \
+            "Sternpost's data has one format for all versions of etcd. To switch to etcd {version}, save a snapshot \
              (`etcdctl snapshot save`) and restore it with the etcdutl of that version"
         ))),
     }

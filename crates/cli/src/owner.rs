@@ -9,7 +9,7 @@ use std::{
 /// The user ID of root.
 const ROOT: u32 = 0;
 
-/// Gives the files that root has created in `dir` to the owner of `dir`. The member runs as that
+/// Changes the owner of root-owned files in `dir` to the owner of `dir`. The member runs as that
 /// user and could not read them otherwise.
 pub fn restore_owner(dir: &Path) -> io::Result<()> {
     let owner = fs::metadata(dir)?;

@@ -16,7 +16,7 @@ pub struct Field {
     pub key: &'static str,
     /// The value for human readers.
     pub shown: String,
-    /// The value itself.
+    /// The raw value, for the formats `json` and `fields`.
     pub value: Value,
 }
 
@@ -76,7 +76,7 @@ fn json(fields: &[Field]) -> String {
     format!("{{{}}}", pairs.collect::<Vec<_>>().join(","))
 }
 
-/// The formats for people.
+/// Renders the human-readable formats.
 fn lines(form: &str, rows: &[&[Field]]) -> String {
     let shown = rows.iter().map(|row| {
         let cells = row.iter().map(|field| field.shown.as_str());
@@ -133,7 +133,7 @@ fn table(columns: &[String], rows: &[Vec<&str>]) -> String {
     format!("{top}{head}│\n{middle}{cells}{bottom}")
 }
 
-/// A size in the form of etcd's tools: at least two digits, in powers of 1000.
+/// Formats a size as etcd's tools do: at least two digits, in powers of 1000.
 pub fn length(bytes: u64) -> String {
     const UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
     let mut unit = 0;

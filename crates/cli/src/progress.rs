@@ -7,7 +7,7 @@ use sternpost_process::progress::Progress;
 /// The interval of progress messages.
 const TELL_EVERY: Duration = Duration::from_secs(2);
 
-/// Prints the progress of `what` over `total` bytes on stderr; a total of 0 is unknown.
+/// Prints the progress of `what` over `total` bytes on stderr; 0 means an unknown total.
 pub fn progress(what: &'static str, total: u64) -> Progress<impl Fn(u64, u64)> {
     let tell = move |done, total| match total {
         0 => eprintln!("{what}: {}", length(done)),
@@ -16,7 +16,7 @@ pub fn progress(what: &'static str, total: u64) -> Progress<impl Fn(u64, u64)> {
     Progress::new(total, TELL_EVERY, tell)
 }
 
-/// Waits for a server's work, and says every few seconds that it goes on.
+/// Awaits a request to a server, and prints the elapsed time every few seconds.
 pub async fn waiting<T>(what: &str, work: impl Future<Output = T>) -> T {
     let (mut work, begun) = (std::pin::pin!(work), std::time::Instant::now());
     loop {

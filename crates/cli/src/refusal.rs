@@ -6,7 +6,7 @@ use super::{failure::Failure, line::named};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use std::error::Error as _;
 
-/// Commands for which etcdutl checks the number of arguments later, with another exit code.
+/// Commands whose argument count etcdutl checks after parsing, with a different exit code.
 const CHECKED_LATE: [&str; 3] = ["snapshot status", "snapshot restore", "check"];
 
 /// Returns the help text if it was requested, and otherwise the reason why the command line is
@@ -15,7 +15,7 @@ pub fn explain(program: &str, error: &clap::Error) -> Result<String, Failure> {
     if matches!(error.kind(), ErrorKind::DisplayHelp) {
         return Ok(named(program, error));
     }
-    // An error about a value doesn't name its command.
+    // clap's errors about invalid values don't name the command.
     let command = Some(command(error)).filter(|command| !command.is_empty());
     let command = command.unwrap_or_else(|| program.to_owned());
     let hint = format!("\nRun '{command} --help' for usage.");
@@ -96,7 +96,7 @@ fn reason(program: &str, error: &clap::Error) -> String {
     }
 }
 
-/// The name of a flag that clap prints as `--rev <REVISION>`.
+/// Strips the placeholder from a flag as clap prints it: `--rev <REVISION>` becomes `--rev`.
 fn without_value(flag: &str) -> &str {
     flag.split([' ', '[']).next().unwrap_or(flag)
 }

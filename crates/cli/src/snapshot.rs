@@ -19,7 +19,7 @@ use sternpost_datadir::bootstrap;
 use sternpost_datadir::snapshot::{self, Compactions, File};
 use sternpost_storage::Importer;
 
-/// Inspect a snapshot, or build a member from one
+/// Inspect a snapshot, or restore a member from one
 ///
 /// `etcdctl snapshot save` downloads a snapshot from a running member.
 #[derive(Args, Debug)]
@@ -43,14 +43,14 @@ pub enum SnapshotCommand {
     Unknown(Vec<OsString>),
 }
 
-/// Reads the whole file. It can also be the database of a stopped etcd.
+/// Reads a whole snapshot, or the database of a stopped etcd, and prints its status.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
   {bin} snapshot status backup.db
   {bin} snapshot status backup.db --write-out json")]
 pub struct Status {
-    /// The snapshot
+    /// Snapshot file
     #[arg(value_hint = clap::ValueHint::FilePath)]
     file: PathBuf,
 }
@@ -68,7 +68,7 @@ Examples:
     --initial-advertise-peer-urls http://10.0.0.1:2380 \\
     --initial-cluster m1=http://10.0.0.1:2380,m2=http://10.0.0.2:2380,m3=http://10.0.0.3:2380")]
 pub struct Restore {
-    /// The snapshot, or the directory or URL of backups
+    /// Snapshot file, or the directory or URL of backups
     #[arg(value_name = "FILE|URL", value_hint = clap::ValueHint::FilePath)]
     file: PathBuf,
     #[command(flatten)]
@@ -77,7 +77,7 @@ pub struct Restore {
     identity: IdentityFlag,
     #[command(flatten)]
     member: MemberFlags,
-    /// Restore a file without a valid SHA-256 at its end, such as a copy of a member's database
+    /// Restore a file without a valid trailing SHA-256, such as a copy of a member's database
     #[arg(long)]
     skip_hash_check: bool,
     /// Add this number to the revision, so that it is above all revisions that clients have seen
@@ -91,14 +91,14 @@ pub struct Restore {
     _initial_memory_map_size: Option<String>,
 }
 
-/// The hash equals that of `etcdctl endpoint hashkv --rev` for a member with the same history.
+/// Prints the hash that `etcdctl endpoint hashkv --rev` reports for a member with the same history.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
   {bin} hashkv backup.db
   {bin} hashkv backup.db --rev 1200")]
 pub struct HashKv {
-    /// The snapshot
+    /// Snapshot file
     #[arg(value_hint = clap::ValueHint::FilePath)]
     file: PathBuf,
     /// Newest revision to hash; 0: the newest in the file
@@ -164,7 +164,7 @@ impl HashKv {
         print::check(form)?;
         let file = File::open(&self.file).map_err(Failure::Work)?;
         let found = snapshot::hash_kv(&file, self.rev).map_err(Failure::Work)?;
-        // The prefix is etcdutl's.
+        // etcdutl's error has the same `mvcc:` prefix.
         let found = found.map_err(|rejection| Failure::Work(format!("mvcc: {rejection}")))?;
         print::text(
             form,
@@ -218,7 +218,7 @@ impl Restore {
     }
 }
 
-/// Restores a backup with the increments up to the moment.
+/// Restores a backup and its increments up to the target point in time.
 fn restore_backup(
     mut recovery: Recovery,
     url: &str,
@@ -256,7 +256,7 @@ fn import(file: &File, store: &mut Importer) -> Result<Compactions, String> {
     Compactions::of(file)
 }
 
-/// Builds the member. `fill` writes its data.
+/// Creates the member's data directory. `fill` writes the data into the store.
 fn restore(
     config: &Config,
     bump: i64,

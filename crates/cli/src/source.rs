@@ -1,4 +1,4 @@
-//! Flags for the connection to a running cluster, named as in etcdctl and with the same variables.
+//! Flags for connecting to a running cluster, with etcdctl's names and environment variables.
 
 use clap::Args;
 use std::{env, ffi::OsStr, path::PathBuf};
@@ -14,22 +14,22 @@ pub struct SourceFlags {
     /// Client certificate; requires --key
     #[arg(long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
     cert: Option<PathBuf>,
-    /// Key of that certificate
+    /// Private key for --cert
     #[arg(long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
     key: Option<PathBuf>,
     /// Don't verify the cluster's certificate: for tests only
     #[arg(long)]
     insecure_skip_tls_verify: bool,
-    /// User with the role root, as NAME or NAME:PASSWORD, if the cluster has authentication
+    /// User with the root role, as NAME or NAME:PASSWORD, if authentication is enabled
     #[arg(long)]
     user: Option<String>,
-    /// Password of the user; safer in the variable ETCDCTL_PASSWORD, which `ps` does not show
+    /// Password of the user; prefer the variable ETCDCTL_PASSWORD, which `ps` does not show
     #[arg(long)]
     password: Option<String>,
 }
 
 impl SourceFlags {
-    /// The options for a connection to these comma-separated endpoints. `flag` names them in errors.
+    /// Connection options for comma-separated `endpoints`. Errors refer to them as `flag`.
     pub fn options(&self, flag: &str, endpoints: &str) -> Result<SourceOptions, String> {
         let tls = ClientFiles {
             authorities: given(&self.cacert, "ETCDCTL_CACERT"),

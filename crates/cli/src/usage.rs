@@ -13,10 +13,10 @@ use sternpost_datadir::migrate::Inspector;
 use sternpost_inspect::{escape, parent};
 use sternpost_proto::sternpostpb::{PrefixUsage, UsageRequest, UsageResponse};
 
-/// Shows which prefixes fill a running cluster, and which clients use it
+/// Shows which prefixes take up space in a running cluster, and which clients use it
 ///
-/// SIZE is the length of the current keys and values. HELD includes old revisions, until a compaction removes them.
-/// Rates and clients need --sternpost-usage on the server. Reads and clients are those of the first endpoint that answers.
+/// SIZE counts current keys and values; HELD adds uncompacted revisions. Rates and clients need
+/// --sternpost-usage on the server. Reads and clients cover only the first endpoint that responds.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -24,19 +24,19 @@ Examples:
   {bin} usage --prefix /registry/pods/ --depth 1
   {bin} usage --clients -w json")]
 pub struct Usage {
-    /// The root of the tree
+    /// Prefix at the root of the displayed tree
     #[arg(long, default_value = "", hide_default_value = true)]
     prefix: String,
-    /// Levels below the root
+    /// Number of levels to show below --prefix
     #[arg(long, default_value_t = 3)]
     depth: usize,
-    /// The number of prefixes under each, or of clients
+    /// Maximum number of child prefixes to show per prefix, or of clients with --clients
     #[arg(long, default_value_t = 20)]
     top: usize,
     /// List clients instead of prefixes
     #[arg(long)]
     clients: bool,
-    /// Show the last background count instead of counting now
+    /// Show the result of the last background count instead of counting now
     #[arg(long)]
     cached: bool,
     #[command(flatten)]

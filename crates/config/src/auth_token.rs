@@ -18,7 +18,7 @@ pub enum AuthToken {
 /// How JWTs are signed. The key files have not been read yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JwtOptions {
-    /// The algorithm by its name in the token, such as `RS256`.
+    /// The JWT name of the algorithm, such as `RS256`.
     pub sign_method: String,
     /// File with the public key; empty for none.
     pub public_key: PathBuf,

@@ -73,8 +73,8 @@ fn is_plain(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || HOST_MARKS.contains(&byte)
 }
 
-/// Decodes a part of a host. Go accepts few escapes there, none of them for ASCII characters that
-/// the host could not contain unescaped.
+/// Decodes a part of a host. Go accepts few escapes there: an ASCII character that is invalid in a
+/// host is also invalid when escaped.
 fn decode_host(host: &str, may_escape: impl Fn(u8) -> bool) -> Result<String, String> {
     if let Some(bad) = host
         .bytes()

@@ -39,7 +39,7 @@ impl Format for Cluster {
     }
 }
 
-/// The peer URLs of a member, in the order in which its ID is computed from them.
+/// The peer URLs of a member, sorted as they are for computing the member ID.
 pub fn urls_of(founders: &[InitialPeer], name: &str) -> Vec<Url> {
     let mut urls: Vec<Url> = founders
         .iter()

@@ -9,13 +9,13 @@ pub enum DeprecatedFlag {
     Gate(&'static str),
     /// It has no effect.
     Ignored,
-    /// It has no effect with this value. With any other value the start is refused, because without
-    /// the flag the member would join or create another cluster than intended.
+    /// It has no effect with this value. Any other value is a startup error, because ignoring it
+    /// would make the member join or create the wrong cluster.
     Refused(&'static str),
 }
 
 const RENAMED: [(&str, &str); 13] = [
-    // Our own, under its name in earlier versions.
+    // A Sternpost flag that had another name in earlier versions.
     ("sternpost-patrol-rate", "sternpost-scrub-rate"),
     (
         "experimental-watch-progress-notify-interval",

@@ -31,7 +31,7 @@ pub struct Gate {
     pub default: bool,
 }
 
-/// Gates without an effect, because the part of etcd that they switch doesn't exist here.
+/// Gates without an effect, because the part of etcd that they control doesn't exist here.
 const WITHOUT_EFFECT: [&str; 4] = [
     "FastLeaseKeepAlive",
     "PriorityRequest",
@@ -47,8 +47,8 @@ const fn gate(name: &'static str, stage: Stage, default: bool) -> Gate {
     }
 }
 
-/// The number of gates. A literal, because a type that refers to `GATES.len()` makes a cycle for
-/// the compiler in a clean build.
+/// The number of gates. A literal, because a type that refers to `GATES.len()` causes a compiler
+/// cycle error in a clean build.
 const GATES_COUNT: usize = 9;
 
 /// All gates. LeaseCheckpoint is on by default, unlike etcd's (docs/compat.md).

@@ -51,8 +51,8 @@ impl Reader {
                 },
             }
         }
-        // On the command line, `--listen-client-urls` requires `--advertise-client-urls`; in a file
-        // its default is accepted.
+        // On the command line, `--listen-client-urls` requires `--advertise-client-urls`; in a
+        // file, the latter may keep its default.
         self.given.insert("advertise-client-urls".to_owned());
         Ok(())
     }
@@ -168,7 +168,7 @@ fn to_flag_text(in_file: FileFormat, value: &Value) -> Option<String> {
         (Value::Number(number), FileFormat::Number) => Some(whole(number)),
         (Value::Number(number), FileFormat::Nanoseconds) => {
             let number = whole(number);
-            // A fraction gets no unit, so that it is refused: nanoseconds are whole.
+            // Nanoseconds must be an integer. A fraction gets no unit, so that parsing rejects it.
             let unit = if number.contains('.') { "" } else { "ns" };
             Some(number + unit)
         }
@@ -176,7 +176,7 @@ fn to_flag_text(in_file: FileFormat, value: &Value) -> Option<String> {
     }
 }
 
-/// Converts YAML 1.1's other words for booleans.
+/// Converts YAML 1.1's alternative booleans, such as `yes` and `off`, to `true` and `false`.
 fn switch(text: &str) -> &str {
     match text {
         "y" | "Y" | "yes" | "Yes" | "YES" | "on" | "On" | "ON" => "true",
@@ -185,7 +185,7 @@ fn switch(text: &str) -> &str {
     }
 }
 
-/// Prints a whole number without an exponent. Templates write large numbers with one.
+/// Prints a whole number without an exponent, which templates often use for large numbers.
 fn whole(number: &Number) -> String {
     // Go prints larger numbers with an exponent, and then refuses them.
     const DIGITS_MAX: f64 = 1e21;
@@ -197,7 +197,7 @@ fn whole(number: &Number) -> String {
     }
 }
 
-/// An I/O error in Go's words, without the error number.
+/// An I/O error worded as in Go, without the error number.
 fn plain(error: &std::io::Error) -> String {
     match error.kind() {
         std::io::ErrorKind::NotFound => "no such file or directory".to_owned(),

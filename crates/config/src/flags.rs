@@ -7,10 +7,10 @@
 //! max_txn_ops: usize as Size = "128" => Built;
 //! ```
 //!
-//! It makes the field [`Config::max_txn_ops`], the flag `--max-txn-ops`, the variable
+//! This row defines the field [`Config::max_txn_ops`], the flag `--max-txn-ops`, the variable
 //! `ETCD_MAX_TXN_OPS` and the config key `max-txn-ops`. `Size` is the [`Format`] that parses the
-//! value. The doc comment is the text of `--help`, so it has one line. `at "a.b"` after the status
-//! gives another config key, and `at ""` none.
+//! value. The doc comment is the text of `--help`, so it must be a single line. `at "a.b"` after
+//! the status overrides the config key; `at ""` means the flag has no config key.
 
 use super::{
     auth_token::AuthToken,
@@ -69,7 +69,7 @@ impl Group {
 pub enum Status {
     /// It has the same effect as in etcd.
     Built,
-    /// No effect and no warning: Sternpost has nothing to tune there, or tunes it on its own.
+    /// No effect and no warning: the setting doesn't apply to Sternpost, or is automatic.
     Moot,
     /// No effect; setting it logs a warning.
     Ignored,
@@ -201,11 +201,11 @@ flags! {
     name: String as Text = "default" => Built;
     /// Data directory; created with mode 0700. Default: ${name}.etcd.
     data_dir: PathBuf as Path = "" => Built;
-    /// Directory of the raft log, such as a separate disk. Default: member/wal in --data-dir.
+    /// Raft log directory, such as on a separate disk. Default: member/wal in --data-dir.
     wal_dir: PathBuf as Path = "" => Built;
-    /// Applied entries after which the store is flushed to disk at the latest.
+    /// Maximum number of entries applied between flushes of the store to disk.
     snapshot_count: u64 as Uint = "10000" => Built;
-    /// Log entries kept for slow followers.
+    /// Number of log entries kept so that slow followers can catch up.
     snapshot_catchup_entries: u64 as Uint = "5000" => Built;
     /// Heartbeat interval in milliseconds.
     heartbeat_interval: Duration as Millis = "100" => Built;
@@ -221,7 +221,7 @@ flags! {
     listen_client_http_urls: Vec<Url> as Urls = "" => Built;
     /// Additional URLs to listen on for /metrics, /health, /livez and /readyz.
     listen_metrics_urls: Vec<Url> as Urls = "" => Built;
-    /// Number of snapshot files to keep. There are no such files here.
+    /// Number of snapshot files to keep. Sternpost has no snapshot files.
     max_snapshots: u64 as Uint = "5" => Ignored;
     /// Number of log files to keep. No effect: segments are recycled as soon as possible.
     max_wals: u64 as Uint = "5" => Moot;
@@ -229,11 +229,11 @@ flags! {
     memory_mlock: bool as Bool = "false" => Built;
     /// Storage quota in bytes, above which writes are refused; 0: 2 GiB, negative: no limit.
     quota_backend_bytes: i64 as Int = "0" => Built;
-    /// Type of bbolt's free list: array or map. There is no bbolt here.
+    /// Type of bbolt's free list: array or map. Sternpost doesn't use bbolt.
     backend_bbolt_freelist_type: String as Text = "map" => Ignored;
-    /// Longest time before a backend commit. No effect: each applied batch is one commit.
+    /// Maximum time before a backend commit. No effect: each applied batch is one commit.
     backend_batch_interval: Duration as GoDuration = "0s" => Moot;
-    /// Most operations in a backend commit. No effect: each applied batch is one commit.
+    /// Maximum operations per backend commit. No effect: each applied batch is one commit.
     backend_batch_limit: i64 as Int = "0" => Moot;
     /// Maximum number of operations in a transaction.
     max_txn_ops: usize as Size = "128" => Built;
@@ -241,21 +241,21 @@ flags! {
     max_request_bytes: usize as Size = "1572864" => Built;
     /// Maximum number of concurrent streams on a client connection; 0: no limit.
     max_concurrent_streams: u32 as Uint32 = "4294967295" => Built;
-    /// Minimum interval of a client's keepalive pings. Other limits apply to pings here.
+    /// Minimum interval between client keepalive pings. Sternpost uses HTTP/2 limits instead.
     grpc_keepalive_min_time: Duration as GoDuration = "5s" => Ignored;
     /// Interval of the server's keepalive pings to idle clients; 0: no pings.
     grpc_keepalive_interval: Duration as GoDuration = "2h0m0s" => Built;
-    /// Time to wait for the answer to a keepalive ping before closing the connection; 0: no pings.
+    /// Time to wait for a keepalive ping response before closing the connection; 0: no pings.
     grpc_keepalive_timeout: Duration as GoDuration = "20s" => Built;
     /// Listen with SO_REUSEPORT.
     socket_reuse_port: bool as Bool = "false" => Built at "socket-options.reuse-port";
     /// Listen with SO_REUSEADDR.
     socket_reuse_address: bool as Bool = "false" => Built at "socket-options.reuse-address";
-    /// Serve JSON under /v3/.
+    /// Serve the JSON gRPC gateway under /v3/.
     enable_grpc_gateway: bool as Bool = "true" => Built;
-    /// Read timeout between members. No effect: a silent connection ends by --election-timeout.
+    /// Peer read timeout. No effect: a silent connection is closed after --election-timeout.
     raft_read_timeout: Duration as GoDuration = "5s" => Moot at "";
-    /// Write timeout between members. No effect: a silent connection ends by --election-timeout.
+    /// Peer write timeout. No effect: a silent connection is closed after --election-timeout.
     raft_write_timeout: Duration as GoDuration = "5s" => Moot at "";
 
     Clustering:
@@ -265,15 +265,15 @@ flags! {
     initial_cluster: Vec<InitialPeer> as Cluster = "" => Built;
     /// Whether to create a new cluster ("new") or to join a running one ("existing").
     initial_cluster_state: ClusterState as ClusterState = "new" => Built;
-    /// Part of all IDs of a new cluster, to keep clusters with the same URLs apart.
+    /// Token hashed into a new cluster's IDs, to distinguish clusters with the same URLs.
     initial_cluster_token: String as Text = "etcd-cluster" => Built;
-    /// Form, join and scale the cluster automatically: the peer URLs of all members, or one URL whose host name resolves to all. Not in etcd.
+    /// Bootstrap, join and scale the cluster automatically. Takes the peer URLs of all members, or one URL whose host name resolves to all of them. Not in etcd.
     sternpost_join: Vec<Url> as Urls = "" => Built;
     /// Intended number of members with --sternpost-join; a new cluster waits for this many. Not in etcd.
     sternpost_cluster_size: u64 as Uint = "3" => Built;
-    /// Take the intended number of members from this Kubernetes StatefulSet instead. Not in etcd.
+    /// Kubernetes StatefulSet whose replica count overrides --sternpost-cluster-size. Not in etcd.
     sternpost_statefulset: String as Text = "" => Built;
-    /// With --sternpost-join, replace members whose data is lost or an older copy. Not in etcd.
+    /// With --sternpost-join, replace members whose data is lost or a stale copy. Not in etcd.
     sternpost_replace_lost_members: bool as Bool = "false" => Built;
     /// This member's client URLs, as advertised to clients.
     advertise_client_urls: Vec<Url> as Urls = "http://localhost:2379" => Built;
@@ -311,13 +311,13 @@ flags! {
     discovery_srv_name: String as Text = "" => Built;
     /// Refuse membership changes that would lose the quorum.
     strict_reconfig_check: bool as Bool = "true" => Built;
-    /// Run a pre-vote before each election. It is always on here.
+    /// Run a pre-vote before each election. Always on in Sternpost.
     pre_vote: bool as Bool = "true" => Built;
     /// History to keep: a duration such as "5m", or a number of hours or revisions; 0: all.
     auto_compaction_retention: Retention as Retention = "0" => Built;
     /// Whether --auto-compaction-retention counts time or revisions.
     auto_compaction_mode: AutoCompactionMode as AutoCompactionMode = "periodic" => Built;
-    /// Deprecation phase of the v2 store. There is no v2 store here.
+    /// Deprecation phase of the v2 store. Sternpost has no v2 store.
     v2_deprecation: String as Text = "write-only" => Ignored;
 
     Security:
@@ -327,23 +327,23 @@ flags! {
     key_file: PathBuf as Path = "" => Built at "client-transport-security.key-file";
     /// Require client certificates.
     client_cert_auth: bool as Bool = "false" => Built at "client-transport-security.client-cert-auth";
-    /// Client certificate of this server for connections to its own client URL.
+    /// Client certificate that this server uses to connect to its own client URL.
     client_cert_file: PathBuf as Path = "" => Built at "client-transport-security.client-cert-file";
     /// Key of --client-cert-file.
     client_key_file: PathBuf as Path = "" => Built at "client-transport-security.client-key-file";
     /// Revocation list for client certificates.
     client_crl_file: PathBuf as Path = "" => Built at "";
-    /// Host names of which a client certificate must contain one.
+    /// Allowed host names; a client certificate must contain one of them.
     client_cert_allowed_hostname: Vec<String> as List = "" => Built at "client-transport-security.allowed-hostname";
     /// CA bundle for client certificates; setting it makes them mandatory.
     trusted_ca_file: PathBuf as Path = "" => Built at "client-transport-security.trusted-ca-file";
-    /// Serve clients with a self-signed certificate, created at the start.
+    /// Use a self-signed certificate, generated at startup, for client connections.
     auto_tls: bool as Bool = "false" => Built at "client-transport-security.auto-tls";
     /// Certificate of the peer listeners.
     peer_cert_file: PathBuf as Path = "" => Built at "peer-transport-security.cert-file";
     /// Key of --peer-cert-file.
     peer_key_file: PathBuf as Path = "" => Built at "peer-transport-security.key-file";
-    /// Require client certificates of other members.
+    /// Require client certificates from other members.
     peer_client_cert_auth: bool as Bool = "false" => Built at "peer-transport-security.client-cert-auth";
     /// Client certificate for connections to other members.
     peer_client_cert_file: PathBuf as Path = "" => Built at "peer-transport-security.client-cert-file";
@@ -351,11 +351,11 @@ flags! {
     peer_client_key_file: PathBuf as Path = "" => Built at "peer-transport-security.client-key-file";
     /// CA bundle for the members' certificates; setting it makes them mandatory.
     peer_trusted_ca_file: PathBuf as Path = "" => Built at "peer-transport-security.trusted-ca-file";
-    /// Common names of which a member's certificate must have one.
+    /// Allowed common names; a peer certificate must have one of them.
     peer_cert_allowed_cn: Vec<String> as List = "" => Built at "peer-transport-security.allowed-cn";
-    /// Host names of which a member's certificate must contain one.
+    /// Allowed host names; a peer certificate must contain one of them.
     peer_cert_allowed_hostname: Vec<String> as List = "" => Built at "peer-transport-security.allowed-hostname";
-    /// Serve members with a self-signed certificate, created at the start.
+    /// Use a self-signed certificate, generated at startup, for peer connections.
     peer_auto_tls: bool as Bool = "false" => Built at "peer-transport-security.auto-tls";
     /// Years for which self-signed certificates are valid.
     self_signed_cert_validity: u64 as Uint = "1" => Built;
@@ -375,7 +375,7 @@ flags! {
     host_whitelist: Vec<String> as List = "*" => Built;
 
     Auth:
-    /// Enable authentication before serving clients; a missing user root gets the password in this file. Not in etcd.
+    /// Enable authentication before serving clients; if the root user is missing, create it with the password in this file. Not in etcd.
     sternpost_root_password_file: PathBuf as Path = "" => Built;
     /// Type of token: "simple", or "jwt" with its options.
     auth_token: AuthToken as AuthToken = "simple" => Built;
@@ -385,9 +385,9 @@ flags! {
     auth_token_ttl: Duration as Seconds = "300" => Built;
 
     Monitoring:
-    /// Console for browsers at /console/ on the client and metrics URLs; implies --sternpost-usage. Not in etcd.
+    /// Web console at /console/ on client and metrics URLs; implies --sternpost-usage. Not in etcd.
     sternpost_console: ConsoleMode as ConsoleMode = "off" => Built;
-    /// Count space and traffic by prefix and by client in the background, also as metrics. Not in etcd.
+    /// Track space and traffic by prefix and client in the background; adds metrics. Not in etcd.
     sternpost_usage: bool as Bool = "false" => Built;
     /// Serve profiles under /debug/pprof/.
     enable_pprof: bool as Bool = "false" => Ignored;
@@ -405,11 +405,11 @@ flags! {
     log_format: LogFormat as LogFormat = "json" => Built;
     /// Rotate the log file. Requires a single file in --log-outputs.
     enable_log_rotation: bool as Bool = "false" => Built;
-    /// maxsize in MiB (0: 100); maxage in days and maxbackups for rotated files (0: no limit).
+    /// Rotation settings: maxsize in MiB (0: 100), maxage in days and maxbackups (0: no limit).
     log_rotation_config_json: String as Text = "{\"maxsize\": 100, \"maxage\": 0, \"maxbackups\": 0, \"localtime\": false, \"compress\": false}" => Built;
-    /// Log a warning for unary requests that take longer; 0: 300ms.
+    /// Log a warning for unary requests that take longer than this; 0: 300ms.
     warning_unary_request_duration: Duration as Threshold = "300ms" => Built;
-    /// Log a warning if applying a batch of entries takes longer.
+    /// Log a warning if applying a batch of entries takes longer than this.
     warning_apply_duration: Duration as Threshold = "100ms" => Built;
 
     Tracing:
@@ -437,37 +437,37 @@ flags! {
     compaction_sleep_interval: Duration as GoDuration = "0s" => Built;
     /// Interval of progress notifications on idle watches; 0: 10m.
     watch_progress_notify_interval: Duration as GoDuration = "0s" => Built;
-    /// Interval of checks for a completed downgrade. No effect: a downgrade ends when cancelled.
+    /// Interval of checks for a completed downgrade. No effect: only cancelling ends one.
     downgrade_check_time: Duration as GoDuration = "5s" => Moot;
-    /// Defragment at the start if that frees this many megabytes. No effect here.
+    /// Defragment at startup if that would free this many megabytes. No effect in Sternpost.
     bootstrap_defrag_threshold_megabytes: u64 as Uint = "0" => Moot;
     /// Maximum number of learners in the cluster.
     max_learners: u64 as Uint = "1" => Built;
-    /// Bytes per second of the daily scrub, which finds damaged data; 0: off. Not in etcd.
+    /// Rate of the daily scrub for damaged data, in bytes per second; 0: off. Not in etcd.
     sternpost_scrub_rate: u64 as Uint = "1048576" => Built;
     /// Disarm a NOSPACE alarm automatically once a tenth of the quota is free. Not in etcd.
     sternpost_disarm_nospace: bool as Bool = "false" => Built;
     /// Promote learners automatically once they have caught up. Not in etcd.
     sternpost_promote_learners: bool as Bool = "false" => Built;
-    /// Audit log file: a line for each call with caller, address, request and result. Not in etcd.
+    /// Audit log file: one line per call, with caller, address, request and result. Not in etcd.
     audit_log: PathBuf as Path = "" => Built;
     /// Size in bytes above which the audit log is rotated. Not in etcd.
     audit_log_max_size: u64 as Uint = "104857600" => Built;
 
     Backups:
-    /// Take backups in a directory, s3://, gs:// or az://BUCKET/FOLDER; empty: no backups.
+    /// Where to store backups: a directory, or s3://, gs:// or az://BUCKET/FOLDER; empty: off.
     sternpost_backup_url: String as Text = "" => Built;
     /// URL of an S3-compatible server; empty: AWS_ENDPOINT_URL, or else Amazon S3.
     sternpost_backup_s3_endpoint: String as Text = "" => Built;
     /// Region of the S3 bucket; empty: AWS_REGION.
     sternpost_backup_s3_region: String as Text = "" => Built;
-    /// When to take full backups: a schedule as for cron, in UTC.
+    /// When to take full backups: a cron schedule, in UTC.
     sternpost_backup_schedule: String as Text = "0 */12 * * *" => Built;
     /// Number of full backups to keep.
     sternpost_backup_retention: usize as Size = "5" => Built;
-    /// Changes are archived within this time, between full backups; 0: never.
+    /// Between full backups, archive each change within this time; 0: no archive.
     sternpost_backup_archive_interval: Duration as GoDuration = "10s" => Built;
-    /// Encrypt backups for these public keys of age (age1...).
+    /// Encrypt backups for these age public keys (age1...).
     sternpost_backup_recipients: Vec<String> as List = "" => Built;
     /// Maximum rate of uploads in bytes per second; 0: no limit.
     sternpost_backup_bandwidth: u64 as Uint = "0" => Built;

@@ -11,7 +11,7 @@ const USAGE: &str = "\
 Usage:
   sternpost [flags]                 start a server; without flags it stores its data in
                                     default.etcd and serves clients on http://localhost:2379
-  sternpost --config-file <file>    start a server with the settings of a YAML or JSON file only
+  sternpost --config-file <file>    start a server configured only by a YAML or JSON file
   sternpost --check-config [flags]  check flags, variables, config file and certificates without
                                     starting a server; the exit code is 0 if they are valid
   sternpost --version               print the versions
@@ -20,7 +20,7 @@ Usage:
                                     version and completion
 
 There are three ways to set an option:
-  --data-dir=/var/lib/etcd          a flag; also -data-dir, and a space instead of =
+  --data-dir=/var/lib/etcd          a flag; a single dash, or a space instead of =, also works
   ETCD_DATA_DIR=/var/lib/etcd       an environment variable; an error if the flag is set, too
   data-dir: /var/lib/etcd           a key in the config file, which replaces all flags and
                                     variables; write durations in nanoseconds

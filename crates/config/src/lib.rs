@@ -1,6 +1,6 @@
 //! The server's configuration: etcd's flags, `ETCD_*` variables and config file.
 //!
-//! [`load`] parses and checks them once at the start; the offline commands use it, too. The rest of
+//! [`load`] parses and checks them once at startup; the offline commands use it, too. The rest of
 //! the server reads [`Config`]. Every setting is one row of the table in `flags.rs`, from which the
 //! parsers, the defaults and `--help` are derived.
 //!
@@ -49,12 +49,12 @@ use std::{
 
 /// The storage quota if `--quota-backend-bytes` is 0, as in etcd.
 const QUOTA_DEFAULT_BYTES: u64 = 2 << 30;
-/// Bytes that a gRPC message may have in addition to `--max-request-bytes`.
+/// How many bytes a gRPC message may exceed `--max-request-bytes`.
 pub const GRPC_OVERHEAD_BYTES: usize = 512 << 10;
 /// The minimum interval of progress notifications.
 const PROGRESS_NOTIFY_MIN: Duration = Duration::from_millis(100);
 
-/// The default of `--warning-unary-request-duration`, also if it is 0.
+/// The default of `--warning-unary-request-duration`, also used if the flag is 0.
 const SLOW_REQUEST: Duration = Duration::from_millis(300);
 
 /// The history that automatic compaction keeps.
@@ -115,7 +115,7 @@ impl Config {
         {
             self.advertise_client_urls = vec![defaults.advertise_client_urls[0].at(address)];
         }
-        // With several members in the list it stays as it is: all members must have the same list.
+        // Leave a list of several members unchanged: all members must have the same list.
         if let Some(address) = any(&self.listen_peer_urls)
             && self.initial_advertise_peer_urls == defaults.initial_advertise_peer_urls
             && let [alone] = self.initial_cluster.as_mut_slice()

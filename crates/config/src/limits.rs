@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 pub const LEASE_TTL_MAX_SECS: i64 = 9_000_000_000;
 /// The costs that bcrypt supports.
 const BCRYPT_COSTS: RangeInclusive<u64> = 4..=31;
-/// Replaces an invalid cost.
+/// The cost used if `--bcrypt-cost` is invalid.
 const BCRYPT_COST_DEFAULT: u32 = 10;
 
 impl Config {

@@ -30,11 +30,11 @@ pub struct Loaded {
 pub enum EarlyExit {
     /// `--help` or `--version`: print the text and exit with code 0.
     Print(String),
-    /// An invalid command line: print one sentence on stderr and exit with code 2.
+    /// An invalid command line: print a one-line error on stderr and exit with code 2.
     Usage(String),
     /// An invalid configuration: log one line and exit with code 1.
     Refuse {
-        /// The settings that were read so far. They say how to log the error.
+        /// The settings that were read so far. They determine how the error is logged.
         config: Box<Config>,
         /// Warnings that were collected before the error.
         notices: Vec<ConfigMessage>,
@@ -156,7 +156,7 @@ fn scan(arguments: &[String]) -> Result<BTreeMap<String, String>, EarlyExit> {
     Ok(values)
 }
 
-/// Flags that replace the start by another action. They exist only on the command line.
+/// Command-line-only flags that run another action instead of starting the server.
 const SWITCHES: [&str; 2] = ["version", "check-config"];
 
 fn unknown_flag(name: &str) -> EarlyExit {
@@ -269,7 +269,7 @@ impl Reader {
                 self.gates.push(format!("{gate}={value}"));
                 return Ok(());
             }
-            // Variables of refused flags are only warned about, as in etcd.
+            // As in etcd, a refused flag that is set as a variable only causes a warning.
             Some(DeprecatedFlag::Ignored | DeprecatedFlag::Refused(_)) => {
                 self.notices.push(ConfigMessage::new(format!(
                     "--{name} is ignored: etcd 3.7 has no such flag"
@@ -304,8 +304,8 @@ impl Reader {
     }
 }
 
-/// The known variable most similar to `variable`. `None` if `variable` exists itself: then it was
-/// reported because it has no value.
+/// The known variable most similar to `variable`. `None` if `variable` is itself known: in that
+/// case it was reported for being empty.
 fn suggest_variable(variable: &str) -> Option<String> {
     let variables: Vec<String> = FLAGS.iter().map(Flag::variable).collect();
     let near = suggest::closest(variable, variables.iter().map(String::as_str));

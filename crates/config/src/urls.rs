@@ -55,7 +55,7 @@ pub struct Url {
 }
 
 impl Url {
-    /// Parses a URL by etcd's rules. Errors have etcd's words and show the URL without its
+    /// Parses a URL by etcd's rules. Errors use etcd's wording and show the URL without its
     /// password.
     pub fn parse(text: &str) -> Result<Self, String> {
         let shown = authority::redact(text);
@@ -109,7 +109,7 @@ impl Url {
     }
 
     /// Whether another URL has the same address. Schemes may differ: `http` and `https` can share
-    /// one.
+    /// an address.
     pub fn has_same_address(&self, other: &Self) -> bool {
         (&self.authority, &self.path) == (&other.authority, &other.path)
             && self.scheme.is_file() == other.scheme.is_file()

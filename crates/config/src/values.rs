@@ -26,7 +26,7 @@ pub enum FileFormat {
     Plain,
     /// A whole number, with or without an exponent.
     Number,
-    /// A boolean, including YAML's other words such as `yes` and `off`.
+    /// A boolean, including YAML's alternative spellings such as `yes` and `off`.
     Switch,
     /// A whole number of nanoseconds.
     Nanoseconds,
@@ -230,7 +230,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     Ok(Duration::from_nanos(nanos.round() as u64))
 }
 
-/// Comma-separated texts; empty for none.
+/// Comma-separated strings; empty for none.
 pub struct List;
 impl Format for List {
     type Value = Vec<String>;
@@ -343,13 +343,13 @@ choice!(
     }
 );
 choice!(
-    /// The access that the console gives.
+    /// The access level of the web console.
     ConsoleMode {
         /// There is no console.
         Off = "off",
-        /// It changes nothing.
+        /// The console is read-only.
         Read = "read",
-        /// It also puts and deletes keys.
+        /// The console can also put and delete keys.
         Write = "write",
     }
     late: false, else |_| Err("it must be off, read or write".to_owned())

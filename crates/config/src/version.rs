@@ -37,7 +37,7 @@ pub fn lines() -> String {
     )
 }
 
-/// The CPU architecture by Go's name.
+/// The CPU architecture as Go names it.
 pub fn arch() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",

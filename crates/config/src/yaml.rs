@@ -9,7 +9,7 @@ use serde::{
 use serde_json::{Map, Value};
 use std::fmt;
 
-/// The merge key: it adds the keys of other tables to its own table.
+/// The merge key: it merges other mappings into the mapping that contains it.
 const MERGE: &str = "<<";
 
 /// Parses a file. The error contains the line number.
@@ -82,7 +82,7 @@ impl<'de> Visitor<'de> for TreeVisitor {
     }
 
     fn visit_f64<E>(self, value: f64) -> Result<Value, E> {
-        // JSON has no infinity. As text, it is refused by every flag that expects a number.
+        // JSON has no infinity, so it becomes a string, which every numeric flag rejects.
         let number = Value::from(value);
         Ok(if number.is_null() {
             value.to_string().into()

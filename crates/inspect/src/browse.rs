@@ -1,5 +1,5 @@
-//! Pages of the tree of keys, and of a key's history. Their cost doesn't depend on the number of keys:
-//! a folder is skipped with one seek, and counted from the count table.
+//! Paginated listings of the key tree and of a key's history. Their cost doesn't depend on the
+//! number of keys: a folder is skipped with one seek, and counted from the count table.
 
 use crate::prefix::range_of;
 use bytes::Bytes;
@@ -51,7 +51,7 @@ pub fn browse(
     Ok(page)
 }
 
-/// The changes of a key, also those before it was deleted and created again.
+/// The changes of a key, including those from before it was deleted and recreated.
 pub fn history(
     view: &ReadView,
     request: &pb::HistoryRequest,

@@ -1,8 +1,9 @@
 //! Counts keys, revisions and bytes by prefix, in short steps.
 //!
-//! A first pass over the history selects the largest prefixes. If it had to drop some, a second pass
-//! counts the selected ones exactly. The last pass counts the current keys. The result is exact if
-//! all steps get the same view. With a new view for each step, a slow count pins no old data.
+//! A first pass over the history selects the largest prefixes. If it had to drop some, a second
+//! pass counts the selected ones exactly. The last pass counts the current keys. The result is
+//! exact if all steps get the same view. Using a new view for each step instead avoids pinning old
+//! data.
 
 use crate::{frequent::FrequentPrefixes, prefix, unix_millis};
 use bytes::Bytes;
@@ -16,7 +17,7 @@ use sternpost_storage::{Fault, ReadError, ReadView, Revision};
 /// A step ends at one of these limits, after less than a millisecond.
 const STEP_ROWS: usize = 1000;
 const STEP_BYTES: usize = 512 << 10;
-/// The number of largest keys, and the length at which their names are cut.
+/// How many of the largest keys to report, and the length to which their names are truncated.
 const LARGEST: usize = 10;
 const NAME_BYTES_MAX: usize = 500;
 
@@ -35,7 +36,7 @@ pub struct Census {
 }
 
 impl Census {
-    /// Begins at the revision of a view.
+    /// Starts a count at the revision of `view`.
     pub fn begin(view: &ReadView) -> Self {
         Self {
             pass: Pass::Select(Revision::new(0, 0)),
@@ -144,7 +145,7 @@ impl Census {
     }
 }
 
-/// Visits one step of changes with their keys and sizes. Returns where to continue.
+/// Calls `visit` with the key and size of each change in one step. Returns where to resume.
 pub(crate) fn changes(
     view: &ReadView,
     from: Revision,

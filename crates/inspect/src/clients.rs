@@ -13,7 +13,7 @@ use std::{
 };
 use sternpost_proto::sternpostpb::ClientUsage;
 
-/// Further clients replace the least active ones that have no open call.
+/// The table's capacity. To make room, the least active clients without an open call are evicted.
 const CLIENTS_MAX: usize = 1024;
 
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -31,7 +31,7 @@ type Totals = Arc<Mutex<ClientUsage>>;
 pub struct Clients(Mutex<HashMap<Name, Totals>>);
 
 impl Clients {
-    /// The most active first.
+    /// All clients, most active first.
     pub fn list(&self) -> Vec<ClientUsage> {
         let mut all: Vec<_> = self.0.lock().values().map(|it| it.lock().clone()).collect();
         all.sort_by_key(|it| Reverse(it.requests));
@@ -78,7 +78,7 @@ pub struct ClientMeter {
     address: Option<IpAddr>,
     user: FindUser,
     totals: OnceLock<Totals>,
-    /// Not added to the totals yet.
+    /// The request size, held here until the client is identified.
     received_bytes: AtomicU64,
     watches: AtomicU64,
 }

@@ -14,7 +14,7 @@ pub const HEADERS: [(&str, &str); 4] = [
     ("cache-control", "no-store"),
 ];
 
-/// Pairs of an HTTP path and a gRPC path. Only the mode `write` has a method that changes keys.
+/// Pairs of an HTTP path and a gRPC path. Only `write` mode exposes a method that changes keys.
 pub fn routes(mode: ConsoleMode) -> Vec<(&'static str, &'static str)> {
     let mut routes = vec![
         ("/console/api/Session", "/sternpostpb.Inspect/Session"),

@@ -1,15 +1,15 @@
-//! Finds the heaviest prefixes in bounded memory, by the algorithm of Misra and Gries.
+//! Finds the heaviest prefixes in bounded memory, with the Misra-Gries algorithm.
 
 use crate::prefix;
 use std::collections::HashMap;
 
-/// A prefix stays if it has more than about 0.3 % of the weight of all keys.
+/// The table's capacity. It retains every prefix with more than about 0.3 % of the total weight.
 const PREFIXES_MAX: usize = 4096;
 
 /// Counts and weights by prefix.
 #[derive(Default)]
 pub struct FrequentPrefixes {
-    /// The number of keys, and their weight. Both are too low if `is_truncated`.
+    /// The number of keys, and their weight. Both are underestimates if `is_truncated`.
     pub totals: HashMap<Box<[u8]>, (u64, u64)>,
     pub is_truncated: bool,
 }

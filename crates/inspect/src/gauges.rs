@@ -1,4 +1,4 @@
-//! The largest prefixes and the most active clients as metrics.
+//! Exports the largest prefixes and the most active clients as metrics.
 
 use crate::prefix::{escape, is_group};
 use prometheus::{GaugeVec, Opts};
@@ -24,14 +24,14 @@ impl Default for Gauges {
             ("keys", "Current keys."),
             ("bytes", "Size of the current keys and values."),
             ("revisions", "Revisions that are not compacted."),
-            ("held_bytes", "Size of those revisions."),
+            ("held_bytes", "Size of uncompacted revisions."),
             ("write_rate", "Changes per second."),
             ("read_rate", "Range requests per second on this member."),
         ];
         let clients = [
             ("requests", "Calls since the client was first seen."),
             ("errors", "Failed calls."),
-            ("received_bytes", "Size of its requests."),
+            ("received_bytes", "Size of the client's requests."),
             ("sent_bytes", "Size of the responses."),
             ("watches", "Open watches."),
         ];

@@ -1,12 +1,12 @@
-//! Shows operators what is inside a member. The server's service `Inspect` calls this crate.
+//! Shows operators what is inside a member. The server's `Inspect` service calls this crate.
 //!
 //! - [`Census`] counts the space by prefix. [`Usage`] repeats that in the background, and counts the
 //!   traffic by prefix and by client.
 //! - [`doctor`] turns a member's state into findings.
 //! - [`browse`] and [`history`] read keys for the [`console`].
 //!
-//! Memory is bounded whatever the keys and clients are. Keys are users' bytes: [`escape`] them before
-//! they become part of a text.
+//! Memory is bounded whatever the keys and clients are. Keys are arbitrary user input: [`escape`]
+//! them before displaying them.
 
 mod browse;
 mod census;

@@ -1,4 +1,4 @@
-//! Keys as a tree along `/`.
+//! Treats keys as a tree, split at `/`.
 
 use std::fmt::Write as _;
 
@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 const DEPTH_MAX: usize = 6;
 const BYTES_MAX: usize = 200;
 
-/// The prefixes that a key counts for, from the empty one on.
+/// The prefixes that a key counts towards, starting with the empty prefix.
 pub(crate) fn of(key: &[u8]) -> impl Iterator<Item = &[u8]> {
     let slashes = key
         .iter()

@@ -20,8 +20,8 @@ use sternpost_proto::{
 };
 use sternpost_storage::{ReadError, ReadHandle, Revision};
 
-/// The pause after a step of the census, as a multiple of its duration: half a percent of a core. At
-/// one percent, the requests that meet a step would set the p99.
+/// The pause after a census step, as a multiple of the step's duration. This limits the census to
+/// 0.5 % of a core. At 1 %, the requests delayed by a step would determine the p99 latency.
 const RESTS: u32 = 200;
 /// The pause between two counts.
 const CENSUS_PAUSE: Duration = Duration::from_secs(30);
@@ -38,7 +38,7 @@ struct Window {
     reads: FrequentPrefixes,
 }
 
-/// The counts of a member.
+/// The usage statistics of a member.
 #[derive(Default)]
 pub struct Usage {
     census: Mutex<Option<UsageResponse>>,
@@ -65,7 +65,7 @@ impl Usage {
         self.reads.lock().add(key, 1);
     }
 
-    /// Counts the ranges that a read-only transaction has for its success.
+    /// Counts the range requests in the success branch of a read-only transaction.
     pub fn read_txn(&self, txn: &TxnRequest) {
         for operation in &txn.success {
             if let Some(Request::RequestRange(range)) = &operation.request {
@@ -74,7 +74,7 @@ impl Usage {
         }
     }
 
-    /// Begins to count a call.
+    /// Starts metering a call.
     pub fn meter(&self, address: Option<IpAddr>, user: FindUser) -> Arc<ClientMeter> {
         Arc::new(ClientMeter::new(self.clients.clone(), address, user))
     }
@@ -84,7 +84,7 @@ impl Usage {
         self.census.lock().clone()
     }
 
-    /// Keeps a census, unless a newer one is complete.
+    /// Stores a census result, unless a newer one is already stored.
     pub fn keep(&self, census: UsageResponse) {
         let mut kept = self.census.lock();
         if kept
@@ -134,7 +134,7 @@ impl Usage {
                 let result = census
                     .get_or_insert_with(|| Census::begin(&view))
                     .step(&view)?;
-                // A step may only have been long because the thread was not scheduled.
+                // Cap the pause: a step may be slow only because the thread was descheduled.
                 step_at = now + (now.elapsed() * RESTS).min(WINDOW);
                 if let Some(result) = result {
                     self.keep(result);

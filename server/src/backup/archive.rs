@@ -18,12 +18,12 @@ use tokio::time::Instant;
 
 /// The name of this task in errors.
 const TASK: &str = "archiving changes";
-/// How often to look for a compaction. Changes that it makes obsolete have to be archived before they
-/// are deleted.
+/// How often to look for a compaction. Compacted changes must be archived before the compaction
+/// deletes them.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-/// Finds out what is archived already. Full backups begin after that, because they name the history
-/// that the archive continues.
+/// Determines how far the archive reaches. This must precede full backups, because they record the
+/// ID of the history that the archive continues.
 pub async fn begin(session: &Session<'_>, repository: &Repository, found: &Found) -> Archived {
     while session.plan.archive_every.is_some() && !session.has_ended() {
         match resume(session, repository, found).await {
@@ -34,7 +34,7 @@ pub async fn begin(session: &Session<'_>, repository: &Repository, found: &Found
     Archived::default()
 }
 
-/// Archives changes until the duty ends.
+/// Archives changes until the session ends.
 pub async fn run(
     session: &Session<'_>,
     repository: &Repository,
@@ -66,7 +66,7 @@ pub async fn run(
     }
 }
 
-/// Uploads everything up to a view.
+/// Uploads all changes up to the revision of `view`.
 async fn upload_all(
     session: &Session<'_>,
     repository: &Repository,
@@ -120,7 +120,7 @@ async fn resume(
     found: &Found,
 ) -> Result<Archived, String> {
     let node = &session.reader.member.node;
-    // Everything that was archived before was committed, so it is in the view then.
+    // All archived changes were committed, so after a read index the view contains them.
     node.read_index().await.map_err(|error| error.to_string())?;
     let view = node.reads().view();
     let comparable = found.increments.iter().filter(|it| it.name.has_revisions());
@@ -153,7 +153,7 @@ async fn resume(
     Ok(Archived::at(view.revision()))
 }
 
-/// Whether this member's history contains that of a full backup, and everything after it.
+/// Whether this member's history matches a full backup and has every change since.
 async fn has_same_hash(
     session: &Session<'_>,
     view: &Arc<ReadView>,

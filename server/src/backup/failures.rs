@@ -14,16 +14,16 @@ use tokio_util::sync::CancellationToken;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 
-/// The tasks that fail at the moment.
+/// The tasks that are currently failing.
 pub struct Failures {
     reader: Arc<Reader>,
     ended: CancellationToken,
-    /// When each of them began to fail, and its last pause.
+    /// For each task, when it started failing and its last retry delay.
     tasks: Mutex<BTreeMap<&'static str, (SystemTime, Duration)>>,
 }
 
 impl Failures {
-    /// Nothing fails yet. `ended` cancels the pauses.
+    /// Starts with no failing tasks. `ended` cancels the pauses.
     pub fn new(reader: Arc<Reader>, ended: CancellationToken) -> Self {
         Self {
             reader,
@@ -32,8 +32,8 @@ impl Failures {
         }
     }
 
-    /// Reports an error of a task, and waits before the next attempt. Errors at the end of the duty
-    /// don't count.
+    /// Reports an error of a task, and waits before the next attempt. Errors after the session has
+    /// ended are ignored.
     pub async fn report(&self, task: &'static str, error: &str) {
         if self.ended.is_cancelled() {
             return;

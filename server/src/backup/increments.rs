@@ -1,4 +1,4 @@
-//! Cuts increments from the history.
+//! Builds increments from the history.
 
 use super::times::Times;
 use crate::read::{Reader, throttle::Throttle};
@@ -9,13 +9,12 @@ use sternpost_datadir::snapshot::auth_rows;
 use sternpost_proto::internal::{ArchivedLease, ArchivedRow, Increment, LeaseChanges};
 use sternpost_storage::{Fault, LeaseInfo, ReadView};
 
-/// An increment ends after the revision with which it reaches this size, so that it needs little
-/// memory.
+/// An increment ends at the first revision boundary after this size, to limit memory use.
 const BYTES_MAX: usize = 2 << 20;
 /// Rows that are read at a time. This takes less than a millisecond.
 const STEP_ROWS: usize = 512;
 
-/// What was archived last.
+/// The state covered by the archive so far.
 #[derive(Clone, Debug, Default)]
 pub struct Archived {
     /// The newest revision.
@@ -35,19 +34,19 @@ impl Archived {
         }
     }
 
-    /// Whether keys, users or roles have changed since.
+    /// Whether keys, users or roles have changed since this state.
     pub fn is_behind(&self, view: &ReadView) -> bool {
         self.revision < view.revision() || self.auth != Some(auth_version(view))
     }
 }
 
-/// The revision of users and roles, and whether authentication is enabled. Enabling it keeps the
-/// revision.
+/// The auth revision, and whether authentication is enabled. Enabling authentication doesn't change
+/// the auth revision.
 fn auth_version(view: &ReadView) -> (u64, bool) {
     (view.auth().revision(), view.auth().is_enabled())
 }
 
-/// Cuts the next increment, and returns it with the state after it.
+/// Builds the next increment, and returns it with the resulting archive state.
 pub fn next(
     reader: &Reader,
     view: &Arc<ReadView>,
@@ -81,7 +80,7 @@ pub fn next(
     Ok((increment, archived))
 }
 
-/// The rows of whole revisions from `first` on, at most to `last`, and the last revision.
+/// Returns the rows of whole revisions from `first` to at most `last`, and the last revision read.
 pub fn rows(
     reader: &Reader,
     view: &Arc<ReadView>,
@@ -90,7 +89,7 @@ pub fn rows(
 ) -> Result<(Vec<ArchivedRow>, i64), Fault> {
     let mut history = view.history_rows_from(first);
     let mut pace = Throttle::new(reader);
-    // All rows share one buffer. They are positions in it until it is complete.
+    // All rows share one buffer. Only their lengths are recorded until it is complete.
     let (mut data, mut lengths) = (BytesMut::new(), Vec::new());
     let (mut newest, mut is_full) = (first - 1, false);
     loop {
@@ -118,7 +117,7 @@ pub fn rows(
         }
         pace.pause();
     }
-    // The newest revisions may be without rows, if they were compacted.
+    // The newest revisions may have no rows, if they were compacted.
     if !is_full {
         newest = view.revision().min(last);
     }
@@ -130,7 +129,7 @@ pub fn rows(
     Ok((rows.collect(), newest))
 }
 
-/// The IDs and TTLs of leases, in the order of signed numbers. The store has another order.
+/// The IDs and TTLs of leases, sorted by signed ID, which is not the store's order.
 fn sorted(leases: &[LeaseInfo]) -> Vec<(i64, i64)> {
     let pairs = leases.iter().map(|lease| (lease.id.0, lease.ttl_secs));
     let mut sorted: Vec<(i64, i64)> = pairs.collect();

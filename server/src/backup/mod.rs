@@ -1,12 +1,12 @@
-//! Takes the cluster's backups: full ones by schedule, and between them an archive of all changes.
+//! Takes the cluster's backups: scheduled full backups, and an archive of all changes between them.
 //!
-//! One member does this, which `cluster::backup_duty` decides. The work has a thread of its own with
-//! low priority.
+//! `cluster::backup_duty` selects the one member that does this. The work runs on a dedicated
+//! low-priority thread.
 //!
-//! - `session` is one term of the duty: it opens the location and runs the tasks below. `failures`
-//!   reports their errors and delays the next attempts.
-//! - `snapshots` takes full backups. `archive` uploads increments, which `increments` cuts from the
-//!   history. `times` records when revisions were made.
+//! - `session` lasts while this member is selected: it opens the location and runs the tasks below.
+//!   `failures` reports their errors and delays the next attempts.
+//! - `snapshots` takes full backups. `archive` uploads increments, which `increments` builds from
+//!   the history. `times` records when revisions were created.
 
 mod archive;
 mod failures;
@@ -23,10 +23,10 @@ use std::{sync::Arc, time::Duration};
 use sternpost_process::priority::Background;
 use tokio::time::sleep;
 
-/// How often to check whether this member is to take backups.
+/// How often to check whether this member should take backups.
 const DUTY_LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// Takes backups whenever that is this member's duty. Blocks until the member stops.
+/// Takes backups whenever this member is selected to. Blocks until the member stops.
 pub fn run(plan: BackupPlan, reader: Arc<Reader>, prober: Arc<Prober>) {
     Background::Long.apply_to_this_thread();
     let mut builder = tokio::runtime::Builder::new_current_thread();
@@ -43,6 +43,6 @@ pub fn run(plan: BackupPlan, reader: Arc<Reader>, prober: Arc<Prober>) {
             stopping.run_until_cancelled(sleep(DUTY_LOOK_EVERY)).await;
         }
     });
-    // Requests that the store doesn't answer must not delay the end of the process.
+    // Pending requests to an unresponsive object store must not delay process exit.
     runtime.shutdown_background();
 }

@@ -1,4 +1,4 @@
-//! One term of the duty to take backups.
+//! A session: one continuous period in which this member is responsible for backups.
 
 use super::{BackupPlan, archive, failures::Failures, snapshots, times::Times};
 use crate::{cluster::Prober, read::Reader};
@@ -15,15 +15,15 @@ use sternpost_backup::{Found, Keys, Repository};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-/// How often to check whether the duty has ended.
+/// How often to check whether this member is still responsible for backups.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// How long the tasks may take to clean up when the duty ends.
+/// How long the tasks may take to clean up when the session ends.
 const END_WITHIN: Duration = Duration::from_secs(3);
 
 /// The name of the first step in errors.
 const OPENING: &str = "opening the backup location";
 
-/// What the tasks share.
+/// The state shared by the backup tasks.
 pub struct Session<'a> {
     pub plan: &'a BackupPlan,
     pub reader: &'a Arc<Reader>,
@@ -31,18 +31,18 @@ pub struct Session<'a> {
     /// The cluster ID in hexadecimal.
     pub cluster: String,
     pub failures: Failures,
-    /// Cancelled when another member takes the backups, or this one stops.
+    /// Cancelled when another member takes over the backups, or this one stops.
     pub ended: CancellationToken,
     /// The history that the archive continues; 0 without an archive.
     pub history_id: AtomicU64,
     /// The archive can't be restored without a new full backup.
     pub needs_snapshot: AtomicBool,
-    /// When the limited bandwidth allows the next upload.
+    /// The earliest time at which the bandwidth limit allows the next upload.
     free_at: Mutex<Instant>,
 }
 
 impl<'a> Session<'a> {
-    /// Takes backups until the duty ends.
+    /// Takes backups until the session ends.
     pub async fn run(plan: &'a BackupPlan, reader: &'a Arc<Reader>, prober: &'a Prober) {
         let ended = reader.member.stopping.child_token();
         let work = async {
@@ -82,7 +82,7 @@ impl<'a> Session<'a> {
             }
             if !prober.backup_duty.is_ours() || ended.is_cancelled() {
                 ended.cancel();
-                // The tasks abort their uploads. A store that doesn't answer must not delay the end.
+                // The tasks abort their uploads. Don't wait long for an unresponsive store.
                 let _ = tokio::time::timeout(END_WITHIN, &mut work).await;
                 break;
             }
@@ -91,7 +91,7 @@ impl<'a> Session<'a> {
         reader.member.metrics.backup.ended();
     }
 
-    /// Opens the location. Returns `None` if the duty ends before.
+    /// Opens the location. Returns `None` if the session ends first.
     async fn open(&self) -> Option<(Repository, Found)> {
         while !self.has_ended() {
             let opened = async {
@@ -113,17 +113,17 @@ impl<'a> Session<'a> {
         None
     }
 
-    /// Whether the duty has ended.
+    /// Whether the session has ended.
     pub fn has_ended(&self) -> bool {
         self.ended.is_cancelled()
     }
 
-    /// Waits, but not longer than the duty lasts.
+    /// Sleeps for `time`, or until the session ends.
     pub async fn rest(&self, time: Duration) {
         self.ended.run_until_cancelled(sleep(time)).await;
     }
 
-    /// Waits until the bandwidth allows to send this many bytes.
+    /// Waits until the bandwidth limit allows sending this many bytes.
     pub async fn pace(&self, bytes: usize) {
         let Some(rate) = self.plan.bytes_per_sec else {
             return;

@@ -16,10 +16,10 @@ use sternpost_storage::ReadView;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The name of this task in errors.
 const TASK: &str = "the backup";
-/// The error when the duty ends during an upload.
+/// The error when the session ends during an upload.
 const ENDED: &str = "this member no longer takes the backups";
 
-/// Takes the backups that are due until the duty ends. `found` are the earlier ones.
+/// Takes backups as they become due, until the session ends. `found` lists the existing ones.
 pub async fn run(session: &Session<'_>, repository: &Repository, found: &Found) {
     if let Some(newest) = found.complete.last() {
         session.reader.member.metrics.backup.set_newest(newest);
@@ -85,7 +85,7 @@ async fn take(session: &Session<'_>, repository: &Repository) -> Result<Backup, 
     Ok(backup)
 }
 
-/// Deletes old backups. An error must not repeat the backup: some buckets forbid all deletions.
+/// Deletes old backups. A failure must not trigger another backup: some buckets forbid deletions.
 async fn prune(session: &Session<'_>, repository: &Repository) {
     let pruned = repository.prune(Some(&session.cluster), session.plan.keep, Utc::now());
     match pruned.await {

@@ -1,13 +1,13 @@
-//! Records when revisions were made, so that a cluster can be restored to a time.
+//! Records when revisions were created, so that a cluster can be restored to a point in time.
 
 use super::session::Session;
 use parking_lot::Mutex;
 use std::time::{Duration, SystemTime};
 use sternpost_proto::internal::RevisionTime;
 
-/// How exact the times are.
+/// The resolution of the recorded times.
 const RECORD_EVERY: Duration = Duration::from_millis(200);
-/// If more times wait for their upload, every second one is dropped.
+/// If this many timestamps are waiting to be uploaded, every other one is dropped.
 const TIMES_MAX: usize = 50_000;
 
 /// The times of the revisions that are not archived yet.
@@ -15,7 +15,7 @@ const TIMES_MAX: usize = 50_000;
 pub struct Times(Mutex<Vec<RevisionTime>>);
 
 impl Times {
-    /// Records the times of new revisions until the duty ends.
+    /// Records the times of new revisions until the session ends.
     pub async fn record(&self, session: &Session<'_>) {
         if session.plan.archive_every.is_none() {
             return;
@@ -51,8 +51,8 @@ impl Times {
         });
     }
 
-    /// The times of the revisions from `first` to `last`. The last one always has a time: that of the
-    /// next revision that was seen.
+    /// The times of the revisions from `first` to `last`. If `last` has no recorded time, it gets
+    /// the time of the next recorded revision.
     pub fn between(&self, first: i64, last: i64) -> Vec<RevisionTime> {
         let times = self.0.lock();
         let end = times.partition_point(|time| time.revision <= last);

@@ -1,4 +1,4 @@
-//! `backup extract`: brings back the keys below a prefix.
+//! `backup extract`: recovers the keys under a prefix from a backup.
 
 use super::recovery::{IdentityFlag, MomentFlags, Recovery};
 use crate::{failure::Failure, source::SourceFlags};
@@ -15,10 +15,10 @@ use sternpost_backup::Location;
 use sternpost_datadir::migrate::{self, PutBack};
 use sternpost_proto::mvccpb::KeyValue;
 
-/// Bring back the keys below a prefix, as they were at some moment
+/// Recover the keys under a prefix from a backup, as of a point in time
 ///
-/// Prints them, writes them to files, or puts them into a running cluster. That shows only what it
-/// would change, unless --dry-run=false is given. Keys that were created later are not deleted.
+/// Prints the keys, writes them to files, or puts them into a running cluster. --into is a dry run
+/// unless you pass --dry-run=false. Keys that were created later are not deleted.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -26,30 +26,30 @@ Examples:
   {bin} backup extract --url /backups/etcd --prefix /config/ --at-time 2026-12-24T10:15:00Z --to /tmp/config
   {bin} backup extract s3://backups/etcd --prefix /config/ --into 127.0.0.1:2379 --dry-run=false")]
 pub struct Extract {
-    /// Where the backups are; append the ID of a cluster if there are several
+    /// Directory or URL of the backups; append the cluster ID if it holds several clusters
     #[arg(long, required_unless_present = "location")]
     url: Option<String>,
-    /// The same as --url
+    /// Alternative to --url
     #[arg(value_name = "URL", conflicts_with = "url")]
     location: Option<String>,
-    /// The beginning of the keys
+    /// Prefix of the keys to extract
     #[arg(long, required = true)]
     prefix: String,
     #[command(flatten)]
     moment: MomentFlags,
     #[command(flatten)]
     identity: IdentityFlag,
-    /// How keys are printed
+    /// Format in which keys are printed
     #[arg(long = "as", value_enum, default_value = "json", value_name = "FORM")]
     form: Form,
-    /// Write each value to a file in this directory instead
+    /// Write each value to a file in this directory instead of printing it
     #[arg(long, value_name = "DIRECTORY", conflicts_with = "into",
         value_hint = clap::ValueHint::DirPath)]
     to: Option<PathBuf>,
-    /// Put the keys into the cluster with these endpoints, as HOST:PORT,...
+    /// Put the keys into the cluster at these endpoints, as HOST:PORT,...
     #[arg(long, value_name = "ENDPOINTS")]
     into: Option<String>,
-    /// With --into: only show what would change; false changes it
+    /// With --into: only show what would change; pass false to apply the changes
     #[arg(long, value_name = "true|false", default_value = "true", num_args = 0..=1,
         require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     dry_run: bool,
@@ -62,7 +62,7 @@ pub struct Extract {
 pub enum Form {
     /// One JSON object per line, with key and value in base64, as etcdctl prints them
     Json,
-    /// Commands for a shell with etcdctl
+    /// Shell commands that put the keys with etcdctl
     Commands,
 }
 
@@ -84,7 +84,7 @@ impl Extract {
             let changed = migrate::put_back(&cluster, &keys, self.dry_run, &mut told);
             let changed = changed.map_err(Failure::Work)?;
             return Ok(match self.dry_run {
-                true => format!("{changed} keys would change: --dry-run=false changes them\n"),
+                true => format!("{changed} keys would change: pass --dry-run=false to apply\n"),
                 false => format!("{changed} keys changed\n"),
             });
         }
@@ -102,7 +102,7 @@ impl Extract {
         url.expect("the parser requires one")
     }
 
-    /// The keys at the moment, in order.
+    /// The keys at the selected point in time, sorted.
     fn keys(&self) -> Result<Vec<KeyValue>, String> {
         let mut recovery = Recovery::open(self.url(), self.moment.moment(), &self.identity)?;
         let mut keys = BTreeMap::new();
@@ -118,7 +118,7 @@ impl Extract {
     }
 }
 
-/// Applies a row of the history to the keys below a prefix.
+/// Applies one history row to `keys`, if the row's key starts with `prefix`.
 fn apply(
     keys: &mut BTreeMap<Vec<u8>, KeyValue>,
     prefix: &[u8],
@@ -130,7 +130,7 @@ fn apply(
         return Ok(());
     }
     match row.last() {
-        // A deletion.
+        // A tombstone.
         Some(b't') if row.len() == 18 => keys.remove(&changed.key[..]),
         _ => keys.insert(changed.key.to_vec(), changed),
     };
@@ -160,7 +160,7 @@ fn print(form: Form, keys: &[KeyValue], out: &mut dyn Write) -> io::Result<()> {
 
 const BASE64: base64::engine::GeneralPurpose = base64::engine::general_purpose::STANDARD;
 
-/// A command that puts a key. Its value comes through a pipe, because it may be long or binary.
+/// A shell command that puts a key. The value is piped in, because it may be long or binary.
 fn command(kv: &KeyValue) -> String {
     format!(
         "printf %s {} | base64 -d | etcdctl put -- {}",
@@ -169,7 +169,7 @@ fn command(kv: &KeyValue) -> String {
     )
 }
 
-/// A key as a word of a shell command.
+/// Quotes a key as a shell argument.
 fn quoted(key: &[u8]) -> String {
     match std::str::from_utf8(key) {
         Ok(text) if !text.contains(char::is_control) => {
@@ -183,7 +183,7 @@ fn quoted(key: &[u8]) -> String {
     }
 }
 
-/// A key for people: control characters are escaped, so that they can't change the terminal.
+/// Formats a key for display. Control characters are escaped so they can't affect the terminal.
 fn shown(key: &[u8]) -> String {
     let text = String::from_utf8_lossy(key);
     let escaped = text.chars().map(|character| match character.is_control() {
@@ -193,15 +193,15 @@ fn shown(key: &[u8]) -> String {
     escaped.collect()
 }
 
-/// Writes each value to a file. Its name is the key without the prefix, with all unusual characters
-/// percent-encoded.
+/// Writes each value to a file. The file name is the key without the prefix, with all unusual
+/// characters percent-encoded.
 fn write_files(directory: &Path, prefix: &str, keys: &[KeyValue]) -> Result<(), String> {
     let wrong = |path: &Path, error: io::Error| format!("{}: {error}", path.display());
     fs::create_dir_all(directory).map_err(|error| wrong(directory, error))?;
     for kv in keys {
         let path = directory.join(file_name(&kv.key[prefix.len()..]));
         let mut options = fs::OpenOptions::new();
-        // An existing file is not replaced: it may be somebody's work.
+        // Never overwrite an existing file: it may contain the user's work.
         let file = options.write(true).create_new(true).mode(0o600).open(&path);
         let written = file.and_then(|mut file| file.write_all(&kv.value));
         written.map_err(|error| wrong(&path, error))?;

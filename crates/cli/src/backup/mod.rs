@@ -22,14 +22,14 @@ use sternpost_datadir::{migrate, snapshot::File};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
-/// Save backups in a directory or an object store, list and verify them
+/// Save, list and verify backups in a directory or an object store
 ///
-/// A backup is a snapshot as `etcdctl snapshot save` writes it, with a description for `verify`.
-/// Restore it with `snapshot restore URL`.
+/// A backup is a snapshot in the format of `etcdctl snapshot save`, plus a metadata file for
+/// `verify`. Restore it with `snapshot restore URL`.
 ///
 /// URL is a directory, s3://BUCKET/FOLDER, gs://BUCKET/FOLDER or az://CONTAINER/FOLDER. Credentials
-/// are read from the variables of the provider's own tools, such as AWS_ACCESS_KEY_ID,
-/// AWS_SECRET_ACCESS_KEY, AWS_REGION and, for servers compatible with S3, AWS_ENDPOINT_URL.
+/// are read from the provider's standard environment variables, such as AWS_ACCESS_KEY_ID,
+/// AWS_SECRET_ACCESS_KEY, AWS_REGION and, for S3-compatible servers, AWS_ENDPOINT_URL.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -53,34 +53,34 @@ pub enum BackupCommand {
 
 /// Save a backup of a running cluster
 ///
-/// The snapshot is first written to the directory for temporary files (TMPDIR) and checked there.
+/// The snapshot is first written to the temporary directory (TMPDIR) and checked there.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
   {bin} backup save --url /backups/etcd --endpoints 127.0.0.1:2379
   {bin} backup save --url s3://backups/etcd --endpoints https://10.0.0.1:2379 --cacert ca.crt --cert client.crt --key client.key")]
 pub struct Save {
-    /// Where the backups are
+    /// Directory or URL of the backups
     #[arg(long, required = true)]
     url: String,
     /// Endpoints of the cluster, as HOST:PORT,...
     #[arg(long, default_value = "127.0.0.1:2379")]
     endpoints: String,
-    /// Encrypt the backup for these public keys of age, separated by commas
+    /// Encrypt the backup for these age public keys, separated by commas
     #[arg(long, value_name = "KEYS", value_delimiter = ',')]
     recipients: Vec<String>,
     #[command(flatten)]
     source: SourceFlags,
 }
 
-/// List all backups, the oldest first
+/// List all backups, oldest first
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
   {bin} backup list --url /backups/etcd
   {bin} backup list --url s3://backups/etcd --write-out table")]
 pub struct List {
-    /// Where the backups are
+    /// Directory or URL of the backups
     #[arg(long, required = true)]
     url: String,
 }
@@ -92,10 +92,10 @@ Examples:
   {bin} backup verify --url /backups/etcd
   {bin} backup verify --url s3://backups/etcd 2c1f9a0b7e6d5c43/Full-00000000-00004711-1766571300")]
 pub struct Verify {
-    /// Where the backups are
+    /// Directory or URL of the backups
     #[arg(long, required = true)]
     url: String,
-    /// The backup, as `backup list` prints it; by default the newest one
+    /// Name of the backup, as printed by `backup list`; by default the newest one
     backup: Option<String>,
     #[command(flatten)]
     identity: IdentityFlag,
@@ -103,13 +103,13 @@ pub struct Verify {
 
 /// Delete old backups and interrupted uploads
 ///
-/// Of each cluster, the newest backups are kept. Other files are never deleted.
+/// Keeps the newest backups of each cluster. Unrelated files are never deleted.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
   {bin} backup prune --url /backups/etcd --keep 30")]
 pub struct Prune {
-    /// Where the backups are
+    /// Directory or URL of the backups
     #[arg(long, required = true)]
     url: String,
     /// How many backups of each cluster to keep
@@ -150,7 +150,7 @@ fn save(
     recipients: Option<Recipients>,
     source: &migrate::SourceOptions,
 ) -> Result<Saved, String> {
-    // A backup has all values, so only its owner may read it.
+    // A backup contains all values, so only its owner may read it.
     // SAFETY: the call changes no memory, and the process has no other thread yet.
     unsafe { libc::umask(0o077) };
     let runtime = runtime()?;
@@ -236,14 +236,14 @@ impl Prune {
     }
 }
 
-/// The newest backup, or the one of this name.
+/// The backup called `name`, or the newest one if `name` is `None`.
 fn find(runtime: &Runtime, backups: &Repository, name: Option<&str>) -> Result<Saved, String> {
     let mut found = runtime.block_on(backups.list(None))?.complete;
     match name {
         None => found.pop().ok_or_else(|| "there is no backup".to_owned()),
         Some(name) => {
             let named = found.into_iter().find(|backup| backup.to_string() == name);
-            named.ok_or_else(|| format!("there is no backup {name:?}: `backup list` shows all"))
+            named.ok_or_else(|| format!("there is no backup {name:?}: `backup list` shows them"))
         }
     }
 }
@@ -263,7 +263,7 @@ fn location(url: &str) -> Result<Location, Failure> {
     Location::parse(url).map_err(|error| Failure::Arguments(format!("--url: {error}")))
 }
 
-/// A directory for a downloaded snapshot, which is deleted when it is dropped.
+/// A temporary directory for a downloaded snapshot. It is deleted on drop.
 fn scratch() -> Result<TempDir, String> {
     tempfile::tempdir().map_err(|error| format!("temporary directory: {error}"))
 }

@@ -1,4 +1,4 @@
-//! Finds the files that are needed to restore a moment, and reads them.
+//! Finds and reads the files needed to restore to a point in time.
 
 use super::{fetch, runtime, scratch, taken_at};
 use crate::progress::progress;
@@ -16,19 +16,19 @@ use sternpost_storage::Importer;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
-/// Flags that select a moment.
+/// Flags that select a point in time.
 #[derive(Args, Debug, Default)]
 pub struct MomentFlags {
-    /// The state at this revision, or "latest" for the newest one that is archived [default: latest]
+    /// Revision to restore, or "latest" for the newest archived one [default: latest]
     #[arg(long, value_name = "REVISION", conflicts_with = "at_time", value_parser = revision)]
     at_revision: Option<Moment>,
-    /// The state at this time, such as 2026-12-24T10:15:00Z, or "latest"
+    /// Point in time to restore, such as 2026-12-24T10:15:00Z, or "latest"
     #[arg(long, value_name = "TIME", value_parser = time)]
     at_time: Option<Moment>,
 }
 
 impl MomentFlags {
-    /// The moment; `None` if no flag is set.
+    /// The selected point in time; `None` if neither flag is set.
     pub fn moment(&self) -> Option<Moment> {
         self.at_revision.or(self.at_time)
     }
@@ -38,7 +38,7 @@ fn revision(text: &str) -> Result<Moment, &'static str> {
     match text.parse() {
         Ok(revision @ 1..) => Ok(Moment::Revision(revision)),
         _ if text == "latest" => Ok(Moment::Latest),
-        _ => Err("write a revision from 1 on, or latest"),
+        _ => Err("expected a revision of 1 or higher, or latest"),
     }
 }
 
@@ -46,20 +46,20 @@ fn time(text: &str) -> Result<Moment, &'static str> {
     match DateTime::parse_from_rfc3339(text.trim()) {
         Ok(time) => Ok(Moment::Time(time.with_timezone(&Utc))),
         Err(_) if text == "latest" => Ok(Moment::Latest),
-        Err(_) => Err("write a time with its zone, such as 2026-12-24T10:15:00Z"),
+        Err(_) => Err("expected a time with its zone, such as 2026-12-24T10:15:00Z"),
     }
 }
 
 /// The flag for encrypted backups.
 #[derive(Args, Debug, Default)]
 pub struct IdentityFlag {
-    /// File with the secret key of age, if the backups are encrypted
+    /// File with the age secret key, if the backups are encrypted
     #[arg(long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
     identity: Option<PathBuf>,
 }
 
 impl IdentityFlag {
-    /// Reads the keys.
+    /// Reads the secret keys from the `--identity` file.
     pub fn keys(&self) -> Result<Keys, String> {
         let identities = self.identity.as_deref().map(Identities::read);
         Ok(Keys {
@@ -81,9 +81,9 @@ pub struct Recovery {
 }
 
 impl Recovery {
-    /// Downloads the backup that is needed for a moment. The URL may name a cluster or a single
-    /// backup after the location. A single backup is restored without increments, unless there is a
-    /// moment.
+    /// Downloads the full backup needed for a point in time. The URL may end in a cluster ID, or in
+    /// the name of a single backup. A single backup is restored without increments, unless `moment`
+    /// is set.
     pub fn open(
         url: &str,
         moment: Option<Moment>,
@@ -98,7 +98,7 @@ impl Recovery {
             found.complete.retain(|backup| backup.name == name);
             if found.complete.is_empty() {
                 return Err(format!(
-                    "there is no backup {name}: `backup list` shows all"
+                    "there is no backup {name}: `backup list` shows them"
                 ));
             }
             if moment.is_none() {
@@ -125,7 +125,7 @@ impl Recovery {
         })
     }
 
-    /// Calls `visit` for the part of each increment up to the moment. Returns the last revision.
+    /// Calls `visit` on each increment, up to the target point in time. Returns the last revision.
     pub fn each_part(
         &mut self,
         visit: &mut dyn FnMut(&Increment, Part) -> Result<(), String>,
@@ -160,7 +160,7 @@ impl Recovery {
     }
 }
 
-/// The location, the cluster ID and the name of a backup in a URL.
+/// Splits a URL into the location, an optional cluster ID and an optional backup name.
 fn parse(url: &str) -> Result<(Location, Option<String>, Option<Name>), String> {
     let location = Location::parse(url)?;
     let is_cluster =

@@ -4,24 +4,24 @@ use super::{CLUSTER, Facts, critical, warning};
 use std::time::Duration;
 use sternpost_proto::sternpostpb::{Finding, MemberState};
 
-/// As in etcd's own warning.
+/// The threshold of etcd's clock drift warning.
 const SKEW_MILLIS_MAX: u64 = 1000;
 const LAG_MAX: u64 = 1000;
-/// More than a rolling update causes.
+/// Above the number of elections that a rolling update causes.
 const ELECTIONS_PER_HOUR_MAX: f64 = 6.;
 
 pub fn check(facts: &Facts<'_>) -> Vec<Finding> {
     let (before, now, name) = (&facts.before.report, &facts.now.report, &facts.config.name);
     let mut found = Vec::new();
     if before.leader == 0 && now.leader == 0 {
-        found.push(critical("no-leader", name, "There is no leader, so writes and linearizable reads fail.", "Start the missing members, or repair the network between them. If most have lost their data, recover the cluster or restore a backup."));
+        found.push(critical("no-leader", name, "There is no leader, so writes and linearizable reads fail.", "Start the missing members, or repair the network between them. If a majority have lost their data, recover the cluster or restore a backup."));
     }
     let voters = now.members.iter().filter(|it| !it.is_learner).count();
     if voters.is_multiple_of(2) {
         found.push(warning(
             "even-members",
             CLUSTER,
-            &format!("{voters} voters tolerate no more failures than one voter less."),
+            &format!("The number of voters is even ({voters}): one fewer would tolerate as many failures."),
             "Add or remove a member.",
         ));
     }
@@ -74,7 +74,7 @@ fn peer(before: &MemberState, now: &MemberState, heartbeat: Duration) -> Vec<Fin
             "member-unreachable",
             name,
             "The member doesn't answer at its peer URLs.",
-            "Start it, or check the network and its certificates. Restart no other member until then.",
+            "Start it, or check the network and its certificates. Don't restart any other member until it is back.",
         )];
     }
     let mut found = Vec::new();
@@ -87,18 +87,18 @@ fn peer(before: &MemberState, now: &MemberState, heartbeat: Duration) -> Vec<Fin
         ));
     }
     if now.clock_skew_millis > SKEW_MILLIS_MAX {
-        found.push(warning("clock-skew", name, &format!("Its clock differs from another member's by {:.1} s. Certificates, JWTs and backup times depend on it.", now.clock_skew_millis as f64 / 1000.), "Synchronize all hosts with NTP."));
+        found.push(warning("clock-skew", name, &format!("The member's clock differs from another member's by {:.1} s. Certificates, JWTs and backup times need accurate clocks.", now.clock_skew_millis as f64 / 1000.), "Synchronize all hosts with NTP."));
     }
     let round_trip = Duration::from_micros(before.round_trip_micros.min(now.round_trip_micros));
     if round_trip > heartbeat {
-        found.push(warning("slow-network", name, &format!("A round trip to it takes {round_trip:.0?}, longer than the heartbeat interval."), "Check the network. If that is normal, raise --heartbeat-interval to the round trip, and --election-timeout to ten times that."));
+        found.push(warning("slow-network", name, &format!("A round trip to the member takes {round_trip:.0?}, longer than the heartbeat interval."), "Check the network. If this latency is expected, raise --heartbeat-interval to the round-trip time, and --election-timeout to ten times that."));
     }
     if before.lag.min(now.lag) > LAG_MAX {
         found.push(warning(
             "member-lags",
             name,
             &format!(
-                "It is {} entries behind, so its reads are slow or stale.",
+                "The member is {} entries behind, so its reads are slow or stale.",
                 now.lag
             ),
             "Unless it has just started, check its disk and CPU.",

@@ -24,7 +24,7 @@ pub fn check(facts: &Facts<'_>) -> Result<Vec<Finding>, Fault> {
         found.push(critical(
             "alarm-nospace",
             CLUSTER,
-            "The alarm NOSPACE is active, so puts fail.",
+            "The NOSPACE alarm is active, so puts fail.",
             &format!("{MAKE_SPACE} Then run `etcdctl alarm disarm`."),
         ));
     }
@@ -32,8 +32,8 @@ pub fn check(facts: &Facts<'_>) -> Result<Vec<Finding>, Fault> {
         found.push(critical(
             "alarm-corrupt",
             CLUSTER,
-            "The alarm CORRUPT is active: a member's data differs, so writes fail.",
-            "Replace the member in `etcdctl alarm list`, then run `etcdctl alarm disarm`.",
+            "The CORRUPT alarm is active: a member's data has diverged, so writes fail.",
+            "Replace the member named by `etcdctl alarm list`, then run `etcdctl alarm disarm`.",
         ));
     }
     if let Some(key) = facts
@@ -46,7 +46,7 @@ pub fn check(facts: &Facts<'_>) -> Result<Vec<Finding>, Fault> {
             "large-keys",
             CLUSTER,
             &format!(
-                "The key {} has {} KiB, and each change stores another copy.",
+                "The key {} takes up {} KiB, and each change stores another copy.",
                 escape(&key.key),
                 key.bytes >> 10
             ),
@@ -59,12 +59,12 @@ pub fn check(facts: &Facts<'_>) -> Result<Vec<Finding>, Fault> {
         .iter()
         .find(|it| it.ttl_secs > LEASE_SECS_MAX)
     {
-        found.push(warning("endless-leases", CLUSTER, &format!("The lease {:x} lasts {} days, so its keys outlive their owner.", lease.id.0, lease.ttl_secs / 86_400), "Check that the client gives the TTL in seconds. `etcdctl lease timetolive --keys` shows the keys."));
+        found.push(warning("endless-leases", CLUSTER, &format!("The lease {:x} has a TTL of {} days, so its keys outlive their owner.", lease.id.0, lease.ttl_secs / 86_400), "Check that the client gives the TTL in seconds. `etcdctl lease timetolive --keys` shows the keys."));
     }
     let [before, now] = [facts.before, facts.now]
         .map(|it| it.metrics.sum("etcd_debugging_mvcc_slow_watcher_total"));
     if before.min(now) > 0. {
-        found.push(warning("slow-watchers", name, &format!("Watchers that don't keep up with their events: {now}. A compaction will cancel them."), "Restart clients that have stopped reading. With --sternpost-usage, `sternpost usage --clients` lists those with watches."));
+        found.push(warning("slow-watchers", name, &format!("Watchers that don't keep up with their events: {now}. A compaction will cancel them."), "Restart clients that have stopped reading. With --sternpost-usage, `sternpost usage --clients` shows which clients have watches."));
     }
     let mut clients = facts.usage.clients.iter();
     if let Some(it) = clients.find(|it| it.errors >= CLIENT_ERRORS_MIN.max(it.requests / 2)) {
@@ -88,7 +88,7 @@ fn quota(facts: &Facts<'_>) -> Option<Finding> {
         return Some(critical(
             "quota-near",
             name,
-            &format!("The store takes {percent} % of its quota."),
+            &format!("The store uses {percent} % of its quota."),
             MAKE_SPACE,
         ));
     }
@@ -96,7 +96,7 @@ fn quota(facts: &Facts<'_>) -> Option<Finding> {
     let secs =
         (report.quota_bytes - report.db_bytes) as f64 / grown * report.uptime_millis as f64 / 1000.;
     let problem = format!(
-        "The store takes {percent} % of its quota. At its growth since the start, it is full in {:.1} hours.",
+        "The store uses {percent} % of its quota. At its growth rate since startup, it will be full in {:.1} hours.",
         secs / 3600.
     );
     (percent >= TREND_FROM_PERCENT && secs < 7. * DAY_SECS)
@@ -106,7 +106,7 @@ fn quota(facts: &Facts<'_>) -> Option<Finding> {
 fn compaction(facts: &Facts<'_>) -> Option<Finding> {
     let all = facts.usage.prefixes.first()?;
     let old = all.revisions.saturating_sub(all.keys);
-    // A client such as Kubernetes may compact. A member only knows the times since its start.
+    // A client such as Kubernetes may compact. Compaction times are only known since startup.
     let since_last = unix_millis() as f64 / 1000.
         - facts
             .now

@@ -1,16 +1,16 @@
-//! Checks of this member's disks, descriptors, certificates and backups.
+//! Checks of this member's disks, file descriptors, certificates and backups.
 
 use super::{Facts, critical, warning};
 use std::{ffi::CString, mem::MaybeUninit, os::unix::ffi::OsStrExt as _, path::Path};
 use sternpost_proto::sternpostpb::Finding;
 
-/// The mean time of a sync. Good disks take a few milliseconds at most.
+/// The limit for the mean fsync latency. Good disks take a few milliseconds at most.
 const SYNC_MICROS_MAX: u64 = 50_000;
-/// The mean since the start counts after this many syncs.
+/// The mean since startup divides by at least this many syncs, so a few slow ones don't count.
 const SYNCS_MIN: u64 = 100;
 /// Enough for a few log segments and flushes.
 const FREE_BYTES_MIN: u64 = 512 << 20;
-/// New clients already wait at about 80 %.
+/// Below the share of about 80 % at which new clients start to wait.
 const DESCRIPTORS_SHARE_MAX: f64 = 0.7;
 const CERTIFICATE_DAYS_MIN: f64 = 14.;
 
@@ -59,8 +59,8 @@ pub fn check(facts: &Facts<'_>) -> Vec<Finding> {
         found.push(critical(
             "backups-fail",
             name,
-            "Backups fail.",
-            "The member's log has the error. Check --sternpost-backup-url and the credentials.",
+            "Backups are failing.",
+            "See the member's log for the error. Check --sternpost-backup-url and the credentials.",
         ));
     }
     let lag = metrics.sum("sternpost_backup_archive_lag_seconds");
@@ -74,7 +74,7 @@ pub fn check(facts: &Facts<'_>) -> Vec<Finding> {
         found.push(warning(
             "archive-behind",
             name,
-            &format!("The changes of the last {lag} s are not archived."),
+            &format!("Changes from the last {lag} s have not been archived."),
             "Check the object store, and --sternpost-backup-bandwidth.",
         ));
     }

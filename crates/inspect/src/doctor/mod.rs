@@ -1,7 +1,7 @@
 //! Turns the state of a member into findings: the problem, its severity, and what to do.
 //!
-//! A healthy cluster has no findings. So the limits are far from normal values, and conditions that
-//! come and go must hold at the beginning and at the end of the observation.
+//! A healthy cluster has no findings. The thresholds are therefore far from normal values, and
+//! transient conditions must hold at both the start and the end of the observation.
 
 mod cluster;
 mod data;
@@ -21,7 +21,7 @@ use sternpost_storage::{Fault, ReadView};
 /// The subject of findings that are the same on all members.
 pub const CLUSTER: &str = "cluster";
 
-/// A member at one moment.
+/// The state of a member at one point in time.
 pub struct Observation {
     /// Its report, without findings.
     pub report: ReportResponse,
@@ -37,11 +37,11 @@ pub struct Facts<'a> {
     pub view: &'a ReadView,
     /// The beginning of the observation.
     pub before: &'a Observation,
-    /// Its end.
+    /// The end of the observation.
     pub now: &'a Observation,
     /// The size of the store when the member started.
     pub db_bytes_at_start: u64,
-    /// Empty if there is no census.
+    /// The usage statistics; empty if no census has been taken.
     pub usage: &'a UsageResponse,
 }
 
@@ -85,6 +85,6 @@ pub fn configuration(config: &Config) -> String {
     };
     let lines = logging::arguments(format!("{shown:#?}").lines()).join("\n");
     format!(
-        "auth_token, the other tokens and the discovery login are not shown as they are set.\n{lines}\n"
+        "The actual values of auth_token, the other tokens and the discovery login are not shown.\n{lines}\n"
     )
 }

@@ -1,4 +1,4 @@
-//! The other members, as their answers to probes show them.
+//! The state of the other members, taken from their responses to probes.
 
 use crate::unix_millis;
 use parking_lot::Mutex;
@@ -14,7 +14,7 @@ use sternpost_storage::ReadView;
 pub struct PeerStates(Mutex<BTreeMap<u64, (MemberState, i64)>>);
 
 impl PeerStates {
-    /// Records a probe that has just ended. `applied` is this member's index when it began.
+    /// Records a finished probe. `applied` is this member's applied index when the probe began.
     pub fn record(&self, id: u64, answer: Option<&ProbeResponse>, took: Duration, applied: u64) {
         let Some(answer) = answer else {
             return drop(self.0.lock().remove(&id));

@@ -1,4 +1,4 @@
-//! Reads values from the member's own page of metrics.
+//! Reads values from the member's own `/metrics` output.
 
 use sternpost_proto::sternpostpb::Timed;
 
@@ -19,7 +19,7 @@ impl Samples {
         self.series(name).map(|(_, value)| value).sum()
     }
 
-    /// The totals of a histogram of seconds.
+    /// The count and sum of a histogram that is measured in seconds.
     pub fn timed(&self, name: &str) -> Timed {
         Timed {
             count: self.sum(&format!("{name}_count")) as u64,
