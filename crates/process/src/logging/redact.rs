@@ -15,16 +15,12 @@ const SECRET_NAMES: [&str; 3] = ["password=", "discovery-token=", "discovery-use
 
 /// Removes secrets from a string.
 pub fn redact_text(text: &str) -> Cow<'_, str> {
-    if text.contains(SCHEME_END) && text.contains('@') {
-        return redact_urls(text).into();
-    }
-    if let Some(shown) = without_token(text) {
-        return shown.into();
-    }
+    let text = without_token(text).map_or(Cow::Borrowed(text), Cow::Owned);
     match text.split_once('=') {
         // An `ETCD_` variable that Sternpost doesn't recognize may still contain a secret.
         Some((name, _)) if is_secret_variable(name) => format!("{name}={HIDDEN}").into(),
-        _ => text.into(),
+        _ if text.contains(SCHEME_END) && text.contains('@') => redact_urls(&text).into(),
+        _ => text,
     }
 }
 
@@ -119,6 +115,11 @@ mod tests {
             ),
             ("ETCD_ROOT_PASSWORD=p", "ETCD_ROOT_PASSWORD=(hidden)"),
             ("ETCD_NAME=n", "ETCD_NAME=n"),
+            ("ETCD_A_TOKEN=https://t@a", "ETCD_A_TOKEN=(hidden)"),
+            (
+                "invalid value \"https://t@a\" for ETCD_AUTH_TOKEN: http://u:p@a",
+                "invalid value (hidden) for ETCD_AUTH_TOKEN: http://u:xxxxx@a",
+            ),
             (
                 "invalid value \"a\" for ETCD_AUTH_TOKEN: b",
                 "invalid value (hidden) for ETCD_AUTH_TOKEN: b",
