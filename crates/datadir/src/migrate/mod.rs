@@ -31,6 +31,7 @@ mod replica;
 mod session;
 mod source;
 mod stop_signal;
+mod write_block;
 
 pub use compare::Equal;
 pub use inspect::Inspector;

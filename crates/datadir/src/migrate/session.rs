@@ -10,6 +10,7 @@ use super::{
     replica::Replica,
     source::Source,
     stop_signal::StopSignal,
+    write_block::WriteBlock,
 };
 use std::{
     path::Path,
@@ -88,7 +89,7 @@ pub struct Session<'a> {
     begun: Instant,
     /// The start of the final phase.
     ending: Instant,
-    has_stopped_writes: bool,
+    write_block: WriteBlock,
     revision: i64,
     equal: Option<Equal>,
     /// The duration of the last comparison.
@@ -113,7 +114,7 @@ impl<'a> Session<'a> {
             asked,
             begun: now,
             ending: now,
-            has_stopped_writes: false,
+            write_block: WriteBlock::Off,
             revision: 0,
             equal: None,
             comparing: Duration::ZERO,
@@ -124,11 +125,8 @@ impl<'a> Session<'a> {
 
     /// Lets the source accept writes again, if this migration has blocked them.
     pub fn release(&mut self) -> Result<(), MigrateError> {
-        if self.has_stopped_writes {
-            self.runtime.block_on(self.source.refuse_writes(false))?;
-            self.has_stopped_writes = false;
-        }
-        Ok(())
+        let send = async |request| self.source.alarm(request).await;
+        Ok(self.runtime.block_on(self.write_block.release(send))?)
     }
 
     /// Fills the store with all data of the source. Returns the last finished and the last
@@ -296,15 +294,16 @@ impl<'a> Session<'a> {
         scratch: &Path,
         told: &mut dyn FnMut(MigrateProgress),
     ) -> Result<i64, MigrateError> {
-        if self.order.stops_writes && !self.has_stopped_writes {
-            self.has_stopped_writes = self.runtime.block_on(self.source.refuse_writes(true))?;
+        if self.order.stops_writes {
+            let send = async |request| self.source.alarm(request).await;
+            self.runtime.block_on(self.write_block.raise(send))?;
         }
         self.apply_up_to_now(replica, journal, scratch)?;
         let newest = self.runtime.block_on(self.source.revision())?;
         if newest == replica.revision() && self.comparing <= COMPARE_IN_THE_END {
             self.compare(replica, scratch, told)?;
         }
-        if !self.has_stopped_writes {
+        if self.write_block != WriteBlock::On {
             std::thread::sleep(STANDS_STILL);
         }
         // Changes to users, and turning authentication on or off, don't create a revision.

@@ -13,9 +13,9 @@ use std::{
 };
 use sternpost_proto::{
     etcdserverpb::{
-        self as pb, alarm_request::AlarmAction, auth_client::AuthClient, kv_client::KvClient,
-        lease_client::LeaseClient, maintenance_client::MaintenanceClient,
-        watch_client::WatchClient, watch_request::RequestUnion,
+        self as pb, auth_client::AuthClient, kv_client::KvClient, lease_client::LeaseClient,
+        maintenance_client::MaintenanceClient, watch_client::WatchClient,
+        watch_request::RequestUnion,
     },
     mvccpb::KeyValue,
 };
@@ -337,30 +337,8 @@ impl Source {
         Ok(all)
     }
 
-    /// Makes the source refuse puts and new leases, or accept them again, by means of the NOSPACE
-    /// alarm. Returns false if the alarm is already in the requested state.
-    pub async fn refuse_writes(&self, refuse: bool) -> Result<bool, MigrateError> {
-        let alarm = |action: AlarmAction, member_id| pb::AlarmRequest {
-            action: action.into(),
-            member_id,
-            alarm: pb::AlarmType::Nospace.into(),
-        };
-        let told = self.alarm(alarm(AlarmAction::Get, 0)).await?;
-        if told.alarms.is_empty() != refuse {
-            return Ok(false);
-        }
-        let (action, member) = match (refuse, told.alarms.first()) {
-            (false, Some(on)) => (AlarmAction::Deactivate, on.member_id),
-            _ => (
-                AlarmAction::Activate,
-                told.header.unwrap_or_default().member_id,
-            ),
-        };
-        self.alarm(alarm(action, member)).await?;
-        Ok(true)
-    }
-
-    async fn alarm(&self, request: pb::AlarmRequest) -> Result<pb::AlarmResponse, Status> {
+    /// Lists, activates or deactivates alarms.
+    pub async fn alarm(&self, request: pb::AlarmRequest) -> Result<pb::AlarmResponse, Status> {
         self.ask(ANSWER_WITHIN, request, |channel, request| async move {
             maintenance(channel).alarm(request).await
         })
