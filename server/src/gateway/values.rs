@@ -77,8 +77,9 @@ impl JsonValues {
                 Err(refusal) => return Poll::Ready(Some(Err(invalid_json(refusal)))),
             }
             if self.scanner.is_before() {
-                self.received.clear();
-                self.scanned = 0;
+                // Releases the buffer, which the last value shared: the stream may stay idle.
+                (self.received, self.scanned) = (BytesMut::new(), 0);
+                self.waiting.set(0);
             }
             if self.received.len() > self.bytes_max {
                 let refusal = message_too_large(self.received.len(), self.bytes_max);
@@ -157,6 +158,14 @@ mod tests {
         assert_eq!(all(&[" {\"a\"", ": 1}\n[]1", "2"]).await, expected);
         let cut = [Ok("{}".into()), Err("unexpected EOF".to_owned())];
         assert_eq!(all(&["{}{"]).await, cut);
+    }
+
+    #[tokio::test]
+    async fn no_memory_is_reserved_between_values() {
+        let memory = crate::memory::MemoryBudget::new().account();
+        let mut values = values(&["{}\n"]).on(&memory);
+        assert!(values.next().await.is_some() && memory.load().0 > 0);
+        assert!(values.next().await.is_none() && memory.load().0 == 0);
     }
 
     #[tokio::test]
