@@ -38,6 +38,7 @@ mod repository;
 mod retention;
 mod s3;
 mod schedule;
+mod times;
 mod upload;
 
 pub use description::Description;
@@ -50,4 +51,5 @@ pub use replay::{Part, Position, Replay};
 pub use repository::{Found, Repository};
 pub use s3::S3Options;
 pub use schedule::Schedule;
+pub use times::Times;
 pub use upload::Upload;

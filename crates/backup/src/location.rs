@@ -98,6 +98,11 @@ impl Location {
         let (above, last) = trimmed.rsplit_once('/').unwrap_or(("", &trimmed));
         let last = last.to_owned();
         above.clone_into(path);
+        if let Self::Directory(path) = &mut parent
+            && path.is_empty()
+        {
+            path.push(if trimmed.starts_with('/') { '/' } else { '.' });
+        }
         (!last.is_empty()).then_some((parent, last))
     }
 
@@ -178,7 +183,7 @@ mod tests {
             "ftp://b/a",
         ] {
             let refused = Location::parse(wrong).unwrap_err();
-            assert!(refused.contains("write a directory"), "{refused}");
+            assert!(refused.contains("use a directory"), "{refused}");
             assert!(!refused.contains("passw0rd"), "{refused}");
         }
     }
@@ -191,5 +196,8 @@ mod tests {
         let (above, last) = split("s3://b/a").unwrap();
         assert_eq!((above, &*last), (Location::parse("s3://b").unwrap(), "a"));
         assert_eq!(split("s3://b"), None);
+        for (url, above) in [("a", "."), ("/a", "/")] {
+            assert_eq!(split(url).unwrap().0, Location::parse(above).unwrap());
+        }
     }
 }

@@ -3,7 +3,6 @@
 use super::{
     increments::{self, Archived},
     session::Session,
-    times::Times,
 };
 use chrono::Utc;
 use futures_util::TryStreamExt as _;
@@ -11,7 +10,7 @@ use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
-use sternpost_backup::{Backup, Description, Found, Name, Repository, increment};
+use sternpost_backup::{Backup, Description, Found, Name, Repository, Times, increment};
 use sternpost_proto::internal::Increment;
 use sternpost_storage::ReadView;
 use tokio::time::Instant;
@@ -21,6 +20,8 @@ const TASK: &str = "archiving changes";
 /// How often to look for a compaction. Compacted changes must be archived before the compaction
 /// deletes them.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// The resolution of the revisions' times.
+const RECORD_EVERY: Duration = Duration::from_millis(200);
 
 /// Determines how far the archive reaches. This must precede full backups, because they record the
 /// ID of the history that the archive continues.
@@ -63,6 +64,19 @@ pub async fn run(
             Ok(()) => session.failures.end(TASK),
             Err(error) => session.failures.report(TASK, &error).await,
         }
+    }
+}
+
+/// Records the times of new revisions until the session ends.
+pub async fn record_times(session: &Session<'_>, times: &Times) {
+    let member = &session.reader.member;
+    while session.plan.archive_every.is_some() && !session.has_ended() {
+        let revision = member.node.reads().view().revision();
+        if revision > member.metrics.backup.archived_revision.get() {
+            times.observe(revision);
+        }
+        member.metrics.backup.archive_lag.set(times.lag_secs());
+        session.rest(RECORD_EVERY).await;
     }
 }
 

@@ -1,10 +1,12 @@
 //! Builds increments from the history.
 
-use super::times::Times;
 use crate::read::{Reader, throttle::Throttle};
 use bytes::{Bytes, BytesMut};
 use std::{ops::ControlFlow, sync::Arc};
-use sternpost_backup::increment::{self, FORMAT};
+use sternpost_backup::{
+    Times,
+    increment::{self, FORMAT},
+};
 use sternpost_datadir::snapshot::auth_rows;
 use sternpost_proto::internal::{ArchivedLease, ArchivedRow, Increment, LeaseChanges};
 use sternpost_storage::{Fault, LeaseInfo, ReadView};

@@ -6,14 +6,13 @@
 //! - `session` lasts while this member is selected: it opens the location and runs the tasks below.
 //!   `failures` reports their errors and delays the next attempts.
 //! - `snapshots` takes full backups. `archive` uploads increments, which `increments` builds from
-//!   the history. `times` records when revisions were created.
+//!   the history.
 
 mod archive;
 mod failures;
 mod increments;
 mod session;
 mod snapshots;
-mod times;
 
 pub use sternpost_backup::BackupPlan;
 

@@ -1,6 +1,6 @@
 //! A session: one continuous period in which this member is responsible for backups.
 
-use super::{BackupPlan, archive, failures::Failures, snapshots, times::Times};
+use super::{BackupPlan, archive, failures::Failures, snapshots};
 use crate::{cluster::Prober, read::Reader};
 use parking_lot::Mutex;
 use std::{
@@ -11,7 +11,7 @@ use std::{
     },
     time::Duration,
 };
-use sternpost_backup::{Found, Keys, Repository};
+use sternpost_backup::{Found, Keys, Repository, Times};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
@@ -71,7 +71,7 @@ impl<'a> Session<'a> {
             tokio::join!(
                 snapshots::run(&session, &repository, &found),
                 archive::run(&session, &repository, archived, &times),
-                times.record(&session)
+                archive::record_times(&session, &times)
             );
         };
         let mut work = pin!(work);

@@ -1,12 +1,9 @@
 //! Records when revisions were created, so that a cluster can be restored to a point in time.
 
-use super::session::Session;
 use parking_lot::Mutex;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 use sternpost_proto::internal::RevisionTime;
 
-/// The resolution of the recorded times.
-const RECORD_EVERY: Duration = Duration::from_millis(200);
 /// If this many timestamps are waiting to be uploaded, every other one is dropped.
 const TIMES_MAX: usize = 50_000;
 
@@ -15,22 +12,15 @@ const TIMES_MAX: usize = 50_000;
 pub struct Times(Mutex<Vec<RevisionTime>>);
 
 impl Times {
-    /// Records the times of new revisions until the session ends.
-    pub async fn record(&self, session: &Session<'_>) {
-        if session.plan.archive_every.is_none() {
-            return;
-        }
-        let member = &session.reader.member;
-        while !session.has_ended() {
-            let revision = member.node.reads().view().revision();
-            if revision > member.metrics.backup.archived_revision.get() {
-                self.add(revision, now_millis());
-            }
-            let waiting = self.0.lock().first().map(|oldest| oldest.unix_millis);
-            let lag = waiting.map_or(0, |oldest| (now_millis() - oldest) / 1000);
-            member.metrics.backup.archive_lag.set(lag);
-            session.rest(RECORD_EVERY).await;
-        }
+    /// Records that a revision exists now.
+    pub fn observe(&self, revision: i64) {
+        self.add(revision, now_millis());
+    }
+
+    /// The age of the oldest revision that is not archived, in seconds.
+    pub fn lag_secs(&self) -> i64 {
+        let oldest = self.0.lock().first().map(|oldest| oldest.unix_millis);
+        oldest.map_or(0, |oldest| (now_millis() - oldest) / 1000)
     }
 
     fn add(&self, revision: i64, unix_millis: i64) {
