@@ -102,7 +102,7 @@ fn loopback(address: &str) -> io::Result<Vec<net::SocketAddr>> {
     match found.iter().all(|found| found.ip().is_loopback()) {
         true => Ok(found),
         false => Err(io::Error::other(
-            "must be a loopback address, such as 127.0.0.1:22381, because any caller can kill this process",
+            "it must be a loopback address, such as 127.0.0.1:22381, because any caller can kill this process",
         )),
     }
 }

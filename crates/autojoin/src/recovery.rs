@@ -102,7 +102,7 @@ fn choose(survey: &Survey, missing_are_lost: bool) -> Result<(&PeerStatus, Vec<&
     let newest = members
         .clone()
         .max_by_key(|it| it.last.map(|last| (last.term, last.index)));
-    let source = newest.ok_or("no member with usable data answers: restore a backup, or start a member with retired data once with --force-new-cluster")?;
+    let source = newest.ok_or("no reachable member has usable data: restore a backup, or see \"Reuse retired data\" in docs/membership.md")?;
     if members.clone().any(|it| it.cluster_id != source.cluster_id) {
         return Err("members of different clusters answer: check --join".to_owned());
     }

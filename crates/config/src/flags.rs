@@ -455,7 +455,7 @@ flags! {
     audit_log_max_size: u64 as Uint = "104857600" => Built;
 
     Backups:
-    /// Where to store backups: a directory, or s3://, gs:// or az://BUCKET/FOLDER; empty: off.
+    /// Where to store backups: a directory, or s3://, gs:// or az://BUCKET/FOLDER; empty: off. Not in etcd.
     sternpost_backup_url: String as Text = "" => Built;
     /// URL of an S3-compatible server; empty: AWS_ENDPOINT_URL, or else Amazon S3.
     sternpost_backup_s3_endpoint: String as Text = "" => Built;

@@ -15,9 +15,8 @@ Usage:
   sternpost --check-config [flags]  check flags, variables, config file and certificates without
                                     starting a server; the exit code is 0 if they are valid
   sternpost --version               print the versions
-  sternpost help                    list the offline commands, which work on the files of a
-                                    stopped member: snapshot, hashkv, defrag, check, migrate,
-                                    version and completion
+  sternpost help                    list the other commands: snapshot, hashkv, defrag, check,
+                                    migrate, backup, cluster, usage, doctor, version and completion
 
 There are three ways to set an option:
   --data-dir=/var/lib/etcd          a flag; a single dash, or a space instead of =, also works

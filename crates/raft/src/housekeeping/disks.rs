@@ -1,7 +1,8 @@
 //! Detects stalled disk writes, both to the log and to the store (during apply).
 //!
-//! A write is stalled once it has waited for an election timeout. Then this member gives up its
-//! leadership (`handover`), the `watchdog` logs a warning, and the health check fails.
+//! A write is stalled once it has waited for an election timeout, or for five if it goes to a store
+//! whose disk has free space. Then this member gives up its leadership (`handover`), the `watchdog`
+//! logs a warning, and the health check fails.
 
 use crate::{
     status::{NodeCounters, Wait},
@@ -44,8 +45,7 @@ pub(crate) struct Disks {
 }
 
 impl Disks {
-    /// The reason why this member can't write, once a write has been stalled for an election
-    /// timeout.
+    /// The reason why this member can't write, once a write is stalled.
     pub(crate) fn stuck(&self) -> Option<Stuck> {
         let of = |part, wait| stuck(part, wait, self.election_timeout);
         of(StalledData::Log, self.log.writing().waits())

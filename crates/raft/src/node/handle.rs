@@ -198,9 +198,8 @@ impl RaftNode {
         counters.is_sole_leader() || now_us().saturating_sub(counters.confirmed_us()) < limit
     }
 
-    /// The reason why this member can't write, if writes to its log or its store have been stalled
-    /// for an election timeout. Unless it is the only member, it serves only serializable reads
-    /// during the stall.
+    /// The reason why this member can't write, if writes to its log or its store are stalled.
+    /// Unless it is the only member, it serves only serializable reads during the stall.
     pub fn stuck(&self) -> Option<String> {
         self.inner.context.disks.stuck().map(|stuck| stuck.why)
     }

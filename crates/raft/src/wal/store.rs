@@ -155,7 +155,7 @@ impl LogStore {
     }
 
     /// Sets whether this member is the only one. This has no effect on the content of the log or on
-    /// its durability, only on which thread writes small appends.
+    /// its durability, only on the size of the entry cache and on which thread writes small appends.
     pub fn set_alone(&self, alone: bool) {
         self.wal.set_alone(alone);
     }

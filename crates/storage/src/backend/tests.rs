@@ -172,6 +172,8 @@ fn a_defragmentation_leaves_files_without_garbage_alone() {
     for family in [Family::Cur, Family::Log, Family::Ver] {
         write_file(&backend, family, 0..1000, Some(1));
     }
+    // Only a rewrite moves `cur` to the bottommost level.
+    write_file(&backend, Family::Cur, 0..1000, Some(1));
     backend.compact_files().unwrap();
     let before = backend.file_names();
     // The history grows, and a few keys change.

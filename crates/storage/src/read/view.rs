@@ -120,7 +120,7 @@ impl ReadView {
 
     /// Whether members that have applied the same entries have the same
     /// [`Self::state_digest`]. False after a migration from etcd until the
-    /// leader proposes a `DigestBase`, because the migration ends at a
+    /// leader's `DigestBase` is applied, because the migration ends at a
     /// different entry on each member.
     pub fn digest_is_comparable(&self) -> bool {
         !self.cluster.digest_is_local
@@ -270,7 +270,7 @@ impl ReadView {
     }
 
     /// An upper bound for the number of live keys in `[key, range_end)`, at
-    /// most a few hundred too high. Doesn't read the store.
+    /// most about a thousand too high. Doesn't read the store.
     pub fn count_at_most(&self, key: &[u8], range_end: &[u8]) -> u64 {
         self.counts.count_at_most(KeySpan::new(key, range_end))
     }

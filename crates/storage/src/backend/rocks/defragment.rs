@@ -1,9 +1,9 @@
 //! Reclaims the space of deleted rows on request.
 //!
-//! Compactions are rate-limited, so the duration depends on how many files are read. All garbage is
-//! removed from the families that count towards the quota, but files without garbage are left
-//! alone. `cur` doesn't count towards the quota, and is rewritten only if that frees a significant
-//! part of it.
+//! Compactions are rate-limited, so the duration depends on how many files are read. The families
+//! that count towards the quota lose all their garbage: `meta` is small and always rewritten, `log`
+//! and `ver` only if they have garbage. `cur` doesn't count towards the quota, and is rewritten only
+//! if much of it is garbage.
 
 use super::{Database, fault};
 use crate::{error::Fault, schema::Family};
