@@ -132,7 +132,7 @@ fn not_found() -> Response<ResponseBody> {
     response
 }
 
-/// Without TLS, HTTP/2 is only for gRPC, as in etcd.
+/// Rejects content types other than gRPC. As in etcd, HTTP/2 without TLS serves only gRPC.
 fn refused_type<B>(request: &Request<B>) -> Option<Response<ResponseBody>> {
     let given = request
         .headers()

@@ -40,7 +40,8 @@ impl Candidate {
         }
     }
 
-    /// Waits indefinitely until this process can join or bootstrap a cluster, and returns which.
+    /// Waits, without a timeout, until this process can join a cluster or bootstrap a new one. The
+    /// result says which of the two to do.
     pub async fn wait(mut self, log: &StepLog) -> Bootstrap {
         log.waiting.set(1);
         tracing::info!("membership: this process has no usable data; looking for the cluster");

@@ -56,7 +56,8 @@ pub struct Recover {
 impl Recover {
     pub fn run(&self) -> Result<String, String> {
         let join = given(&self.join, "ETCD_STERNPOST_JOIN");
-        let join = join.ok_or("--join is required: use the members' --sternpost-join")?;
+        let join = join
+            .ok_or("--join is required: set it to the value of --sternpost-join on the members")?;
         let urls: Result<Vec<Url>, String> =
             join.split(',').map(str::trim).map(Url::parse).collect();
         let urls = urls.map_err(|error| format!("--join: {error}"))?;

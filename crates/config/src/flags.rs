@@ -10,7 +10,8 @@
 //! This row defines the field [`Config::max_txn_ops`], the flag `--max-txn-ops`, the variable
 //! `ETCD_MAX_TXN_OPS` and the config key `max-txn-ops`. `Size` is the [`Format`] that parses the
 //! value. The doc comment is the text of `--help`, so it must be a single line. `at "a.b"` after
-//! the status overrides the config key; `at ""` means the flag has no config key.
+//! the status overrides the config key; `at ""` means the flag has no config key. Names of flags
+//! that etcd lacks begin with `sternpost_`.
 
 use super::{
     auth_token::AuthToken,
@@ -67,7 +68,7 @@ impl Group {
 /// Whether a flag of etcd has an effect in Sternpost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
-    /// It has the same effect as in etcd.
+    /// It is implemented. If etcd has the flag, the effect is the same.
     Built,
     /// No effect and no warning: the setting doesn't apply to Sternpost, or is automatic.
     Moot,

@@ -1,4 +1,4 @@
-//! Validates requests before any other processing. The checks depend only on the request and run in
+//! Validates requests before they are executed. The checks depend only on the request and run in
 //! etcd's order.
 
 use crate::{error::ApiError, read::has_revision_filter};

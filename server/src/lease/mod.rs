@@ -221,7 +221,7 @@ impl CountdownTask {
         tracing::info!(
             term,
             leases = leases.len(),
-            "became leader; lease expiry started"
+            "became leader; started tracking lease TTLs"
         );
         self.leases.load(&leases, term);
     }

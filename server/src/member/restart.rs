@@ -26,7 +26,7 @@ pub fn exec(restart: Restart, member: &Path) -> String {
     match restart {
         Restart::Rejoin => match bootstrap::retire(member) {
             Ok(()) => tracing::warn!(
-                "membership: retired this member's data; restarting to join under a new ID"
+                "membership: marked this member's data as retired; restarting to join under a new ID"
             ),
             Err(error) => return error,
         },

@@ -82,7 +82,7 @@ fn size_in_etcd(id: u64, verb: &Verb) -> usize {
     header + 1 + encoded_len_varint(body as u64) + body
 }
 
-/// A command with the request kind for its metrics.
+/// A command, paired with the request kind under which the metrics count it.
 pub type Counted<C> = (RequestKind, C);
 
 /// Records the metrics of a proposal. The proposal counts as pending until this guard is dropped,

@@ -55,7 +55,7 @@ impl<'r> Cursor<'r> {
         let (leaf, at) = self.path.last_mut().expect("a leaf was found");
         let element = leaf.element(*at)?;
         *at += 1;
-        // `last` starts out empty and valid keys never are, so the first row always passes.
+        // `last` is initially empty, and a valid key is never empty, so the first row passes.
         if element.key <= self.last.as_slice() {
             return Err(leaf.damaged("keys are not strictly ascending"));
         }

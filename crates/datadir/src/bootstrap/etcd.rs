@@ -163,7 +163,7 @@ fn check_retakeover(
         (_, _) => {
             tracing::warn!(
                 "takeover: etcd has written to its data since the last takeover, and no client has written to this member; \
-                 taking it over again"
+                 taking over etcd's data again"
             );
             return Ok(Some(replaced));
         }

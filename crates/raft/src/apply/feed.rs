@@ -1,6 +1,7 @@
 //! The feed of applied changes, which watches and the lease clock follow.
 //!
-//! A chunk stays in a ring buffer until every reader has taken it, or until the ring is full. In
+//! The changes of each applied batch of entries form a *chunk*. A chunk stays in a ring buffer
+//! until every reader has read it, or until the buffer is full. In
 //! that case a slow reader is notified that it lags, and catches up from the history. Apply never
 //! waits for a reader. The ring keeps chunks no longer than necessary, because each holds a view,
 //! and a view keeps dead rows on disk.

@@ -23,7 +23,8 @@ use tokio::{
 /// The maximum number of read groups that join one round. Further groups join the next round.
 const JOINED_MAX: usize = 256;
 
-/// After a round for at least this many reads, the task pauses so that more reads can gather. A
+/// If a round served at least this many reads, the task pauses before the next round to batch more
+/// reads. A
 /// round costs several messages, no matter how many reads it serves.
 const CROWD: usize = 16;
 

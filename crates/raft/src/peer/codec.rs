@@ -83,7 +83,9 @@ impl Convert<pb::AppendRequest> for AppendEntriesRequest<TypeConfig> {
         if !vote.committed || term > vote.leader_id.term {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
-                format!("vote {vote} is not a leader's vote, or is older than the entries"),
+                format!(
+                    "vote {vote} is not a leader's vote, or its term is lower than that of the entries"
+                ),
             ));
         }
         Ok(Self {

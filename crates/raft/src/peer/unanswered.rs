@@ -20,8 +20,9 @@ struct Sent {
 }
 
 impl Unanswered {
-    /// Adds a request. Returns whether its answer may be deferred: the stream has already had a
-    /// response, so the state of the peer's log is known, and no commit depends on the answer.
+    /// Adds a request. Returns true if the response may be deferred. That requires an earlier
+    /// response on this stream, so that the state of the peer's log is known, and that no commit
+    /// depends on this response.
     pub(super) fn note(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
         let last = request.entries.last().map(|entry| entry.log_id);
         let mut sent = self.0.lock();

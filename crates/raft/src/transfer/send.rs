@@ -46,7 +46,8 @@ impl From<String> for SendError {
     }
 }
 
-/// Sends the snapshot over the call that `exchange` makes. Returns the receiver's vote once the
+/// Sends the snapshot over the streaming RPC that `exchange` opens. Returns the receiver's vote
+/// once the
 /// receiver has installed the snapshot or does not need it.
 pub(crate) async fn send<F, S, E>(
     own: OwnState,

@@ -37,7 +37,7 @@ pub(super) struct Inner {
     pub(super) pending: Batch,
     /// Records in `pending`, or left over from an inline write, must be written soon.
     pub(super) urgent: bool,
-    /// This member is the only one: see `Wal::set_alone`.
+    /// Whether the cluster has only this member: see `Wal::set_alone`.
     pub(super) alone: bool,
     /// Another member is the leader: see `Wal::set_follows`.
     pub(super) follows: bool,

@@ -13,8 +13,9 @@ use std::sync::Arc;
 /// revisions. Data migrated from etcd doesn't say which entry set a password or
 /// enabled authentication, so the index of this entry is recorded instead.
 ///
-/// `etcd_term` is the last term in the etcd log that the leader migrated. All members keep the term
-/// from the first `DigestBase` entry, because it identifies the etcd run that the data came from.
+/// `etcd_term` is the last term in the etcd log that the leader migrated. All members store the
+/// `etcd_term` of the first `DigestBase` entry, because that term identifies the etcd run that the
+/// data came from.
 pub(super) fn begin(txn: &mut WriteTxn<'_>, index: u64, etcd_term: u64) -> Response {
     date_credentials(txn, index);
     let revision = txn.revision();

@@ -4,8 +4,8 @@
 use parking_lot::Mutex;
 use std::{collections::HashMap, mem, sync::Arc};
 
-/// Tokens per generation. When the new generation is full, it replaces the old one, which evicts
-/// the tokens that weren't used in the meantime.
+/// Tokens per generation. When the new generation is full, it becomes the old generation. Tokens
+/// that weren't used since the previous rotation are evicted.
 const TOKENS_MAX: usize = 2 << 10;
 /// Longer tokens are not cached.
 const TOKEN_BYTES_MAX: usize = 2 << 10;
