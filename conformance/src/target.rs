@@ -44,6 +44,7 @@ pub struct Plan {
     security: Option<Security>,
     data_dir: Option<PathBuf>,
     socket: Option<PathBuf>,
+    start_limit: Duration,
 }
 
 impl Plan {
@@ -60,7 +61,15 @@ impl Plan {
             security: None,
             data_dir: None,
             socket: None,
+            start_limit: START_LIMIT,
         }
+    }
+
+    /// Changes the time limit for each start, for a very large store.
+    #[must_use]
+    pub fn start_limit(mut self, limit: Duration) -> Self {
+        self.start_limit = limit;
+        self
     }
 
     /// Adds a command line flag.
@@ -182,6 +191,7 @@ impl Plan {
             dir,
             data_dir,
             socket: self.socket,
+            start_limit: self.start_limit,
             ports,
         };
         for attempt in 1.. {
@@ -223,6 +233,7 @@ struct Server {
     dir: TempDir,
     data_dir: PathBuf,
     socket: Option<PathBuf>,
+    start_limit: Duration,
     ports: (u16, u16),
 }
 
@@ -232,7 +243,7 @@ impl Server {
     fn launch(&mut self) -> bool {
         self.process = None;
         let process = self.spawn();
-        let ready = process.wait_ready(START_LIMIT);
+        let ready = process.wait_ready(self.start_limit);
         if ready {
             let address = self.endpoint();
             wait::until("healthy after the ready line", START_LIMIT, || {

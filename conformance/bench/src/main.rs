@@ -7,7 +7,7 @@
 //! for all of them, `objects`, `load-1m`, `load-1m-json`, `load-10m`, `quota`, `housekeeping`,
 //! `large-values` (or one of `values-1k`, `values-100k`, `values-1m`), `small-lists`, `neighbours`, `logins`,
 //! `handshakes`, `strangers`, `slow-watcher`, `many-watches`, `snapshot`, `cluster`, `catch-up`,
-//! `archive`, `console`.
+//! `archive`, `console`, `large-cluster`.
 //! `--keys`, `--secs`, `--rate` and `--rounds` change the size of a run, `--ours` skips etcd.
 //!
 //! As soon as a section is measured, its details are printed and appended to the file after
@@ -22,6 +22,7 @@ mod cluster;
 mod connection_load;
 mod console;
 mod housekeeping;
+mod large_cluster;
 mod large_values;
 mod load;
 mod machine;
@@ -107,6 +108,7 @@ fn main() -> ExitCode {
     run.asynchronous("catch-up", || catch_up::section(&options));
     run.asynchronous("archive", || archive::section(&options));
     run.asynchronous("console", || console::section(&options));
+    run.asynchronous("large-cluster", || large_cluster::section(&options));
     run.end()
 }
 

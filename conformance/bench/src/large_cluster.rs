@@ -1,0 +1,207 @@
+//! A large Kubernetes cluster: 20 GB of objects that change 2,000 times a second, a compaction every
+//! five minutes, lists, and 5,000 watches.
+
+mod objects;
+mod readers;
+
+use crate::budget::{Check, Limit, number};
+use crate::load;
+use crate::open_loop::{Calls, OpenLoopLoad};
+use crate::options::Options;
+use crate::report::{Row, Section, compare};
+use crate::stats::ReadValue;
+use objects::{RESOURCES, Resource};
+use readers::Recorded;
+use std::fmt::Write as _;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use sternpost_conformance::client::Client;
+use sternpost_conformance::target::{Kind, Plan, Target};
+use sternpost_conformance::usage::{self, Sampler};
+use sternpost_proto::etcdserverpb::{self as pb, request_op::Request};
+use tokio::task::JoinSet;
+
+/// Objects of 3.6 kB on average.
+const OBJECTS: u64 = 5_500_000;
+const RATE: u64 = 2000;
+/// The window has two compactions, after five and ten elevenths of it. Like the API server, each
+/// compacts up to the revision at the previous one, so only the second removes a full interval.
+const WINDOW_SECS: u64 = 660;
+const QUOTA_FLAG: &str = "--quota-backend-bytes=68719476736";
+/// The time limit for etcd's restart, which reads the whole store.
+const START_LIMIT: Duration = Duration::from_secs(900);
+/// Objects in a transaction of the initial load, and transactions in flight.
+const BATCH: u64 = 50;
+const BATCHES_AT_ONCE: usize = 8;
+
+/// The measurements of one server.
+#[derive(Clone, Copy, Debug, Default)]
+struct Figures {
+    loaded_gb: f64,
+    load_secs: f64,
+    cpu_us: f64,
+    put_p99: f64,
+    event_p99: f64,
+    page_p99: f64,
+    stream_p99: f64,
+    memory_mib: f64,
+    disk_mib: f64,
+    restart_secs: f64,
+}
+
+/// The name of each figure, and the limit for its ratio to etcd's.
+const FIGURES: [(&str, ReadValue<Figures>, f64); 9] = [
+    ("initial load, s", |it| it.load_secs, 1.0),
+    ("server CPU per change, µs", |it| it.cpu_us, 1.0),
+    ("p99 of puts, ms", |it| it.put_p99, 1.0),
+    ("p99 of events, ms", |it| it.event_p99, 1.0),
+    ("p99 of pages, ms", |it| it.page_p99, 1.0),
+    ("p99 of streams, ms", |it| it.stream_p99, 1.0),
+    ("peak memory, MiB", |it| it.memory_mib, 0.1),
+    ("disk, MiB", |it| it.disk_mib, 0.25),
+    ("restart after kill -9, s", |it| it.restart_secs, 1.0),
+];
+
+/// Measures both servers in turn.
+pub async fn section(options: &Options) -> Section {
+    let etcd = match options.reference {
+        true => Some(measure(Kind::Etcd, options).await),
+        false => None,
+    };
+    let ours = measure(Kind::Sternpost, options).await;
+    let theirs = |of: ReadValue<Figures>| etcd.as_ref().map_or(f64::NAN, of);
+    let both = |of, unit| compare(theirs(of), of(&ours), unit);
+    let mut text = "| | etcd → Sternpost |\n|---|---|\n".to_owned();
+    let restart = "large cluster: restart";
+    let mut checks = vec![Check::absolute(
+        restart,
+        ours.restart_secs,
+        " s",
+        Limit::AtMost(1.0),
+    )];
+    for (name, of, limit) in FIGURES {
+        let _ = writeln!(text, "| {name} | {} |", both(of, ""));
+        let (what, limit) = (format!("large cluster: {name}"), Limit::AtMost(limit));
+        checks.extend(etcd.map(|etcd| Check::ratio(&what, of(&ours), of(&etcd), limit)));
+    }
+    let (size, rate) = (number(ours.loaded_gb), options.rate.unwrap_or(RATE));
+    let changes = Row {
+        name: "large-cluster",
+        load: format!("{size} GB of Kubernetes objects, {rate} changes a second; p99 of puts"),
+        cpu: both(|it| it.cpu_us, " µs"),
+        throughput: both(|it| it.restart_secs, " s for a restart"),
+        p99: both(|it| it.put_p99, " ms"),
+        memory: format!(
+            "{}; disk {}",
+            both(|it| it.memory_mib, " MiB"),
+            both(|it| it.disk_mib, " MiB")
+        ),
+    };
+    let reads = Row {
+        name: "large-cluster",
+        load: "Meanwhile: events of 5,000 watches; pages of 500 pods; lists as a stream".to_owned(),
+        p99: [
+            both(|it| it.event_p99, " ms"),
+            both(|it| it.page_p99, " ms"),
+            both(|it| it.stream_p99, " ms"),
+        ]
+        .join("; "),
+        ..Row::default()
+    };
+    Section {
+        title: "A large Kubernetes cluster".to_owned(),
+        text,
+        rows: vec![changes, reads],
+        checks,
+    }
+}
+
+async fn measure(kind: Kind, options: &Options) -> Figures {
+    let plan = Plan::new(kind).flag(QUOTA_FLAG).start_limit(START_LIMIT);
+    let mut target = plan.start();
+    let (all, begun) = (options.keys.unwrap_or(OBJECTS), Instant::now());
+    let mut figures = Figures::default();
+    for resource in RESOURCES {
+        figures.loaded_gb += fill(&target, resource, all).await as f64 / 1e9;
+        println!("{}: {:.1} GB loaded", kind.name(), figures.loaded_gb);
+    }
+    figures.load_secs = begun.elapsed().as_secs_f64();
+    load::settle(&target).await;
+    run_traffic(&target, options, &mut figures).await;
+    figures.disk_mib = usage::disk_mib(target.data_dir());
+    target.kill();
+    let begun = Instant::now();
+    target.restart();
+    figures.restart_secs = begun.elapsed().as_secs_f64();
+    println!("{}: {figures:.2?}", kind.name());
+    figures
+}
+
+/// Creates the objects of a resource, spread over the namespaces. Returns their size.
+async fn fill(target: &Target, resource: &'static Resource, all: u64) -> usize {
+    let (client, count) = (target.client().await, resource.count(all));
+    let (mut running, mut bytes) = (JoinSet::new(), 0);
+    for first in (0..count).step_by(BATCH as usize) {
+        let mut kv = client.kv.clone();
+        running.spawn(async move {
+            let (mut txn, mut bytes) = (pb::TxnRequest::default(), 0);
+            for object in first..count.min(first + BATCH) {
+                let put = resource.put(object, u64::MAX);
+                bytes += put.key.len() + put.value.len();
+                let request = Some(Request::RequestPut(put));
+                txn.success.push(pb::RequestOp { request });
+            }
+            kv.txn(txn).await.expect("the quota is large enough");
+            bytes
+        });
+        while running.len() >= BATCHES_AT_ONCE
+            && let Some(written) = running.join_next().await
+        {
+            bytes += written.expect("no transaction fails");
+        }
+    }
+    bytes + running.join_all().await.iter().sum::<usize>()
+}
+
+async fn run_traffic(target: &Target, options: &Options, figures: &mut Figures) {
+    let all = options.keys.unwrap_or(OBJECTS);
+    let window = Duration::from_secs(options.secs.unwrap_or(WINDOW_SECS));
+    let watches = readers::watch(target.client().await).await;
+    let (sampler, cpu) = (Sampler::start(target.pid()), usage::cpu_secs(target.pid()));
+    let calls = Calls::Puts(Arc::new(move |number| objects::change(all, number)));
+    let changes = OpenLoopLoad::start(target, options.rate.unwrap_or(RATE), calls).await;
+    let [events, pages, streams]: [Recorded; 3] = Default::default();
+    let mut tasks = JoinSet::new();
+    tasks.spawn(readers::receive(watches, changes.clock(), events.clone()));
+    tasks.spawn(readers::list_pages(target.client().await, pages.clone()));
+    tasks.spawn(readers::list_streams(
+        target.client().await,
+        streams.clone(),
+    ));
+    tasks.spawn(compact(target.client().await, window * 5 / 11));
+    let from = Instant::now();
+    tokio::select! {
+        () = tokio::time::sleep(window) => {}
+        ended = tasks.join_next() => panic!("a client has ended: {ended:?}"),
+    }
+    figures.put_p99 = changes.window(from, from + window).await.quantile_ms(0.99);
+    let sent = changes.finish().await;
+    tasks.shutdown().await;
+    figures.cpu_us = (usage::cpu_secs(target.pid()) - cpu) * 1e6 / sent as f64;
+    figures.memory_mib = sampler.take_peak_mib();
+    [figures.event_p99, figures.page_p99, figures.stream_p99] = [events, pages, streams]
+        .map(|latencies| latencies.lock().expect("it is free").quantile_ms(0.99));
+}
+
+async fn compact(mut client: Client, every: Duration) {
+    loop {
+        let status = client.maintenance.status(pb::StatusRequest {}).await;
+        let header = status.expect("status is answered").into_inner().header;
+        let request = pb::CompactionRequest {
+            revision: header.expect("an answer has a header").revision,
+            physical: false,
+        };
+        tokio::time::sleep(every).await;
+        client.kv.compact(request).await.expect("it compacts");
+    }
+}

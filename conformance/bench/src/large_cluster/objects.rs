@@ -1,0 +1,111 @@
+//! The objects of a large Kubernetes cluster, and the order in which they change.
+//!
+//! Shares and sizes are assumptions for 5,000 nodes. Each node renews its lease every ten seconds,
+//! which is a quarter of 2,000 changes a second.
+
+use sternpost_conformance::work::content::{Content, Kind};
+use sternpost_proto::etcdserverpb as pb;
+
+/// Each namespace has a watch of its pods.
+pub const NAMESPACES: u64 = 5000;
+
+/// A kind of object.
+pub struct Resource {
+    name: &'static str,
+    /// Its share of all objects, in thousandths. Zero stands for one object in each namespace.
+    objects: u64,
+    /// Its share of the changes, in hundredths.
+    changes: u64,
+    /// The sizes of its objects, which repeat.
+    sizes: &'static [usize],
+}
+
+pub const PODS: Resource = Resource {
+    name: "pods",
+    objects: 300,
+    changes: 38,
+    sizes: &[4000, 6000, 8000, 14_000],
+};
+pub const CONFIG_MAPS: Resource = Resource {
+    name: "configmaps",
+    objects: 100,
+    changes: 2,
+    sizes: &[500, 800, 1000, 1500, 2000, 3000, 6000, 50_000],
+};
+const EVENTS: Resource = Resource {
+    name: "events",
+    objects: 600,
+    changes: 35,
+    sizes: &[600, 800],
+};
+const LEASES: Resource = Resource {
+    name: "leases",
+    objects: 0,
+    changes: 25,
+    sizes: &[500],
+};
+pub const RESOURCES: [&Resource; 4] = [&PODS, &CONFIG_MAPS, &EVENTS, &LEASES];
+
+impl Resource {
+    /// The number of its objects in a cluster with this many.
+    pub fn count(&self, all: u64) -> u64 {
+        (all * self.objects / 1000).max(NAMESPACES)
+    }
+
+    /// The range of its keys, in one namespace or in all.
+    pub fn range(&self, namespace: Option<u64>) -> pb::RangeRequest {
+        let folder = namespace.map(|number| format!("/team-{number:04}"));
+        let folder = format!("/registry/{}{}", self.name, folder.unwrap_or_default());
+        pb::RangeRequest {
+            key: format!("{folder}/").into(),
+            range_end: format!("{folder}0").into(),
+            ..Default::default()
+        }
+    }
+
+    /// Writes an object. Its value begins with `change`, from which a watcher knows when it was due.
+    pub fn put(&self, object: u64, change: u64) -> pb::PutRequest {
+        let (namespace, nth) = (object % NAMESPACES, object / NAMESPACES);
+        let content = Content {
+            kind: Kind::Json,
+            bytes: self.sizes[(namespace + nth) as usize % self.sizes.len()],
+            seed: change,
+        };
+        let key = format!("/registry/{}/team-{namespace:04}/app-{nth:07}", self.name);
+        pb::PutRequest {
+            key: key.into(),
+            value: [&change.to_be_bytes()[..], &content.value(object)]
+                .concat()
+                .into(),
+            ..Default::default()
+        }
+    }
+}
+
+/// The change with this number, of a random object.
+pub fn change(all: u64, number: u64) -> pb::PutRequest {
+    let random = number.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 16;
+    let mut below = 0;
+    let resource = RESOURCES.into_iter().find(|resource| {
+        below += resource.changes;
+        random % 100 < below
+    });
+    let resource = resource.expect("the shares add up to 100");
+    resource.put(random / 100 % resource.count(all), number)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changes_have_the_shares_of_their_resources() {
+        let changes: Vec<_> = (0..2000).map(|number| change(100_000, number)).collect();
+        for resource in RESOURCES {
+            let range = resource.range(None);
+            let inside = |put: &&pb::PutRequest| (&range.key..&range.range_end).contains(&&put.key);
+            let count = changes.iter().filter(inside).count() as u64;
+            assert!(count.abs_diff(resource.changes * 20) < 60, "{count}");
+        }
+    }
+}

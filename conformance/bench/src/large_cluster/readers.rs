@@ -1,0 +1,104 @@
+//! The clients that read while a large cluster changes: watches, lists in pages and as streams.
+
+use super::objects::{CONFIG_MAPS, NAMESPACES, PODS, RESOURCES};
+use crate::stats::Latencies;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+use sternpost_conformance::client::Client;
+use sternpost_proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
+use tokio::time::sleep;
+use tonic::Streaming;
+use tonic::codegen::tokio_stream;
+
+/// The keys in a page, as the API server requests them.
+const PAGE_KEYS: i64 = 500;
+/// The pauses between two pages, and between two streams.
+const PAGE_PAUSE: Duration = Duration::from_millis(500);
+const STREAM_PAUSE: Duration = Duration::from_secs(2);
+/// The namespaces whose config maps a stream returns.
+const STREAM_NAMESPACES: u64 = 50;
+
+/// Latencies that a task adds to.
+pub type Recorded = Arc<Mutex<Latencies>>;
+
+fn record(latencies: &Recorded, since: Instant) {
+    let mut latencies = latencies.lock().expect("no holder panics");
+    latencies.push(since.elapsed());
+}
+
+/// Watches each resource, and the pods of each namespace. Returns when all watches are created.
+pub async fn watch(client: Client) -> Streaming<pb::WatchResponse> {
+    let namespaces = (0..NAMESPACES).map(|namespace| PODS.range(Some(namespace)));
+    let ranges = namespaces.chain(RESOURCES.map(|resource| resource.range(None)));
+    let requests: Vec<_> = ranges
+        .map(|range| pb::WatchRequest {
+            request_union: Some(RequestUnion::CreateRequest(pb::WatchCreateRequest {
+                key: range.key,
+                range_end: range.range_end,
+                prev_kv: true,
+                ..Default::default()
+            })),
+        })
+        .collect();
+    let count = requests.len();
+    let mut watch = client.watch.max_decoding_message_size(usize::MAX);
+    let answers = watch.watch(tokio_stream::iter(requests)).await;
+    let mut answers = answers.expect("a stream is opened").into_inner();
+    for _ in 0..count {
+        let answer = answers.message().await.expect("the stream lives");
+        assert!(answer.expect("an answer to each").created);
+    }
+    answers
+}
+
+/// Records the time from when a change was due until each of its events arrives.
+pub async fn receive(
+    mut answers: Streaming<pb::WatchResponse>,
+    due: impl Fn(u64) -> Instant,
+    latencies: Recorded,
+) {
+    while let Some(answer) = answers.message().await.expect("the stream lives") {
+        assert!(!answer.canceled, "{}", answer.cancel_reason);
+        for event in answer.events {
+            let value = event.kv.expect("an event has a key").value;
+            let number = value.first_chunk().expect("a value begins with a number");
+            record(&latencies, due(u64::from_be_bytes(*number)));
+        }
+    }
+}
+
+/// Lists all pods in pages, again and again.
+pub async fn list_pages(client: Client, latencies: Recorded) {
+    let mut kv = client.kv.max_decoding_message_size(usize::MAX);
+    let mut request = PODS.range(None);
+    request.limit = PAGE_KEYS;
+    loop {
+        let sent = Instant::now();
+        let page = kv.range(request.clone()).await;
+        let page = page.expect("a page is answered").into_inner();
+        record(&latencies, sent);
+        request.key = match page.kvs.last().filter(|_| page.more) {
+            Some(last) => [&last.key[..], b"\0"].concat().into(),
+            None => PODS.range(None).key,
+        };
+        sleep(PAGE_PAUSE).await;
+    }
+}
+
+/// Lists the config maps of some namespaces as a stream, again and again.
+pub async fn list_streams(client: Client, latencies: Recorded) {
+    let mut kv = client.kv.max_decoding_message_size(usize::MAX);
+    for first in (0..NAMESPACES).step_by(STREAM_NAMESPACES as usize).cycle() {
+        let last = first + STREAM_NAMESPACES - 1;
+        let request = pb::RangeRequest {
+            range_end: CONFIG_MAPS.range(Some(last)).range_end,
+            ..CONFIG_MAPS.range(Some(first))
+        };
+        let sent = Instant::now();
+        let parts = kv.range_stream(request).await;
+        let mut parts = parts.expect("a stream is opened").into_inner();
+        while parts.message().await.expect("it is whole").is_some() {}
+        record(&latencies, sent);
+        sleep(STREAM_PAUSE).await;
+    }
+}
