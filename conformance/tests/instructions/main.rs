@@ -1,10 +1,10 @@
 //! Guards against performance regressions independently of the machine: counts the instructions
-//! that the server executes for a put, a get, a range of 500 keys and an event for 50 watchers, and
-//! compares them with `instructions.tsv`.
+//! that the server executes for a put, a get, a range of 500 keys, an event for 50 watchers, a
+//! transaction and a keep-alive, and compares them with `instructions.tsv`. The file has rows for
+//! each build: `debug`, which `make test` runs, and `release`, which `make conformance` checks too.
 //!
 //! The test fails if there are too many. If there are far fewer, it asks to update the file with
-//! `STERNPOST_INSTRUCTIONS=write cargo test -p sternpost-conformance --test instructions`. Use the
-//! same command to accept an intended increase.
+//! `make instructions`. Use the same command to accept an intended increase.
 //!
 //! Without valgrind the test prints a message and passes, unless `STERNPOST_INSTRUCTIONS=required`.
 
@@ -41,12 +41,13 @@ async fn operations_cost_no_more_instructions_than_before() {
     }
     let counted = count_all().await;
     if wish == "write" {
-        write(&counted);
+        write(counted);
         return;
     }
     let mut wrong = Vec::new();
-    for (name, kept) in kept() {
-        let now = counted[&name];
+    let kept = kept();
+    for (name, now) in counted {
+        let kept = kept[&(build(), name.clone())];
         println!("{name}: {now:.0} instructions, expected {kept:.0}");
         match judge(now, kept) {
             Verdict::Same => {}
@@ -105,6 +106,14 @@ async fn count_all() -> BTreeMap<String, f64> {
     let events = tokio::sync::Mutex::new(events);
     let fan_out = least(&mut counter, 40, |n| fan_out(client.clone(), &events, n)).await;
     keep("put-to-50-watchers", fan_out);
+    keep(
+        "txn",
+        least(&mut counter, 200, |n| updates(client.clone(), n)).await,
+    );
+    keep(
+        "keep-alive",
+        least(&mut counter, 300, |n| keep_alives(client.clone(), n)).await,
+    );
     counted
 }
 
@@ -165,6 +174,59 @@ async fn ranges(mut client: Client, n: usize) {
     }
 }
 
+/// Updates one key as Kubernetes does: if its revision is unchanged, otherwise it is read.
+async fn updates(mut client: Client, n: usize) {
+    use pb::{compare, request_op::Request};
+    let key = || key(0).into();
+    let get = pb::RangeRequest {
+        key: key(),
+        ..Default::default()
+    };
+    let found = client.kv.range(get.clone()).await.expect("a get");
+    let mut revision = found.into_inner().kvs[0].mod_revision;
+    let branch = |request| vec![pb::RequestOp { request }];
+    for _ in 0..n {
+        let unchanged = pb::Compare {
+            target: compare::CompareTarget::Mod.into(),
+            key: key(),
+            target_union: Some(compare::TargetUnion::ModRevision(revision)),
+            ..Default::default()
+        };
+        let put = pb::PutRequest {
+            key: key(),
+            value: vec![b'v'; VALUE].into(),
+            ..Default::default()
+        };
+        let txn = pb::TxnRequest {
+            compare: vec![unchanged],
+            success: branch(Some(Request::RequestPut(put))),
+            failure: branch(Some(Request::RequestRange(get.clone()))),
+        };
+        let answer = client.kv.txn(txn).await.expect("an answer").into_inner();
+        assert!(answer.succeeded);
+        revision = answer.header.expect("it has a header").revision;
+    }
+}
+
+/// Renews one lease on one stream, each time after the previous answer.
+async fn keep_alives(mut client: Client, n: usize) {
+    let grant = pb::LeaseGrantRequest { ttl: 3600, id: 0 };
+    let granted = client.lease.lease_grant(grant).await.expect("a lease");
+    let id = granted.into_inner().id;
+    let renewal = pb::LeaseKeepAliveRequest { id };
+    let (requests, queue) = mpsc::channel(1);
+    requests.send(renewal).await.expect("the queue is empty");
+    let answers = client.lease.lease_keep_alive(ReceiverStream::new(queue));
+    let mut answers = answers.await.expect("a stream is opened").into_inner();
+    for left in (0..n).rev() {
+        let answer = answers.message().await.expect("the stream lives");
+        assert_eq!(answer.expect("an answer to each").ttl, 3600);
+        if left > 0 {
+            requests.send(renewal).await.expect("the stream lives");
+        }
+    }
+}
+
 /// Creates several watches of one key on one stream.
 async fn watch(
     client: &mut Client,
@@ -212,19 +274,34 @@ fn path() -> PathBuf {
     binaries::conformance_dir().join("instructions.tsv")
 }
 
-fn kept() -> BTreeMap<String, f64> {
+/// The build under test, by the directory of the binary.
+fn build() -> String {
+    let binary = binaries::sternpost();
+    let is_release = binary.parent().is_some_and(|dir| dir.ends_with("release"));
+    if is_release { "release" } else { "debug" }.to_owned()
+}
+
+/// The expected counts by build and operation.
+fn kept() -> BTreeMap<(String, String), f64> {
     let text = fs::read_to_string(path()).expect("instructions.tsv is in the repository");
     let rows = text.lines().skip(1).map(|line| {
-        let (name, count) = line.split_once('\t').expect("two columns");
-        (name.to_owned(), count.parse().expect("a number"))
+        let cells: Vec<&str> = line.split('\t').collect();
+        let [build, name, count] = cells[..] else {
+            panic!("three columns: {line}");
+        };
+        let count = count.parse().expect("a number");
+        ((build.to_owned(), name.to_owned()), count)
     });
     rows.collect()
 }
 
-fn write(counted: &BTreeMap<String, f64>) {
-    let mut text = "operation\tinstructions\n".to_owned();
-    for (name, count) in counted {
-        text += &format!("{name}\t{count:.0}\n");
+/// Replaces the rows of this build.
+fn write(counted: BTreeMap<String, f64>) {
+    let mut rows = kept();
+    rows.extend(counted.into_iter().map(|(name, it)| ((build(), name), it)));
+    let mut text = "build\toperation\tinstructions\n".to_owned();
+    for ((build, name), count) in rows {
+        text += &format!("{build}\t{name}\t{count:.0}\n");
     }
     fs::write(path(), &text).expect("the repository is writable");
     println!("{text}");
