@@ -22,7 +22,7 @@ help:
 	@echo 'make run          build, then run a server on 127.0.0.1:2379 with data in ./$(DATA) (FLAGS="--name a ..." adds flags)'
 	@echo 'make cluster      build, then start the members of docker-compose.yml on 127.0.0.1 with data in ./$(CLUSTER)'
 	@echo 'make test         build, and run all tests'
-	@echo 'make release      build the release binary: $(RELEASE)'
+	@echo 'make release      build the release binary, optimised by a profile (PGO=0 is quicker): $(RELEASE)'
 	@echo 'make dist         pack the release binary for Linux, with a checksum'
 	@echo 'make deb          make a Debian package that replaces etcd-server'
 	@echo 'make image        build a container image with etcd, etcdutl and the original etcdctl'
@@ -35,7 +35,7 @@ help:
 	@echo 'make sim          simulate a cluster with one seed and print every event (SEED=17)'
 	@echo 'make fuzz         fuzz the parsers, SECS=120 for each; MERGE=1 adds new inputs to the corpora'
 	@echo 'make bench        compare the performance with etcd and update docs/benchmarks.md (BENCH="--only put-1 ..." selects sections)'
-	@echo 'make instructions update conformance/instructions.tsv, the expected CPU instructions of a put, a get, a range and an event'
+	@echo 'make instructions update conformance/instructions.tsv, the expected CPU instructions of six kinds of requests'
 	@echo 'make reference    build etcd and its tools, which the tests compare with'
 	@echo 'make deps         check for a C++ compiler, libclang and Go, and install them if possible'
 
@@ -53,7 +53,7 @@ run: deps
 	exec $(BIN) --data-dir $(DATA) $(FLAGS)
 
 release: deps
-	cargo build --locked --release -p sternpost-server
+	scripts/release.sh
 
 dist: release
 	scripts/dist.sh $(RELEASE) .
@@ -102,7 +102,8 @@ browser: reference
 	scripts/deps.sh browser
 	cd conformance/inspect/browser && npm ci --silent && STERNPOST_BIN=$(BIN) SCREENSHOTS=$(abspath $(SCREENSHOTS)) npm test
 
-conformance: build reference browser
+conformance: build release reference browser
+	STERNPOST_BIN=$(RELEASE) STERNPOST_INSTRUCTIONS=required cargo test --locked --workspace $(TESTING) --test instructions -- --nocapture
 	scripts/conformance.sh
 
 mutants: deps
@@ -117,9 +118,11 @@ sim: deps
 fuzz: deps
 	scripts/fuzz.sh
 
-bench: build release reference
-	STERNPOST_BIN=$(RELEASE) cargo run --locked -q -p sternpost-bench -- --out docs/benchmarks.md $(BENCH)
+# The benchmark contains the null server, which is a floor only if it is optimised like the real one.
+bench: release reference
+	STERNPOST_BIN=$(RELEASE) cargo run --locked --release -p sternpost-bench -- --out docs/benchmarks.md $(BENCH)
 
-instructions: deps
-	$(serve)
-	STERNPOST_INSTRUCTIONS=write cargo test --locked -q -p sternpost-conformance --test instructions -- --nocapture
+instructions: build release
+	for build in $(BIN) $(RELEASE); do \
+		STERNPOST_BIN=$$build STERNPOST_INSTRUCTIONS=write cargo test --locked -q --workspace $(TESTING) --test instructions -- --nocapture || exit; \
+	done

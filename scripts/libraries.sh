@@ -4,6 +4,9 @@
 # the headers only a few times (docs/adr/0009). `.cargo/libraries.toml` tells cargo where the
 # results are. On unsupported systems, or with unknown versions, the script removes that file, and
 # cargo compiles both libraries.
+#
+# `scripts/libraries.sh DIRECTORY FLAG...` compiles only RocksDB, with further flags for the compiler,
+# and leaves cargo's settings alone.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 : "${STERNPOST_LIBRARIES:?run this with: make deps}"
@@ -22,7 +25,9 @@ LEFT_OUT+='|utilities/(persistent_cache|secondary_index|simulator_cache|sorted_r
 LEFT_OUT+='|utilities/(cache_dump_load.*|env_mirror|fault_injection.*|types_util)'
 LEFT_OUT+='|utilities/transactions/(lock|optimistic|pessimistic|transaction|write)_?.*'
 
+variant=${1:-}
 ordinary_way() {
+    [ -z "$variant" ] || { echo "RocksDB can't be compiled with further flags: $1" >&2 && exit 1; }
     rm -f "$SETTINGS"
     echo "RocksDB and jemalloc are compiled by cargo, which takes about 15 minutes on two cores: $1"
     exit 0
@@ -103,6 +108,14 @@ compile() {
     rm -rf "$work"/*.o "$work"/*.cc "$work/jemalloc"
     mv "$work" "$libraries"
 }
+
+if [ -n "$variant" ]; then
+    work=$variant flags+=("${@:2}")
+    rm -rf "$work" && mkdir -p "$work"
+    compile_rocksdb
+    rm "$work"/*.o "$work"/*.cc
+    exit 0
+fi
 
 [ -d "$libraries" ] || compile || ordinary_way "the fast build failed, see above"
 wanted=$(printf '# Written by scripts/libraries.sh.\n[env]\nROCKSDB_LIB_DIR = "%s"\nROCKSDB_STATIC = "1"\nJEMALLOC_OVERRIDE = "%s"' "$libraries" "$libraries/libjemalloc.a")
