@@ -4,11 +4,14 @@ use crate::{
     cluster::Cluster,
     nodes::{join, put, put_random, runtime, until},
 };
-use std::sync::atomic::Ordering;
+use std::{
+    sync::atomic::Ordering,
+    time::{Duration, Instant},
+};
 
-/// Several times the entries that a member may lag behind with the few catch-up entries of these
-/// clusters. How many are needed depends on the machine.
-const ENTRIES_MAX: usize = 100_000;
+/// The time limit for the snapshot to begin. The leader reacts after a few slow requests, so a limit
+/// for the number of entries would depend on the speed of the machine.
+const SNAPSHOT_WITHIN: Duration = Duration::from_secs(120);
 
 /// Proposals in flight at the same time.
 const BATCH: usize = 3_500;
@@ -35,17 +38,14 @@ fn a_member_that_takes_entries_too_slowly_gets_a_snapshot() {
             .wire
             .append_takes
             .store(APPEND_TAKES_MS, Ordering::Release);
-        let mut batches = 0..ENTRIES_MAX / BATCH;
+        let deadline = Instant::now() + SNAPSHOT_WITHIN;
         while cluster.wire.transfers().is_empty() {
-            let batch = batches.next().expect("the slow member gets a snapshot");
+            assert!(Instant::now() < deadline, "no snapshot was sent");
             let puts = (0..BATCH).map(|key| leader.propose(put(&key.to_string(), "value")));
             for outcome in join(puts).await {
                 outcome.unwrap();
             }
-            println!(
-                "batch {batch}: the log begins at {}",
-                leader.log_range().start
-            );
+            println!("the log has the entries {:?}", leader.log_range());
         }
         assert!(leader.log_range().start > slow);
         cluster.wire.append_takes.store(0, Ordering::Release);
