@@ -75,6 +75,17 @@ fn scans_keep_their_bounds() {
 }
 
 #[test]
+fn a_write_that_need_not_wait_is_made() {
+    let directory = TempDir::new().unwrap();
+    for backend in engines(&directory) {
+        let mut batch = WriteBatch::default();
+        batch.put(Family::Log, b"a", b"1");
+        assert!(backend.try_write(&batch).unwrap());
+        assert_eq!(rows(&*backend, "", None), "a=1");
+    }
+}
+
+#[test]
 fn snapshots_do_not_move() {
     let directory = TempDir::new().unwrap();
     for backend in engines(&directory) {

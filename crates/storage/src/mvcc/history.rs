@@ -165,3 +165,21 @@ fn to_event(revision: Revision, row: &LogRow<'_>) -> Option<Event> {
         previous: row.previous,
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tombstone_without_a_key_is_no_event() {
+        let event = |key| {
+            let row = LogRow {
+                key,
+                previous: None,
+                change: LogChange::Delete,
+            };
+            to_event(Revision::new(2, 0), &row)
+        };
+        assert!(event(b"").is_none() && event(b"k").is_some());
+    }
+}

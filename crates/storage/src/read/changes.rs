@@ -72,3 +72,21 @@ impl ReadView {
         }))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::fixture::Store;
+
+    #[test]
+    fn changes_before_the_compaction_are_not_returned() {
+        let mut store = Store::memory();
+        let [first, second, third] = ["1", "2", "3"].map(|value| store.put("k", value));
+        store.compact(second).unwrap();
+        let view = store.view();
+        let found = |revision| Some(view.last_change(b"k", revision).unwrap()?.mod_revision);
+        assert_eq!(
+            [first, second, third].map(found),
+            [None, Some(second), Some(third)]
+        );
+    }
+}

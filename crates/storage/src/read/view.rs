@@ -419,3 +419,24 @@ impl ReadView {
         self.cluster.downgrade.as_deref()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::{Store, op, range_op, success};
+
+    #[test]
+    fn a_nested_read_only_transaction_returns_its_ranges() {
+        let mut store = Store::memory();
+        store.put("k", "v");
+        let nested = Request::RequestTxn(success(vec![range_op("k", "")]));
+        let mut outer = store.view().read_txn(&success(vec![op(nested)])).unwrap();
+        let Some(Response::ResponseTxn(mut inner)) = outer.responses.remove(0).response else {
+            panic!("no response for the nested transaction");
+        };
+        let Some(Response::ResponseRange(range)) = inner.responses.remove(0).response else {
+            panic!("no response for the range");
+        };
+        assert_eq!(range.kvs[0].value, "v");
+    }
+}

@@ -212,6 +212,19 @@ mod tests {
     }
 
     #[test]
+    fn both_parts_of_a_revision_must_be_in_range() {
+        let deletion = LogRow {
+            key: b"k",
+            previous: None,
+            change: LogChange::Delete,
+        };
+        for (main, sub) in [(0, 0), (NUMBER_MAX + 1, 0), (1, -1), (1, NUMBER_MAX + 1)] {
+            let (key, value) = encoded(Revision { main, sub }, &deletion);
+            assert_eq!(decode(&key, &value), None, "{main}.{sub}");
+        }
+    }
+
+    #[test]
     fn what_etcd_would_not_write_is_refused() {
         let revision = Revision::new(900, 3);
         let (key, value) = encoded(revision, &put(b"k"));
