@@ -98,7 +98,7 @@ enum Step {
     /// Deletes one key and puts others, in one revision.
     Txn(u8),
     Compact(u8),
-    CompactionStep,
+    RemoveRows,
 }
 
 fn key(number: u8) -> String {
@@ -111,7 +111,7 @@ fn any_step() -> impl Strategy<Value = Step> {
         3 => (0u8..6).prop_map(Step::Delete),
         2 => (0u8..6).prop_map(Step::Txn),
         1 => any::<u8>().prop_map(Step::Compact),
-        1 => Just(Step::CompactionStep),
+        1 => Just(Step::RemoveRows),
     ]
 }
 
@@ -139,7 +139,7 @@ fn take(store: &mut Store, step: &Step) {
                 store.compact(revision).unwrap();
             }
         }
-        Step::CompactionStep => {
+        Step::RemoveRows => {
             store.machine.compaction_step(4).unwrap();
         }
     }

@@ -368,6 +368,20 @@ mod tests {
     }
 
     #[test]
+    fn a_negative_previous_revision_is_refused() {
+        for previous in [Revision::new(-1, 0), Revision::new(1, -1)] {
+            let row = LogRow {
+                key: b"k",
+                previous: Some(previous),
+                change: LogChange::Delete,
+            };
+            let mut out = Vec::new();
+            encode_log(&mut out, &row);
+            assert!(decode_log(Revision::new(2, 0), &out).is_err());
+        }
+    }
+
+    #[test]
     fn current_rows_round_trip() {
         let header = Header {
             create_revision: 5,
