@@ -4,4 +4,6 @@
 set -euo pipefail
 cd "$(dirname "$0")/../conformance/kubernetes"
 go build -o bin/users .
-go build -o bin/ tool
+# Without this, the server reports version 0.0.0, and Helm refuses to install the chart.
+version=$(go list -m -f '{{.Version}}' k8s.io/kubernetes)
+go build -ldflags "-X k8s.io/component-base/version.gitVersion=$version" -o bin/ tool
