@@ -78,3 +78,28 @@ impl Batch {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::log_id;
+
+    #[test]
+    fn a_small_batch_has_few_short_appends() {
+        let is_small = |op: Op, count, bytes| {
+            let mut batch = Batch::default();
+            for _ in 0..count {
+                batch.push(op, |out| {
+                    out.resize(out.len() + bytes, 0);
+                    bytes
+                });
+            }
+            batch.is_small()
+        };
+        let append = Op::Append(log_id(1, 1));
+        assert!(is_small(append, SMALL_OPS_MAX, 100));
+        assert!(!is_small(append, SMALL_OPS_MAX + 1, 100));
+        assert!(!is_small(append, 1, SMALL_BYTES_MAX));
+        assert!(!is_small(Op::Purge(log_id(1, 1)), 1, 100));
+    }
+}

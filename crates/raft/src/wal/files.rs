@@ -239,6 +239,13 @@ mod tests {
     }
 
     #[test]
+    fn zeros_are_written_where_space_can_not_be_reserved() {
+        let file = tempfile::tempfile().unwrap();
+        fill(&file, (1 << 20) + 7).unwrap();
+        assert_eq!(file.metadata().unwrap().len(), (1 << 20) + 7);
+    }
+
+    #[test]
     fn the_lock_keeps_a_second_one_out() {
         let dir = tempfile::tempdir().unwrap();
         let first = Directory::open(dir.path(), true).unwrap();

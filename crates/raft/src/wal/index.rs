@@ -218,3 +218,32 @@ impl Stretch {
         Ok(entries)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        types::log_id,
+        wal::files::{Directory, Files as _},
+    };
+
+    #[test]
+    fn the_bytes_since_an_entry_span_the_segments() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = Directory::open(dir.path(), false).unwrap();
+        let mut index = Index::default();
+        // Each segment has 1,000 bytes, and one entry of 50 bytes at offset 100.
+        for sequence in 0..3 {
+            index.segments.push_back(Arc::new(Segment {
+                sequence,
+                file: files.create(&sequence.to_string(), 1000).unwrap(),
+                bytes: 1000,
+                start: index.marks,
+            }));
+            let append = Op::Append(log_id(1, sequence));
+            index.apply(&append, (sequence, 100, 50, 0)).unwrap();
+        }
+        let bytes = [0, 1, 2, 3].map(|entry| index.bytes_since(entry));
+        assert_eq!(bytes, [900 + 1000 + 150, 900 + 150, 50, 0]);
+    }
+}
