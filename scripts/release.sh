@@ -53,7 +53,7 @@ instrument() {
 }
 
 train() {
-    make reference
+    (cd conformance/reference && go build -o bin/ tool)
     rm -rf "$work/raw"
     LLVM_PROFILE_FILE=$work/raw/%m.profraw scripts/train.sh "$1"
     "llvm-profdata-$llvm" merge -o "$profile" "$work"/raw/*.profraw
