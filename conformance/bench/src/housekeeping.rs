@@ -328,10 +328,8 @@ async fn once(work: MaintenanceOperation, client: &mut Client) {
             answer.await.expect("it defragments");
         }
         MaintenanceOperation::Compact => {
-            let status = client.maintenance.status(pb::StatusRequest {}).await;
-            let header = status.expect("status is answered").into_inner().header;
             let request = pb::CompactionRequest {
-                revision: header.expect("an answer has a header").revision,
+                revision: load::revision(client).await,
                 physical: true,
             };
             client.kv.compact(request).await.expect("it compacts");

@@ -195,10 +195,8 @@ async fn run_traffic(target: &Target, options: &Options, figures: &mut Figures) 
 
 async fn compact(mut client: Client, every: Duration) {
     loop {
-        let status = client.maintenance.status(pb::StatusRequest {}).await;
-        let header = status.expect("status is answered").into_inner().header;
         let request = pb::CompactionRequest {
-            revision: header.expect("an answer has a header").revision,
+            revision: load::revision(&mut client).await,
             physical: false,
         };
         tokio::time::sleep(every).await;

@@ -188,3 +188,13 @@ pub async fn db_size_mib(client: &mut Client) -> f64 {
     let bytes = status.expect("status is answered").into_inner().db_size as f64;
     bytes / f64::from(1 << 20)
 }
+
+/// The server's current revision.
+///
+/// # Panics
+/// When the server does not respond.
+pub async fn revision(client: &mut Client) -> i64 {
+    let status = client.maintenance.status(pb::StatusRequest {}).await;
+    let header = status.expect("status is answered").into_inner().header;
+    header.expect("an answer has a header").revision
+}

@@ -258,10 +258,8 @@ async fn page(client: &mut Client, content: Content, keys: u64, from: u64) -> f6
 }
 
 async fn shrink(target: &Target, client: &mut Client, figures: &mut Figures) {
-    let status = client.maintenance.status(pb::StatusRequest {}).await;
-    let header = status.expect("status is answered").into_inner().header;
     let compaction = pb::CompactionRequest {
-        revision: header.expect("an answer has a header").revision,
+        revision: load::revision(client).await,
         physical: true,
     };
     let start = Instant::now();
