@@ -10,9 +10,9 @@ const GATEWAY: HeaderName = HeaderName::from_static("grpcgateway-accept");
 /// Longer tokens are treated as invalid, which limits the memory that a call's credentials take.
 const TOKEN_BYTES_MAX: usize = 16 << 10;
 
-/// Returns the token, or else the common name of the client's certificate if `certificates_count`
-/// (`--client-cert-auth`). A call through a JSON gateway never uses the certificate, which
-/// identifies the gateway, not the caller.
+/// Returns the token. Without a token, returns the common name of the client's certificate if
+/// `certificates_count` (`--client-cert-auth`) is set. A call through a JSON gateway never uses the
+/// certificate, which identifies the gateway, not the caller.
 pub fn extract_credential(
     headers: &HeaderMap,
     connection: &Connection,
@@ -52,15 +52,15 @@ mod tests {
             certificate: Some("ops".into()),
             ..Connection::default()
         };
-        let shown = extract_credential(&headers.collect(), &connection, by_gateway, true);
-        shown.map(|shown| match shown {
+        let credential = extract_credential(&headers.collect(), &connection, by_gateway, true);
+        credential.map(|credential| match credential {
             RawCredential::Token(token) => format!("token {token}"),
             RawCredential::Certificate(name) => format!("certificate {name}"),
         })
     }
 
     #[test]
-    fn both_names_of_the_token_are_known() {
+    fn token_is_read_from_either_header() {
         let token = |headers: &[_]| shown_by(headers, false).unwrap();
         assert_eq!(token(&[("token", "a.1")]), "token a.1");
         assert_eq!(token(&[("authorization", "a.1")]), "token a.1");
@@ -78,7 +78,7 @@ mod tests {
 
     /// CVE-2018-16886: the certificate of the gateway authenticated the gateway's callers.
     #[test]
-    fn cve_2018_16886_a_certificate_is_nobody_by_way_of_the_gateway() {
+    fn cve_2018_16886_gateway_calls_ignore_the_certificate() {
         assert_eq!(shown_by(&[], false).unwrap(), "certificate ops");
         assert_eq!(shown_by(&[], true), None);
         assert_eq!(shown_by(&[("grpcgateway-accept", "*/*")], false), None);
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_is_a_user_only_where_all_clients_have_one() {
+    fn certificate_is_ignored_without_client_cert_auth() {
         let connection = Connection {
             certificate: Some("ops".into()),
             ..Connection::default()

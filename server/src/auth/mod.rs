@@ -1,9 +1,9 @@
 //! Authentication: issues and verifies tokens, hashes and verifies passwords.
 //!
-//! Authorization is not decided here, but by `sternpost_storage::Rights`, which each view of the
-//! state machine provides. Nothing in this module is persistent. Tokens are not revoked
-//! individually: the auth store holds the log indexes at which each user's password last changed
-//! and at which authentication was enabled, and older tokens are invalid.
+//! Authorization is decided by `sternpost_storage::Rights`, which each view of the state machine
+//! provides. Nothing in this module is persistent. Tokens are not revoked individually. Instead, a
+//! simple token is invalid if it is older than its user's last password change or than the entry
+//! that enabled authentication. The auth store holds the log indexes of both.
 //!
 //! There are two kinds of tokens, selected by `--auth-token`:
 //!
@@ -101,7 +101,7 @@ mod tests {
     /// The client gets a token when one member has applied the login; other members wait until
     /// they have applied it too.
     #[test]
-    fn a_token_is_ahead_until_its_login_is_applied() {
+    fn token_needs_catch_up_until_its_login_is_applied() {
         let tokens = Tokens::load(&Config::default()).unwrap();
         let token = NewToken::generate().with_index(7);
         // Log indexes start at 0.

@@ -28,7 +28,7 @@ type Job = Box<dyn FnOnce() + Send>;
 /// Hashes and verifies passwords on a small thread pool.
 pub struct Passwords {
     cost: u32,
-    /// Queue to the threads. They start with the first job and end when this sender is dropped.
+    /// The job queue. The threads start with the first job and end when this sender is dropped.
     queue: OnceLock<SyncSender<Job>>,
 }
 
@@ -56,8 +56,8 @@ impl Passwords {
         self.run(move || hash(&password, cost)).await
     }
 
-    /// Whether a password matches a hash. `None` stands for an unknown user: nothing matches, but
-    /// the check takes as long, so that its duration doesn't reveal whether the user exists.
+    /// Whether a password matches a hash. `None` stands for an unknown user: the check fails, but
+    /// takes the usual time, so that its duration doesn't reveal whether the user exists.
     pub async fn verify(&self, password: String, hash: Option<Bytes>) -> Result<bool, ApiError> {
         let hash = hash.unwrap_or_else(|| dummy_hash(self.cost));
         self.run(move || {
@@ -87,12 +87,12 @@ impl Passwords {
 
 fn hash(password: &str, cost: u32) -> Bytes {
     let mut salt = [0; 16];
-    rand::fill(&mut salt).expect("the system gives random numbers");
+    rand::fill(&mut salt).expect("the system's random generator works");
     salted(password, cost, salt)
 }
 
 fn salted(password: &str, cost: u32, salt: [u8; 16]) -> Bytes {
-    let hash = bcrypt::hash_with_salt(password, cost, salt).expect("the cost is one of bcrypt's");
+    let hash = bcrypt::hash_with_salt(password, cost, salt).expect("the bcrypt cost is valid");
     // The `$2a$` prefix that etcd writes, so that etcd's own tools can read the hash.
     hash.format_for_version(Version::TwoA).into()
 }
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_password_is_right_or_not() {
+    async fn only_the_correct_password_verifies() {
         let passwords = passwords(4);
         let hash = passwords.hash("one".to_owned()).await.unwrap();
         assert!(hash.starts_with(b"$2a$04$"));
@@ -171,14 +171,14 @@ mod tests {
     }
 
     #[test]
-    fn other_costs_than_bcrypt_s_become_the_usual_one() {
+    fn invalid_bcrypt_cost_falls_back_to_the_default() {
         let costs = [3, 4, 31, 32, u64::MAX].map(|cost| passwords(cost).cost);
         assert_eq!(costs, [10, 4, 31, 10, 10]);
     }
 
     /// The duration of a login must not reveal whether a user exists.
     #[test]
-    fn a_user_that_does_not_exist_costs_as_much() {
+    fn dummy_hash_for_unknown_users_has_the_configured_cost() {
         let hash = dummy_hash(11);
         let parts: bcrypt::HashParts = std::str::from_utf8(&hash).unwrap().parse().unwrap();
         assert_eq!(parts.get_cost(), 11);

@@ -23,9 +23,9 @@ const TTL_DEFAULT: Duration = Duration::from_secs(300);
 /// Maximum number of tokens per user. Above it, the least recently used one is evicted. A script
 /// that logs in every second has 300 tokens at the default lifetime, a third of the limit.
 const USER_TOKENS_MAX: usize = 1000;
-/// Maximum number of tokens in total, which take a few megabytes.
+/// Maximum number of tokens across all users. A full table takes a few megabytes.
 const TOKENS_MAX: usize = 64 << 10;
-/// Tokens that are evicted together when [`TOKENS_MAX`] is reached.
+/// How many tokens are evicted at once when [`TOKENS_MAX`] is reached.
 const TOKENS_PER_ROUND: usize = TOKENS_MAX / 16;
 
 /// The simple tokens that this member has recorded.
@@ -147,32 +147,32 @@ impl TokenTable {
             return;
         }
         self.swept = Some(now);
-        let over = |token: &Token| now.duration_since(token.used) >= ttl;
-        let over: Vec<u64> = self
+        let expired = |token: &Token| now.duration_since(token.used) >= ttl;
+        let expired: Vec<u64> = self
             .tokens
             .iter()
-            .filter(|(_, token)| over(token))
+            .filter(|(_, token)| expired(token))
             .map(|(index, _)| *index)
             .collect();
-        over.into_iter().for_each(|index| self.forget(index));
+        expired.into_iter().for_each(|index| self.forget(index));
     }
 
-    /// Evicts the least recently used tokens if needed to make room for a new token of `user`.
+    /// Evicts the least recently used tokens if a new token of `user` would exceed a limit.
     fn make_room(&mut self, user: &str) {
         if let Some(own) = self.by_user.get(user)
             && own.len() >= USER_TOKENS_MAX
         {
-            let rested = own.iter().min_by_key(|index| self.tokens[index].used);
-            if let Some(rested) = rested.copied() {
-                self.forget(rested);
+            let oldest = own.iter().min_by_key(|index| self.tokens[index].used);
+            if let Some(oldest) = oldest.copied() {
+                self.forget(oldest);
             }
         }
         if self.tokens.len() >= TOKENS_MAX {
             let used = |(index, token): (&u64, &Token)| (token.used, *index);
             let mut all: Vec<_> = self.tokens.iter().map(used).collect();
             all.select_nth_unstable(TOKENS_PER_ROUND);
-            let rested = &all[..TOKENS_PER_ROUND];
-            rested.iter().for_each(|(_, index)| self.forget(*index));
+            let oldest = &all[..TOKENS_PER_ROUND];
+            oldest.iter().for_each(|(_, index)| self.forget(*index));
         }
     }
 

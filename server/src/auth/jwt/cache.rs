@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_used_stays_and_the_rest_has_a_bound() {
+    fn cache_is_bounded_and_keeps_recently_used_tokens() {
         let seen = VerifiedTokens::new();
         let claims = Arc::new(());
         seen.put("used", &claims);

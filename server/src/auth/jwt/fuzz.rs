@@ -8,8 +8,8 @@ use super::{
 use base64::Engine as _;
 use std::{sync::LazyLock, time::Duration};
 
-/// If the first byte is even, the rest is the token, which must be rejected. If it is odd, the
-/// rest is header and claims and gets a valid signature, because an attacker may have an old key.
+/// If the first byte is even, the rest is a token that must be rejected. If it is odd, the rest is
+/// signed as a token's header and claims, because an attacker may have an old key.
 pub fn fuzz_token(data: &[u8]) {
     static JWT: LazyLock<Jwt> = LazyLock::new(|| {
         let method = Method::find("HS256").expect("a method");
@@ -25,7 +25,7 @@ pub fn fuzz_token(data: &[u8]) {
     };
     if kind % 2 == 0 {
         let claims = JWT.check(&String::from_utf8_lossy(data));
-        assert_eq!(claims, None, "nobody has signed it");
+        assert_eq!(claims, None, "an unsigned token must be rejected");
         return;
     }
     let mut parts = data.splitn(2, |byte| *byte == b'\n');

@@ -165,7 +165,7 @@ impl Signer {
 
     fn public(&self, method: Method) -> Result<ParsedPublicKey, String> {
         let key = match self {
-            // An HMAC secret has no public key. The caller has already handled that case.
+            // Not reached: `Keys::new` returns early for HMAC, which has no public key.
             Self::Secret(_) => None,
             Self::Rsa(key, _) => parsed(method, key.public_key().as_ref()),
             Self::Ecdsa(key) => parsed(method, key.public_key().as_ref()),

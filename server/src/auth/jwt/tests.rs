@@ -111,7 +111,7 @@ fn none() -> PathBuf {
 }
 
 #[test]
-fn every_method_signs_and_reads_with_every_kind_of_file() {
+fn every_method_signs_and_verifies_with_every_key_format() {
     let files = Files::new();
     for method in METHODS {
         let (private, public) = files.keys(method);
@@ -153,7 +153,7 @@ fn who_has_the_public_key_alone_signs_nothing() {
 }
 
 #[test]
-fn a_certificate_is_a_public_key() {
+fn certificate_is_accepted_as_public_key() {
     let files = Files::new();
     let key = rcgen::KeyPair::generate().unwrap();
     let certificate = rcgen::CertificateParams::default()
@@ -232,7 +232,7 @@ fn claims_are_read_as_go_reads_them() {
     assert_eq!(with("exp", now.to_string().into()), None);
     assert_eq!(with("nbf", (now + 60).into()), None);
     assert_eq!(with("nbf", (now - 60).into()), Some(3));
-    // Both limits are optional.
+    // Both `exp` and `nbf` are optional.
     assert_eq!(with("exp", 0.into()), Some(3));
     assert_eq!(with("x", 0.into()), Some(3));
     assert_eq!(with("revision", "3".into()), None);
@@ -246,7 +246,7 @@ fn claims_are_read_as_go_reads_them() {
 }
 
 #[test]
-fn files_that_do_not_fit_are_named() {
+fn errors_name_the_unusable_option() {
     let files = Files::new();
     let (private, public) = files.keys("ES256");
     let (_, other) = files.keys("EdDSA");

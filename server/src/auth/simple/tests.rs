@@ -91,7 +91,7 @@ fn a_token_lives_as_long_as_it_is_used() {
 }
 
 #[test]
-fn what_is_nearly_a_token_is_none() {
+fn malformed_or_guessed_tokens_are_rejected() {
     let (users, tokens, now) = (Users::new(), SimpleTokens::new(TTL), Instant::now());
     let token = log_in(&tokens, "ann", 10, now);
     let user = |token: &str| users.auth(|auth| tokens.user_at(token, auth, now));
@@ -117,7 +117,7 @@ fn what_is_nearly_a_token_is_none() {
 }
 
 #[test]
-fn a_changed_user_makes_tokens_worthless() {
+fn deleting_the_user_or_reenabling_auth_invalidates_tokens() {
     let (mut users, tokens, now) = (Users::new(), SimpleTokens::new(TTL), Instant::now());
     users.index = 20;
     let [ann, root] = [("ann", 10), ("root", 11)].map(|(user, at)| log_in(&tokens, user, at, now));
@@ -145,7 +145,7 @@ fn a_changed_user_makes_tokens_worthless() {
 }
 
 #[test]
-fn tokens_are_bounded_per_user_and_in_all() {
+fn tokens_are_bounded_per_user_and_in_total() {
     let (tokens, now) = (SimpleTokens::new(TTL), Instant::now());
     for index in 1..=2 * USER_TOKENS_MAX as u64 {
         log_in(&tokens, "ann", index, now + Duration::from_micros(index));
