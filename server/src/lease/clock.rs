@@ -2,9 +2,8 @@
 //!
 //! The countdown itself never ends a lease: for an expired lease, the leader proposes a revocation,
 //! and the lease ends when that entry is applied. The caller passes the current time to all
-//! functions, so that tests can control it. Times are in microseconds, because the remaining time
-//! is rounded down, as in etcd: a lease that was just granted for 60 seconds has 59 whole seconds
-//! left.
+//! functions, so that tests can control it. Times are in microseconds, so that the reported TTL is
+//! rounded down as in etcd: a lease that was just granted for 60 seconds reports 59.
 //!
 //! Leases are divided into shards, because all RPC threads renew them. Each shard has a heap with
 //! one wake-up per lease. A renewal doesn't touch the heap. It only looks up the lease and stores
@@ -36,8 +35,8 @@ pub enum Renewal {
     Expired,
     /// A checkpoint of the lease is being written. The caller must wait until it is done.
     Checkpointing,
-    /// The lease has a checkpoint. It must be cleared first, because otherwise a new leader would
-    /// use it and shorten the renewed lease.
+    /// The lease has a checkpoint, which must be cleared before the renewal. Otherwise a new leader
+    /// would use the checkpoint and shorten the renewed lease.
     Checkpointed,
 }
 
@@ -250,7 +249,7 @@ impl Countdown {
         expired
     }
 
-    /// Whether this lease is still the one that was taken as expired.
+    /// Whether `take_expired` has returned this lease. False for a new lease that reuses the ID.
     pub fn is_expiring(&self, id: i64) -> bool {
         let shard = self.shard(id).lock();
         shard.leases.get(&id).is_some_and(|lease| lease.expiring)

@@ -40,8 +40,8 @@ use tokio::{
 
 /// How often the leader looks for expired leases, as in etcd.
 const EXPIRY_EVERY: Duration = Duration::from_millis(500);
-/// The maximum number of expired leases that wait to be revoked, so that many expiries at once
-/// don't delay client requests. etcd's limit is 500.
+/// The maximum number of expired leases in the revocation queue. The limit keeps a burst of
+/// expiries from delaying client requests. etcd's limit is 500.
 const EXPIRIES_PER_TICK: usize = 1000;
 /// The maximum number of concurrent revocations.
 const REVOKES_MAX: usize = 64;
@@ -212,7 +212,7 @@ impl CountdownTask {
         self.expired.clear();
         self.leases.unload();
         let Some(term) = term else { return };
-        // The error was logged where it occurred. While the leases aren't loaded, no lease expires,
+        // A read error has already been logged. While the leases aren't loaded, no lease expires,
         // and renewals time out instead of failing with "lease not found".
         let Some(leases) = read_leases(&self.leases, self.leases.member.node.reads().view()).await
         else {
@@ -271,9 +271,9 @@ impl CountdownTask {
     fn tick(&mut self) {
         let Some(term) = self.term else { return };
         let leases = &self.leases;
-        let room = EXPIRIES_PER_TICK.saturating_sub(self.expired.len());
+        let capacity = EXPIRIES_PER_TICK.saturating_sub(self.expired.len());
         self.expired
-            .extend(leases.countdown.take_expired(room, leases.now_us()));
+            .extend(leases.countdown.take_expired(capacity, leases.now_us()));
         let due = leases
             .countdown
             .take_checkpoints(CHECKPOINT_BATCH, leases.now_us());

@@ -65,7 +65,7 @@ impl Leases {
         if !view.auth().is_enabled() {
             return Ok(self.renew_known(id));
         }
-        // A lease can have any number of keys. Only a few are checked here.
+        // A lease can have any number of keys. If it has many, the slow path checks them.
         let bounded = view.with_budget(RENEWAL_CHECK);
         let permitted = actor.check_permission(&bounded, |rights| may_renew(rights, id));
         if bounded.budget_exceeded() {
@@ -75,12 +75,12 @@ impl Leases {
     }
 
     /// Checks the permissions for all keys of a lease on the read pool.
-    async fn check_renewal(&self, asker: Principal, id: i64) -> Result<(), ApiError> {
+    async fn check_renewal(&self, principal: Principal, id: i64) -> Result<(), ApiError> {
         let view = self.member.node.reads().view();
         if !view.auth().is_enabled() {
             return Ok(());
         }
-        let check = move || asker.check_permission(&view, |rights| may_renew(rights, id));
+        let check = move || principal.check_permission(&view, |rights| may_renew(rights, id));
         self.reader.pool.run(ReadClass::Short, check).await?
     }
 
@@ -157,7 +157,7 @@ impl Leases {
         loop {
             let term = self.wait_to_count(deadline).await?;
             let remaining = self.countdown.remaining(id, self.now_us());
-            // The term has ended in between, so the value may be wrong.
+            // If the term has ended in the meantime, `remaining` may be wrong.
             if self.counting_term() != Some(term) {
                 return Err(ApiError::LeaderChanged);
             }
@@ -235,8 +235,8 @@ impl Leases {
         }
     }
 
-    /// Whether a lease missing from the countdown does exist: its grant may be committed but not
-    /// yet applied.
+    /// Whether a lease exists even though it is missing from the countdown. Its grant may be
+    /// committed but not yet applied.
     async fn may_be_granted(&self, id: i64, deadline: Instant) -> Result<bool, ApiError> {
         if self.member.node.is_alone() {
             return Ok(false);

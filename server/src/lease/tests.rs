@@ -12,7 +12,7 @@ use sternpost_storage::LeaseId;
 const ID: i64 = 7;
 const TTL_SECS: i64 = 1000;
 
-/// A member in its second term, with a lease. The term is returned, too.
+/// Starts a member that is in its second term and has one lease. Also returns the term.
 async fn bench() -> (Bench, u64) {
     let directory = Arc::new(tempfile::tempdir().unwrap());
     Bench::on(directory.clone(), config()).await.stop().await;
@@ -74,7 +74,7 @@ async fn a_checkpoint_of_an_earlier_term_changes_no_lease() {
 /// A checkpoint gives the next leader the remaining time of a lease. If that leader renews the
 /// lease, the leader after it must not use the checkpoint any more.
 #[tokio::test]
-async fn what_a_new_leader_has_renewed_keeps_its_time_at_the_next_one() {
+async fn renewal_after_a_checkpoint_survives_a_leader_change() {
     const US: i64 = 1_000_000;
     let directory = Arc::new(tempfile::tempdir().unwrap());
     let next_leader = || {
@@ -110,7 +110,7 @@ async fn what_a_new_leader_has_renewed_keeps_its_time_at_the_next_one() {
 /// Expired leases wait in a queue to be revoked. If such a lease is revoked by a client and its ID
 /// granted again, the queued revocation must not end the new lease.
 #[tokio::test]
-async fn a_lease_does_not_end_in_the_place_of_an_earlier_one() {
+async fn queued_revocation_skips_a_regranted_lease() {
     let (bench, term) = bench().await;
     let mut driver = CountdownTask::new(bench.services.leases.clone());
     driver.term = Some(term);
@@ -125,7 +125,7 @@ async fn a_lease_does_not_end_in_the_place_of_an_earlier_one() {
 /// The countdown follows the store with a delay. A client that has seen the deletion of a lease's
 /// keys must not be told that the lease still exists.
 #[tokio::test]
-async fn a_lease_that_has_ended_is_gone_before_the_clock_hears_of_it() {
+async fn revoked_lease_is_not_reported_while_the_countdown_lags() {
     let (bench, term) = bench().await;
     let leases = &bench.services.leases;
     let lease = bench.member.node.reads().view().lease(LeaseId(ID));

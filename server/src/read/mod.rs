@@ -32,8 +32,8 @@ use tokio::time::{Instant, timeout_at};
 /// Rows that a range may read on the RPC thread. Reading them takes about as long as encoding and
 /// sending the response.
 const INLINE_KEYS_MAX: u64 = 64;
-/// Additional rows that the RPC thread may read to count the keys beyond a request's limit. These
-/// rows lie in the two count table blocks at the ends of the range.
+/// Additional rows that the RPC thread may read to count the keys beyond a request's limit. The
+/// count table covers whole blocks of keys, so only the blocks at both ends of the range are read.
 const INLINE_COUNTED_MAX: u64 = 1024;
 /// Bytes that a range may read on the RPC thread. Reading them takes less than a millisecond, even
 /// if the data is compressed.
@@ -41,8 +41,8 @@ const INLINE_BYTES_MAX: u64 = 512 << 10;
 /// Responses built on the RPC thread that are larger than this are charged to the pool's memory
 /// budget until they are sent.
 const UNCHARGED_BYTES_MAX: u64 = 64 << 10;
-/// Ranges that may have more keys than this go directly to the pool. Most smaller ones are short
-/// enough for the RPC thread.
+/// Ranges that may have more keys than this go directly to the pool. Smaller ranges are first tried
+/// on the RPC thread, where most of them finish.
 const TRIED_KEYS_MAX: u64 = 4096;
 /// Limit for a short read on the pool. A read that exceeds it is repeated as a long one.
 const SHORT_READ: ReadBudget = ReadBudget {
@@ -63,9 +63,9 @@ type Observe = fn(&Metrics, bool, Duration);
 /// Where a read runs, with an upper bound on its number of keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Weight {
-    /// On the RPC thread: single keys.
+    /// A single key, read on the RPC thread.
     Point,
-    /// First on the RPC thread, within this limit.
+    /// Tried on the RPC thread within this budget, and repeated on the pool if it exceeds it.
     Tried(u64, ReadBudget),
     /// On the pool.
     Long(u64),
@@ -88,9 +88,9 @@ impl<T, F: Fn(&ReadView) -> Read<T>> Task<F> {
     }
 
     /// Runs the read with a limit. `None` if it exceeds the limit.
-    fn within(&self, view: &ReadView, effort: ReadBudget) -> Option<Read<T>> {
+    fn within(&self, view: &ReadView, budget: ReadBudget) -> Option<Read<T>> {
         let started = std::time::Instant::now();
-        let bounded = view.with_budget(effort);
+        let bounded = view.with_budget(budget);
         let result = (self.read)(&bounded);
         if bounded.hit_tombstones() {
             self.node.hit_tombstones();
@@ -171,8 +171,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Executes a validated range. The response has no header yet. The revision of the view that
-    /// was read is returned with it.
+    /// Executes a validated range. Returns the response, which has no header yet, and the revision
+    /// of the view that was read.
     pub async fn range(
         &self,
         actor: &Actor,
@@ -257,7 +257,7 @@ impl Reader {
     {
         let (keys, inline) = match weight {
             Weight::Point => (1, Some(task.whole(&view))),
-            Weight::Tried(keys, effort) => (keys, task.within(&view, effort)),
+            Weight::Tried(keys, budget) => (keys, task.within(&view, budget)),
             Weight::Long(keys) => (keys, None),
         };
         if let Some(result) = inline {
@@ -277,7 +277,7 @@ impl Reader {
 
     async fn read_on_pool<T, F>(
         &self,
-        account: ConnectionMemory,
+        memory: ConnectionMemory,
         keys: u64,
         task: Task<F>,
     ) -> Result<(T, ResponseReservation), ApiError>
@@ -294,7 +294,7 @@ impl Reader {
                 ((result, task), bytes.unwrap_or(0))
             };
             let (class, bytes_max) = (ReadClass::Short, SHORT_READ.bytes);
-            let tried = self.pool.run_reserved(&account, class, bytes_max, short);
+            let tried = self.pool.run_reserved(&memory, class, bytes_max, short);
             let ((result, again), held) = tried.await?;
             if let Some(result) = result {
                 return Ok((result?, held));
@@ -305,7 +305,7 @@ impl Reader {
         let long = move || sized(task.whole(&task.node.reads().view()));
         let read = self
             .pool
-            .run_reserved(&account, ReadClass::Long, bytes, long);
+            .run_reserved(&memory, ReadClass::Long, bytes, long);
         let (result, held) = read.await?;
         Ok((result?, held))
     }
@@ -378,7 +378,7 @@ fn range_weight(view: &ReadView, request: &pb::RangeRequest) -> Weight {
 /// Classifies a transaction by the total of its ranges.
 fn txn_weight(view: &ReadView, request: &pb::TxnRequest) -> Weight {
     let (mut all, mut is_long) = (0, false);
-    let mut effort = ReadBudget {
+    let mut budget = ReadBudget {
         rows: INLINE_KEYS_MAX + INLINE_COUNTED_MAX,
         bytes: INLINE_BYTES_MAX,
     };
@@ -386,7 +386,7 @@ fn txn_weight(view: &ReadView, request: &pb::TxnRequest) -> Weight {
         all += match range_weight(view, range) {
             Weight::Point => 1,
             Weight::Tried(keys, alone) => {
-                effort.rows = effort.rows.min(alone.rows);
+                budget.rows = budget.rows.min(alone.rows);
                 keys
             }
             Weight::Long(keys) => {
@@ -398,7 +398,7 @@ fn txn_weight(view: &ReadView, request: &pb::TxnRequest) -> Weight {
     if is_long {
         return Weight::Long(all);
     }
-    Weight::Tried(all, effort)
+    Weight::Tried(all, budget)
 }
 
 /// The operations of both branches.

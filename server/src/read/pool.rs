@@ -9,9 +9,9 @@
 //! the shared connection budget (`memory.rs`) limits the responses of slow clients. While the
 //! connection budget is exceeded, reservations aren't released early, and further reads wait.
 //!
-//! The connection budget can't replace this pool's budgets. It counts a response only when it is
-//! complete, and can then only reject calls and close connections. The pool makes reads wait before
-//! they allocate: if many clients list everything at once, all of them are served.
+//! The connection budget can't replace this pool's budgets: it counts a response only after the
+//! response is built, and can then only reject calls and close connections. The pool makes reads
+//! wait before they allocate: if many clients list everything at once, all of them are served.
 
 use crate::{error::ApiError, memory::ConnectionMemory};
 use parking_lot::Mutex;
@@ -34,7 +34,7 @@ const SHORT_BYTES_MAX: u64 = 64 << 20;
 const UNIT_BYTES: u64 = 4 << 10;
 /// How long sending a response may take before the client counts as slow.
 const SENDING_MAX: Duration = Duration::from_secs(1);
-/// How often a waiting read looks for slow clients.
+/// How often a waiting read checks for slow clients whose reservations can be released.
 const SLOW_LOOK_EVERY: Duration = Duration::from_millis(50);
 /// How long a read waits for memory before it fails. The time is long, because if many clients list
 /// everything at once, the last one has to wait for all others.
@@ -49,7 +49,7 @@ pub enum ReadClass {
     Long,
     /// HashKV and scrubs, which read the whole store.
     Hashes,
-    /// Pieces of snapshots.
+    /// Reads of snapshot chunks.
     Snapshots,
     /// Leases, which a new leader must load before it can renew any.
     Leases,
@@ -115,18 +115,18 @@ impl ReadPool {
         })
     }
 
-    /// Runs a read whose result is estimated at `bytes`, for the connection that `account` tracks.
+    /// Runs a read whose result is estimated at `bytes`, for the connection that `memory` tracks.
     /// The read returns the actual size, which stays reserved until the returned reservation is
     /// dropped.
     pub async fn run_reserved<T: Send + 'static>(
         &self,
-        account: &ConnectionMemory,
+        memory: &ConnectionMemory,
         class: ReadClass,
         bytes: u64,
         read: impl FnOnce() -> (T, u64) + Send + 'static,
     ) -> Result<(T, ResponseReservation), ApiError> {
         // Reserve memory first, so that a waiting read doesn't occupy a thread.
-        let charge = self.room(class).charge(bytes, account).await?;
+        let charge = self.room(class).charge(bytes, memory).await?;
         let (result, bytes) = self.run(class, read).await?;
         Ok((result, self.room(class).sending(charge, bytes)))
     }
@@ -172,7 +172,7 @@ impl ResponseBudget {
     async fn charge(
         &self,
         bytes: u64,
-        account: &ConnectionMemory,
+        memory: &ConnectionMemory,
     ) -> Result<OwnedSemaphorePermit, ApiError> {
         let charge = self.free.clone();
         let mut charge = std::pin::pin!(charge.acquire_many_owned(units(bytes, self.bytes_max)));
@@ -183,7 +183,7 @@ impl ResponseBudget {
                 charged = &mut charge => return Ok(charged.expect(NEVER_CLOSED)),
                 () = sleep(SLOW_LOOK_EVERY) => {}
             }
-            if !account.is_budget_exceeded() {
+            if !memory.is_budget_exceeded() {
                 self.release_slow();
             }
             if refused_at <= Instant::now() {

@@ -27,8 +27,8 @@ const FIRST_KEYS: usize = 10;
 /// The maximum number of keys in a chunk.
 const KEYS_MAX: usize = 1 << 16;
 
-/// The cursor of a stream. It pins a view of the store, so it is removed when the stream's revision
-/// is compacted, even if the client has stopped reading.
+/// The cursor of a stream, which pins a view of the store. To release that view, the cursor is
+/// dropped when the stream's revision is compacted, even if the client has stopped reading.
 type Pinned = Mutex<Option<RangeCursor>>;
 
 /// The open range streams of a member.

@@ -4,7 +4,7 @@
 use super::Reader;
 use std::time::{Duration, Instant};
 
-/// How long writes count as ongoing after an entry was applied.
+/// Throttling continues for this long after the last applied entry.
 const TRAFFIC: Duration = Duration::from_millis(100);
 
 /// The length of a pause, as a multiple of the preceding step's duration.

@@ -103,9 +103,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_alarm_lasts_until_the_member_that_raised_it_has_room() {
-        // This member is the leader and has free space. Only the other member can tell whether its
-        // own store has.
+    async fn member_clears_only_its_own_alarm_and_only_with_free_space() {
+        // This member is the leader and has free space. It leaves the second member's alarm alone,
+        // because it doesn't know the size of that member's store.
         assert_eq!(outdated(1 << 30).await, [0]);
         assert!(outdated(1).await.is_empty());
     }

@@ -12,7 +12,7 @@ const REVISION_EVERY: Duration = Duration::from_secs(5 * 60);
 /// The maximum interval of the periodic compaction. With a longer retention period, it still runs
 /// this often.
 const PERIODIC_EVERY_MAX: Duration = Duration::from_secs(60 * 60);
-/// The number of samples per interval.
+/// How often the periodic compaction samples the current revision per compaction interval.
 const SAMPLES: u32 = 10;
 
 /// Compacts according to the flags until the server stops.
@@ -170,8 +170,8 @@ impl Periodic {
 mod tests {
     use super::*;
 
-    /// The compactions for a period, as pairs of hour and revision, if there are ten new revisions
-    /// per hour.
+    /// Simulates a store with ten new revisions per hour and this retention period. Returns the
+    /// hour and the revision of each compaction.
     fn compactions(period: Duration, hours: u64) -> Vec<(f64, i64)> {
         let start = Instant::now();
         let mut periodic = Periodic::new(period, start);
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_period_is_kept_and_compacted_each_hour() {
+    fn long_retention_period_compacts_hourly() {
         let period = Duration::from_secs(5 * 3600);
         assert_eq!(
             compactions(period, 8),
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_period_is_compacted_once_in_it() {
+    fn short_retention_period_compacts_once_per_period() {
         let period = Duration::from_secs(1800);
         let found = compactions(period, 2);
         let times: Vec<f64> = found.iter().map(|(at, _)| *at).collect();
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_new_is_not_compacted_again() {
+    fn unchanged_revision_is_not_compacted_again() {
         let start = Instant::now();
         let mut periodic = Periodic::new(Duration::from_secs(10), start);
         periodic.sample(7);
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn by_revision_keeps_the_newest() {
+    fn revision_mode_retains_the_newest_revisions() {
         let mut plan = Plan::Revision {
             retention: 100,
             last: 0,

@@ -21,8 +21,8 @@ use tokio::{
 /// The version of the apply semantics for the commands that this server proposes.
 const FEATURE_LEVEL: u32 = 1;
 
-/// The maximum number of concurrent writes whose responses may contain values. With maximum-size
-/// values, each copied once on its way to the client, these writes need half a gibibyte of memory.
+/// The maximum number of concurrent writes whose responses may contain values. Each value is copied
+/// once before it is sent, so with maximum-size values these writes need 512 MiB of memory.
 const TURNS: usize = 128;
 
 /// The result of a command.
@@ -32,7 +32,7 @@ pub struct Outcome {
     pub index: u64,
     /// The store's revision after the command.
     pub revision: i64,
-    /// Whether it changed leases, alarms, members or other data besides keys.
+    /// Whether the command changed state other than keys, such as leases, alarms or members.
     pub changed: bool,
     /// The response for the client.
     pub response: Response,
@@ -148,23 +148,23 @@ impl Proposer {
         &self,
         actor: &Actor,
     ) -> Result<SemaphorePermit<'_>, ApiError> {
-        let turn = match self.response_permits.try_acquire() {
-            Ok(turn) => turn,
+        let permit = match self.response_permits.try_acquire() {
+            Ok(permit) => permit,
             Err(_) => {
                 let started = Instant::now();
-                let turn = timeout(
+                let permit = timeout(
                     self.member.config.request_timeout(),
                     self.response_permits.acquire(),
                 );
                 // Boxed, so that this rare case doesn't enlarge the future of every request.
-                let turn = Box::pin(turn).await;
-                let turn = turn.map_err(|_elapsed| self.timeout_cause(started))?;
-                turn.expect("it is never closed")
+                let permit = Box::pin(permit).await;
+                let permit = permit.map_err(|_elapsed| self.timeout_cause(started))?;
+                permit.expect("the semaphore is never closed")
             }
         };
         match actor.account().is_over_limit() {
             true => Err(ApiError::RequestTooManyRequests),
-            false => Ok(turn),
+            false => Ok(permit),
         }
     }
 
@@ -311,7 +311,7 @@ mod tests {
     use sternpost_proto::etcdserverpb::PutRequest;
 
     #[test]
-    fn the_size_is_that_of_etcd_s_entry() {
+    fn request_size_matches_etcd_log_entry() {
         // Measured with etcd 3.7.1 and a member ID that ends in 0xa040: with a key of one byte,
         // 1,572,839 bytes is the largest value that --max-request-bytes=1572864 accepts.
         let id = 0xa040_u64 << 48;

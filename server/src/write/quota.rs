@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_costs_its_dearer_branch_with_all_that_is_nested() {
+    fn txn_cost_is_its_larger_branch_including_nested_txns() {
         let delete = pb::RequestOp {
             request: Some(Request::RequestDeleteRange(
                 pb::DeleteRangeRequest::default(),
@@ -206,13 +206,13 @@ mod tests {
     }
 
     #[test]
-    fn the_limit_itself_is_refused() {
+    fn reaching_the_limit_exactly_is_refused() {
         let quota = Limit(Some(1000));
-        assert!(!quota.is_exceeded(399, 600, || unreachable!("not in question")));
+        assert!(!quota.is_exceeded(399, 600, || unreachable!("must not measure")));
         assert!(quota.is_exceeded(400, 600, || 600));
         assert!(
             !quota.is_exceeded(400, 600, || 599),
-            "a new measure decides"
+            "the measured size overrides the last known size"
         );
         assert!(!Limit(None).is_exceeded(u64::MAX, u64::MAX, || unreachable!("no limit")));
     }

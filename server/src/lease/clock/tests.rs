@@ -44,7 +44,7 @@ fn a_lease_expires_after_its_ttl_and_not_before() {
     assert_eq!(countdown.take_expired(10, 5000 * MS), [1]);
     assert!(
         countdown.take_expired(10, 9000 * MS).is_empty(),
-        "it is taken once"
+        "an expired lease is returned only once"
     );
 }
 
@@ -63,7 +63,7 @@ fn an_expired_lease_is_never_renewed() {
     assert_eq!(
         countdown.renew(1, 5000 * MS),
         Renewal::Expired,
-        "nobody has looked yet"
+        "expired even before take_expired has run"
     );
     assert_eq!(countdown.take_expired(10, 5000 * MS), [1]);
     assert_eq!(countdown.renew(1, 5001 * MS), Renewal::Expired);
@@ -71,7 +71,7 @@ fn an_expired_lease_is_never_renewed() {
     assert_eq!(
         countdown.renew(1, 7000 * MS),
         Renewal::Expired,
-        "its revoke may still be applied"
+        "the failed revocation may still be applied"
     );
     assert!(countdown.take_expired(10, 7999 * MS).is_empty());
     assert_eq!(countdown.take_expired(10, 8000 * MS), [1]);
@@ -80,7 +80,7 @@ fn an_expired_lease_is_never_renewed() {
 }
 
 #[test]
-fn a_pile_of_expired_leases_is_taken_in_parts() {
+fn expired_leases_are_taken_in_batches() {
     let leases: Vec<LeaseInfo> = (1..=1000).map(|id| lease(id, 5)).collect();
     let countdown = granted(&leases);
     let mut taken = countdown.take_expired(400, 6000 * MS);
@@ -91,7 +91,7 @@ fn a_pile_of_expired_leases_is_taken_in_parts() {
 }
 
 #[test]
-fn what_is_left_is_told_also_below_zero() {
+fn remaining_time_is_negative_after_the_deadline() {
     let countdown = granted(&[lease(-7, 60)]);
     assert_eq!(countdown.remaining(-7, MS), Some((59_999_000, 60)));
     assert_eq!(countdown.remaining(-7, 61_500 * MS), Some((-1_500_000, 60)));
@@ -99,7 +99,7 @@ fn what_is_left_is_told_also_below_zero() {
 }
 
 #[test]
-fn leases_are_listed_by_what_they_have_left() {
+fn leases_are_listed_by_deadline() {
     let countdown = granted(&[lease(1, 30), lease(2, 10), lease(3, 20)]);
     assert_eq!(countdown.by_deadline(), [2, 3, 1]);
     countdown.renew(2, 25_000 * MS);
@@ -108,7 +108,7 @@ fn leases_are_listed_by_what_they_have_left() {
 }
 
 #[test]
-fn a_new_leader_gives_each_lease_all_its_time_and_more() {
+fn new_leader_restarts_and_extends_each_lease() {
     let countdown = Countdown::new(true);
     countdown.reconcile(
         &[lease(1, 10), with_checkpoint(2, 1000, 4)],
@@ -119,14 +119,14 @@ fn a_new_leader_gives_each_lease_all_its_time_and_more() {
     assert_eq!(
         countdown.remaining(2, 500 * MS),
         Some((5_000_000, 1000)),
-        "a checkpoint stands for the time gone by"
+        "the checkpoint replaces the full TTL"
     );
     countdown.clear();
     assert_eq!(countdown.len(), 0);
 }
 
 #[test]
-fn after_a_gap_known_leases_keep_their_deadline() {
+fn reconcile_keeps_the_deadlines_of_known_leases() {
     let countdown = granted(&[lease(1, 10), lease(2, 10), lease(3, 10)]);
     let leases = [lease(1, 10), granted_again(3, 99), lease(4, 10)];
     countdown.reconcile(&leases, 0, 5000 * MS);
@@ -135,13 +135,13 @@ fn after_a_gap_known_leases_keep_their_deadline() {
     assert_eq!(
         countdown.remaining(3, 5000 * MS),
         Some((99_000_000, 99)),
-        "another lease under an old ID"
+        "a new lease that reuses an ID gets a new deadline"
     );
     assert_eq!(countdown.remaining(4, 5000 * MS), Some((10_000_000, 10)));
     assert_eq!(
         countdown.take_expired(10, 10_000 * MS),
         [1],
-        "nor does it end with the old one"
+        "lease 3 must not expire at its predecessor's deadline"
     );
 }
 
@@ -149,7 +149,7 @@ fn after_a_gap_known_leases_keep_their_deadline() {
 /// revoked and granted again meanwhile can have the same ID and TTL, but must not inherit the old
 /// deadline.
 #[test]
-fn a_lease_that_was_granted_again_during_a_gap_has_its_own_time() {
+fn reconcile_gives_a_regranted_lease_a_new_deadline() {
     let countdown = granted(&[lease(1, 10), lease(2, 5), lease(3, 10)]);
     assert_eq!(countdown.take_expired(10, 5000 * MS), [2]);
     assert!(countdown.is_expiring(2));
@@ -164,7 +164,7 @@ fn a_lease_that_was_granted_again_during_a_gap_has_its_own_time() {
 }
 
 #[test]
-fn a_lease_with_much_left_gets_a_checkpoint() {
+fn only_long_leases_get_checkpoints() {
     let countdown = granted(&[lease(1, DAY_SECS), lease(2, 300)]);
     assert!(
         countdown
@@ -179,7 +179,7 @@ fn a_lease_with_much_left_gets_a_checkpoint() {
         countdown
             .take_checkpoints(10, 10 * CHECKPOINT_EVERY_US)
             .is_empty(),
-        "it is under way"
+        "a checkpoint is already in progress"
     );
     countdown.checkpointed(
         &with_checkpoint(1, DAY_SECS, DAY_SECS - 300),
@@ -193,7 +193,7 @@ fn a_lease_with_much_left_gets_a_checkpoint() {
 }
 
 #[test]
-fn no_renewal_is_answered_while_a_checkpoint_counts() {
+fn checkpoint_blocks_renewals_until_it_is_cleared() {
     let countdown = granted(&[lease(1, DAY_SECS)]);
     let at = CHECKPOINT_EVERY_US;
     assert_eq!(countdown.take_checkpoints(10, at).len(), 1);
@@ -202,7 +202,7 @@ fn no_renewal_is_answered_while_a_checkpoint_counts() {
     assert_eq!(
         countdown.renew(1, at + 3),
         Renewal::Checkpointed,
-        "also when its outcome is not known"
+        "a checkpoint with an unknown outcome counts as written"
     );
     countdown.checkpointed(&lease(1, DAY_SECS), at + 4);
     assert_eq!(countdown.renew(1, at + 5), Renewal::Renewed(DAY_SECS));
@@ -234,7 +234,7 @@ fn checkpoints_can_be_off() {
 }
 
 #[test]
-fn wake_ups_of_gone_leases_do_not_pile_up() {
+fn wake_ups_of_revoked_leases_do_not_accumulate() {
     let countdown = Countdown::new(true);
     for _ in 0..10_000 {
         countdown.granted(&lease(64, DAY_SECS), 0);

@@ -5,17 +5,17 @@ use tokio::time::timeout;
 /// A response of this size that its client doesn't read.
 async fn not_taken(pool: &ReadPool, class: ReadClass, bytes: u64) -> ResponseReservation {
     let read = move || ((), bytes);
-    let account = ConnectionMemory::default();
-    let read = pool.run_reserved(&account, class, bytes, read);
+    let memory = ConnectionMemory::default();
+    let read = pool.run_reserved(&memory, class, bytes, read);
     read.await.unwrap().1
 }
 
-fn free(room: &ResponseBudget) -> usize {
-    room.free.available_permits()
+fn free(budget: &ResponseBudget) -> usize {
+    budget.free.available_permits()
 }
 
 #[tokio::test]
-async fn a_result_is_charged_until_it_is_let_go() {
+async fn result_is_charged_until_its_reservation_is_dropped() {
     let pool = ReadPool::new();
     let all = free(&pool.long);
     let actual = 10 * UNIT_BYTES;
@@ -39,8 +39,8 @@ async fn a_result_is_charged_until_it_is_let_go() {
 }
 
 /// A response that its client doesn't read occupies the budget of its read class until a timeout.
-/// If each waiting read waited for its own timeout, one client would delay all lists, and a new
-/// leader, which has to read its leases.
+/// If that timeout restarted for each waiting read, one client could delay all lists. It could also
+/// delay a new leader, which has to read the leases.
 #[tokio::test]
 async fn a_client_that_takes_nothing_costs_nobody_else() {
     let pool = ReadPool::new();
@@ -54,7 +54,7 @@ async fn a_client_that_takes_nothing_costs_nobody_else() {
     }
     assert!(
         begun.elapsed() < SENDING_MAX,
-        "none waits for the long answer"
+        "other read classes must not wait for the unread response"
     );
     // The next long read has to wait once. Those after it don't.
     not_taken(&pool, ReadClass::Long, 1 << 20).await;
@@ -66,7 +66,7 @@ async fn a_client_that_takes_nothing_costs_nobody_else() {
 }
 
 #[tokio::test]
-async fn long_reads_keep_no_thread_from_others() {
+async fn long_reads_do_not_block_other_read_classes() {
     let pool = Arc::new(ReadPool::new());
     let (go_on, wait) = std::sync::mpsc::channel::<()>();
     let wait = Arc::new(Mutex::new(wait));
@@ -91,7 +91,7 @@ async fn long_reads_keep_no_thread_from_others() {
 }
 
 #[tokio::test]
-async fn what_is_kept_for_slow_clients_has_a_bound() {
+async fn memory_held_for_slow_clients_is_bounded() {
     let pool = ReadPool::new();
     let account = MemoryBudget::with(LONG_BYTES_MAX).account();
     let mut unread = account.charge(2 * LONG_BYTES_MAX as usize);
