@@ -34,7 +34,7 @@ pub struct Limits {
     /// events of a revision are never split.
     pub queue_bytes: usize,
     /// If all queues together are larger than this, the limit for each queue is much lower, so that
-    /// many slow streams don't add up.
+    /// many slow streams can't exhaust the memory.
     pub all_queues_bytes: usize,
     /// The limit for each queue while `all_queues_bytes` is exceeded.
     pub crowded_queue_bytes: usize,
@@ -43,8 +43,8 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// The limits of a server. A queue can hold as much as a healthy client reads in a few
-    /// milliseconds, and the queues of a thread only take a small part of any machine's memory.
+    /// The production limits. A queue holds as much as a healthy client reads in a few
+    /// milliseconds. All queues of a thread together take only a small part of a machine's memory.
     pub const fn new(fragment_bytes: usize) -> Self {
         Self {
             queue_bytes: 1 << 20,
@@ -62,7 +62,7 @@ pub struct CreateRequest {
     pub selector: Option<Selector>,
     /// The first revision to deliver; 0 for the next one.
     pub start_revision: i64,
-    /// The requested watch ID; 0 to choose one.
+    /// The requested watch ID; 0 lets the server choose one.
     pub watch_id: i64,
     /// The requested form of the events.
     pub form: Form,
@@ -148,7 +148,7 @@ impl Delivery {
     }
 
     /// Returns the next response of a stream and the number of its events, or the reason why the
-    /// server ended the stream. If neither is available, `waker` is woken when that changes.
+    /// server ended the stream. Otherwise returns `None` and wakes `waker` once there is a result.
     pub fn poll(&mut self, key: SessionKey, waker: &Waker) -> Option<Result<(Response, u64), End>> {
         let session = &mut self.sessions[key as usize];
         if let Some(end) = session.ended() {

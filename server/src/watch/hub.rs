@@ -55,7 +55,7 @@ pub struct Hubs {
 }
 
 impl Hubs {
-    /// Starts no hub yet: each one starts on first use.
+    /// Creates an empty set of hubs. Each thread's hub starts on first use.
     pub fn new(node: RaftNode, metrics: Metrics, options: HubOptions) -> Self {
         Self {
             node,
@@ -191,7 +191,7 @@ impl Hub {
         }
     }
 
-    /// Delivers the next item of the feed. Returns false at its end.
+    /// Delivers the next item of the feed. Returns false if the feed has ended.
     async fn follow(&self, feed: &mut FeedReader) -> bool {
         match feed.next().await {
             Some(FeedItem::Next(published)) => self.with(|delivery| {

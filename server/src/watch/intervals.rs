@@ -41,7 +41,7 @@ struct Node {
     widest: u32,
 }
 
-/// A set of distinct ranges. The caller assigns a number to each.
+/// A set of distinct ranges, each with a number that the caller assigns to identify it.
 pub struct Intervals {
     nodes: Vec<Node>,
     free: Vec<u32>,
@@ -285,7 +285,7 @@ mod tests {
         /// After any sequence of inserts and removals, a lookup finds the same ranges as a scan of
         /// all ranges, in the same order.
         #[test]
-        fn same_as_a_walk_over_all(ops in prop::collection::vec(op(), 1..200)) {
+        fn lookup_matches_a_linear_scan(ops in prop::collection::vec(op(), 1..200)) {
             let mut model = BTreeMap::new();
             let mut tree = Intervals::default();
             for (number, op) in (0u32..).zip(ops) {
@@ -317,7 +317,7 @@ mod tests {
 
     /// Ten thousand ranges in ascending order, which is the worst case for an unbalanced tree.
     #[test]
-    fn stays_shallow() {
+    fn tree_stays_shallow_with_sorted_inserts() {
         fn depth(tree: &Intervals, at: u32) -> usize {
             if at == NIL {
                 return 0;

@@ -1,15 +1,15 @@
-//! The watchers of a hub, and the index that matches events to them. No clocks or channels.
+//! A hub's watchers and the index that matches events to them. Uses no clocks or channels.
 //!
 //! Watchers with the same key or range form a group, so an event is matched against distinct ranges
 //! instead of watchers. A watcher is in one of three states:
 //!
-//! - Synced: everything matched so far is in its queue, and new events find it through its group.
+//! - Synced: all events matched so far are in its queue. New events reach it through its group.
 //! - Catching up: it needs events from the history, and takes turns with other watchers.
 //! - Stalled: its stream's queue is full. It is skipped until the queue has space.
 //!
 //! Invariant: for a watcher that is not synced, `next_revision` is the first revision that is not
-//! in its queue yet. For a synced one, it is a lower bound: events of older revisions must not be
-//! sent.
+//! in its queue yet. For a synced watcher, `next_revision` is only a lower bound: events of older
+//! revisions must not be sent.
 
 use super::{
     intervals::{End, Intervals},
@@ -307,7 +307,7 @@ impl Registry {
                 WatcherState::Synced(other) | WatcherState::CatchingUp { seat: other, .. } => {
                     other.position = seat.position
                 }
-                WatcherState::Stalled => unreachable!("a stalled watcher has no seat"),
+                WatcherState::Stalled => unreachable!("a stalled watcher is in no group"),
             }
         }
     }

@@ -50,7 +50,7 @@ struct Queued {
     events: u64,
 }
 
-/// An amount of queued data: a total or a difference.
+/// An amount of queued data: either the size of a queue, or a change in that size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Load {
     /// Bytes of memory.

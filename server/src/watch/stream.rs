@@ -29,7 +29,7 @@ use tonic::Code;
 
 use pb::{watch_create_request::FilterType, watch_request::RequestUnion};
 
-/// How many responses are sent per handled request while both are pending.
+/// The stream checks for a new request after this many responses, so that requests don't starve.
 const RESPONSES_PER_REQUEST: u32 = 16;
 
 /// Requests that are handled in one poll, so that other connections aren't delayed.

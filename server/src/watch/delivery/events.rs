@@ -11,7 +11,7 @@ use std::{collections::HashMap, sync::Arc};
 use sternpost_raft::Published;
 use sternpost_storage::{Event, ReadView, RevisionEvents};
 
-/// Encoded payloads by form and first event, so that watchers can share them.
+/// A cache of encoded payloads, keyed by form and first event, so that watchers can share them.
 type Memo = Vec<((Form, usize), Payload)>;
 
 impl Delivery {
@@ -26,8 +26,8 @@ impl Delivery {
         self.advance_to(published.view.revision());
     }
 
-    /// Skips ahead to `revision`, because the feed was just opened or this hub has missed part of
-    /// it. Synced watchers that missed events have to catch up.
+    /// Skips ahead to `revision` after the hub has subscribed to the feed or has missed part of the
+    /// feed. Synced watchers that missed events have to catch up.
     pub fn skip_to(&mut self, revision: i64) {
         let missed_from = self.matched + 1;
         for key in self.registry.all_synced() {
@@ -176,7 +176,7 @@ impl Delivery {
             let group = self
                 .registry
                 .catching_up_group(key)
-                .expect("due watchers catch up");
+                .expect("a due watcher is catching up");
             if let Some((hits, memo)) = hits.get_mut(&group)
                 && !self.send(key, &mut batch, hits, view.revision(), memo)
             {

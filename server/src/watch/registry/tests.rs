@@ -33,7 +33,7 @@ fn watch(key: &[u8], range_end: &[u8]) -> Option<Watch> {
     })
 }
 
-/// An independent implementation of etcd's rules for the two fields.
+/// An independent implementation of etcd's rules for `key` and `range_end`.
 fn holds((key, range_end): &(Vec<u8>, Vec<u8>), candidate: &[u8]) -> bool {
     let key = if key.is_empty() { vec![0] } else { key.clone() };
     match range_end.as_slice() {
@@ -123,7 +123,7 @@ fn matched(
         for key in &index.groups[group as usize].members {
             assert!(
                 found.insert(*key, hits.clone()).is_none(),
-                "a watcher sits in one group"
+                "a watcher belongs to only one group"
             );
         }
     }
@@ -191,7 +191,7 @@ proptest! {
     /// After any sequence of operations, each event finds the same watchers as a scan of all
     /// watchers.
     #[test]
-    fn same_as_a_walk_over_all_watchers(ops in prop::collection::vec(op(), 1..150)) {
+    fn registry_matches_a_linear_scan(ops in prop::collection::vec(op(), 1..150)) {
         let (mut registry, mut model) = (Registry::default(), Model::default());
         for op in ops {
             apply(&mut registry, &mut model, op)?;
@@ -209,7 +209,7 @@ proptest! {
 }
 
 #[test]
-fn turns_go_round() {
+fn catch_up_turns_are_round_robin() {
     let mut registry = Registry::default();
     let keys: Vec<_> = (0..3)
         .map(|_| registry.insert(watch(b"a", b"").expect("one key"), false))

@@ -38,7 +38,7 @@ struct Script {
 impl Script {
     fn run(&mut self, line: &str) -> String {
         let words: Vec<&str> = line.split_whitespace().collect();
-        let mut told = String::new();
+        let mut output = String::new();
         match words.as_slice() {
             [] | ["#", ..] => {}
             ["open", name, rest @ ..] => {
@@ -66,28 +66,28 @@ impl Script {
             ["tick", name] => self.world.delivery.tick(self.streams[*name]),
             ["publish"] => while self.world.publish() {},
             ["publish", count] => {
-                (0..number(count)).for_each(|_| assert!(self.world.publish(), "a chunk is there"))
+                (0..number(count)).for_each(|_| assert!(self.world.publish(), "the feed is empty"))
             }
             ["lag"] => self.world.lag(),
             ["history", rest @ ..] => {
-                told = self.history(rest.first().map_or(1000, |count| number(count)))
+                output = self.history(rest.first().map_or(1000, |count| number(count)))
             }
             ["read", name, rest @ ..] => {
-                told = self.read(name, rest.first().map_or(i64::MAX, |count| number(count)))
+                output = self.read(name, rest.first().map_or(i64::MAX, |count| number(count)))
             }
             ["leaderless"] => self.world.delivery.end_leaderless(),
             ["stop"] => self.world.delivery.end_all(End::Stopped),
-            ["counts"] => writeln!(told, "{:?}", self.world.delivery.counts()).expect("a string"),
+            ["counts"] => writeln!(output, "{:?}", self.world.delivery.counts()).expect("a string"),
             _ => self.apply(line),
         }
-        told
+        output
     }
 
     fn apply(&mut self, line: &str) {
         for step in parse(line).unwrap_or_else(|error| panic!("{line}: {error}")) {
             match step {
                 Step::Apply(payloads) => drop(self.world.apply(payloads)),
-                other => panic!("{line}: {other:?} has no place here"),
+                other => panic!("{line}: {other:?} is not supported here"),
             }
         }
     }
@@ -109,18 +109,18 @@ impl Script {
 
     fn read(&mut self, name: &str, count: i64) -> String {
         let key = self.streams[name];
-        let mut told = String::new();
+        let mut output = String::new();
         for _ in 0..count {
             match self.world.receive(key) {
-                Some(Ok(response)) => told += &render(name, &response),
-                Some(Err(end)) => return told + &format!("{name} ends: {end:?}\n"),
+                Some(Ok(response)) => output += &render(name, &response),
+                Some(Err(end)) => return output + &format!("{name} ends: {end:?}\n"),
                 None => break,
             }
         }
-        if told.is_empty() {
+        if output.is_empty() {
             format!("{name} has nothing\n")
         } else {
-            told
+            output
         }
     }
 }
@@ -164,7 +164,7 @@ fn render(name: &str, response: &pb::WatchResponse) -> String {
         (header.cluster_id, header.member_id, header.raft_term),
         (1, 2, 3)
     );
-    let mut told = format!(
+    let mut output = format!(
         "{name} id {} revision {}",
         response.watch_id, header.revision
     );
@@ -174,16 +174,16 @@ fn render(name: &str, response: &pb::WatchResponse) -> String {
         (response.fragment, "fragment"),
     ] {
         if set {
-            told = told + " " + word;
+            output = output + " " + word;
         }
     }
     if response.compact_revision != 0 {
-        write!(told, " compact_revision {}", response.compact_revision).expect("a string");
+        write!(output, " compact_revision {}", response.compact_revision).expect("a string");
     }
     if !response.cancel_reason.is_empty() {
-        write!(told, " because {:?}", response.cancel_reason).expect("a string");
+        write!(output, " because {:?}", response.cancel_reason).expect("a string");
     }
-    told.push('\n');
+    output.push('\n');
     for event in &response.events {
         let kv = event.kv.as_ref().expect("always a pair");
         let kind = if event.r#type == i32::from(mvccpb::event::EventType::Put) {
@@ -191,22 +191,22 @@ fn render(name: &str, response: &pb::WatchResponse) -> String {
         } else {
             "delete"
         };
-        write!(told, "  {kind} {}", pair(kv)).expect("a string");
+        write!(output, "  {kind} {}", pair(kv)).expect("a string");
         if let Some(previous) = &event.prev_kv {
-            write!(told, ", before {}", pair(previous)).expect("a string");
+            write!(output, ", before {}", pair(previous)).expect("a string");
         }
-        told.push('\n');
+        output.push('\n');
     }
-    told
+    output
 }
 
 /// The fields of a key-value pair that are set.
 fn pair(kv: &mvccpb::KeyValue) -> String {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let mut told = text(&kv.key);
+    let mut output = text(&kv.key);
     if !kv.value.is_empty() {
         let value = text(&kv.value);
-        told += &if value.len() > 20 {
+        output += &if value.len() > 20 {
             format!("={}... ({} bytes)", &value[..8], value.len())
         } else {
             format!("={value}")
@@ -219,10 +219,10 @@ fn pair(kv: &mvccpb::KeyValue) -> String {
         ("lease", kv.lease),
     ] {
         if value != 0 {
-            told += &format!(" {name} {value}");
+            output += &format!(" {name} {value}");
         }
     }
-    told
+    output
 }
 
 /// Runs a script and returns it with the current output.
@@ -238,14 +238,14 @@ fn replay(text: &str) -> String {
             .next()
             .expect("split gives one")
             .trim_end();
-        let told: String = statements.lines().map(|line| script.run(line)).collect();
-        blocks.push(format!("{statements}\n---\n{told}"));
+        let output: String = statements.lines().map(|line| script.run(line)).collect();
+        blocks.push(format!("{statements}\n---\n{output}"));
     }
     blocks.join("\n")
 }
 
 #[test]
-fn scripts_tell_what_they_should() {
+fn scripts_produce_their_expected_output() {
     let directory = Path::new("testscripts/watch");
     let entries = fs::read_dir(directory).expect("the scripts' directory");
     let mut paths: Vec<_> = entries
@@ -255,11 +255,11 @@ fn scripts_tell_what_they_should() {
     assert!(!paths.is_empty(), "no scripts in {}", directory.display());
     for path in paths {
         let text = fs::read_to_string(&path).expect("a script");
-        let told = replay(&text);
+        let actual = replay(&text);
         if env::var_os("UPDATE").is_some() {
-            fs::write(&path, &told).expect("the script is writable");
+            fs::write(&path, &actual).expect("the script is writable");
         } else {
-            assert_eq!(told, text, "{}", path.display());
+            assert_eq!(actual, text, "{}", path.display());
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Tests delivery with random interleavings of writes, hub, history reads and clients. Each watcher
-//! must receive every event of its range from its start on: in order, exactly once, and a revision
-//! as a whole. A progress notification must never be ahead of the events.
+//! must receive every event of its range from its start on: in order, exactly once, and all events
+//! of a revision together. A progress notification must never be ahead of the events.
 
 use super::*;
 use crate::watch::registry::{Form, Selector};
@@ -260,7 +260,7 @@ impl Run {
         };
         assert!(
             self.world.create(self.keys[stream], request),
-            "nothing speaks against it"
+            "a valid create request must succeed"
         );
         let from = if start_revision == 0 {
             revision + 1
@@ -296,7 +296,7 @@ impl Run {
             .get_mut(&response.watch_id)
             .expect("a watch of ours");
         prop_assert_eq!(client.stream, stream);
-        prop_assert!(!client.canceled, "nothing follows the end");
+        prop_assert!(!client.canceled, "response after the cancellation");
         prop_assert_eq!(
             response.created,
             !client.created,
@@ -335,11 +335,11 @@ impl Run {
                 .count();
             prop_assert!(
                 client.received.len() >= owed,
-                "watch {id} heard of progress {revision} too early"
+                "watch {id} got progress {revision} ahead of its events"
             );
             prop_assert!(
                 revision >= client.from - 1,
-                "watch {id} heard of progress {revision} before its start"
+                "watch {id} got progress {revision} before its start"
             );
         }
         Ok(())

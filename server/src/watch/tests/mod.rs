@@ -54,8 +54,8 @@ impl World {
         self.reads.view().revision()
     }
 
-    /// Applies a batch of commands and publishes it to the feed, from which the hub has not read it
-    /// yet.
+    /// Applies a batch of commands and appends it to the feed. The hub receives the batch only when
+    /// the test calls `publish`.
     fn apply(&mut self, payloads: Vec<EntryPayload>) -> Vec<Arc<RevisionEvents>> {
         let entries: Vec<Entry> = payloads
             .into_iter()
