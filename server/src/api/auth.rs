@@ -79,12 +79,12 @@ where
     ApiError: From<E>,
 {
     let started = Instant::now();
-    let looked = services.reader.read_index().await.and_then(|()| {
+    let result = services.reader.read_index().await.and_then(|()| {
         let view = services.member.node.reads().view();
         actor.check_permission(&view, ask)?;
         Ok((Some(services.member.header(view.revision())), read(&view)?))
     });
-    record_duration(&services.member, kind, started, looked)
+    record_duration(&services.member, kind, started, result)
 }
 
 pub(super) async fn enable(
@@ -111,7 +111,7 @@ async fn disable(
     Ok(pb::AuthDisableResponse { header })
 }
 
-/// Open to all clients, except with an invalid token.
+/// Needs no token, but rejects an invalid one.
 async fn status(
     services: Arc<Services>,
     actor: Actor,

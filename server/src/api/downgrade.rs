@@ -1,8 +1,8 @@
 //! The Downgrade RPC: lowers the cluster version, so that members of the previous minor version
 //! can replace newer ones.
 //!
-//! For this server only the reported cluster version changes, because all of its versions use the
-//! same protocol.
+//! In Sternpost, a downgrade changes only the reported cluster version, because all Sternpost
+//! versions use the same protocol.
 
 use crate::{actor::Actor, error::ApiError, services::Services};
 use std::sync::Arc;

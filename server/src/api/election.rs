@@ -1,5 +1,5 @@
-//! The Election service. The candidate with the oldest key leads, and the key's value is what the
-//! leader proclaims.
+//! The Election service. The candidate with the oldest key leads, and that key holds the value that
+//! the leader proclaims.
 
 use super::{
     in_process_client::{InProcessClient, strip_code},

@@ -20,7 +20,7 @@ const TXN_OPS_MAX: usize = 128;
 const REQUEST_MAX: usize = 60_000;
 
 /// The input is a list of requests, each with one byte for its kind and two for its length. Valid
-/// requests are applied one by one and all in one batch, to state machines that must agree.
+/// requests are applied twice, one by one and as a single batch. The results must agree.
 pub fn fuzz_requests(data: &[u8]) {
     let mut rest = data;
     let mut payloads = Vec::new();
@@ -41,7 +41,7 @@ pub fn fuzz_requests(data: &[u8]) {
             verb: Some(verb),
         };
         let back = Command::decode(command.encode_to_vec().as_slice());
-        assert_eq!(back.as_ref(), Ok(&command), "the log can't read it back");
+        assert_eq!(back.as_ref(), Ok(&command), "decoding changed the command");
         payloads.push(EntryPayload::Command(Arc::new(command)));
     }
     fuzz_commands(&commands_input(&payloads));

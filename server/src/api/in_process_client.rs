@@ -140,8 +140,8 @@ fn whole(framed: Framed) -> Result<pb::WatchResponse, Status> {
     })
 }
 
-/// Converts an error to the one that etcd's Lock and Election services return. etcd implements
-/// them with its client, which keeps the texts it recognizes but drops their codes.
+/// Converts an error to the one that etcd's Lock and Election services return. etcd builds them on
+/// its Go client, which keeps the text of a known error but drops the gRPC code.
 pub fn strip_code(status: Status) -> Status {
     if status.message().starts_with(OF_ETCD) {
         Status::unknown(status.message())

@@ -46,7 +46,7 @@ async fn usage(
     Ok(counts(&services, request.recount || !has_census).await?)
 }
 
-/// Returns a new census if `recount`, else the last one (empty if none), plus traffic statistics.
+/// Traffic statistics plus a census: a new one if `recount` is set, else the last one, if any.
 async fn counts(services: &Services, recount: bool) -> Result<pb::UsageResponse, ApiError> {
     let new = if recount {
         Some(count(services).await?)

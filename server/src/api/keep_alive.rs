@@ -62,7 +62,7 @@ struct KeepAlive {
 }
 
 impl KeepAlive {
-    /// Processes the requests received so far. Ready when the stream must end.
+    /// Processes the requests received so far. Returns `Ready` only when the stream must end.
     fn poll_renew(&mut self, cx: &mut Context<'_>) -> Poll<Status> {
         loop {
             if let Some(waiting) = &mut self.waiting {

@@ -80,7 +80,7 @@ async fn put(
     // etcd checks the quota before it validates the request.
     services.quota.check(cost).await?;
     validate::put(&request)?;
-    let _turn = match request.prev_kv {
+    let _permit = match request.prev_kv {
         true => Some(services.proposer.acquire_response_permit(&actor).await?),
         false => None,
     };
@@ -101,7 +101,7 @@ pub async fn delete_range(
     request: pb::DeleteRangeRequest,
 ) -> Result<pb::DeleteRangeResponse, Status> {
     validate::delete_range(&request)?;
-    let _turn = match request.prev_kv {
+    let _permit = match request.prev_kv {
         true => Some(services.proposer.acquire_response_permit(&actor).await?),
         false => None,
     };

@@ -88,8 +88,8 @@ async fn granted(
     })
 }
 
-/// Returns the error of an active alarm, or else `error`. etcd detects `error` only when it applies
-/// the request, after it has checked the alarms.
+/// Returns the error of an active alarm, or else `error`. Alarms take precedence because etcd
+/// checks them first, and detects `error` only when it applies the request.
 fn alarm_or(services: &Services, error: ApiError) -> ApiError {
     let view = services.member.node.reads().view();
     let has = |kind: AlarmType| view.alarms().iter().any(|alarm| alarm.alarm() == kind);

@@ -1,6 +1,6 @@
 //! Transactions with very many operations. The largest accepted message can hold more than a
-//! hundred thousand. Decoding, checking and encoding them takes tens of milliseconds, so it runs
-//! on a reader thread instead of an RPC thread.
+//! hundred thousand. Decoding, checking and encoding them takes tens of milliseconds, so this work
+//! runs on a reader thread instead of an RPC thread.
 
 use super::{txn, validate};
 use crate::{
@@ -21,8 +21,8 @@ use sternpost_proto::{encode_answer, etcdserverpb as pb, internal::command::Verb
 use sternpost_raft::Prepared;
 use tonic::Status;
 
-/// A transaction of this size may hold a few thousand operations, which take about half a
-/// millisecond.
+/// Transactions up to this size or weight are decoded on the RPC thread. They hold at most a few
+/// thousand operations, which take about half a millisecond.
 const SHORT_BYTES_MAX: usize = 16 << 10;
 /// The minimum weight of an operation. A put always has this weight, however large its value.
 const OPERATION_BYTES: usize = 64;
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn operations_make_a_transaction_long_not_values() {
+    fn is_long_depends_on_operation_count_not_value_size() {
         let put = |bytes: usize| {
             Request::RequestPut(pb::PutRequest {
                 value: vec![0; bytes].into(),
@@ -131,6 +131,6 @@ mod tests {
         assert!(is_long(&many));
         let nested = pb::TxnRequest::decode(many).unwrap();
         assert!(is_long(&txn(1, Request::RequestTxn(nested))));
-        assert!(is_long(&[0xff; SHORT_BYTES_MAX + 1]), "no transaction");
+        assert!(is_long(&[0xff; SHORT_BYTES_MAX + 1]), "malformed input");
     }
 }

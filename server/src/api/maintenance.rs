@@ -117,10 +117,10 @@ async fn alarm_checked(
     actor: &Actor,
     request: pb::AlarmRequest,
 ) -> Result<pb::AlarmResponse, ApiError> {
-    let only_looks = request.action == AlarmAction::Get as i32;
+    let is_get = request.action == AlarmAction::Get as i32;
     services
         .member
-        .check_permission(actor, |rights| match only_looks {
+        .check_permission(actor, |rights| match is_get {
             true => rights.login(),
             false => rights.admin(),
         })?;
@@ -296,7 +296,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_alarm_reads_as_its_message() {
+    fn alarm_text_matches_protobuf_text_format() {
         let alarm = |member_id| pb::AlarmMember {
             member_id,
             alarm: AlarmType::Nospace.into(),

@@ -21,11 +21,11 @@ pub fn answers(caller: InProcessClient, queue: Queue) -> Body {
         leader: None,
         seen: VecDeque::new(),
     };
-    let told = stream::unfold(observer, |mut observer| async move {
+    let responses = stream::unfold(observer, |mut observer| async move {
         let next = observer.next().await.ok()??;
         Some((Ok(next), observer))
     });
-    rpc::answers(told)
+    rpc::answers(responses)
 }
 
 struct Observer {

@@ -157,7 +157,7 @@ impl QueueEntry {
             key,
             revision,
         };
-        // A caller whose entry from an earlier request is already first keeps that entry.
+        // If an earlier request already put the caller first, cancelling this one keeps the entry.
         let had_turn = own.is_some() && is_first;
         Ok(EnterResult {
             waiting: LeaveOnDrop((!had_turn).then(|| place.clone())),
@@ -290,7 +290,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_those_of_etcd_s_client() {
+    fn keys_match_the_etcd_client_format() {
         let queue = Queue::new(b"jobs");
         assert_eq!(queue.begin(), "jobs/");
         assert_eq!(queue.end(), "jobs0");

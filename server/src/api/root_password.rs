@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_may_come_from_any_editor() {
+    fn password_file_is_trimmed_and_validated() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let config = Config {
             sternpost_root_password_file: file.path().into(),

@@ -4,7 +4,7 @@ use crate::{error::ApiError, member::Member, metrics::RequestKind};
 use std::time::Instant;
 
 /// Records the duration of a read, including all waiting. It takes the result, not the future,
-/// because a future passed to an `async fn` takes up its size twice.
+/// because an `async fn` would store a future argument twice in its own state.
 pub fn record_duration<T>(
     member: &Member,
     kind: RequestKind,

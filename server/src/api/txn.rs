@@ -61,7 +61,7 @@ pub async fn write(
     request: pb::TxnRequest,
     cost: u64,
 ) -> Result<pb::TxnResponse, ApiError> {
-    let _turn = match shows_values(&request) {
+    let _permit = match shows_values(&request) {
         true => Some(services.proposer.acquire_response_permit(actor).await?),
         false => None,
     };

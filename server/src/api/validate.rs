@@ -16,10 +16,10 @@ use sternpost_proto::{
     every_operation,
 };
 
-/// Maximum depth of nested transactions. The protobuf decoder allows 100 nested messages, each
-/// level of nesting takes two, and the log wraps the request in two more. A deeper request could be
-/// written to the log, but not be decoded from it, so it is rejected with "too many operations".
-/// etcd limits only the number of operations.
+/// Maximum depth of nested transactions. The protobuf decoder allows 100 nested messages. Each
+/// nested transaction takes two, and the log wraps the request in two more. A deeper request could
+/// be written to the log but not decoded again, so it is rejected with "too many operations". etcd
+/// limits only the number of operations.
 pub const NESTED_TXN_DEPTH_MAX: usize = 46;
 
 /// Validates a range.
@@ -85,8 +85,8 @@ pub fn txn(request: &pb::TxnRequest, ops_max: usize) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Validates the operations. A nested transaction may use only what its parent leaves of the
-/// operation limit.
+/// Validates the operations. The limit for a nested transaction is `ops_max` minus the number of
+/// operations in its parent.
 fn txn_shape(request: &pb::TxnRequest, ops_max: usize, depth_left: usize) -> Result<(), ApiError> {
     let ops = request
         .compare
@@ -114,9 +114,9 @@ fn txn_shape(request: &pb::TxnRequest, ops_max: usize, depth_left: usize) -> Res
     Ok(())
 }
 
-/// Fast path: whether no put shares its key with another put or a delete anywhere in the
-/// transaction, ignoring branches. This rules out duplicates, is nearly always true, and is cheaper
-/// than working out which writes of nested transactions can run together.
+/// Fast path: true if no put shares its key with another put or a delete in any branch. Nearly all
+/// transactions pass this check and so have no duplicates. The full check costs more, because it
+/// works out which writes of nested transactions can run together.
 fn has_no_put_conflicts(request: &pb::TxnRequest) -> bool {
     let (mut puts, mut deletes) = (Vec::new(), Vec::new());
     for operation in every_operation(request) {

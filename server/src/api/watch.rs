@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn header_and_fields_are_written_whole() {
+    fn header_and_fields_round_trip() {
         let mut encoder = ResponseEncoder::default();
         for reason_bytes in 0..2 * FIELDS_BYTES_MAX {
             // Each header is used twice, so that the second response takes it from the cache.

@@ -59,7 +59,7 @@ fn is_open(path: &str) -> bool {
 }
 
 #[tokio::test]
-async fn ghsa_q8m4_xhhv_38mg_no_method_serves_who_has_no_token() {
+async fn ghsa_q8m4_xhhv_38mg_methods_require_authentication() {
     let People {
         bench, nobody, ann, ..
     } = people().await;
@@ -71,8 +71,8 @@ async fn ghsa_q8m4_xhhv_38mg_no_method_serves_who_has_no_token() {
         if path.ends_with("Election/Observe") {
             // As in etcd, the stream ends without a response.
             for caller in [&wrong, &nobody, &ann] {
-                let told = caller.ask::<Raw>(path, &Raw(example(path))).await;
-                assert_eq!(told.unwrap_err().code(), Code::Ok);
+                let result = caller.ask::<Raw>(path, &Raw(example(path))).await;
+                assert_eq!(result.unwrap_err().code(), Code::Ok);
             }
             continue;
         }
@@ -177,7 +177,7 @@ async fn ghsa_rfx7_8w68_q57q_nested_transactions_are_checked_at_every_depth() {
 }
 
 #[tokio::test]
-async fn cve_2026_44283_old_values_and_leases_need_their_own_rights() {
+async fn cve_2026_44283_prev_kv_and_leases_need_extra_permissions() {
     let People {
         bench,
         nobody,
@@ -228,7 +228,7 @@ async fn ghsa_xg4h_6gfc_h4m8_a_watch_sees_no_more_than_a_read() {
 }
 
 #[tokio::test]
-async fn a_right_that_is_lost_ends_its_watches() {
+async fn revoking_a_permission_cancels_its_watches() {
     let People {
         bench, root, ann, ..
     } = people().await;
@@ -329,7 +329,7 @@ fn on_lease(key: &str) -> pb::PutRequest {
 }
 
 #[tokio::test]
-async fn cve_2023_32082_leases_tell_no_keys_and_take_none() {
+async fn cve_2023_32082_leases_do_not_reveal_or_delete_forbidden_keys() {
     let people = people().await;
     let (nobody, root, ann) = (&people.nobody, &people.root, &people.ann);
     ann.grant().await;
@@ -353,7 +353,7 @@ async fn cve_2023_32082_leases_tell_no_keys_and_take_none() {
 
 /// Permissions are checked on the RPC thread for a few keys, and on a reader thread for many.
 #[tokio::test]
-async fn a_lease_of_many_keys_is_renewed_by_who_may_write_them() {
+async fn renewing_a_large_lease_needs_write_permission_on_all_keys() {
     let people = people().await;
     people.ann.grant().await;
     let keys = (0..100).map(|number| Op::RequestPut(on_lease(&format!("a{number}"))));
@@ -365,7 +365,7 @@ async fn a_lease_of_many_keys_is_renewed_by_who_may_write_them() {
 }
 
 #[tokio::test]
-async fn cve_2020_15115_who_has_no_password_logs_in_with_none() {
+async fn cve_2020_15115_no_password_user_cannot_log_in() {
     let People {
         bench,
         nobody,
@@ -396,7 +396,7 @@ async fn cve_2020_15115_who_has_no_password_logs_in_with_none() {
 
 /// Permissions are checked again when a write is applied.
 #[tokio::test]
-async fn a_right_lost_between_check_and_apply_is_lost() {
+async fn write_with_old_auth_revision_is_rejected_at_apply() {
     use sternpost_proto::internal::{Command, CommandHeader, command::Verb};
     let People { bench, root, .. } = people().await;
     let checked_at = bench.member.node.reads().view().auth().revision();

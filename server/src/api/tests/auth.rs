@@ -23,7 +23,7 @@ pub(super) struct Person {
 impl Person {
     /// The token of a client that has logged in.
     pub(super) fn token(&self) -> &str {
-        self.token.as_deref().expect("it has logged in")
+        self.token.as_deref().expect("the client has logged in")
     }
 
     /// The same client with another token.
@@ -203,7 +203,7 @@ pub(super) async fn people_with(config: Config) -> People {
 }
 
 #[tokio::test]
-async fn keys_are_for_those_who_may_see_them() {
+async fn key_access_requires_permission() {
     let People {
         bench,
         nobody,
@@ -242,7 +242,7 @@ async fn keys_are_for_those_who_may_see_them() {
 }
 
 #[tokio::test]
-async fn who_logs_in_gets_a_token_as_etcd_s() {
+async fn login_returns_a_token_in_etcd_format() {
     let People {
         bench,
         nobody,
@@ -304,7 +304,7 @@ async fn a_new_password_ends_the_old_tokens() {
 }
 
 #[tokio::test]
-async fn users_and_roles_are_told_to_whom_they_concern() {
+async fn users_see_only_their_own_user_and_roles() {
     let People {
         bench,
         nobody,
@@ -355,7 +355,7 @@ async fn users_and_roles_are_told_to_whom_they_concern() {
 }
 
 #[tokio::test]
-async fn who_may_not_add_users_is_refused_before_anything_is_hashed() {
+async fn unauthorized_user_add_is_refused_before_hashing() {
     let People {
         bench,
         nobody,
@@ -407,7 +407,7 @@ async fn who_may_not_add_users_is_refused_before_anything_is_hashed() {
 }
 
 #[tokio::test]
-async fn signed_tokens_are_of_one_auth_revision() {
+async fn jwt_is_rejected_after_the_auth_revision_changes() {
     let directory = tempfile::tempdir().unwrap();
     let secret = directory.path().join("secret");
     std::fs::write(&secret, "a secret").unwrap();
@@ -440,7 +440,7 @@ async fn signed_tokens_are_of_one_auth_revision() {
 }
 
 #[tokio::test]
-async fn a_certificate_s_name_is_a_user_where_all_clients_have_one() {
+async fn certificate_name_is_the_user_with_client_cert_auth() {
     let People {
         bench, nobody, ann, ..
     } = people_with(Config {
@@ -456,7 +456,7 @@ async fn a_certificate_s_name_is_a_user_where_all_clients_have_one() {
     assert_refused(named("ann").put("x").await, ApiError::PermissionDenied);
     named("root").put("x").await.unwrap();
     assert_refused(named("nobody").put("a").await, ApiError::PermissionDenied);
-    // A token takes precedence over a certificate, even an invalid token.
+    // A token, even an invalid one, takes precedence over a certificate.
     let both = Person {
         certificate: Some("root".into()),
         ..ann

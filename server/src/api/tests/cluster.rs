@@ -76,13 +76,13 @@ async fn a_learner_is_added_moved_and_removed() {
 }
 
 #[tokio::test]
-async fn a_second_voter_may_be_waited_for() {
+async fn added_voter_does_not_block_writes_before_it_starts() {
     let mut bench = Bench::start().await;
     let added = bench.add(LEARNER_URL, false).await.unwrap();
     let second = added.member.unwrap();
     assert!(!second.is_learner);
     assert_eq!(added.members.len(), 2);
-    // With this member, only one of two voters would have started.
+    // A third voter is refused, because too few of the voters have started.
     assert_refused(
         bench.add("http://127.0.0.1:2", false).await,
         ApiError::MemberNotEnoughStarted,
@@ -100,7 +100,7 @@ async fn a_second_voter_may_be_waited_for() {
 }
 
 #[tokio::test]
-async fn changes_that_make_no_sense_are_refused_in_etcd_s_order() {
+async fn invalid_changes_are_refused_in_etcd_order() {
     let mut bench = Bench::start().await;
     for url in ["http://10.0.0.1", "10.0.0.1:1", "http://a:1/x", ""] {
         assert_refused(bench.add(url, false).await, ApiError::MemberBadURLs);
@@ -143,8 +143,8 @@ async fn lists_of_members_and_alarms_wait_for_a_quorum() {
     bench.stop().await;
 }
 
-/// The member becomes a learner while it is starting. If it missed that change, it would answer by
-/// its old role until the members change again.
+/// The member becomes a learner while it is starting. If it missed that change, it would keep
+/// serving requests as a voter until the next membership change.
 #[tokio::test]
 async fn a_learner_answers_serializable_reads_alone() {
     let mut bench = Bench::learner().await;

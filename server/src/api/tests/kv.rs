@@ -21,7 +21,7 @@ fn put_op(key: &str, value: &str) -> pb::RequestOp {
 }
 
 #[tokio::test]
-async fn headers_carry_the_revision_and_who_answered() {
+async fn headers_carry_the_revision_and_the_member_id() {
     let mut bench = Bench::start().await;
     let empty = bench.range(point("a")).await.unwrap();
     let header = empty.header.unwrap();
@@ -43,7 +43,7 @@ async fn headers_carry_the_revision_and_who_answered() {
     assert_eq!(
         revision(&old.header),
         3,
-        "the current one, whatever was asked"
+        "the header has the current revision, not the requested one"
     );
 
     let delete = |key: &str| pb::DeleteRangeRequest {
@@ -68,7 +68,7 @@ async fn headers_carry_the_revision_and_who_answered() {
 }
 
 #[tokio::test]
-async fn a_transaction_s_answers_carry_their_revision_alone() {
+async fn inner_txn_headers_carry_only_the_revision() {
     let mut bench = Bench::start().await;
     let range = op(request_op::Request::RequestRange(point("a")));
     let txn = pb::TxnRequest {
@@ -80,7 +80,7 @@ async fn a_transaction_s_answers_carry_their_revision_alone() {
     let header = answer.header.unwrap();
     assert_eq!((header.revision, header.member_id), (2, MEMBER_ID));
     let Some(response_op::Response::ResponseRange(inner)) = &answer.responses[1].response else {
-        panic!("a range answers a range");
+        panic!("expected a range response");
     };
     assert_eq!(inner.kvs[0].value, "1", "a range sees the put before it");
     let inner = inner.header.unwrap();
@@ -132,7 +132,7 @@ async fn checks_refuse_what_etcd_refuses() {
 }
 
 #[tokio::test]
-async fn compaction_hides_what_was_before() {
+async fn compacted_revisions_cannot_be_read() {
     let mut bench = Bench::start().await;
     for value in ["1", "2", "3"] {
         bench.put("a", value).await.unwrap();
@@ -158,14 +158,14 @@ async fn compaction_hides_what_was_before() {
 /// Some clients send requests up to etcd's limit, which applies to the encoded request and not to
 /// the value. A limit that is a few bytes lower would refuse them.
 #[tokio::test]
-async fn the_request_size_has_etcd_s_border() {
+async fn request_size_limit_matches_etcd() {
     let config = Config {
         max_request_bytes: 10_000,
         ..config()
     };
     let mut bench = Bench::with(config).await;
-    // Besides the value, etcd counts 25 bytes for a key of one byte. Two length fields are one
-    // byte shorter here.
+    // At the default limit, etcd counts the value plus 25 bytes for a one-byte key. At this lower
+    // limit, two length fields are each one byte shorter.
     bench.put("k", &"x".repeat(10_000 - 25 + 2)).await.unwrap();
     let larger = bench.put("k", &"x".repeat(10_000 - 25 + 3)).await;
     assert_refused(larger, ApiError::RequestTooLarge);
@@ -175,7 +175,7 @@ async fn the_request_size_has_etcd_s_border() {
 }
 
 #[tokio::test]
-async fn a_long_list_runs_on_the_pool_and_is_the_same() {
+async fn long_range_on_the_pool_returns_correct_results() {
     let mut bench = Bench::start().await;
     for i in 0..200 {
         bench.put(&format!("k{i:03}"), "v").await.unwrap();
@@ -268,7 +268,7 @@ async fn a_full_store_refuses_puts_until_it_is_disarmed() {
 }
 
 #[tokio::test]
-async fn one_put_larger_than_the_room_raises_the_alarm() {
+async fn put_larger_than_the_free_quota_raises_the_alarm() {
     let config = Config {
         quota_backend_bytes: 4 << 20,
         max_request_bytes: 1 << 20,
@@ -280,9 +280,9 @@ async fn one_put_larger_than_the_room_raises_the_alarm() {
         value: vec![0; 1_400_000].into(),
         ..Default::default()
     };
-    let room = (4 << 20) - quota::put_cost(&put) + 1;
+    let used_max = (4 << 20) - quota::put_cost(&put) + 1;
     let taken = bench.member.node.reads().sizes().db_bytes;
-    assert!(taken < room, "a new store takes {taken} bytes");
+    assert!(taken < used_max, "a new store takes {taken} bytes");
     assert_refused(bench.kv.put(put.clone()).await, ApiError::EmptyKey);
 
     let small = Config {
@@ -299,7 +299,7 @@ async fn one_put_larger_than_the_room_raises_the_alarm() {
 }
 
 #[tokio::test]
-async fn what_was_done_is_counted() {
+async fn metrics_count_kv_requests() {
     let mut bench = Bench::start().await;
     bench.put("a", "12345").await.unwrap();
     bench.range(point("a")).await.unwrap();
@@ -326,7 +326,7 @@ async fn a_put_that_fills_the_store_is_written_and_refused() {
         ..config()
     };
     let mut bench = Bench::with(config).await;
-    // All at once: each put fits as long as none of them is applied.
+    // The puts are concurrent, so each passes the quota check before any of them is applied.
     let puts = (0..PUTS).map(|number| {
         let (mut kv, key) = (bench.kv.clone(), format!("k{number}"));
         let value = vec![b'v'; 1 << 20].into();

@@ -47,7 +47,7 @@ impl Bench {
 }
 
 #[tokio::test]
-async fn a_grant_raises_short_ttls_and_draws_ids() {
+async fn grant_raises_short_ttls_and_generates_ids() {
     let mut bench = Bench::start().await;
     // The minimum TTL is 1.5 election timeouts of 100 ms, rounded up to seconds.
     assert_eq!(bench.grant(7, 0).await.unwrap().ttl, 1);
@@ -74,14 +74,14 @@ async fn a_lease_is_known_once_granted_and_unknown_once_revoked() {
     assert_eq!(
         bench.keep_alive(&[7, 8, 7]).await,
         [60, 0, 60],
-        "an unknown one does not end the stream"
+        "an unknown lease does not end the stream"
     );
     bench.put_attached("b", 7).await;
     bench.put_attached("a", 7).await;
     let left = bench.time_to_live(7, true).await;
     assert!(
         (30..60).contains(&left.ttl),
-        "whole seconds, cut: {}",
+        "the TTL is rounded down: {}",
         left.ttl
     );
     assert_eq!(left.granted_ttl, 60);
@@ -89,7 +89,7 @@ async fn a_lease_is_known_once_granted_and_unknown_once_revoked() {
 
     let revoke = pb::LeaseRevokeRequest { id: 7 };
     let answer = bench.lease.lease_revoke(revoke).await.unwrap().into_inner();
-    assert_eq!(revision(&answer.header), 4, "all keys go in one revision");
+    assert_eq!(revision(&answer.header), 4, "one revision deletes all keys");
     assert_eq!(bench.keep_alive(&[7]).await, [0]);
     let gone = bench.time_to_live(7, true).await;
     assert_eq!((gone.id, gone.ttl, gone.granted_ttl), (7, -1, 0));
@@ -119,7 +119,7 @@ async fn leases_are_listed_by_the_time_they_have_left() {
 }
 
 #[tokio::test]
-async fn an_expired_lease_takes_its_keys_along() {
+async fn lease_expiry_deletes_attached_keys() {
     let mut bench = Bench::start().await;
     bench.grant(7, 1).await.unwrap();
     bench.put_attached("a", 7).await;
@@ -127,7 +127,7 @@ async fn an_expired_lease_takes_its_keys_along() {
     let granted = tokio::time::Instant::now();
     let deleted = loop {
         let Some(FeedItem::Next(published)) = feed.next().await else {
-            panic!("the feed goes on")
+            panic!("the feed ended or lagged")
         };
         if let Some(revision) = published.revisions.first() {
             break revision.clone();
@@ -135,21 +135,21 @@ async fn an_expired_lease_takes_its_keys_along() {
     };
     assert!(
         granted.elapsed() >= Duration::from_millis(900),
-        "not before its time"
+        "the lease expired too early"
     );
     assert!(deleted.events[0].is_delete());
     assert_eq!(deleted.events[0].key, "a");
     assert_eq!(
         bench.keep_alive(&[7]).await,
         [0],
-        "at the latest when the clock has heard"
+        "an expired lease can't be renewed"
     );
     assert_eq!(bench.member.metrics.lease.revoked.get(), 1);
     bench.stop().await;
 }
 
 #[tokio::test]
-async fn a_restart_gives_leases_their_time_again() {
+async fn restart_resets_lease_ttls() {
     let directory = Arc::new(tempfile::tempdir().unwrap());
     let mut bench = Bench::on(directory.clone(), config()).await;
     bench.grant(7, 60).await.unwrap();
@@ -159,7 +159,7 @@ async fn a_restart_gives_leases_their_time_again() {
     let left = bench.time_to_live(7, true).await;
     assert!(
         (30..=60).contains(&left.ttl),
-        "an election timeout on top: {}",
+        "expected the full TTL plus an election timeout: {}",
         left.ttl
     );
     assert_eq!(left.granted_ttl, 60);

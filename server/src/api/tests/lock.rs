@@ -40,7 +40,7 @@ impl Bench {
             }
         };
         let counted = timeout(PATIENCE, counted).await;
-        counted.unwrap_or_else(|_| panic!("there are never {wanted} keys"));
+        counted.unwrap_or_else(|_| panic!("timed out waiting for {wanted} keys"));
     }
 
     async fn campaign(
@@ -63,7 +63,7 @@ async fn done<T>(task: JoinHandle<Result<T, Status>>) -> Result<T, Status> {
 }
 
 #[tokio::test]
-async fn a_lock_is_held_by_the_oldest_key_whoever_put_it() {
+async fn oldest_key_holds_the_lock_even_if_put_directly() {
     let mut bench = Bench::start().await;
     for id in [1, 2, 0x7f] {
         bench.granted(id).await;
@@ -92,7 +92,7 @@ async fn a_lock_is_held_by_the_oldest_key_whoever_put_it() {
 }
 
 #[tokio::test]
-async fn without_a_lease_there_is_one_for_a_minute() {
+async fn lock_without_a_lease_gets_a_60_second_lease() {
     let mut bench = Bench::start().await;
     let key = done(bench.locking(0)).await.unwrap().key;
     let lease = bench.range(point(str::from_utf8(&key).unwrap())).await;
@@ -105,7 +105,7 @@ async fn without_a_lease_there_is_one_for_a_minute() {
 }
 
 #[tokio::test]
-async fn who_goes_away_leaves_the_queue() {
+async fn cancelled_waiter_leaves_the_queue() {
     let mut bench = Bench::start().await;
     for id in [1, 2, 3] {
         bench.granted(id).await;
@@ -144,12 +144,12 @@ async fn a_deadline_ends_the_wait() {
 async fn errors_have_etcd_s_texts_and_no_code() {
     let mut bench = Bench::start().await;
     let unknown = done(bench.locking(99)).await.unwrap_err();
-    let told = (unknown.code(), unknown.message());
-    assert_eq!(told, (Code::Unknown, ApiError::LeaseNotFound.text()));
+    let actual = (unknown.code(), unknown.message());
+    assert_eq!(actual, (Code::Unknown, ApiError::LeaseNotFound.text()));
     let unlocked = bench.lock.unlock(pb::UnlockRequest::default()).await;
     let unlocked = unlocked.unwrap_err();
-    let told = (unlocked.code(), unlocked.message());
-    assert_eq!(told, (Code::Unknown, ApiError::EmptyKey.text()));
+    let actual = (unlocked.code(), unlocked.message());
+    assert_eq!(actual, (Code::Unknown, ApiError::EmptyKey.text()));
     let resigned = bench.election.resign(election::ResignRequest::default());
     assert_refused(resigned.await, ApiError::LeaderFieldMissing);
     let proclaimed = bench
@@ -173,7 +173,7 @@ async fn the_oldest_candidate_leads_and_is_observed() {
     };
     let observed = bench.election.observe(request()).await.unwrap();
     let mut observed = observed.into_inner();
-    let mut told = async || {
+    let mut next_value = async || {
         let next = timeout(PATIENCE, observed.message()).await;
         let kv = next.unwrap().unwrap().unwrap().kv.unwrap();
         String::from_utf8(kv.value.to_vec()).unwrap()
@@ -182,30 +182,30 @@ async fn the_oldest_candidate_leads_and_is_observed() {
     let leader = elected.leader.unwrap();
     assert_eq!(leader.key, "office/1");
     assert_eq!(leader.rev, revision(&elected.header));
-    assert_eq!(told().await, "one");
+    assert_eq!(next_value().await, "one");
     let mut rival = Box::pin(bench.campaign(2, "two"));
     assert!(futures_util::poll!(&mut rival).is_pending());
     // Campaigning again with another value proclaims that value.
     let again = bench.campaign(1, "uno").await.unwrap().leader.unwrap();
     assert_eq!(again, leader);
-    assert_eq!(told().await, "uno");
+    assert_eq!(next_value().await, "uno");
     let proclaim = |leader: &LeaderKey| election::ProclaimRequest {
         leader: Some(leader.clone()),
         value: "eins".into(),
     };
     let mut client = bench.election.clone();
     client.proclaim(proclaim(&leader)).await.unwrap();
-    assert_eq!(told().await, "eins");
+    assert_eq!(next_value().await, "eins");
     let resign = election::ResignRequest {
         leader: Some(leader.clone()),
     };
     client.resign(resign.clone()).await.unwrap();
     let next = timeout(PATIENCE, rival).await.unwrap().unwrap();
     assert_eq!(next.leader.unwrap().key, "office/2");
-    assert_eq!(told().await, "two");
+    assert_eq!(next_value().await, "two");
     let leading = client.leader(request()).await.unwrap().into_inner();
     assert_eq!(leading.kv.unwrap().value, "two");
-    client.resign(resign).await.expect("he may resign twice");
+    client.resign(resign).await.expect("may resign twice");
     let late = client.proclaim(proclaim(&leader)).await;
     assert_refused(late, ApiError::ElectionNotLeader);
     bench.stop().await;
@@ -213,7 +213,7 @@ async fn the_oldest_candidate_leads_and_is_observed() {
 
 /// Waiting clients get an error when the server stops, and don't delay the shutdown.
 #[tokio::test]
-async fn a_server_that_stops_lets_nobody_wait() {
+async fn shutdown_fails_waiting_lock_requests() {
     let mut bench = Bench::start().await;
     for id in [1, 2] {
         bench.granted(id).await;

@@ -35,7 +35,7 @@ impl Bench {
 }
 
 #[tokio::test]
-async fn status_tells_all() {
+async fn status_reports_all_fields() {
     let mut bench = Bench::start().await;
     bench.put("a", "1").await.unwrap();
     let status = bench
@@ -96,13 +96,13 @@ async fn alarms_are_raised_listed_and_cleared() {
     assert_eq!(
         bench.alarm(activate, 5, nospace).await.unwrap(),
         [nospace_of_5],
-        "again, the same"
+        "activation is idempotent"
     );
     assert_eq!(bench.alarm(activate, 5, none).await.unwrap(), []);
     assert_eq!(
         bench.alarm(get, 99, none).await.unwrap(),
         [nospace_of_5],
-        "whoever is asked about"
+        "GET ignores the member ID"
     );
     assert_eq!(bench.alarm(get, 0, corrupt).await.unwrap(), []);
     assert_eq!(bench.alarm(deactivate, 6, nospace).await.unwrap(), []);
@@ -120,7 +120,7 @@ async fn alarms_are_raised_listed_and_cleared() {
 }
 
 #[tokio::test]
-async fn hashes_are_etcd_s() {
+async fn hash_kv_matches_etcd() {
     let mut bench = Bench::start().await;
     bench.put("a", "1").await.unwrap();
     let request = |revision| pb::HashKvRequest { revision };
@@ -197,7 +197,7 @@ async fn a_downgrade_is_checked() {
 }
 
 #[tokio::test]
-async fn the_member_has_published_itself_once() {
+async fn member_attributes_are_published_only_once() {
     let directory = Arc::new(tempfile::tempdir().unwrap());
     let mut bench = Bench::on(directory.clone(), config()).await;
     let request = pb::MemberListRequest { linearizable: true };
@@ -226,7 +226,7 @@ async fn the_member_has_published_itself_once() {
 }
 
 #[tokio::test]
-async fn auth_says_that_it_is_off() {
+async fn auth_service_reports_that_auth_is_disabled() {
     let mut bench = Bench::start().await;
     let status = bench
         .auth

@@ -49,7 +49,7 @@ use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, codec::CompressionEncoding::Gzip};
 
-/// Timeout for events that must happen.
+/// How long a test waits for an expected event before it fails.
 const PATIENCE: Duration = Duration::from_secs(60);
 const MEMBER_ID: u64 = 0x2e12_59d4_15f2_a040;
 const CLUSTER_ID: u64 = 0x0482_7530_5ad8_3d27;
@@ -194,7 +194,7 @@ impl Bench {
         Self::founded(directory, config, members)
     }
 
-    /// A learner. The test plays its leader, which sends the membership.
+    /// Starts a learner. The test acts as the leader and sends the membership entry.
     pub(crate) async fn learner() -> Self {
         let bench = Self::without_quorum();
         let leader = MEMBER_ID + 1;
@@ -220,13 +220,13 @@ impl Bench {
         let caller = Caller::new(CLUSTER_ID, leader, MEMBER_ID);
         let endpoint = bench.member.node.endpoint();
         endpoint.append_one(&caller, append).await.unwrap();
-        let told = async {
+        let became_learner = async {
             while !bench.member.role.is_learner() {
                 tokio::task::yield_now().await;
             }
         };
-        let told = tokio::time::timeout(PATIENCE, told).await;
-        told.expect("it hears of it");
+        let became_learner = tokio::time::timeout(PATIENCE, became_learner).await;
+        became_learner.expect("the member becomes a learner");
         bench
     }
 
@@ -257,8 +257,8 @@ impl Bench {
     /// Waits until calls that require a leader fail.
     async fn leaderless(&self) {
         let absence = self.member.leadership.absence();
-        let told = tokio::time::timeout(PATIENCE, absence.cancelled()).await;
-        told.expect("three election timeouts are over");
+        let result = tokio::time::timeout(PATIENCE, absence.cancelled()).await;
+        result.expect("three election timeouts are over");
     }
 
     pub(crate) async fn stop(self) {
@@ -314,7 +314,7 @@ fn assert_refused<T: std::fmt::Debug>(result: Result<T, Status>, error: ApiError
 }
 
 #[tokio::test]
-async fn every_method_has_a_name_that_etcd_knows_and_stands_once() {
+async fn every_method_is_registered_once_and_has_metrics() {
     let bench = Bench::start().await;
     let methods = methods(&bench.services);
     let known = &bench.member.metrics.grpc;

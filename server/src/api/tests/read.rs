@@ -1,4 +1,4 @@
-//! Tests on which thread reads run, and which reads need a quorum.
+//! Tests which thread runs a read, and which reads need a quorum.
 
 use super::*;
 use crate::actor::Actor;
@@ -72,7 +72,7 @@ async fn a_read_only_transaction_is_linearizable_unless_all_its_ranges_are_seria
 }
 
 #[tokio::test]
-async fn counts_of_the_past_leave_the_thread_that_asked() {
+async fn counts_at_old_revisions_run_on_the_pool() {
     let mut bench = Bench::start().await;
     for number in 0..300 {
         bench.put(&format!("k{number:03}"), "").await.unwrap();
@@ -102,7 +102,7 @@ async fn counts_of_the_past_leave_the_thread_that_asked() {
 /// An RPC thread may only run ranges that read few bytes. The number of keys doesn't show that: 64
 /// keys can have values of more than a mebibyte each.
 #[tokio::test]
-async fn a_range_weighs_what_it_reads_not_what_lies_beside_it() {
+async fn range_weight_ignores_values_outside_the_range() {
     let mut bench = Bench::start().await;
     let large = "x".repeat(1 << 20);
     for number in 0..8 {

@@ -22,7 +22,7 @@ impl std::io::Write for Log {
 }
 
 #[tokio::test]
-async fn cve_2021_28235_no_log_and_no_error_tells_a_password_or_a_token() {
+async fn cve_2021_28235_logs_and_errors_contain_no_secrets() {
     let log = Log::default();
     let writer = log.clone();
     let lines = tracing_subscriber::fmt()
@@ -30,7 +30,7 @@ async fn cve_2021_28235_no_log_and_no_error_tells_a_password_or_a_token() {
         .with_writer(move || writer.clone())
         .finish();
     // Only this test may set the global subscriber, which receives the messages of all threads.
-    tracing::subscriber::set_global_default(lines).expect("no other test does");
+    tracing::subscriber::set_global_default(lines).expect("no subscriber is set yet");
     let People {
         bench,
         nobody,
@@ -68,9 +68,9 @@ async fn cve_2021_28235_no_log_and_no_error_tells_a_password_or_a_token() {
     let logged = String::from_utf8_lossy(&log.0.lock().unwrap()).into_owned();
     assert!(
         logged.contains("invalid authentication was requested"),
-        "it listens"
+        "the log was not captured"
     );
-    let told = format!("{logged}{errors:?}");
+    let output = format!("{logged}{errors:?}");
     let secrets = [
         canary,
         new.token(),
@@ -81,6 +81,6 @@ async fn cve_2021_28235_no_log_and_no_error_tells_a_password_or_a_token() {
     for secret in secrets {
         // As text, and as a list of bytes in debug output.
         let bytes = format!("{:?}", secret.as_bytes());
-        assert!(!told.contains(secret) && !told.contains(bytes.trim_matches(['[', ']'])));
+        assert!(!output.contains(secret) && !output.contains(bytes.trim_matches(['[', ']'])));
     }
 }

@@ -25,7 +25,7 @@ impl Bench {
 }
 
 #[tokio::test]
-async fn only_the_last_part_tells_of_the_whole() {
+async fn only_the_last_chunk_has_header_and_count() {
     let mut bench = Bench::start().await;
     bench.fill(100).await;
     let parts = bench.parts(from("k")).await;
@@ -44,7 +44,7 @@ async fn only_the_last_part_tells_of_the_whole() {
 }
 
 #[tokio::test]
-async fn a_limit_cuts_and_says_so() {
+async fn limit_truncates_the_stream_and_sets_more() {
     let mut bench = Bench::start().await;
     bench.fill(30).await;
     let limited = pb::RangeRequest {
@@ -79,7 +79,7 @@ async fn short_and_empty_ranges_are_one_part() {
 }
 
 #[tokio::test]
-async fn what_has_no_key_order_is_refused() {
+async fn unsupported_or_invalid_ranges_are_refused() {
     let mut bench = Bench::start().await;
     let sorted = pb::RangeRequest {
         sort_order: 2,
@@ -111,7 +111,7 @@ async fn what_has_no_key_order_is_refused() {
 /// A request may name a sort target without an order. The stream must then be sorted like the
 /// response of Range, and not by key.
 #[tokio::test]
-async fn a_target_without_an_order_answers_as_the_plain_call() {
+async fn sort_target_without_an_order_matches_range() {
     let mut bench = Bench::start().await;
     for i in 0..30 {
         let value = format!("{:02}{}", (i * 7) % 30, "x".repeat(60_000));
@@ -135,7 +135,7 @@ async fn a_target_without_an_order_answers_as_the_plain_call() {
 }
 
 #[tokio::test]
-async fn a_stream_at_the_compacted_revision_goes_on() {
+async fn stream_at_the_compact_revision_continues() {
     let mut bench = Bench::start().await;
     bench.fill_with(50, &"x".repeat(8 << 10)).await;
     let old = pb::RangeRequest {
@@ -159,15 +159,15 @@ async fn a_stream_at_the_compacted_revision_goes_on() {
     while let Some(part) = stream.next().await {
         keys.extend(part.unwrap().range_response.unwrap().kvs);
     }
-    assert_eq!(keys.len(), 39, "all that there was at revision 40");
+    assert_eq!(keys.len(), 39, "all keys that existed at revision 40");
     bench.stop().await;
 }
 
 #[tokio::test]
-async fn a_compaction_ends_a_stream_of_what_it_removed() {
+async fn compaction_ends_a_stream_at_an_older_revision() {
     let mut bench = Bench::start().await;
-    // The first part is larger than the limit for sending parts together, so the rest is not read
-    // before the client requests it.
+    // The first chunk exceeds the limit for batching responses, so the server reads no further
+    // chunk until the client requests it.
     bench.fill_with(50, &"x".repeat(8 << 10)).await;
     let old = pb::RangeRequest {
         revision: 40,

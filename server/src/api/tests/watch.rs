@@ -67,7 +67,7 @@ impl Watching {
         while events.len() < count {
             events.extend(self.next().await.unwrap().events);
         }
-        assert_eq!(events.len(), count, "no more than these");
+        assert_eq!(events.len(), count, "received too many events");
         events
     }
 }
@@ -167,7 +167,7 @@ async fn half_closing_the_requests_does_not_end_the_watch() {
 }
 
 #[tokio::test]
-async fn progress_covers_what_was_acknowledged_before_it_was_asked_for() {
+async fn progress_covers_writes_acknowledged_before_the_request() {
     let mut bench = Bench::start().await;
     let mut watching = bench.watch().await;
     watching.create(all_keys()).await;
@@ -305,7 +305,7 @@ async fn ten_thousand_streams() {
 }
 
 #[tokio::test]
-async fn a_client_that_does_not_read_holds_nobody_up() {
+async fn slow_client_does_not_delay_other_watchers() {
     const PUTS: usize = 400;
     let value = "v".repeat(8 << 10);
     let mut bench = Bench::start().await;
@@ -335,7 +335,7 @@ async fn a_client_that_does_not_read_holds_nobody_up() {
 }
 
 #[tokio::test]
-async fn a_compacted_start_is_told_after_created() {
+async fn compacted_start_revision_cancels_the_watch_after_creation() {
     let mut bench = Bench::start().await;
     for value in ["1", "2", "3"] {
         bench.put("a", value).await.unwrap();
@@ -362,7 +362,7 @@ async fn a_compacted_start_is_told_after_created() {
 }
 
 #[tokio::test]
-async fn silent_watches_hear_of_progress_if_they_asked() {
+async fn idle_watches_get_requested_progress_notifications() {
     let mut bench = Bench::with(Config {
         watch_progress_notify_interval: Duration::from_millis(1),
         ..config()
@@ -375,17 +375,17 @@ async fn silent_watches_hear_of_progress_if_they_asked() {
     };
     watching.create(create).await;
     bench.put("b", "1").await.unwrap();
-    let mut told = 0;
-    while told < 2 {
+    let mut reported = 0;
+    while reported < 2 {
         let progress = watching.next().await.unwrap();
         assert_eq!((progress.watch_id, progress.events.len()), (0, 0));
-        told = revision(&progress.header);
+        reported = revision(&progress.header);
     }
     bench.stop().await;
 }
 
 #[tokio::test]
-async fn the_end_of_the_node_ends_all_streams() {
+async fn node_shutdown_ends_all_streams() {
     let bench = Bench::start().await;
     let mut watching = bench.watch().await;
     watching.create(key("a")).await;

@@ -1,4 +1,4 @@
-//! Each error of the validation, and its order relative to the others.
+//! Tests each validation error, and which error is returned if several apply.
 
 use super::*;
 use bytes::Bytes;
@@ -89,12 +89,12 @@ fn ranges_need_a_key_and_known_sort_options() {
     assert_eq!(
         range(&no_key),
         Err(ApiError::EmptyKey),
-        "the key is looked at first"
+        "the key is checked first"
     );
 }
 
 #[test]
-fn streams_take_key_order_only() {
+fn range_stream_rejects_other_sort_orders_and_filters() {
     let base = pb::RangeRequest {
         key: "k".into(),
         ..Default::default()
@@ -145,7 +145,7 @@ fn streams_take_key_order_only() {
     assert_eq!(
         range_stream(&both),
         Err(ApiError::StreamSortOrder),
-        "the order is looked at first"
+        "the sort order is checked first"
     );
     assert_eq!(
         range_stream(&pb::RangeRequest::default()),
@@ -154,7 +154,7 @@ fn streams_take_key_order_only() {
 }
 
 #[test]
-fn puts_may_not_give_what_they_ignore() {
+fn put_rejects_a_value_or_lease_with_its_ignore_flag() {
     let base = pb::PutRequest {
         key: "k".into(),
         value: "v".into(),
@@ -180,7 +180,7 @@ fn puts_may_not_give_what_they_ignore() {
     assert_eq!(
         put(&both),
         Err(ApiError::ValueProvided),
-        "the value is looked at first"
+        "the value is checked first"
     );
     let no_key = pb::PutRequest {
         key: Bytes::new(),
@@ -213,7 +213,7 @@ fn deletes_need_a_key() {
 }
 
 #[test]
-fn a_nested_transaction_gets_what_its_parent_left() {
+fn nested_transaction_shares_the_operation_limit() {
     let ops = |count: usize| {
         (0..count)
             .map(|i| range_op(&i.to_string()))
@@ -228,7 +228,7 @@ fn a_nested_transaction_gets_what_its_parent_left() {
     assert_eq!(
         txn(&compares, 4),
         Err(ApiError::TooManyOps),
-        "the count comes before the keys"
+        "the operation count is checked before the keys"
     );
 
     let mut parent = ops(1);
@@ -243,7 +243,7 @@ fn a_nested_transaction_gets_what_its_parent_left() {
     assert_eq!(
         txn(&txn_of(vec![empty], Vec::new()), 1),
         Ok(()),
-        "an empty one needs none"
+        "an empty nested transaction needs no operations from the limit"
     );
 }
 
@@ -267,13 +267,13 @@ fn keys_are_checked_in_compares_then_in_both_branches() {
     assert_eq!(
         checked(vec![unset.clone(), put_op("")]),
         Err(ApiError::KeyNotFound),
-        "in the order of the ops"
+        "operations are checked in order"
     );
     let duplicate_then_unset = vec![put_op("a"), put_op("a"), unset];
     assert_eq!(
         checked(duplicate_then_unset),
         Err(ApiError::KeyNotFound),
-        "shapes before duplicates"
+        "each operation is validated before the duplicate check"
     );
     let sort = pb::RangeRequest {
         key: "k".into(),
@@ -325,7 +325,7 @@ fn a_branch_writes_a_key_once() {
     assert_eq!(
         txn(&txn_of(vec![put_op("a")], vec![put_op("a")]), OPS_MAX),
         Ok(()),
-        "one branch each"
+        "both branches may write the same key"
     );
 }
 
@@ -336,7 +336,7 @@ fn nested_writes_count_for_the_branch_they_are_in() {
     assert_eq!(
         checked(vec![nested_op(vec![put_op("a")], vec![put_op("a")])]),
         Ok(()),
-        "only one of them runs"
+        "only one branch runs"
     );
     assert_eq!(checked(vec![puts_a(), put_op("a")]), duplicate);
     assert_eq!(checked(vec![put_op("a"), puts_a()]), duplicate);
@@ -352,7 +352,7 @@ fn nested_writes_count_for_the_branch_they_are_in() {
     assert_eq!(
         checked(vec![puts_a(), deletes_a()]),
         Ok(()),
-        "as etcd, which looks back only"
+        "as in etcd, a nested delete is not checked against earlier puts"
     );
     assert_eq!(
         checked(vec![nested_op(vec![put_op("a")], vec![delete_op("a", "")])]),
@@ -406,7 +406,7 @@ fn nested_to(depth: usize) -> pb::TxnRequest {
 /// The protobuf decoder limits the nesting of messages, but the encoder does not. A deeper
 /// transaction could be written to the log, and no member could read it back.
 #[test]
-fn what_passes_can_be_read_back_from_the_log() {
+fn deepest_valid_transaction_can_be_decoded_from_the_log() {
     let deepest = nested_to(NESTED_TXN_DEPTH_MAX);
     assert_eq!(txn(&deepest, OPS_MAX), Ok(()));
     let command = Command {
@@ -422,12 +422,12 @@ fn what_passes_can_be_read_back_from_the_log() {
     assert_eq!(
         txn(&nested_to(10), 10),
         Err(ApiError::TooManyOps),
-        "each level takes one of the budget"
+        "each nesting level counts as one operation"
     );
 }
 
 #[test]
-fn the_decoder_refuses_what_nests_deeper_before_anything_recurses() {
+fn decoder_rejects_excessive_nesting() {
     let bytes = nested_to(60).encode_to_vec();
     assert!(pb::TxnRequest::decode(bytes.as_slice()).is_err());
 }
