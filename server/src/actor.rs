@@ -60,8 +60,8 @@ pub struct Client {
     pub meter: Option<Arc<ClientMeter>>,
 }
 
-/// The part of an actor that permission checks need. Cheap to clone and to keep for work that
-/// outlives the request.
+/// The part of an actor that permission checks need. It is cheap to clone, so work that outlives
+/// the request can keep it.
 #[derive(Clone, Debug)]
 pub enum Principal {
     /// A client with these credentials, or with none.
@@ -87,7 +87,7 @@ impl Actor {
         }
     }
 
-    /// The memory tracker of the client's connection; a no-op one for this member itself.
+    /// The memory tracker of the client's connection; for `System`, a tracker that counts nothing.
     pub fn account(&self) -> ConnectionMemory {
         match self {
             Self::Client(client) => client.connection.account.clone(),
@@ -95,7 +95,7 @@ impl Actor {
         }
     }
 
-    /// Writes one request of a stream and its result to the audit log, if there is one.
+    /// Writes one request of a stream and its result to the audit log, if auditing is enabled.
     pub fn audit(&self, what: impl FnOnce() -> Value, code: Code) {
         if let Self::Client(client) = self
             && let Some(audit_context) = &client.audit
@@ -124,9 +124,9 @@ impl Actor {
         }
     }
 
-    /// The user name and auth revision to store in the header of a proposed command. The apply
-    /// step checks permissions with them. The name is empty if there is no user or if
-    /// authentication is disabled. `view` returns the newest view.
+    /// The user name and auth revision to store in the header of a proposed command. The apply step
+    /// checks permissions with both. The name is empty if there is no user or if authentication is
+    /// disabled. `view` returns the newest view.
     pub fn proposal_identity(
         &self,
         view: impl FnOnce() -> Arc<ReadView>,
@@ -248,7 +248,7 @@ mod tests {
     use super::*;
     use crate::credentials::{RawCredential, TokenVerifier};
 
-    /// Accepts every token as the name of its user.
+    /// Accepts every token and uses its text as the user name.
     struct Believes;
 
     impl TokenVerifier for Believes {

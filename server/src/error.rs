@@ -1,8 +1,8 @@
 //! The table of all API errors with their gRPC codes and texts.
 //!
 //! Clients compare codes and texts, so both equal etcd's byte for byte. Handlers return an
-//! [`ApiError`]; errors of the crates `raft` and `storage` are converted here. No other module of
-//! this crate writes the text of a status.
+//! [`ApiError`]; errors of the crates `raft` and `storage` are converted here. Other modules write
+//! a status text only for errors that aren't in etcd's table, such as protocol errors.
 
 use sternpost_raft::{MembershipError, ProposeError, ReadIndexError};
 use sternpost_storage::{Fault, ReadError, Rejection};
@@ -190,7 +190,7 @@ impl From<Rejection> for ApiError {
             Rejection::NoPasswordUser => Self::NoPasswordUser,
             Rejection::AuthNotEnabled => Self::AuthNotEnabled,
             Rejection::AuthFailed => Self::AuthFailed,
-            // Handled by the code that forwards commands and by the lease clock.
+            // The code that forwards commands and the lease clock normally handle this rejection.
             Rejection::StaleProposal => Self::TimeoutDueToLeaderFail,
         }
     }
@@ -200,8 +200,8 @@ impl From<ProposeError> for ApiError {
     fn from(error: ProposeError) -> Self {
         match error {
             ProposeError::Rejected(rejection) => rejection.into(),
-            // Every proposal waits for a leader first, so the leader was lost just now. etcd lets
-            // such a call run into its timeout.
+            // Every proposal waits for a leader first, so this error means that the leader was lost
+            // just afterwards. In etcd, such a call times out.
             ProposeError::NoLeader => Self::Timeout,
             ProposeError::Overloaded => Self::RequestTooManyRequests,
             ProposeError::Stopped => Self::Stopped,

@@ -31,7 +31,7 @@ const ARMED: &str = "GOFAIL_FAILPOINTS";
 /// Variable with the address for HTTP control.
 const ADDRESS: &str = "GOFAIL_HTTP";
 
-/// Size limit for terms in a request, far above realistic ones.
+/// Size limit for the failpoint terms in a request body. Real terms are far shorter.
 const TERMS_BYTES_MAX: usize = 4096;
 
 /// Requests are served one at a time, so each has a time limit.
@@ -79,8 +79,8 @@ fn arm_all(all: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Starts HTTP control on a dedicated thread, so that neither sleeping failpoints nor requests can
-/// block it. The thread runs until the process exits.
+/// Starts HTTP control on a dedicated thread, so that neither sleeping failpoints nor client
+/// requests can block it. The thread runs until the process exits.
 fn listen(address: &str) -> io::Result<()> {
     let listener = net::TcpListener::bind(&*loopback(address)?)?;
     listener.set_nonblocking(true)?;

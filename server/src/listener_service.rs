@@ -110,7 +110,7 @@ impl ListenerService {
         })
     }
 
-    /// With TLS, HTTP/2 is not reserved for gRPC, as in etcd: browsers request pages over it.
+    /// Whether an HTTP/2 request is for a page. As in etcd, browsers may use HTTP/2 over TLS.
     fn wants_page<B>(&self, request: &Request<B>, connection: &Connection) -> bool {
         let is_call = |given: &HeaderValue| {
             let grpc = b"application/grpc";

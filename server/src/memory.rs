@@ -36,7 +36,7 @@ pub const CALL_BYTES: usize = 2 << 10;
 const TOLD_BYTES: u64 = 16 << 10;
 /// A connection that holds less than this is never throttled.
 const SMALL_BYTES: u64 = 1 << 20;
-/// The memory watchdog looks for stalled connections when `1 / LOOK_FROM` of the budget is in use.
+/// The memory watchdog checks for stalled connections once `1 / LOOK_FROM` of the budget is in use.
 const LOOK_FROM: u64 = 2;
 
 /// The memory budget that all connections share.
@@ -261,7 +261,7 @@ mod tests {
         assert_eq!((budget.bytes(), one.load()), (90_000, (39_999, 7)));
         drop((charge, second, one, other));
         assert_eq!(budget.bytes(), 0);
-        // The default account counts nothing.
+        // A default `ConnectionMemory` counts nothing.
         assert_eq!(ConnectionMemory::default().charge(10_000).bytes, 0);
     }
 

@@ -143,9 +143,8 @@ impl Services {
         let stopping = self.member.stopping.clone();
         self.tasks.spawn(async move {
             let task = AssertUnwindSafe(stopping.run_until_cancelled_owned(task));
-            // Cancellation at an await leaves nothing half done. A panic means a broken
-            // invariant: the process must not go on without this task, because leases, for
-            // example, would never expire.
+            // The tasks are safe to cancel at any await. A panic means a broken invariant, and the
+            // process must not continue without the task: leases, for example, would never expire.
             if task.catch_unwind().await.is_err() {
                 tracing::error!("background task panicked; aborting the process");
                 std::process::abort();

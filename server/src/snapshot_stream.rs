@@ -37,12 +37,12 @@ type Ready = Result<Vec<pb::SnapshotResponse>, Status>;
 pub struct Snapshots {
     reader: Arc<Reader>,
     free: Arc<Semaphore>,
-    /// [`TAKEN_WITHIN`], except in tests.
+    /// How long a client may stop reading: [`TAKEN_WITHIN`], except in tests.
     taken_within: Duration,
 }
 
 impl Snapshots {
-    /// Starts without any running snapshots.
+    /// Creates the service, with no snapshot running.
     pub fn new(reader: Arc<Reader>) -> Self {
         Self {
             reader,
@@ -115,7 +115,7 @@ impl SnapshotReceiver {
 /// because the snapshot file consists of whole pages.
 const DIGEST_BYTES: usize = 32;
 
-/// The side that creates the snapshot, in a task.
+/// The sending side: a task that creates the snapshot piece by piece.
 struct SnapshotTask {
     reader: Arc<Reader>,
     by: String,

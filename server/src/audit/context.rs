@@ -1,5 +1,4 @@
-//! The audit context of a call: the caller and the method, from which its audit lines are
-//! written.
+//! The audit context of a call: the caller and the method, which appear in each audit line.
 
 use super::Audit;
 use crate::{credentials::Credentials, metrics::CODES};
@@ -23,7 +22,7 @@ pub struct AuditContext {
     pub remote: Option<SocketAddr>,
     /// The common name of the client's certificate.
     pub certificate: Option<Arc<str>>,
-    /// The client's credentials. Their user is logged if it has been resolved.
+    /// The client's credentials. The user name is logged once they have been resolved.
     pub credentials: Option<Arc<Credentials>>,
     /// Whether the call came through the JSON gateway.
     pub by_gateway: bool,

@@ -57,8 +57,8 @@ pub fn describe_request(method: &str, message: &Bytes) -> Value {
     }
 }
 
-/// Whether a transaction needs no log entry, because every operation of both branches is a range.
-/// As in etcd, a nested transaction makes it a write.
+/// Whether all operations of both branches are ranges, so that the transaction needs no raft log
+/// entry. As in etcd, a transaction that contains a nested transaction counts as a write.
 pub fn is_read_only(txn: &pb::TxnRequest) -> bool {
     let mut operations = txn.success.iter().chain(&txn.failure);
     operations.all(|operation| matches!(operation.request, Some(Request::RequestRange(_))))
@@ -144,8 +144,7 @@ fn of_members(name: &str, message: &Bytes) -> Value {
 
 fn of_users(name: &str, message: &Bytes) -> Value {
     match name {
-        // The user name is the first field of each of these messages, so one type decodes them
-        // all.
+        // All these messages have the user name as their first field, so one type decodes them all.
         "Authenticate" | "UserAdd" | "UserGet" | "UserDelete" | "UserChangePassword" => of(
             message,
             |user: pb::AuthUserGetRequest| json!({ "user": user.name }),

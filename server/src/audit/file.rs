@@ -11,7 +11,7 @@ use std::{
 };
 use sternpost_process::logging::timestamp;
 
-/// Rotated files that are kept; `.1` is the newest.
+/// How many rotated files are kept. The file with the suffix `.1` is the newest.
 const KEPT_FILES: u32 = 9;
 
 /// The current file and its path.
@@ -94,8 +94,8 @@ impl LogFile {
         let previous = earlier(&self.path, 1);
         let begun = fs::rename(&self.path, &previous).and_then(|()| {
             open(&self.path).inspect_err(|_| {
-                // Undo the rename, or the next rotation would find no file to rename. The error
-                // that is logged is the one from `open`.
+                // Undo the rename, or the next rotation would find no file to rename. Only the
+                // error from `open` is logged.
                 let _ = fs::rename(&previous, &self.path);
             })
         });

@@ -25,7 +25,7 @@ use std::{
     time::Duration,
 };
 
-/// Maximum number of queued lines, which take a few megabytes.
+/// The maximum number of queued lines. A full queue takes a few megabytes.
 const QUEUE_LINES_MAX: usize = 16 << 10;
 /// Queued lines are joined into one write of about this size.
 const TOGETHER_BYTES: usize = 64 << 10;
@@ -35,7 +35,7 @@ const FINISH_MAX: Duration = Duration::from_secs(5);
 
 enum Item {
     Line(String),
-    /// Answered once all earlier lines are written.
+    /// The writer thread signals this channel once all earlier lines are written.
     Flush(SyncSender<()>),
 }
 

@@ -17,14 +17,13 @@ use tokio::time::Instant;
 
 /// The name of this task in errors.
 const TASK: &str = "archiving changes";
-/// How often to look for a compaction. Compacted changes must be archived before the compaction
-/// deletes them.
+/// How often to check for a compaction. Changes must be archived before a compaction deletes them.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// The resolution of the revisions' times.
+/// How often the current revision is timestamped, and so the precision of these timestamps.
 const RECORD_EVERY: Duration = Duration::from_millis(200);
 
-/// Determines how far the archive reaches. This must precede full backups, because they record the
-/// ID of the history that the archive continues.
+/// Determines up to which revision changes are already archived. Must run before any full backup,
+/// because a full backup records the ID of the history that the archive continues.
 pub async fn begin(session: &Session<'_>, repository: &Repository, found: &Found) -> Archived {
     while session.plan.archive_every.is_some() && !session.has_ended() {
         match resume(session, repository, found).await {
@@ -45,7 +44,7 @@ pub async fn run(
     let Some(every) = session.plan.archive_every else {
         return;
     };
-    // The rest of the interval is left for the upload.
+    // Start after four fifths of the interval, to leave time for the upload.
     let every = every / 5 * 4;
     let archived_revision = &session.reader.member.metrics.backup.archived_revision;
     archived_revision.set(archived.revision);
@@ -144,7 +143,7 @@ async fn resume(
     });
     if let Some(newest) = newest {
         let last = repository.increments(vec![newest.clone()]);
-        // A damaged increment can't be continued either.
+        // If the newest increment is damaged, fall back to the newest full backup.
         let last: Result<Vec<Increment>, String> = last.try_collect().await;
         if let Ok([last]) = last.as_deref()
             && has_same_rows(session, &view, last)?

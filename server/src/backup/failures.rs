@@ -1,4 +1,4 @@
-//! Reports errors, and delays the next attempts.
+//! Reports errors of the backup tasks, and delays their retries.
 
 use crate::read::Reader;
 use parking_lot::Mutex;
@@ -10,7 +10,7 @@ use std::{
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-/// The pause after the first error. It doubles with each further one.
+/// The pause after the first error. It doubles with each further error.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 

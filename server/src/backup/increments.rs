@@ -13,7 +13,7 @@ use sternpost_storage::{Fault, LeaseInfo, ReadView};
 
 /// An increment ends at the first revision boundary after this size, to limit memory use.
 const BYTES_MAX: usize = 2 << 20;
-/// Rows that are read at a time. This takes less than a millisecond.
+/// How many rows are read in one step. A step takes less than a millisecond.
 const STEP_ROWS: usize = 512;
 
 /// The state covered by the archive so far.
@@ -28,7 +28,7 @@ pub struct Archived {
 }
 
 impl Archived {
-    /// The state after an increment of an earlier session, or before the first one.
+    /// The state at the start of a session or history: only the archived revision is known.
     pub fn at(revision: i64) -> Self {
         Self {
             revision,
@@ -91,7 +91,7 @@ pub fn rows(
 ) -> Result<(Vec<ArchivedRow>, i64), Fault> {
     let mut history = view.history_rows_from(first);
     let mut pace = Throttle::new(reader);
-    // All rows share one buffer. Only their lengths are recorded until it is complete.
+    // All rows share one buffer. Until the buffer is complete, only their lengths are recorded.
     let (mut data, mut lengths) = (BytesMut::new(), Vec::new());
     let (mut newest, mut is_full) = (first - 1, false);
     loop {
@@ -172,7 +172,7 @@ mod tests {
             remaining_secs: 0,
             granted_index: 0,
         };
-        // As the store returns them.
+        // In the store's order: negative IDs come last.
         let stored = [1, 5, 9, -7, -2].map(lease);
         let all = sorted(&stored);
         let changes = lease_changes(Some(&all), &all);

@@ -20,7 +20,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// How long the tasks may take to clean up when the session ends.
 const END_WITHIN: Duration = Duration::from_secs(3);
 
-/// The name of the first step in errors.
+/// The name under which errors of `open` are reported.
 const OPENING: &str = "opening the backup location";
 
 /// The state shared by the backup tasks.
@@ -31,11 +31,11 @@ pub struct Session<'a> {
     /// The cluster ID in hexadecimal.
     pub cluster: String,
     pub failures: Failures,
-    /// Cancelled when another member takes over the backups, or this one stops.
+    /// Cancelled when another member takes over the backups, or when this member stops.
     pub ended: CancellationToken,
-    /// The history that the archive continues; 0 without an archive.
+    /// The ID of the history that the archive continues; 0 without an archive.
     pub history_id: AtomicU64,
-    /// The archive can't be restored without a new full backup.
+    /// Whether a new full backup is needed to make the archive restorable.
     pub needs_snapshot: AtomicBool,
     /// The earliest time at which the bandwidth limit allows the next upload.
     free_at: Mutex<Instant>,

@@ -19,7 +19,7 @@ const TASK: &str = "the backup";
 /// The error when the session ends during an upload.
 const ENDED: &str = "this member no longer takes the backups";
 
-/// Takes backups as they become due, until the session ends. `found` lists the existing ones.
+/// Takes backups as they become due, until the session ends. `found` lists existing backups.
 pub async fn run(session: &Session<'_>, repository: &Repository, found: &Found) {
     if let Some(newest) = found.complete.last() {
         session.reader.member.metrics.backup.set_newest(newest);
@@ -104,7 +104,7 @@ async fn prune(session: &Session<'_>, repository: &Repository) {
     }
 }
 
-/// Uploads the snapshot of a view. Returns its length, and the SHA-256 of the uploaded file.
+/// Uploads a snapshot of `view`. Returns the snapshot's size and the SHA-256 of the uploaded file.
 async fn upload(
     session: &Session<'_>,
     repository: &Repository,

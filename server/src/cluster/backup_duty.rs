@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 /// How long an assignment lasts unless it is renewed. Members are probed every two seconds.
 const TERM: Duration = Duration::from_secs(10);
-/// How long the leader waits before it reassigns the duty: longer, to allow for request latency.
+/// How long the leader waits before it reassigns the duty: `TERM` plus a margin for latency.
 const TERM_OF_OTHERS: Duration = Duration::from_secs(12);
 /// Probe responses older than this are ignored.
 const ANSWER_AGE_MAX: Duration = Duration::from_secs(6);
@@ -65,7 +65,7 @@ impl BackupDuty {
         self.state.lock().is_uploading = is_uploading;
     }
 
-    /// Handles a probe, and returns whether this member can take backups and whether it does.
+    /// Handles a probe. Returns whether this member is configured for backups and is assigned them.
     pub fn probed(&self, is_asked: bool) -> (bool, bool) {
         if is_asked {
             self.state.lock().until = Some(Instant::now() + TERM);
@@ -150,7 +150,7 @@ mod tests {
 
     const OWN: u64 = 9;
 
-    /// A leader with two followers, in a time of its own.
+    /// A leader with two followers and a simulated clock.
     struct Leader {
         state: State,
         now: Instant,
@@ -164,7 +164,8 @@ mod tests {
             }
         }
 
-        /// A round of probes, after which these members answer. Returns the chosen one.
+        /// Simulates a round of probes that the members in `answering` answer. Returns the
+        /// assignee.
         fn round(&mut self, may_choose: bool, answering: &[(u64, bool)]) -> Option<u64> {
             self.now += Duration::from_secs(2);
             for (id, takes) in answering {
@@ -188,7 +189,7 @@ mod tests {
         assert_eq!(leader.round(false, &both), None);
         assert_eq!(leader.round(true, &both), Some(1));
         assert_eq!(leader.round(true, &both), Some(1));
-        // It may still take backups for the rest of its term.
+        // Member 1 stops answering, but may take backups until its assignment expires.
         let mut rounds = 0;
         while leader.round(true, &both[1..]) == Some(1) {
             rounds += 1;

@@ -57,8 +57,9 @@ pub enum Change {
 /// The member list of one read view.
 type Members<'a> = &'a [(MemberId, MemberRecord)];
 
-/// The number of voters except `except`, and how many of them have started. A member has started
-/// once it has published its name. Members that are about to become voters count, too.
+/// The number of voters, not counting the member `except`, and how many of them have started. A
+/// member has started once it has published its name. Members that are about to become voters
+/// count, too.
 fn voters(members: Members<'_>, except: Option<u64>) -> (usize, usize) {
     let voters = members
         .iter()
@@ -205,9 +206,9 @@ impl Membership {
         self.member.wait_applied(index, deadline).await
     }
 
-    /// Without a leader, the member that received the request runs the checks, as in etcd, where
-    /// each member uses its own view of the connections. This function must not be used after the
-    /// request was sent to a leader, because the change may already have taken effect.
+    /// Runs the safety checks on this member if there is no leader. (In etcd, the member that
+    /// received the request runs them with its own view of the connections.) Must not be called
+    /// after the request was sent to a leader, because the change may already have taken effect.
     async fn check_without_leader(&self, change: &Change) -> Result<(), ApiError> {
         if self.member.leadership.has_leader() {
             return Ok(());
@@ -333,8 +334,8 @@ impl Membership {
     }
 
     /// The number of voters, this member included, that have been responding for at least
-    /// [`STEADY_AFTER`]. All members are probed first, because one that has stopped since the last
-    /// regular probe could leave the new configuration without a quorum.
+    /// [`STEADY_AFTER`]. Probes all members first: a member may have stopped since the last regular
+    /// probe, and the new configuration could then lack a quorum.
     async fn steady_voters(&self) -> usize {
         self.prober.probe_all().await;
         let view = self.member.node.reads().view();
@@ -395,8 +396,7 @@ fn refusal(request: &str, error: ApiError) -> ApiError {
 mod tests {
     use super::*;
 
-    /// Members from letters: `s` is a started voter, `u` a voter that has not started, `l` a
-    /// learner.
+    /// Builds one member per letter: `s` is a started voter, `u` an unstarted voter, `l` a learner.
     fn members(kinds: &str) -> Vec<(MemberId, MemberRecord)> {
         let record = |kind| MemberRecord {
             name: if kind == 's' {
@@ -415,8 +415,7 @@ mod tests {
 
     #[test]
     fn started_voters_must_stay_a_quorum() {
-        // Members, and whether a voter may be added, a learner promoted, and the first member
-        // removed.
+        // Columns: members, may add a voter, may promote a learner, may remove the first member.
         let table = [
             ("s", true, true, false),
             ("sl", true, true, false),

@@ -2,7 +2,7 @@
 //! the leader raises the CORRUPT alarm for it through the log, and the cluster rejects writes.
 //!
 //! The state digests are compared continuously, as part of the probes (`probe`). The data on disk
-//! is compared with HashKV. That reads the whole history, so it only runs if a flag enables it.
+//! is compared with HashKV. HashKV reads the whole history, so it runs only if a flag enables it.
 
 use super::probe::Prober;
 use crate::{error::ApiError, read::Reader, write::propose::Proposer};
@@ -122,8 +122,8 @@ impl ConsistencyChecker {
         }
     }
 
-    /// The hash of this member, and those of the other members. Members that lack its revision,
-    /// have another compact revision, or don't answer within `limit` are left out.
+    /// This member's HashKV, and each member's hash at the same revision. Omits members that lack
+    /// that revision, have a different compact revision, or don't answer within `limit`.
     async fn hashes(&self, limit: Duration) -> Result<(HashKv, Vec<(u64, u32)>), ApiError> {
         let own = self.reader.hash_kv(0).await?;
         let revision = own.hash_revision;

@@ -9,7 +9,7 @@ use sternpost_storage::StateChange;
 /// Follows the changes until the node stops.
 pub async fn run(prober: Arc<Prober>) {
     let member = &prober.member;
-    // Subscribes before it reads the role, so that no change in between is missed.
+    // Subscribe before reading the role, so that no change in between is missed.
     let mut changes = member.node.feed().changes();
     loop {
         prober.probe_soon();

@@ -44,8 +44,7 @@ struct Link {
 }
 
 impl LeaderLink {
-    /// No connection is opened yet. Connections live on the runtime on which this function is
-    /// called.
+    /// Creates the client without connecting. Its connections will run on the caller's runtime.
     pub fn new(member: Arc<Member>, transport: GrpcTransport) -> Self {
         Self {
             member,
@@ -122,8 +121,8 @@ impl LeaderLink {
         }
     }
 
-    /// Calls the leader. The call ends early if the leader is lost, because a new one may be
-    /// elected long before the old one's connection times out.
+    /// Calls the leader. The call ends early if the leader is lost, because a new leader may be
+    /// elected long before the connection to the old leader times out.
     async fn call<Q, A, F>(
         &self,
         leader: &(u64, Vec<String>),
@@ -166,7 +165,7 @@ impl LeaderLink {
             .await;
         match answer {
             Ok(answer) => Some(answer.ttl_secs),
-            // Repeating a renewal does no harm.
+            // A renewal is safe to retry.
             Err(CallError::Not | CallError::Perhaps) => None,
             Err(CallError::By(error)) => {
                 tracing::debug!(error = error.text(), "the leader did not renew a lease");

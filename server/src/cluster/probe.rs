@@ -1,8 +1,8 @@
 //! Probes the other members periodically, as etcd does for its metrics.
 //!
 //! A member counts as active from the first contact in either direction. A starting member probes
-//! all others right away, so they notice immediately that it is back. A removed member learns of
-//! its removal from the probe responses at the latest.
+//! all others right away, so they notice immediately that it is back. A removed member that doesn't
+//! know of its removal yet learns of it from the probe responses.
 //!
 //! Each response contains the state digest after an entry that both members have applied. So
 //! corruption is detected by the next probe.
@@ -27,8 +27,8 @@ use tonic::{Request, transport::Channel};
 
 /// The interval between probes. It is short, so that a removed member stops soon.
 const PROBE_EVERY: Duration = Duration::from_secs(2);
-/// The probe interval for inactive members, the same as etcd's reconnect interval. It is short,
-/// because some operations wait until a member has been active for a certain time.
+/// The probe interval for inactive members, equal to etcd's reconnect interval. It is short,
+/// because membership changes count a member as healthy only after it has been active for a while.
 const PROBE_LOST_EVERY: Duration = Duration::from_millis(100);
 /// A member that takes longer to answer counts as inactive.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
@@ -70,7 +70,7 @@ impl Probes {
         }
         let mut all = self.since.lock();
         let since = all.entry(id).or_default();
-        // A member that has called this one after the probe started is active.
+        // The peer stays active if it has called this member since the probe started.
         since.take_if(|since| *since <= begun).is_some()
     }
 }
@@ -142,8 +142,7 @@ impl Prober {
     }
 
     /// The index of the last entry applied on this member, and each member's state digest at that
-    /// index. Members that don't answer in time, or whose log position is too far away, are left
-    /// out.
+    /// index. Omits members that don't answer in time or are too far ahead or behind.
     pub async fn digests(&self) -> Option<(u64, Vec<(u64, u32)>)> {
         let own = self.member.node.reads().digest_at(u64::MAX)?;
         let others = self.others().into_iter();
@@ -188,8 +187,7 @@ impl Prober {
         }
     }
 
-    /// Waits until the next probe is due. Returns true if only the inactive members are to be
-    /// probed.
+    /// Waits until the next probe is due. Returns true if only inactive members need a probe.
     async fn rest(&self, all_at: Instant) -> bool {
         let has_lost = self.probes.since.lock().values().any(Option::is_none);
         let lost_at = Instant::now() + PROBE_LOST_EVERY;
@@ -228,7 +226,7 @@ impl Prober {
         join_all(lost.into_iter().map(|(id, client)| self.probe(id, client))).await;
     }
 
-    /// Marks a member as active, because it has called this one.
+    /// Marks a peer as active when a request from it arrives.
     pub fn mark_active(&self, id: u64) {
         let view = self.member.node.reads().view();
         if view.members().iter().any(|(known, _)| known.0 == id) {

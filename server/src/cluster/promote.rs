@@ -7,7 +7,7 @@ use crate::member::Member;
 use std::{sync::Arc, time::Duration};
 use tokio::time::MissedTickBehavior;
 
-/// How often the leader looks for learners that have caught up.
+/// How often the leader checks for learners that have caught up.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Promotes learners while this member leads, until the server stops.

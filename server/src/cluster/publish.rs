@@ -1,5 +1,4 @@
-//! Publishes this member's name and client URLs in the member list, at each start if they have
-//! changed.
+//! At startup, publishes this member's name and client URLs in the member list if they changed.
 
 use crate::{
     actor::Actor, cluster::version, error::ApiError, member::Member, read::Reader,

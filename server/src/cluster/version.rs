@@ -1,5 +1,5 @@
-//! The cluster version: the version of the features that all members support, or an older one
-//! during a downgrade. The leader sets it.
+//! The cluster version: the version of the features that all members support, or an older version
+//! during a downgrade. The leader sets the cluster version.
 //!
 //! The leader also sets the entry from which state digests are comparable. This is needed after a
 //! takeover from etcd, where each member's digest starts at a different entry.

@@ -14,7 +14,7 @@ use tonic::{Code, Status};
 
 /// The messages of a response, followed by its status.
 pub struct ResponseMessages {
-    /// Kept until the end, because it holds the memory reservation of a long response.
+    /// Kept until the response is sent, because the body holds the response's memory reservation.
     body: ResponseBody,
     received: BufferQueue,
     /// The length of the message that is being received.
@@ -69,7 +69,7 @@ impl ResponseMessages {
         poll_fn(|cx| self.poll_next(cx)).await
     }
 
-    /// A message that has been received completely.
+    /// Takes the next message, if it has been received completely.
     fn received(&mut self) -> Option<BufferQueue> {
         if self.announced.is_none() && self.received.remaining() >= PREFIX_LEN {
             let mut prefix = self.received.split_to(PREFIX_LEN);

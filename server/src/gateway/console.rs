@@ -1,7 +1,7 @@
-//! Serves `/console/`: the files, and a second JSON gateway with only the console's methods.
+//! Serves `/console/`: static files, and a second JSON gateway with only the console's methods.
 //!
-//! Unlike `/v3/`, it accepts a client certificate as the user. Browsers attach the certificate to
-//! cross-site requests too, so calls need a header that other sites can't set.
+//! Unlike `/v3/`, this gateway authenticates users by client certificate. Browsers attach the
+//! certificate to cross-site requests too, so calls need a header that other sites can't set.
 
 use super::{errors, translator::Translator};
 use crate::{
@@ -21,7 +21,7 @@ use tonic::Status;
 pub struct Console {
     translator: Translator,
     hosts: OriginPolicy,
-    /// Keeps a metrics URL without TLS from bypassing client certificate checks.
+    /// Whether calls need a client certificate, so that a plaintext metrics URL is no bypass.
     needs_certificate: bool,
 }
 

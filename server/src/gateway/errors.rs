@@ -29,7 +29,7 @@ pub fn stream_error_response(status: &Status) -> Response<Body> {
     with_status(status, lines([line(status)]))
 }
 
-/// A body of lines, sent in chunks like every stream.
+/// A body with these lines. Like every stream response, it uses chunked encoding.
 pub fn lines<const N: usize>(lines: [String; N]) -> Body {
     Body::from_stream(stream::iter(lines.map(Ok::<_, Infallible>)))
 }

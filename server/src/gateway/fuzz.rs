@@ -16,7 +16,7 @@ use sternpost_protojson::{BufferQueue, Escapes, MessageId, Printer, Schema};
 const MESSAGE_MAX: usize = 1 << 20;
 
 /// The first byte selects the method. JSON that is accepted must survive a round trip through the
-/// message. Responses may be arbitrary bytes.
+/// message. Printing arbitrary bytes as a response must not panic.
 pub fn fuzz_json(data: &[u8]) {
     static SCHEMA: LazyLock<Arc<Schema>> = LazyLock::new(|| Arc::new(Schema::new(ROUTES)));
     let Some((&kind, data)) = data.split_first() else {

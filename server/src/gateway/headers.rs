@@ -1,5 +1,4 @@
-//! Converts the headers of an HTTP request to those of the gRPC call: token, metadata and
-//! deadline.
+//! Converts the headers of an HTTP request to gRPC headers: token, metadata and deadline.
 
 use http::{HeaderMap, HeaderName, HeaderValue, header::AUTHORIZATION};
 use std::time::Duration;

@@ -50,9 +50,8 @@ impl Gateway {
         }
     }
 
-    /// Returns the reason if a request on this connection must be rejected. The client's
-    /// certificate names a user, so the client expects that user's permissions, but the gateway
-    /// ignores certificates.
+    /// Returns an error text if the request must be rejected because the client's certificate names
+    /// a user. Such a client expects that user's permissions, but the gateway ignores certificates.
     pub fn refuses(&self, path: &[u8], connection: &Connection) -> Option<&'static str> {
         let has_name = connection
             .certificate

@@ -54,8 +54,8 @@ impl Translator {
     }
 }
 
-/// Converts the requests of a stream. As in etcd, an invalid request ends the stream of requests,
-/// but not the responses.
+/// Converts the requests of a stream. As in etcd, an invalid request ends the request stream, but
+/// the response stream continues.
 fn requests(schema: Arc<Schema>, id: MessageId, values: JsonValues) -> Body {
     let requests = stream::unfold((schema, values), move |(schema, mut values)| async move {
         let json = values.next().await?.ok()?;

@@ -21,7 +21,7 @@ use tonic::Status;
 
 /// Responses are printed in parts of about this size.
 pub const TOGETHER_BYTES: usize = 64 << 10;
-/// Longer requests are parsed on a reader thread instead of the RPC thread.
+/// Requests above this size are parsed on a reader thread instead of the RPC thread.
 const SHORT_JSON_BYTES: usize = 64 << 10;
 
 /// The only header of the gRPC response that is passed on. Its value is always the same.

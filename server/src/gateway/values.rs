@@ -16,7 +16,7 @@ use sternpost_protojson::{JsonError, ScanResult, Scanner};
 use tonic::Status;
 
 /// The maximum JSON size per message byte: base64 turns three bytes into four characters, and each
-/// of these may be written as `\u0041`.
+/// character may be escaped, like `\u0041`.
 const JSON_PER_BYTE: usize = 8;
 
 /// The maximum size of the JSON of a message of `message_max` bytes.
@@ -77,7 +77,7 @@ impl JsonValues {
                 Err(refusal) => return Poll::Ready(Some(Err(invalid_json(refusal)))),
             }
             if self.scanner.is_before() {
-                // Releases the buffer, which the last value shared: the stream may stay idle.
+                // Drop the buffer that held the last value, because the stream may stay idle.
                 (self.received, self.scanned) = (BytesMut::new(), 0);
                 self.waiting.set(0);
             }

@@ -242,8 +242,8 @@ fn alarm(member: &Member, counts: impl Fn(AlarmType) -> bool) -> Option<AlarmTyp
         .find(|kind| counts(*kind))
 }
 
-/// Why this follower can't write to its disk, and so falls behind. Always `None` on the leader: it
-/// transfers leadership if another member can write, and otherwise still serves reads.
+/// The reason why this follower can't write to its disk, if any. Always `None` on the leader: a
+/// stuck leader transfers leadership if another member can write, and otherwise still serves reads.
 fn write_blocked_reason(member: &Member) -> Option<String> {
     let leads = member.leadership.leading_term().is_some();
     member.node.stuck().filter(|_| !leads)

@@ -2,7 +2,7 @@
 //! JSON gateway under `/v3/`.
 //!
 //! The listeners call [`Pages::answer`] for each request that is not gRPC. Status codes, headers
-//! and texts match etcd's, some of which come from Go's HTTP server.
+//! and texts match etcd's, including those that etcd inherits from Go's HTTP server.
 
 mod debug;
 mod health;
@@ -200,7 +200,7 @@ async fn version(State(services): State<Arc<Services>>, method: Method) -> Respo
     reply::json(StatusCode::OK, body)
 }
 
-/// `/members`: the members as JSON, in the format that etcd's members request from each other.
+/// `/members`: the member list as JSON, in the format that etcd uses between peers.
 async fn members(State(services): State<Arc<Services>>, method: Method) -> Response<Body> {
     if method != Method::GET {
         return reply::method_not_allowed();

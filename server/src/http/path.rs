@@ -72,8 +72,7 @@ impl Path {
         first.is_some_and(|first| first == b"v3") && elements.next().is_some()
     }
 
-    /// Whether the path has no escaped slash (`%2F`), which would be part of a segment, not a
-    /// separator.
+    /// Whether the path has no escaped slash (`%2F`). Such a slash doesn't separate segments.
     pub fn is_plain(&self) -> bool {
         let slashes = |path: &[u8]| path.iter().filter(|byte| **byte == b'/').count();
         slashes(&self.decoded) == slashes(self.escaped.as_bytes())

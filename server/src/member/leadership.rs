@@ -70,7 +70,7 @@ impl LeadershipView {
         let mut receiver = self.receiver.clone();
         let lost = receiver.wait_for(|now| now.leader != Some(leader));
         if lost.await.is_err() {
-            // The node has stopped. Callers detect the stop by other means.
+            // The node has stopped. Never return: callers detect the shutdown themselves.
             std::future::pending::<()>().await;
         }
     }
@@ -134,7 +134,7 @@ impl LeadershipView {
                 Ok(Err(_)) => return,
                 Err(_elapsed) => {}
             }
-            // Streams get the new token from now on. They only start while there is a leader.
+            // End the open streams. Later ones get a fresh token; they start only with a leader.
             std::mem::take(&mut *self.absence.lock()).cancel();
             if leadership
                 .wait_for(|now| now.leader.is_some())

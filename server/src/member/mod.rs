@@ -88,8 +88,8 @@ impl Member {
         }
     }
 
-    /// A response header with this revision, which is 0 where etcd omits it. The term is the
-    /// current one, not that of the entry.
+    /// A response header with `revision`; pass 0 for responses in which etcd omits the revision.
+    /// The header has the current raft term, not the term of the request's log entry.
     pub fn header(&self, revision: i64) -> pb::ResponseHeader {
         pb::ResponseHeader {
             cluster_id: self.identity.cluster_id,

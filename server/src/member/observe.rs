@@ -28,7 +28,7 @@ pub struct NodeObserver {
     metrics: Metrics,
     apply_warning: Duration,
     role: Arc<MemberRole>,
-    /// The member's directory; `None` unless a stale copy of the data is replaced automatically.
+    /// The member's directory if `--sternpost-replace-lost-members` is set, otherwise `None`.
     replaceable: Option<PathBuf>,
 }
 
@@ -151,7 +151,7 @@ impl Observer for NodeObserver {
     }
 }
 
-/// Logs newly raised alarms with their members.
+/// Logs each newly raised alarm with the ID of the affected member.
 fn log_alarms(entries: &[Entry], outcomes: &[Applied]) {
     let changed = |outcome: &&Applied| outcome.changes.contains(&StateChange::Alarms);
     for outcome in outcomes.iter().filter(changed) {

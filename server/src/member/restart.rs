@@ -11,10 +11,10 @@ use sternpost_autojoin::Restart;
 use sternpost_config::Config;
 use sternpost_datadir::bootstrap;
 
-/// Overrides `--force-new-cluster` for one start, wherever the flags come from.
+/// Environment variable that overrides `--force-new-cluster`, however it was set, for one start.
 const FORCED: &str = "STERNPOST_RESTART_AS_NEW_CLUSTER";
 
-/// Applies the override that the process passed on when it re-executed itself, if any.
+/// After a re-execution, applies the `--force-new-cluster` override from the environment.
 pub fn resume(config: &mut Config) {
     if let Ok(forced) = env::var(FORCED) {
         config.force_new_cluster = forced == "true";

@@ -132,7 +132,7 @@ const BOUNDS: usize = 20;
 
 /// `etcd_server_apply_duration_seconds`: a histogram for each kind of command and outcome.
 ///
-/// The histograms of the `prometheus` crate count one observation at a time; this one adds many
+/// The histograms of the `prometheus` crate count one observation at a time; this type adds many
 /// equal durations at once. A series appears with its first observation.
 #[derive(Clone)]
 pub struct ApplyDurations(Arc<Family>);
@@ -146,7 +146,7 @@ struct Family {
 
 #[derive(Default)]
 struct Series {
-    /// Observations in each bucket; the last one is for those above all bounds.
+    /// Observations in each bucket; the last element counts durations above all bounds.
     counts: [AtomicU64; BOUNDS + 1],
     nanos: AtomicU64,
 }
@@ -167,7 +167,7 @@ impl ApplyDurations {
         }))
     }
 
-    /// Adds the commands of each kind, failed and successful ones, with the same duration for each.
+    /// Records the duration `each` for every command. `kinds` has the counts by kind and outcome.
     fn observe(&self, kinds: &[[u64; 2]; KINDS.len()], each: Duration) {
         let seconds = each.as_secs_f64();
         let at = self.0.bounds.partition_point(|bound| *bound < seconds);

@@ -15,7 +15,7 @@ families! {
         last_bytes: gauge("sternpost_backup_last_size_bytes");
         /// Failed attempts to save a backup or to archive changes.
         failures: counter("sternpost_backup_failures_total");
-        /// Since when backups or the archive fail, in seconds since 1970; 0 if they don't.
+        /// When backups or archiving started to fail, in seconds since 1970; 0 if both work.
         failing_since: gauge("sternpost_backup_failing_since_timestamp_seconds");
         /// The newest archived revision.
         archived_revision: gauge("sternpost_backup_archived_revision");
@@ -27,14 +27,14 @@ families! {
 }
 
 impl Backup {
-    /// Shows the newest full backup, which another member may have saved.
+    /// Sets the gauges of the newest full backup, which another member may have saved.
     pub fn set_newest(&self, backup: &Saved) {
         self.last_saved.set(backup.name.unix_secs);
         self.last_bytes
             .set(i64::try_from(backup.bytes).unwrap_or(i64::MAX));
     }
 
-    /// Shows since when a task has failed.
+    /// Sets the time at which the backup tasks started to fail; `None` if none is failing.
     pub fn set_failing(&self, since: Option<SystemTime>) {
         let since = since.and_then(|since| since.duration_since(SystemTime::UNIX_EPOCH).ok());
         let since = since.map_or(0, |since| {
@@ -43,7 +43,7 @@ impl Backup {
         self.failing_since.set(since);
     }
 
-    /// Resets what only the active member reports.
+    /// Resets the gauges that apply only while this member takes the backups.
     pub fn ended(&self) {
         for gauge in [&self.active, &self.failing_since, &self.archive_lag] {
             gauge.set(0);

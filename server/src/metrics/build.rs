@@ -1,5 +1,5 @@
 //! Creates and registers metrics. Every name appears once in the program, so a failed registration
-//! is a bug that shows at the first start.
+//! is a bug, and causes a panic at startup.
 
 use prometheus::{
     Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts,

@@ -50,7 +50,7 @@ families! {
         scrub_bytes: gauge("sternpost_scrub_bytes");
         /// Completed scrubs, each of which re-reads all data.
         scrub_rounds: counter("sternpost_scrub_rounds_total");
-        /// Damaged places that scrubs have found.
+        /// Instances of damaged data that scrubs have found.
         scrub_damages: counter("sternpost_scrub_damages_total");
         /// The same as sternpost_scrub_bytes, for dashboards of earlier versions.
         patrol_bytes: gauge("sternpost_patrol_bytes");
@@ -74,7 +74,7 @@ impl Mvcc {
         self.patrol_bytes.add(bytes);
     }
 
-    /// Counts a damaged place.
+    /// Counts an instance of damaged data.
     pub fn scrub_found_damage(&self) {
         self.scrub_damages.inc();
         self.patrol_damages.inc();

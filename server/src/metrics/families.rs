@@ -32,7 +32,7 @@ macro_rules! family {
 }
 
 /// Declares a struct of metrics. Each row has the field, the method of `Builder` that creates the
-/// metric, and the metric's name. The doc comment is the metric's help text, too, so it has one
+/// metric, and the metric's name. A row's doc comment is also the help text, so it must be one
 /// line.
 macro_rules! families {
     (

@@ -90,7 +90,7 @@ impl RequestKind {
             Verb::LeaseCheckpoints(_) => Self::LeaseCheckpoint,
             Verb::Alarm(_) => Self::Alarm,
             Verb::MemberAttributes(_) => Self::ClusterMemberAttrSet,
-            // The leader proposes both for all members. etcd has no equivalent of the second.
+            // Both are cluster-wide settings that the leader proposes. etcd has no `DigestBase`.
             Verb::ClusterVersion(_) | Verb::DigestBase(_) => Self::ClusterVersionSet,
             Verb::Downgrade(_) => Self::DowngradeInfoSet,
             Verb::Login(_) => Self::Authenticate,

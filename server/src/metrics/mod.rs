@@ -2,8 +2,8 @@
 //!
 //! Each part of the server updates the fields of [`Metrics`] directly. Series with fixed labels are
 //! looked up once at the start, because a lookup by label is too slow for every request. Values
-//! that the node knows anyway (revisions, sizes, indexes) are not counted along: `http` reads them
-//! at each scrape.
+//! that the node already tracks (revisions, sizes, indexes) aren't updated continuously: `http`
+//! reads them at each scrape.
 
 mod applied;
 mod backup;
@@ -35,7 +35,7 @@ use std::{ops::Deref, sync::Arc, time::Duration};
 use sternpost_config::MetricsLevel;
 use sternpost_storage::{Applied, Entry};
 
-/// The content type of Prometheus' text format, spelled as by etcd.
+/// The content type of Prometheus' text format, exactly as etcd sends it.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores";
 
 /// A shared handle to all metrics.
@@ -83,7 +83,7 @@ impl Deref for Metrics {
 }
 
 impl Families {
-    /// Counts a batch of applied entries. `outcomes` lacks entries that had been applied before.
+    /// Counts a batch of applied entries. `outcomes` omits entries that were already applied.
     pub fn chunk_applied(&self, entries: &[Entry], outcomes: &[Applied], took: Duration) {
         self.applies.count(&self.mvcc, entries, outcomes, took);
     }
@@ -175,7 +175,7 @@ mod tests {
         assert!(has("etcd_server_request_duration_seconds"));
     }
 
-    /// Dashboards and alerts of users depend on these names, which version 0.1 had.
+    /// Users' dashboards and alerts depend on the metric names of version 0.1.
     #[test]
     fn no_metric_of_an_earlier_version_is_missing() {
         let metrics = Metrics::new(MetricsLevel::Extensive);

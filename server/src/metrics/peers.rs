@@ -11,7 +11,7 @@ use sternpost_raft::TransferDirection;
 families! {
     /// Connections and snapshots between this member and the others.
     Peers {
-        /// 1 if the connection to the member is active; a follower checks only its leader.
+        /// 1 if the member answered the last probe or has called this member since.
         active: gauges("etcd_network_active_peers", &["Local", "Remote"]);
         /// Lost connections to a member.
         disconnected: counters("etcd_network_disconnected_peers_total", &["Local", "Remote"]);
@@ -21,7 +21,7 @@ families! {
         received_bytes: counters("etcd_network_peer_received_bytes_total", &["From"]);
         /// Connections to a member that failed or broke.
         sent_failures: counters("etcd_network_peer_sent_failures_total", &["To"]);
-        /// Round-trip time of a separate probe to a member.
+        /// Round-trip time of a probe to a member, on a connection used only for probes.
         round_trip: histograms("etcd_network_peer_round_trip_time_seconds", &["To"], Buckets::Doubling(0.0001, 16));
         /// Snapshots that are being sent to a member.
         states_leaving: gauges("etcd_network_snapshot_send_inflights_total", &["To"]);

@@ -84,7 +84,7 @@ impl Process {
             self.sent.inc_by(sent.saturating_sub(self.sent.get()));
         }
         if let Ok(table) = fs::read_to_string("/proc/self/limits") {
-            // No limit is reported as the largest value of a gauge.
+            // An unlimited resource is reported as `i64::MAX`.
             self.memory_max
                 .set(limit(&table, "Max address space").unwrap_or(i64::MAX));
             self.fd_limit

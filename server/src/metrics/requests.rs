@@ -7,8 +7,8 @@ use super::{
 use prometheus::{Histogram, HistogramVec, IntCounter, IntCounterVec};
 use std::{sync::OnceLock, time::Duration};
 
-/// A histogram for each kind of request and outcome. A series appears with its first observation,
-/// which is also the only lookup by label.
+/// A histogram for each kind of request and outcome. A series appears with its first observation.
+/// Later observations need no lookup by label.
 pub struct RequestDurations {
     family: HistogramVec,
     series: [[OnceLock<Histogram>; 2]; KINDS.len()],
@@ -48,13 +48,13 @@ impl OutcomeDurations {
 /// `etcd_server_client_requests_total`: requests by the API version that the client sends.
 pub struct ClientRequests {
     family: IntCounterVec,
-    /// Versions in the order of their first request. Nearly all clients have the first one, so a
-    /// linear search is fast.
+    /// Versions in the order of their first request. Nearly all clients send the same version,
+    /// which is then the first element, so a linear search is fast.
     versions: [OnceLock<Version>; VERSIONS_MAX],
 }
 
-/// The number of versions with their own series. Clients can send any text, so all others share
-/// one.
+/// How many versions get their own series. Clients can send any text, so further versions are
+/// counted as `other`.
 const VERSIONS_MAX: usize = 64;
 /// The maximum length of a version. Longer texts are counted as `other`.
 const VERSION_BYTES_MAX: usize = 64;

@@ -133,7 +133,7 @@ impl Grpc {
     }
 }
 
-/// Calls that wait for other clients and can last forever, in addition to bidirectional streams.
+/// Methods that wait for other clients and so, like bidirectional streams, can last forever.
 const WAITING: [&str; 3] = [
     "/v3lockpb.Lock/Lock",
     "/v3electionpb.Election/Campaign",

@@ -10,8 +10,8 @@ use std::{
     },
 };
 
-/// The maximum number of counted remote ends. A cluster has as many as members and peer URLs;
-/// further ones, which a client could invent, are not counted.
+/// The maximum number of tracked remote ends. A cluster needs one per member and one per peer URL.
+/// The limit exists because a caller could invent member IDs; ends beyond it are not counted.
 const ENDS_MAX: usize = 256;
 
 /// The bytes exchanged with a remote end.

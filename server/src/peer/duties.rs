@@ -7,12 +7,11 @@ use sternpost_raft::peer::Caller;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
-/// The service.
+/// Serves probes, hash checks and the requests that other members forward to the leader.
 pub struct DutiesService(pub Arc<Services>);
 
 impl DutiesService {
-    /// Rejects callers that are not members of this cluster, and marks the calling member as
-    /// active.
+    /// Rejects callers that aren't members of this cluster, and marks the calling member as active.
     fn open<T>(&self, request: Request<T>) -> Result<T, Status> {
         let caller = Caller::read(request.metadata())?;
         self.0.member.node.endpoint().admit(&caller)?;

@@ -53,14 +53,13 @@ impl<B> RequestBody<B> {
         }
     }
 
-    /// Marks a call that starts only when the body is complete, so that all received bytes stay in
-    /// memory.
+    /// Marks a call that buffers its whole body, so that all received bytes count as held memory.
     pub fn gathered(mut self) -> Self {
         self.gathered = Some(0);
         self
     }
 
-    /// Reserves memory for the received bytes. Most bodies arrive in one piece and skip this.
+    /// Reserves memory for the received bytes. A body in one piece, the usual case, needs none.
     fn keep(&mut self, came: usize, is_over: bool) {
         let kept = match &mut self.gathered {
             Some(_) if is_over => return,
@@ -208,7 +207,7 @@ impl CallBody {
         self.recorder.finish(code);
     }
 
-    /// Whether an external event ends the stream.
+    /// Returns the final status once the deadline passes, the server stops or the leader is lost.
     fn poll_cut(&mut self, cx: &mut Context<'_>) -> Poll<Status> {
         if self
             .deadline

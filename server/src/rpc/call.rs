@@ -111,7 +111,7 @@ impl CallRecorder {
             meter.failed();
         }
         if !self.method.streams {
-            // Also counted for a rejected call, as in grpc-go.
+            // As in grpc-go, even a failed unary call counts as one sent message.
             self.method.sent.inc();
         }
         let took = self.started.elapsed();

@@ -20,7 +20,7 @@ pub struct Framed {
     pieces: VecDeque<Bytes>,
     /// Keeps a resource alive until the last buffer is sent or the response is dropped.
     held: Option<Box<dyn Send + Sync>>,
-    /// The memory of the unread response.
+    /// The memory reservation for the response, held until the client has read it.
     charge: Option<MemoryReservation>,
 }
 

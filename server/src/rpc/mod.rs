@@ -62,8 +62,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-/// The future of a response. It is boxed so that each kind of call allocates only what it needs:
-/// the whole future is copied and initialised, which matters for frequent calls.
+/// The future of a response. It is boxed so that each kind of call has a future of just the size it
+/// needs. Size matters for frequent calls, because the whole future is initialised and copied.
 pub type ResponseFuture = Pin<Box<dyn Future<Output = Response<ResponseBody>> + Send>>;
 
 /// The state of the member that admission and authentication depend on.
@@ -75,7 +75,7 @@ pub trait Admission: Send + Sync {
     /// A token that is cancelled when there has been no leader for a long time.
     fn absence(&self) -> CancellationToken;
     /// The credentials of a call. `None` if it has none, or if they will never be checked. Streams
-    /// keep their credentials, since they can be checked much later.
+    /// always keep their credentials, because a permission check may come much later.
     fn credentials(
         &self,
         _headers: &HeaderMap,
@@ -348,8 +348,8 @@ impl RpcServer {
         if call::wants_leader(headers) && !self.admission.has_leader() {
             return Err(ApiError::NoLeader.into());
         }
-        // The timer has millisecond resolution, so it could let a call start after its deadline,
-        // when the client has already given up.
+        // Check the deadline here too: Tokio's timer has millisecond resolution, so it could let a
+        // call start after the client has given up.
         if deadline.is_some_and(|deadline| deadline <= Instant::now()) {
             return Err(ApiError::ContextDeadlineExceeded.into());
         }

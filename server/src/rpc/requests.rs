@@ -1,5 +1,5 @@
-//! Request messages as bytes: removes gRPC's framing and compression, so that handlers don't depend
-//! on them.
+//! Request messages as bytes: removes gRPC's framing and compression, so that handlers deal with
+//! neither.
 
 use super::framed::{PREFIX_LEN, announced, next_message, prefix};
 use axum::{BoxError, body::Body};
@@ -18,10 +18,10 @@ use tonic::{
     metadata::MetadataValue,
 };
 
-/// The buffer of an incomplete message is at most this many times as large as the received part.
+/// The buffer for an incomplete message grows to at most this multiple of the bytes received.
 const GROWTH: usize = 2;
 
-/// The compression that the headers declare. An unknown one is rejected with tonic's error.
+/// The compression that the headers declare. An unknown encoding fails with tonic's error.
 pub fn encoding(headers: &HeaderMap) -> Result<Option<CompressionEncoding>, Status> {
     match headers.get("grpc-encoding").map(HeaderValue::as_bytes) {
         None | Some(b"identity") => Ok(None),

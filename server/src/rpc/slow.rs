@@ -1,5 +1,4 @@
-//! Warnings about slow calls, with the same texts as in etcd's log, since operators search for
-//! them.
+//! Warnings about slow calls. They use etcd's log texts, because operators search for those.
 
 use crate::{
     audit::{describe_request, is_read_only},

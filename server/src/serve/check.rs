@@ -17,7 +17,7 @@ pub fn run(mut config: Config) -> Result<String, String> {
         join_urls(&config.listen_peer_urls),
         config.data_dir.display()
     );
-    // `--auto-tls` creates certificates in the data directory.
+    // Use a temporary data directory, because `--auto-tls` creates certificates in it.
     let scratch = Scratch::new()?;
     config.data_dir.clone_from(&scratch.0);
     Tls::open(&config)?;

@@ -16,7 +16,7 @@ use sternpost_raft::{Bootstrap, RaftNode};
 use sternpost_tls::Tls;
 use tokio::{runtime::Handle, signal::unix::SignalKind};
 
-/// The state that is needed before the node is open.
+/// The state of automatic membership that is needed before the raft node is open.
 pub struct AutoJoin {
     /// Whether this member may talk to the other members, and at which addresses.
     pub routes: Arc<PeerRoutes>,

@@ -126,7 +126,7 @@ fn start_log_of_refusal(config: &mut Config) {
     }
     if logging::start(config).is_err() {
         config.log_outputs = vec!["stderr".to_owned()];
-        // With stderr only, there is no file to open.
+        // The error can be ignored: with stderr as the only output, no file needs opening.
         let _ = logging::start(config);
     }
 }
@@ -232,8 +232,8 @@ enum ExitReason {
     Restart(Restart),
 }
 
-/// The time that a removed member keeps serving, as in etcd, so that a client that sent the removal
-/// to this member gets the response.
+/// How long a removed member keeps serving, as in etcd. If a client sent the removal request to
+/// this very member, the delay lets the response reach that client.
 const REMOVED_DELAY: Duration = Duration::from_secs(1);
 
 async fn ended(
@@ -378,8 +378,8 @@ async fn close(
     report::closing(&member.config, "closed etcd server");
 }
 
-/// Starts RocksDB's threads with background priority. Otherwise a flush would delay each put by a
-/// few milliseconds on every thread that the put passes through.
+/// Starts RocksDB's threads with background priority. Otherwise, during a flush, a put would wait a
+/// few milliseconds for the CPU on every thread that it passes through.
 fn start_engine_threads() {
     let start = || {
         Background::Long.apply_to_this_thread();

@@ -28,7 +28,7 @@ impl Signals {
         })
     }
 
-    /// Waits for a signal that stops the server, and handles the others meanwhile.
+    /// Waits for a signal that stops the server, and handles the log level signals meanwhile.
     pub async fn next(&mut self) -> SignalKind {
         loop {
             tokio::select! {
@@ -45,8 +45,8 @@ impl Signals {
 const INIT: u32 = 1;
 
 /// Re-raises the signal with its default action, so that the parent sees why the process exited.
-/// Returns an exit code if the signal is blocked. For PID 1 it is 0: the kernel delivers no fatal
-/// signal to it, and a requested shutdown is not an error.
+/// Returns an exit code if the signal is blocked. As PID 1, returns 0: the kernel delivers no fatal
+/// signal to PID 1, and a requested shutdown is not an error.
 pub fn exit_by_signal(signal: SignalKind) -> i32 {
     if std::process::id() == INIT {
         return 0;

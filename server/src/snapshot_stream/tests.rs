@@ -28,7 +28,7 @@ async fn filled() -> Bench {
     bench
 }
 
-/// Waits for a condition. There is no timeout here, because each test has one.
+/// Waits for a condition. There is no timeout here, because each test has a time limit.
 async fn until(mut is_so: impl FnMut() -> bool) {
     while !is_so() {
         tokio::task::yield_now().await;

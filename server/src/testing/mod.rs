@@ -73,7 +73,7 @@ fn no_input_breaks_a_promise() {
     }
 }
 
-/// An input that is printed if its target panics. It should then be added to the corpus.
+/// An input that is printed if its target panics, so that it can be added to the corpus.
 struct Tried(&'static str, Vec<u8>);
 
 impl Drop for Tried {
@@ -84,7 +84,7 @@ impl Drop for Tried {
     }
 }
 
-/// A random input, changed in a few places.
+/// Picks a random corpus input and mutates it in a few places.
 fn damaged(inputs: &[Vec<u8>], rng: &mut StdRng) -> Vec<u8> {
     let mut input = inputs[rng.random_range(0..inputs.len())].clone();
     for _ in 0..rng.random_range(1..6) {

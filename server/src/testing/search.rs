@@ -8,8 +8,7 @@ use std::{
     sync::OnceLock,
 };
 
-/// The variable that contains the name of a target, followed by the arguments for libFuzzer. They
-/// are separated by spaces.
+/// Environment variable with a target's name and libFuzzer's arguments, separated by spaces.
 const VARIABLE: &str = "STERNPOST_FUZZ";
 
 static TARGET: OnceLock<super::Target> = OnceLock::new();
@@ -33,7 +32,7 @@ extern "C" fn rust_fuzzer_test_input(input: &[u8]) -> i32 {
 }
 
 unsafe extern "C" fn input(bytes: *const u8, length: usize) -> c_int {
-    // SAFETY: the caller guarantees the same: `length` bytes that are valid during the call.
+    // SAFETY: libFuzzer passes a pointer to `length` bytes that are valid during the call.
     unsafe { libfuzzer_sys::test_input_wrap(bytes, length) }
 }
 

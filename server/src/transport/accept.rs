@@ -108,8 +108,7 @@ impl AcceptLoop {
         self.listener.socket.try_clone().ok()
     }
 
-    /// Closes the newest client connections until the descriptors reserved for files are free
-    /// again.
+    /// Closes the newest client connections until the descriptors reserved for files are free.
     fn close_newest_clients(&self) {
         if self.places.share() != ListenerClass::Clients {
             return;

@@ -1,7 +1,7 @@
 //! Lets h2 serve clients whose `:authority` isn't a valid URI authority.
 //!
 //! [`AnyAuthority`] sits between a socket and h2 and follows the frames that a client sends. It
-//! parses the pseudo-headers of each header block and has [`hpack`] replace a value that h2 would
+//! passes each header block to [`hpack`], which replaces an `:authority` value that h2 would
 //! reject. All other bytes pass unchanged. HTTP/1 connections are recognised by their first bytes
 //! and then ignored.
 
@@ -25,8 +25,8 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const HEAD_BYTES: usize = 9;
 /// h2 closes connections that send longer frames.
 const PAYLOAD_MAX_BYTES: usize = 16 << 10;
-/// Longer header blocks pass unchanged: h2 rejects them anyway, because this many frames already
-/// hold its maximum header size for a request.
+/// Header blocks with more frames pass unchanged. h2 rejects them anyway, because this many full
+/// frames already reach its size limit for the headers of a request.
 const BLOCK_FRAMES_MAX: usize = 4;
 
 const HEADERS: u8 = 1;
@@ -78,9 +78,9 @@ enum Next {
 
 /// The position in the client's stream of frames.
 struct Frames {
-    /// Bytes of the preface that were received.
+    /// How many bytes of the preface have been received.
     preface: usize,
-    /// Bytes that pass without inspection.
+    /// How many of the next bytes pass without inspection.
     unread: usize,
     is_http1: Arc<AtomicBool>,
 }
@@ -171,7 +171,7 @@ fn repaired(frames: &[u8]) -> Option<Vec<u8>> {
     Some(frames)
 }
 
-/// A socket whose `:authority` headers h2 always accepts.
+/// A socket wrapper that rewrites the `:authority` values that h2 would reject.
 pub struct AnyAuthority<S> {
     socket: S,
     frames: Frames,
@@ -383,8 +383,7 @@ mod tests {
         let headers = frame(HEADERS, END_HEADERS, BAD);
         let long = frame(HEADERS, END_HEADERS, &BAD.repeat(PAYLOAD_MAX_BYTES));
         for frames in [
-            // An incomplete frame, a block interrupted by another frame, and a frame that is too
-            // long.
+            // An incomplete frame, a block interrupted by another frame, and an oversized frame.
             &[&headers[..12]][..],
             &[&unfinished, &data],
             &[&long, &data],

@@ -8,8 +8,8 @@ use std::{collections::BTreeMap, io, net::SocketAddr, sync::Arc};
 use sternpost_tls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
-/// Maximum number of concurrent handshakes on a thread. Above it, the oldest one is cancelled: most
-/// likely its client is idle.
+/// Maximum number of concurrent handshakes on a thread. Above this limit, the oldest handshake is
+/// cancelled, because its client is most likely idle.
 const UNDER_WAY_MAX: usize = 1024;
 
 /// The first byte of a TLS connection. No other supported protocol begins with it.

@@ -116,7 +116,7 @@ fn replacement(value: &[u8], is_stored: bool) -> Option<Vec<u8>> {
         _ => b'-',
     };
     let new = match value {
-        // An empty value can't be replaced: every valid one takes more space in the dynamic table.
+        // Keep an empty value: any valid replacement would take more space in the dynamic table.
         [] if is_stored => return None,
         [] => b"-".to_vec(),
         value if Authority::try_from(value).is_ok() => return None,
@@ -213,10 +213,10 @@ mod tests {
             &b""[..],
             b"\x41\x03a:1",
             b"\x41\x8c\xf1\xe3\xc2\xe5\xf2\x3a\x6b\xa0\xab\x90\xf4\xff",
-            // Another field, and one whose name is in the dynamic table.
+            // A field other than `:authority`, and a field whose name is in the dynamic table.
             b"\x44\x02/a",
             b"\x7e\x02/a",
-            // After a regular field, which h2 rejects anyway.
+            // `:authority` after a regular field. h2 rejects that order anyway.
             b"\x5f\x00\x41\x02/a",
             b"\x41\x00",
             // Malformed HPACK.

@@ -26,7 +26,7 @@ const LENGTHS: [u8; 256] = [
     26, 27, 26, 26, 27, 27, 27, 27, 27, 28, 27, 27, 27, 27, 27, 26,
 ];
 
-/// For each length: the first code, and the index in [`BYTES`] of its byte.
+/// For each code length: the lowest code, and the index in [`BYTES`] of the byte it stands for.
 const FIRST: [(u32, usize); LENGTH_MAX + 2] = sorted().0;
 /// All bytes in the order of their codes.
 const BYTES: [u8; 256] = sorted().1;

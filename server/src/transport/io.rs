@@ -62,11 +62,11 @@ struct WriteBuffer<S> {
     clones: usize,
     /// The owner no longer calls `push`, so writers send directly.
     is_released: bool,
-    /// Reads return the end of the stream.
+    /// Set by `cut`: reads report the end of the stream.
     is_cut: bool,
-    /// Woken when a clone is dropped.
+    /// The owner's task, which is woken when a clone is dropped.
     owner: Option<Waker>,
-    /// Woken by `cut`. Set only after `release`.
+    /// The reading task, which `cut` wakes. Set only after `release`.
     reader: Option<Waker>,
     turn: ReadTimeSlice,
 }
@@ -79,7 +79,7 @@ enum ReadTimeSlice {
     Begun,
     /// One read so far. Most polls read only once, and so never read the clock.
     Read,
-    /// Further reads, with the time of the second one.
+    /// Two or more reads so far. Holds the time of the second read.
     Since(Instant),
 }
 
@@ -211,7 +211,7 @@ impl<S: AsyncWrite + Unpin> DeferredIo<S> {
         gathered.turn = ReadTimeSlice::Begun;
         ready!(gathered.poll_send(cx))?;
         if std::mem::take(&mut gathered.is_wanted) {
-            // Continues after the other tasks of this thread.
+            // Yield: this task continues after the other tasks of the thread.
             cx.waker().wake_by_ref();
         }
         Poll::Ready(Ok(()))
@@ -231,7 +231,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for DeferredIo<S> {
             }
             gathered.reader = Some(cx.waker().clone());
         } else if gathered.turn.is_over() {
-            // Continues after the other tasks of this thread.
+            // Yield: this task continues after the other tasks of the thread.
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }

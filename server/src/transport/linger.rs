@@ -3,7 +3,7 @@
 //! The server may respond before it has read the whole request, for example if the body is too
 //! large or the page doesn't exist. Closing the socket with unread bytes resets the connection, and
 //! the client gets a "broken pipe" error in place of the response. So this module reads and
-//! discards the rest.
+//! discards the rest of the request.
 
 use super::io::DeferredIo;
 use std::{
@@ -17,7 +17,7 @@ use tokio::{
     time::timeout,
 };
 
-/// Time limit, enough for the longest requests on all but the slowest networks.
+/// How long to keep discarding: enough for the longest requests on all but the slowest networks.
 const LINGER_MAX: Duration = Duration::from_secs(30);
 /// A client that sends nothing for this long has read the response, or never will.
 const SILENCE_MAX: Duration = Duration::from_secs(1);

@@ -62,7 +62,7 @@ pub struct Transport {
 }
 
 impl Transport {
-    /// Starts the RPC threads, without a listener.
+    /// Starts the RPC threads. Listeners are added with `listen`.
     pub fn start(limits: Limits) -> std::io::Result<Self> {
         let budget = MemoryBudget::new();
         let (stopping, killed) = (CancellationToken::new(), CancellationToken::new());
@@ -86,7 +86,7 @@ impl Transport {
         })
     }
 
-    /// Starts to accept connections. `share` selects their file descriptor reserve.
+    /// Starts to accept connections. `share` selects which descriptor reserve they may use.
     pub fn listen(
         &mut self,
         listener: Listener,
@@ -138,7 +138,7 @@ pub struct PeerListeners {
 }
 
 impl PeerListeners {
-    /// Serves connections on `runtime`, without a listener yet.
+    /// Prepares to serve connections on `runtime`. Listeners are added with `listen`.
     pub fn on(runtime: &Handle, limits: Limits) -> Self {
         let stopping = CancellationToken::new();
         Self {

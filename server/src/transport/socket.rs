@@ -28,7 +28,7 @@ const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(30))
     .with_interval(Duration::from_secs(30));
 
-/// Protocols that a listener accepts. With neither, it closes all connections.
+/// Protocols that a listener accepts. If neither is set, the listener closes every connection.
 #[derive(Clone, Default)]
 pub struct Protocols {
     /// Plaintext, without TLS.
@@ -167,8 +167,8 @@ fn is_missing(error: &io::Error) -> bool {
 /// The address of this machine on its default route, IPv4 before IPv6; `None` without a default
 /// route. No packet is sent.
 pub fn default_host() -> Option<IpAddr> {
-    // Addresses reserved for documentation, which only the default route covers. Connecting a UDP
-    // socket selects the route.
+    // These addresses are reserved for documentation, so only the default route covers them.
+    // Connecting a UDP socket selects the route.
     let ways = [
         ("0.0.0.0:0", "203.0.113.1:9"),
         ("[::]:0", "[2001:db8::1]:9"),
@@ -189,8 +189,7 @@ fn bind_address(address: SocketAddr, config: &Config) -> io::Result<Socket> {
     if address.is_ipv6() {
         socket.set_only_v6(!address.ip().is_unspecified())?;
     }
-    // Allows a restart while old connections of the port are in TIME_WAIT. Go always sets this,
-    // too.
+    // Allows a restart while old connections are in TIME_WAIT. Go always sets this option too.
     socket.set_reuse_address(true)?;
     if config.socket_reuse_port {
         socket.set_reuse_port(true)?;
@@ -230,7 +229,7 @@ impl Stream {
         if socket.domain()? == Domain::UNIX {
             return UnixStream::from_std(socket.into()).map(Self::Unix);
         }
-        // Otherwise a response waits for the client's delayed ACK.
+        // Without `TCP_NODELAY`, a response would wait for the client's delayed ACK.
         socket.set_tcp_nodelay(true)?;
         socket.set_tcp_keepalive(&KEEPALIVE)?;
         TcpStream::from_std(socket.into()).map(Self::Tcp)
@@ -351,8 +350,8 @@ mod tests {
         );
     }
 
-    /// Go, and so etcd, listens on IPv4 and IPv6 for both addresses. Clients that resolve
-    /// `localhost` to `::1` rely on that.
+    /// Go, and so etcd, listens on both IPv4 and IPv6 for `0.0.0.0` and for `[::]`. Clients that
+    /// resolve `localhost` to `::1` rely on that.
     #[test]
     fn any_address_is_any_of_both_families() {
         for any in ["0.0.0.0", "[::]"] {

@@ -292,7 +292,7 @@ async fn handshakes_that_stand_still_delay_nobody() {
         let mut client = HealthClient::new(way.connection(&urls[..1]));
         client.check(ask()).await.unwrap();
     }
-    // A handshake may take ten seconds, so the idle ones are still running.
+    // Handshakes time out after ten seconds, so the stalled handshakes are still pending.
     assert!(begun.elapsed() < Duration::from_secs(5));
     let served: usize = transport.workers.iter().map(Worker::connections).sum();
     assert!(served >= silent.len(), "{served}");

@@ -1,5 +1,5 @@
 //! The memory watchdog: closes connections when they hold too much memory in total, starting with
-//! those that hold the most without making progress.
+//! the stalled connections that hold the most.
 //!
 //! It sleeps until half of the shared budget is in use ([`MemoryBudget::wait_for_pressure`]).
 
@@ -11,8 +11,9 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// Interval between two checks while memory is short.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// A connection is stalled if it would need more than this many check intervals, five minutes in
-/// total, to transfer what it holds. Slow clients are closed only while the budget is exceeded.
+/// A connection is stalled if, at its current rate, transferring its buffered bytes would take more
+/// than this many check intervals (five minutes). Slow clients are closed only while the budget is
+/// exceeded.
 const LOOKS_MAX: u64 = 600;
 
 /// Bytes that each connection had transferred at the last check, by thread and connection number.

@@ -41,17 +41,17 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// Time limit for sending the rest of the buffer after a connection has finished.
 const LAST_FLUSH_MAX: Duration = Duration::from_secs(5);
-/// The period of the timer in `keep_a_timer_near`. Most request deadlines are further away.
+/// The period of the timer in `keep_a_timer_near`. Most request timeouts are longer.
 const NEAR: Duration = Duration::from_secs(1);
-/// Size limit for the headers of a request, far above real ones. A client can occupy this much
-/// memory with unfinished headers.
+/// Size limit for the headers of a request; real headers are far smaller. A client can occupy this
+/// much memory with unfinished headers.
 const HEADERS_MAX_BYTES: u32 = 64 << 10;
-/// Large enough to transfer a big value in few round trips.
+/// HTTP/2 flow control window of a stream, large enough to send a big value in few round trips.
 const STREAM_WINDOW_BYTES: u32 = 512 << 10;
-/// h2 derives a second limit from this window: it charges each unread small frame 256 bytes minus
-/// its payload, and closes the connection if the total exceeds half of the window. A stream window
-/// full of the smallest requests is charged 36 times its size. So with a smaller connection window,
-/// h2 would mistake a burst of watch requests for an attack.
+/// HTTP/2 flow control window of a connection. h2 derives a second limit from it: h2 charges each
+/// unread small frame 256 bytes minus its payload, and closes the connection if the total exceeds
+/// half of the window. A stream window full of the smallest requests is charged 36 times its size.
+/// So with a smaller connection window, h2 would mistake a burst of watch requests for an attack.
 const CONNECTION_WINDOW_BYTES: u32 = 64 << 20;
 const _: () = assert!(CONNECTION_WINDOW_BYTES / 2 > STREAM_WINDOW_BYTES * 36);
 /// Streams that a client may reset at a time. The limit is high, because clients cancel many
@@ -152,7 +152,8 @@ impl Worker {
         self.live.count.load(Ordering::Relaxed)
     }
 
-    /// Closes the newest client connection immediately. `false` if there is none.
+    /// Closes the newest client connection or, if there is none, the newest connection that doesn't
+    /// use a reserved descriptor. Returns whether a connection was closed.
     pub fn cut_youngest(&self) -> bool {
         let mut open = self.live.open.lock();
         let client = open.iter().rfind(|(_, open)| open.place.is_client());
@@ -171,7 +172,7 @@ impl Worker {
     /// Hands a connection to this thread.
     pub fn serve(&self, connection: Accepted) {
         self.live.count.fetch_add(1, Ordering::Relaxed);
-        // Fails only after the thread has ended, and then closes the socket.
+        // Sending fails only if the thread has ended. The socket is then dropped and so closed.
         let _ = self.queue.send(connection);
     }
 }
@@ -191,7 +192,7 @@ impl Drop for Live {
 
 /// Saves a system call per request. Tokio wakes the runtime's thread with a system call when a new
 /// timer is earlier than all others, which on a thread with few timers would happen for every
-/// deadline. This task always keeps an earlier timer.
+/// deadline. This task ensures that an earlier timer is always pending.
 async fn keep_a_timer_near() {
     loop {
         tokio::time::sleep(NEAR).await;
@@ -239,8 +240,7 @@ async fn serve_all(
             let opened = match wire.tls {
                 None if wire.plain => plain(socket, remote),
                 None => None,
-                // Boxed to keep the task small: the state of the handshake is needed only for a
-                // short time.
+                // Boxed to keep the task small: the handshake state is needed only briefly.
                 Some(incoming) => {
                     let greeted = handshakes.open(number, (wire.plain, incoming), socket, remote);
                     let greeted = stops.this.run_until_cancelled(Box::pin(greeted)).await;

@@ -43,7 +43,7 @@ const VERSION: HeaderValue = HeaderValue::from_static("13");
 /// Browsers can't set headers for a WebSocket, so they send the token in the subprotocol list,
 /// right after this entry.
 const BEARER: &str = "Bearer";
-/// Size of the buffers of each WebSocket. Most of them carry short events.
+/// Size of each WebSocket's buffers. It is small, because most WebSockets carry short events.
 const BUFFER_BYTES: usize = 8 << 10;
 /// Header size of a client's ping or pong frame, including the mask.
 const CONTROL_HEADER_BYTES: usize = 6;
@@ -239,7 +239,7 @@ where
             }
             Message::Close(_) | Message::Frame(_) => continue,
         };
-        // Sending fails once the call accepts no more requests. The remaining ones are dropped.
+        // Sending fails once the call accepts no more requests. Later requests are dropped.
         let _ = asked.send(request).await;
         let _ = asked.send(Bytes::from_static(b"\n")).await;
         unfinished.clear();
