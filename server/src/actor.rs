@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_of_the_log_tells_all_that_is_known() {
+    fn display_shows_address_user_certificate_and_gateway() {
         let mut client = Client {
             meter: None,
             credentials: None,
@@ -269,10 +269,10 @@ mod tests {
             by_gateway: false,
             audit: None,
         };
-        let told = |client: &Client| Actor::Client(client.clone()).to_string();
-        assert_eq!(told(&client), "a local socket");
+        let shown = |client: &Client| Actor::Client(client.clone()).to_string();
+        assert_eq!(shown(&client), "a local socket");
         client.connection.remote = Some(([10, 0, 0, 1], 5000).into());
-        assert_eq!(told(&client), "10.0.0.1:5000");
+        assert_eq!(shown(&client), "10.0.0.1:5000");
         client.connection.certificate = Some("ops".into());
         let credentials = Arc::new(Credentials::new(
             RawCredential::Token("root".into()),
@@ -281,13 +281,13 @@ mod tests {
         client.credentials = Some(credentials.clone());
         client.by_gateway = true;
         assert_eq!(
-            told(&client),
+            shown(&client),
             "10.0.0.1:5000, certificate ops, by the gateway",
-            "nobody has asked yet"
+            "the user is not resolved yet"
         );
         credentials.authenticate(&AuthStore::default()).unwrap();
         assert_eq!(
-            told(&client),
+            shown(&client),
             "10.0.0.1:5000, user root, certificate ops, by the gateway"
         );
         let credentials =

@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn every_row_of_the_table_is_an_error_of_ours() {
+    fn every_etcd_error_has_a_matching_variant() {
         let ours = by_text();
         for (name, code, text) in rows() {
             if code == "cancel_reason" || text.starts_with("grpc: received message larger") {
@@ -292,7 +292,7 @@ mod tests {
             }
             let error = ours
                 .get(text)
-                .unwrap_or_else(|| panic!("{name}: no error says {text:?}"));
+                .unwrap_or_else(|| panic!("{name}: no error has text {text:?}"));
             // Go spells `Canceled` with a single l.
             assert_eq!(
                 format!("{:?}", error.code()).replace("Cancelled", "Canceled"),
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn every_error_of_ours_is_in_the_table_or_marked_as_ours() {
+    fn every_variant_is_an_etcd_error_or_a_listed_extension() {
         let table: Vec<&str> = rows().map(|row| row.2).collect();
         let own = [
             ApiError::UnknownAlarmAction,
@@ -324,7 +324,7 @@ mod tests {
         assert_eq!(
             by_text().len(),
             ApiError::ALL.len(),
-            "two errors say the same"
+            "two errors have the same text"
         );
     }
 
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_message_is_refused_in_the_words_of_grpc() {
+    fn oversized_message_error_matches_grpc_go() {
         let status = message_too_large(2_097_153, 2_097_152);
         assert_eq!(status.code(), Code::ResourceExhausted);
         assert_eq!(

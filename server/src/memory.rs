@@ -121,8 +121,8 @@ impl Entry {
     }
 
     fn tell(&self, now: u64) {
-        let told = self.told.swap(now, Ordering::Relaxed);
-        self.budget.add(now.wrapping_sub(told));
+        let reported = self.told.swap(now, Ordering::Relaxed);
+        self.budget.add(now.wrapping_sub(reported));
     }
 }
 
@@ -246,7 +246,7 @@ mod tests {
     const BOUND: u64 = 100 << 20;
 
     #[test]
-    fn what_is_kept_is_counted_until_it_has_gone() {
+    fn reservations_are_counted_until_dropped() {
         let budget = MemoryBudget::with(BOUND);
         let (one, other) = (budget.account(), budget.account());
         let mut charge = one.charge(100_000);
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn only_whoever_keeps_much_has_to_wait() {
+    fn only_connections_with_much_memory_are_throttled() {
         let budget = MemoryBudget::with(BOUND);
         let (greedy, modest) = (budget.account(), budget.account());
         assert!(budget.wait_for_pressure().now_or_never().is_none());
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn this_machine_has_some() {
+    fn available_memory_is_detected() {
         assert!(memory_bytes().is_some_and(|bytes| bytes > BYTES_MIN));
     }
 }

@@ -56,11 +56,11 @@ impl Services {
         config: Config,
         node: RaftNode,
         metrics: Metrics,
-        standing: Arc<MemberRole>,
+        role: Arc<MemberRole>,
         tokens: Tokens,
         members: GrpcTransport,
     ) -> Arc<Self> {
-        let member = Arc::new(Member::new(config, node, metrics, standing, tokens));
+        let member = Arc::new(Member::new(config, node, metrics, role, tokens));
         let reader = Arc::new(Reader::new(member.clone()));
         let proposer = Arc::new(Proposer::new(member.clone()));
         let link = Arc::new(LeaderLink::new(member.clone(), members));

@@ -71,8 +71,8 @@ pub fn describe_watch(create: &pb::WatchCreateRequest) -> Value {
     what
 }
 
-fn of<M: Message + Default>(message: &Bytes, tell: impl FnOnce(M) -> Value) -> Value {
-    M::decode(message.clone()).map_or(Value::Null, tell)
+fn of<M: Message + Default>(message: &Bytes, describe: impl FnOnce(M) -> Value) -> Value {
+    M::decode(message.clone()).map_or(Value::Null, describe)
 }
 
 /// A key as text. Unprintable bytes are escaped as `\x00`.

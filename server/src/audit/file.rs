@@ -92,14 +92,14 @@ impl LogFile {
             let _ = fs::rename(earlier(&self.path, number), earlier(&self.path, number + 1));
         }
         let previous = earlier(&self.path, 1);
-        let begun = fs::rename(&self.path, &previous).and_then(|()| {
+        let opened = fs::rename(&self.path, &previous).and_then(|()| {
             open(&self.path).inspect_err(|_| {
                 // Undo the rename, or the next rotation would find no file to rename. Only the
                 // error from `open` is logged.
                 let _ = fs::rename(&previous, &self.path);
             })
         });
-        match begun {
+        match opened {
             Ok(file) => (self.file, self.bytes, self.is_torn) = (file, 0, false),
             Err(error) => {
                 let path = self.path.display();

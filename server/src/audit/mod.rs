@@ -52,11 +52,11 @@ impl Audit {
         let file = LogFile::open(path, bytes_max)?;
         let (queue, lines) = sync_channel(QUEUE_LINES_MAX);
         let lost = Arc::<AtomicU64>::default();
-        let told = lost.clone();
+        let dropped = lost.clone();
         // The thread ends when the last sender is dropped, after writing all queued lines.
         thread::Builder::new()
             .name("audit".to_owned())
-            .spawn(move || write_all(file, &lines, &told))?;
+            .spawn(move || write_all(file, &lines, &dropped))?;
         Ok(Arc::new(Self { queue, lost }))
     }
 
@@ -78,20 +78,16 @@ impl Audit {
 
 fn write_all(mut file: LogFile, items: &Receiver<Item>, lost: &AtomicU64) {
     while let Ok(first) = items.recv() {
-        let (mut together, mut count) = (String::new(), 0);
+        let (mut batch, mut count) = (String::new(), 0);
         let mut next = Some(first);
         while let Some(Item::Line(line)) = next {
-            together += &line;
+            batch += &line;
             count += 1;
-            let is_enough = together.len() >= TOGETHER_BYTES;
-            next = if is_enough {
-                None
-            } else {
-                items.try_recv().ok()
-            };
+            let is_full = batch.len() >= TOGETHER_BYTES;
+            next = if is_full { None } else { items.try_recv().ok() };
         }
         if count > 0 {
-            file.write(&together, count, lost.swap(0, Relaxed));
+            file.write(&batch, count, lost.swap(0, Relaxed));
         }
         if let Some(Item::Flush(written)) = next {
             // The receiver may have timed out.

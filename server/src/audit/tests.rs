@@ -24,7 +24,7 @@ fn lines(path: &std::path::Path) -> Vec<Value> {
 }
 
 #[test]
-fn a_line_tells_who_did_what_and_no_value() {
+fn audit_line_has_caller_and_request_but_no_value() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("audit");
     let audit = Audit::start(path.clone(), u64::MAX).unwrap();
@@ -54,7 +54,7 @@ fn a_line_tells_who_did_what_and_no_value() {
 }
 
 #[test]
-fn passwords_are_not_told() {
+fn passwords_are_not_logged() {
     let add = pb::AuthUserAddRequest {
         name: "ann".to_owned(),
         password: "canary".to_owned(),
@@ -81,7 +81,7 @@ fn passwords_are_not_told() {
 }
 
 #[test]
-fn a_full_log_is_put_aside() {
+fn full_log_is_rotated() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("audit");
     let mut file = LogFile::open(path.clone(), 20).unwrap();

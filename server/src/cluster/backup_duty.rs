@@ -164,8 +164,7 @@ mod tests {
             }
         }
 
-        /// Simulates a round of probes that the members in `answering` answer. Returns the
-        /// assignee.
+        /// Runs a round of probes with responses from `answering`. Returns the assignee.
         fn round(&mut self, may_choose: bool, answering: &[(u64, bool)]) -> Option<u64> {
             self.now += Duration::from_secs(2);
             for (id, takes) in answering {
@@ -183,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_takes_backups_until_it_is_gone() {
+    fn follower_takes_backups_until_it_stops_answering() {
         let mut leader = Leader::new();
         let both = [(1, false), (2, false)];
         assert_eq!(leader.round(false, &both), None);
@@ -206,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn the_leader_takes_backups_only_if_nobody_else_can() {
+    fn leader_takes_backups_only_if_no_follower_can() {
         let mut leader = Leader::new();
         assert_eq!(leader.round(true, &[]), Some(OWN));
         leader.state.is_uploading = true;
@@ -216,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_stops_when_it_is_not_asked_again() {
+    fn assignment_expires_unless_renewed() {
         let duty = BackupDuty::new(true);
         assert_eq!(duty.probed(false), (true, false));
         assert_eq!(duty.probed(true), (true, true));

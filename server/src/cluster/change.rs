@@ -57,9 +57,8 @@ pub enum Change {
 /// The member list of one read view.
 type Members<'a> = &'a [(MemberId, MemberRecord)];
 
-/// The number of voters, not counting the member `except`, and how many of them have started. A
-/// member has started once it has published its name. Members that are about to become voters
-/// count, too.
+/// Counts the voters other than `except`, and how many of them have started. A member has started
+/// once it has published its name. Members that are about to become voters count, too.
 fn voters(members: Members<'_>, except: Option<u64>) -> (usize, usize) {
     let voters = members
         .iter()
@@ -444,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_that_was_lost_sight_of_is_recognised() {
+    fn applied_change_is_detected_after_unknown_outcome() {
         let members = members("sl");
         let made = |change| is_made(&change, &members, |id| id == 9);
         let add = |id| Change::Add {
@@ -453,7 +452,7 @@ mod tests {
             is_learner: false,
         };
         assert!(made(add(1)) && !made(add(3)));
-        assert!(made(add(9)), "it came and went");
+        assert!(made(add(9)), "added, then removed");
         assert!(made(Change::Promote { id: 1 }) && !made(Change::Promote { id: 2 }));
         assert!(made(Change::Remove { id: 9 }) && !made(Change::Remove { id: 3 }));
         let update = |urls: &[&str]| Change::Update {
@@ -464,7 +463,7 @@ mod tests {
     }
 
     #[test]
-    fn urls_that_nobody_could_call_are_refused() {
+    fn invalid_peer_urls_are_rejected() {
         let checked =
             |urls: &[&str]| check_urls(&urls.iter().map(ToString::to_string).collect::<Vec<_>>());
         assert_eq!(checked(&["http://m1:2380", "unix:///run/m1"]), Ok(()));

@@ -146,7 +146,7 @@ impl ConsistencyChecker {
         let member = &self.reader.member;
         tracing::info!("starting initial corruption check");
         let Some((index, by_digest)) = self.prober.digests().await else {
-            // No entry has been applied yet.
+            // No entry has been applied yet, or the digest isn't comparable yet.
             return Ok(());
         };
         check_alike(&by_digest, &format!("entry {index} of the log"))?;
@@ -171,14 +171,14 @@ impl ConsistencyChecker {
             let mut alarms = view.alarms().iter();
             alarms.any(|alarm| alarm.member_id == *id && alarm.alarm() == AlarmType::Corrupt)
         };
-        let news: Vec<u64> = verdict
+        let to_raise: Vec<u64> = verdict
             .wrong
             .iter()
             .copied()
             .filter(|id| !is_known(id))
             .collect();
         drop(view);
-        for member_id in news {
+        for member_id in to_raise {
             let which = match verdict.right.is_empty() {
                 true => "members differ, and there is no majority to tell which is right",
                 false => "a member differs from the majority",
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn who_agrees_is_not_judged() {
+    fn equal_digests_flag_no_member() {
         assert_eq!(verdict(&[(1, 7)], &[1]), (vec![], vec![]));
         assert_eq!(
             verdict(&[(1, 7), (2, 7), (3, 7)], &[1, 2, 3]),
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_is_right_whoever_leads() {
+    fn members_that_differ_from_the_majority_are_flagged() {
         let (wrong, right) = verdict(&[(1, 8), (2, 7), (3, 7)], &[1, 2, 3]);
         assert_eq!((wrong, right), (vec![1], vec![2, 3]));
         // A learner can be corrupt, but doesn't count for the majority.
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_start_ends_where_others_have_something_else() {
+    fn initial_check_fails_if_a_peer_differs() {
         check_alike(&[(1, 7), (2, 7)], "entry 5").unwrap();
         let refused = check_alike(&[(1, 7), (2, 7), (0xa, 8)], "entry 5").unwrap_err();
         assert!(refused.starts_with("1 found data inconsistency with peers: at entry 5"));
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_majority_all_are_named() {
+    fn without_a_majority_all_members_are_flagged() {
         assert_eq!(verdict(&[(1, 7), (2, 8)], &[1, 2]), (vec![1, 2], vec![]));
         // The third member doesn't answer.
         assert_eq!(verdict(&[(1, 7), (2, 8)], &[1, 2, 3]), (vec![1, 2], vec![]));

@@ -194,15 +194,15 @@ mod tests {
         let listener = UnixListener::bind(dir.path().join("a b")).unwrap();
         let mut called = dial.dial(&url).await.unwrap();
         called.write_all(b"hello").await.unwrap();
-        let mut heard = [0; 5];
+        let mut received = [0; 5];
         let (mut caller, _) = listener.accept().await.unwrap();
-        caller.read_exact(&mut heard).await.unwrap();
-        assert_eq!(&heard, b"hello");
+        caller.read_exact(&mut received).await.unwrap();
+        assert_eq!(&received, b"hello");
         assert_eq!(dial.traffic.take(0, &[url]), (5, 0));
     }
 
     #[tokio::test]
-    async fn a_user_in_a_url_is_no_part_of_the_address() {
+    async fn userinfo_in_a_url_is_ignored_when_dialling() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         dial().dial(&format!("http://u:p@{address}")).await.unwrap();

@@ -314,10 +314,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_was_lost_begins_anew() {
+    fn failed_probe_resets_active_time() {
         let probes = Probes::default();
         let note = |active| probes.note(2, active, Instant::now());
-        assert!(!note(false), "it was never there");
+        assert!(!note(false), "the member was never active");
         assert!(!note(true));
         assert!(probes.is_active_for(2, Duration::ZERO));
         assert!(!probes.is_active_for(2, Duration::from_secs(60)));
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn who_calls_is_there_whatever_came_of_an_earlier_probe() {
+    fn incoming_call_overrides_failure_of_an_earlier_probe() {
         let probes = Probes::default();
         let before = Instant::now();
         while Instant::now() == before {}

@@ -21,7 +21,8 @@ use tonic::Status;
 pub struct Console {
     translator: Translator,
     hosts: OriginPolicy,
-    /// Whether calls need a client certificate, so that a plaintext metrics URL is no bypass.
+    /// Whether calls need a client certificate. Otherwise a plaintext metrics URL could bypass the
+    /// certificate check.
     needs_certificate: bool,
 }
 

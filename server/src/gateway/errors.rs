@@ -74,5 +74,5 @@ fn http_status(code: Code) -> StatusCode {
         Code::Unavailable => 503,
         Code::DeadlineExceeded => 504,
     };
-    StatusCode::from_u16(number).expect("all of these are statuses")
+    StatusCode::from_u16(number).expect("all numbers above are valid HTTP statuses")
 }

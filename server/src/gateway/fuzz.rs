@@ -25,11 +25,11 @@ pub fn fuzz_json(data: &[u8]) {
     let Some((path, _)) = ROUTES.get(usize::from(kind)) else {
         return;
     };
-    let route = SCHEMA.route(path).expect("it is one of the schema's");
+    let route = SCHEMA.route(path).expect("the schema has every route");
     if let Ok(message) = framed(&SCHEMA, route.request, data) {
         let message = message.slice(PREFIX_LEN..);
-        let json = printed(&SCHEMA, route.request, message).expect("what was taken is a message");
-        let again = framed(&SCHEMA, route.request, json.as_bytes()).expect("our own JSON is taken");
+        let json = printed(&SCHEMA, route.request, message).expect("parsed JSON is printable");
+        let again = framed(&SCHEMA, route.request, json.as_bytes()).expect("printed JSON parses");
         let again = printed(&SCHEMA, route.request, again.slice(PREFIX_LEN..));
         assert_eq!(again.as_deref(), Some(&*json));
     }
@@ -55,7 +55,7 @@ fn values(pieces: &[&[u8]]) -> Vec<Result<Bytes, String>> {
         .collect();
     let mut values = JsonValues::new(Body::from_stream(stream::iter(pieces)), MESSAGE_MAX);
     let mut all = Vec::new();
-    while let Some(value) = values.next().now_or_never().expect("all is there") {
+    while let Some(value) = values.next().now_or_never().expect("the body is ready") {
         let is_refused = value.is_err();
         all.push(value.map_err(|status| status.message().to_owned()));
         if is_refused {

@@ -65,7 +65,7 @@ fn timeout(given: &HeaderValue) -> Result<Option<HeaderValue>, Status> {
     let (letter, unit) = UNITS.into_iter().find(fits).unwrap_or(UNITS[5]);
     let amount = nanos.div_ceil(unit.as_nanos()).min(99_999_999);
     let timeout = HeaderValue::try_from(format!("{amount}{letter}"));
-    Ok(Some(timeout.expect("digits and a letter are a value")))
+    Ok(Some(timeout.expect("digits and a letter are valid")))
 }
 
 /// Units in ascending order.
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn timeouts_take_the_form_of_grpc() {
+    fn timeouts_are_normalized_to_grpc_format() {
         for (given, timeout) in [
             ("5S", Some("5000000u")),
             ("100m", Some("100000u")),

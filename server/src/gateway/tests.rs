@@ -51,7 +51,7 @@ pub(super) async fn member() -> Bench {
 }
 
 #[tokio::test]
-async fn a_request_is_a_call_like_any_other() {
+async fn json_request_is_executed_and_counted_as_a_grpc_call() {
     let bench = member().await;
     let gateway = gateway(&bench.services);
     let put = r#"{"key":"YQ==","value":"MQ=="}"#;
@@ -70,7 +70,7 @@ async fn a_request_is_a_call_like_any_other() {
 }
 
 #[tokio::test]
-async fn a_learner_is_one_here_too() {
+async fn learner_rejects_gateway_requests() {
     let bench = Bench::learner().await;
     let gateway = gateway(&bench.services);
     let text = r#"{"code":9,"message":"etcdserver: rpc not supported for learner"}"#;
@@ -93,7 +93,7 @@ async fn note(
 }
 
 #[tokio::test]
-async fn who_asks_is_known_to_come_by_the_gateway() {
+async fn actor_is_marked_as_a_gateway_client() {
     let bench = member().await;
     let seen = Arc::new(Mutex::new(Vec::new()));
     let methods = Methods::new(&bench.member.metrics).with("/etcdserverpb.KV/Put", &seen, note);
@@ -120,7 +120,7 @@ async fn who_asks_is_known_to_come_by_the_gateway() {
 }
 
 #[tokio::test]
-async fn a_stream_is_asked_while_it_answers() {
+async fn stream_accepts_requests_while_sending_responses() {
     let bench = member().await;
     let gateway = gateway(&bench.services);
     let (ask_more, asked) = tokio::sync::mpsc::channel::<Result<&str, std::io::Error>>(1);
@@ -168,17 +168,17 @@ impl Admission for Forsaken {
 }
 
 #[tokio::test]
-async fn a_stream_that_breaks_off_ends_with_its_error() {
+async fn aborted_stream_ends_with_an_error_line() {
     let bench = member().await;
     let error =
         |message| format!("{{\"error\":{{\"code\":14,\"message\":\"etcdserver: {message}\"}}}}\n");
     for (leader_goes, last) in [(true, error("no leader")), (false, error("server stopped"))] {
         let end = CancellationToken::new();
         let mut calls = calls(&bench.services, api::methods(&bench.services));
-        let door = Arc::get_mut(&mut calls).unwrap();
+        let rpc = Arc::get_mut(&mut calls).unwrap();
         match leader_goes {
-            true => door.admission = Arc::new(Forsaken(end.clone())),
-            false => door.stopping = end.clone(),
+            true => rpc.admission = Arc::new(Forsaken(end.clone())),
+            false => rpc.stopping = end.clone(),
         }
         let request = Request::post("/v3/watch").header("grpc-metadata-hasleader", "true");
         let request = request.body(r#"{"create_request":{"key":"YQ=="}}"#.into());

@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn values_follow_each_other_however_they_come() {
+    async fn values_are_split_regardless_of_chunk_boundaries() {
         assert_eq!(all(&[]).await, []);
         assert_eq!(all(&[" \n", " "]).await, []);
         let expected = ["{\"a\": 1}", "[]", "12"].map(|value| Ok(value.into()));
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_the_first_of_a_call_counts() {
+    async fn unary_call_uses_only_the_first_value() {
         let only = async |pieces: &[&'static str]| values(pieces).only().await;
         assert_eq!(only(&["{}", " x", "y"]).await.unwrap().unwrap(), "{}");
         assert!(only(&[""]).await.unwrap().is_none());
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_value_has_a_bound_and_space_has_none() {
+    async fn size_limit_applies_to_values_but_not_to_whitespace() {
         let space = " ".repeat(100).leak();
         assert_eq!(all(&[space, space, "{}"]).await, [Ok("{}".into())]);
         let long = "[".repeat(50).leak();

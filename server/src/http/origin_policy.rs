@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn stars_let_everybody_in() {
+    fn wildcards_allow_every_host_and_origin() {
         let origin = guard(&["*"], &["*"])
             .check(&asked("x:1", "http://y"), false)
             .unwrap();

@@ -10,7 +10,7 @@ use std::fmt::Write as _;
 const GATEWAY: &str = "/v3/";
 const GATEWAY_BETA: &str = "/v3beta/";
 
-const ENDLESS: &str = "a string takes all that is written";
+const ENDLESS: &str = "writing to a String can't fail";
 
 /// The path of a request.
 pub struct Path {
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn only_clean_paths_have_pages() {
+    fn unclean_paths_are_redirected() {
         for (sent, location) in [
             ("/", None),
             ("/health", None),
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn escapes_mean_what_they_stand_for() {
+    fn percent_escapes_are_decoded() {
         let put = |sent: &str| {
             let mut uri = sent.parse().unwrap();
             path(sent).put(&mut uri);

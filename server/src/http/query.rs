@@ -22,7 +22,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_may_repeat_and_stand_alone() {
+    fn keys_may_repeat_or_lack_a_value() {
         let query = Some("exclude=a&verbose&exclude=b%20c&exclude=%zz");
         assert_eq!(values(query, "exclude"), ["a", "b c", "%zz"]);
         assert!(has(query, "verbose") && !has(query, "a") && !has(None, "a"));

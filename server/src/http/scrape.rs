@@ -16,10 +16,10 @@ use std::{
 /// Serves a scrape, whatever its HTTP method, as in etcd. The page has thousands of lines, so a
 /// blocking thread generates it instead of the RPC thread.
 pub async fn metrics(State(services): State<Arc<Services>>, headers: HeaderMap) -> Response<Body> {
-    let is_short = wants_gzip(&headers);
+    let use_gzip = wants_gzip(&headers);
     let page = move || {
         let text = metrics_page(&services);
-        match is_short {
+        match use_gzip {
             true => gzip(&text),
             false => Ok(text.into_bytes()),
         }
@@ -31,7 +31,7 @@ pub async fn metrics(State(services): State<Arc<Services>>, headers: HeaderMap) 
     };
     let kind = HeaderValue::from_static(CONTENT_TYPE);
     let mut response = reply::with_type(StatusCode::OK, kind, page);
-    if is_short {
+    if use_gzip {
         let gzip = HeaderValue::from_static("gzip");
         response.headers_mut().insert(CONTENT_ENCODING, gzip);
     }
@@ -154,10 +154,10 @@ fn mirror_members(services: &Services) {
     }
     let active = &member.metrics.peers.active;
     active.reset();
-    for (id, near) in services.prober.probes.active() {
+    for (id, is_active) in services.prober.probes.active() {
         let remote = format!("{id:x}");
         let peer = active.with_label_values(&[local.as_str(), &remote]);
-        peer.set(i64::from(near));
+        peer.set(i64::from(is_active));
     }
 }
 

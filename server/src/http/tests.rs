@@ -104,7 +104,7 @@ impl World {
 }
 
 #[tokio::test]
-async fn a_healthy_member_says_so_everywhere() {
+async fn healthy_member_passes_all_health_endpoints() {
     let world = World::new().await;
     let table = [
         ("/health", "{\"health\":\"true\",\"reason\":\"\"}"),
@@ -163,7 +163,7 @@ async fn other_paths_and_methods_are_answered_as_go_does() {
 }
 
 #[tokio::test]
-async fn alarms_make_it_sick_but_only_corruption_unready() {
+async fn alarms_fail_health_but_only_corruption_fails_readyz() {
     let world = World::new().await;
     world.raise(1).await;
     let nospace = "{\"health\":\"false\",\"reason\":\"ALARM NOSPACE\"}\n".to_owned();

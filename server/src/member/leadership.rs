@@ -134,7 +134,7 @@ impl LeadershipView {
                 Ok(Err(_)) => return,
                 Err(_elapsed) => {}
             }
-            // End the open streams. Later ones get a fresh token; they start only with a leader.
+            // Streams get the new token from now on. They only start while there is a leader.
             std::mem::take(&mut *self.absence.lock()).cancel();
             if leadership
                 .wait_for(|now| now.leader.is_some())

@@ -193,8 +193,8 @@ impl Admission for Member {
         })
     }
 
-    fn check(&self, actor: &Actor, needs: MethodPolicy) -> Result<(), ApiError> {
-        match needs {
+    fn check(&self, actor: &Actor, policy: MethodPolicy) -> Result<(), ApiError> {
+        match policy {
             MethodPolicy::PerRequest => Ok(()),
             MethodPolicy::AnyUser => self.check_permission(actor, |rights| rights.login()),
             MethodPolicy::Root => self.check_permission(actor, |rights| rights.admin()),

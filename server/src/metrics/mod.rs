@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn all_methods_are_known_beforehand() {
+    fn all_methods_are_registered_at_startup() {
         let metrics = Metrics::default();
         let put = metrics.grpc.method("/etcdserverpb.KV/Put").unwrap();
         assert!(!put.streams && put.handling.is_none());

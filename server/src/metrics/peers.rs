@@ -19,7 +19,7 @@ families! {
         sent_bytes: counters("etcd_network_peer_sent_bytes_total", &["To"]);
         /// Bytes received from a member.
         received_bytes: counters("etcd_network_peer_received_bytes_total", &["From"]);
-        /// Connections to a member that failed or broke.
+        /// Failed probes of a member.
         sent_failures: counters("etcd_network_peer_sent_failures_total", &["To"]);
         /// Round-trip time of a probe to a member, on a connection used only for probes.
         round_trip: histograms("etcd_network_peer_round_trip_time_seconds", &["To"], Buckets::Doubling(0.0001, 16));

@@ -126,8 +126,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cpu_time_is_no_staircase() {
-        let told = || {
+    fn cpu_time_has_subsecond_resolution() {
+        let cpu_secs = || {
             let families = Usage(ProcessCollector::for_self()).collect();
             let mut cpu = families
                 .iter()
@@ -136,9 +136,9 @@ mod tests {
                 .get_counter()
                 .get_value()
         };
-        let first = told();
-        while told() == first {}
-        assert!(told() < first + 0.5);
+        let first = cpu_secs();
+        while cpu_secs() == first {}
+        assert!(cpu_secs() < first + 0.5);
     }
 
     #[test]

@@ -128,7 +128,7 @@ mod tests {
     use prometheus::Registry;
 
     #[test]
-    fn invented_versions_share_a_series() {
+    fn versions_beyond_the_limit_share_a_series() {
         let registry = Registry::new();
         let clients = Builder(&registry).clients("clients_total", "Clients.");
         for version in 0..2 * VERSIONS_MAX {

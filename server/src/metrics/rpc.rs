@@ -146,7 +146,7 @@ const PEERS: &str = "sternpost.internal";
 /// Service, method and type of every client RPC, including the health service.
 fn known_methods() -> Vec<(String, String, &'static str)> {
     let files = prost_types::FileDescriptorSet::decode(sternpost_proto::DESCRIPTORS)
-        .expect("the descriptors are ours");
+        .expect("the built-in descriptors are valid");
     let mut methods = Vec::new();
     let clients = files.file.iter().filter(|file| file.package() != PEERS);
     for file in clients {

@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn invented_ends_take_no_room() {
+    fn remote_ends_beyond_the_limit_are_not_stored() {
         let traffic = Traffic::default();
         for id in 0..2 * ENDS_MAX as u64 {
             traffic

@@ -60,17 +60,17 @@ impl<B> RequestBody<B> {
     }
 
     /// Reserves memory for the received bytes. A body in one piece, the usual case, needs none.
-    fn keep(&mut self, came: usize, is_over: bool) {
+    fn keep(&mut self, received: usize, is_over: bool) {
         let kept = match &mut self.gathered {
             Some(_) if is_over => return,
             Some(gathered) => {
-                *gathered += came;
+                *gathered += received;
                 *gathered
             }
             None => self.frames.unfinished(),
         };
         self.waiting.set(kept);
-        self.waiting.moved(came);
+        self.waiting.moved(received);
     }
 }
 

@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_call_was_cancelled() {
+    fn dropped_call_counts_as_cancelled() {
         let metrics = Metrics::default();
         let method = metrics.grpc.method("/etcdserverpb.KV/Put").unwrap();
         drop(CallRecorder::new(method.clone(), SlowCallLog::NEVER));
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_must_be_text() {
+    fn client_version_must_be_utf8() {
         let metrics = Metrics::default();
         let method = metrics.grpc.method("/etcdserverpb.KV/Put").unwrap();
         assert!(count_client(&metrics, method, &headers("client-api-version", b"3.7")).is_ok());

@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_of_messages_is_taken_apart_however_it_comes() {
+    fn messages_are_parsed_when_bytes_arrive_one_at_a_time() {
         let messages: [&[u8]; 3] = [b"first", b"", b"third"];
         let bytes: Vec<u8> = messages.iter().flat_map(|m| framed(0, m)).collect();
         let (mut received, mut taken) = (BytesMut::new(), Vec::new());

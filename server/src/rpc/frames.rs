@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_whole_is_known() {
+    fn bytes_of_an_incomplete_message_are_counted() {
         let mut frames = Frames::default();
         let mut unfinished = |piece: &[u8]| {
             frames.read(piece);
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn any_cut_counts_the_same() {
+    fn counts_do_not_depend_on_chunk_size() {
         let stream: Vec<u8> = [message(3), message(0), message(700)].concat();
         for size in 1..stream.len() {
             let mut frames = Frames::default();

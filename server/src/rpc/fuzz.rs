@@ -76,7 +76,7 @@ fn body(pieces: &[&[u8]]) -> RequestBody<Body> {
 fn only(pieces: &[&[u8]], encoding: Option<CompressionEncoding>) -> Result<Bytes, String> {
     let mut body = body(pieces);
     let only = requests::read_message(&mut body, encoding, MESSAGE_MAX).now_or_never();
-    only.expect("all is there")
+    only.expect("the body is ready")
         .map_err(|status| status.message().to_owned())
 }
 
@@ -95,7 +95,7 @@ fn all(pieces: &[&[u8]], encoding: Option<CompressionEncoding>) -> Option<Vec<By
             all.push(message);
         }
         let more = poll_fn(|cx| messages.poll_more(cx)).now_or_never();
-        match more.expect("all is there") {
+        match more.expect("the body is ready") {
             Some(more) => more.ok()?,
             None => return Some(all),
         }

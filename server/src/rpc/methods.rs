@@ -149,9 +149,9 @@ impl Methods {
     pub fn with_bidi_stream(
         mut self,
         path: &'static str,
-        dialogue: impl Fn(Actor, Requests) -> Body + Send + Sync + 'static,
+        handler: impl Fn(Actor, Requests) -> Body + Send + Sync + 'static,
     ) -> Self {
-        self.add(path, Handler::BidiStreaming(Arc::new(dialogue)));
+        self.add(path, Handler::BidiStreaming(Arc::new(handler)));
         self
     }
 
@@ -169,7 +169,7 @@ impl Methods {
 
     fn add(&mut self, path: &'static str, handler: Handler) {
         let method = self.metrics.grpc.method(path);
-        let method = method.expect("a method is in the contract").clone();
+        let method = method.expect("the .proto files define the method").clone();
         self.entries.push(Entry {
             path,
             method,
@@ -209,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unknown_names_get_grpc_go_s_words() {
+    fn unknown_method_errors_match_grpc_go() {
         let methods = Methods::new(&Metrics::default())
             .with_bidi_stream("/etcdserverpb.Watch/Watch", |_, _| Body::empty());
         let text = |path| {

@@ -8,9 +8,9 @@
 //! Example: a client calls `/etcdserverpb.KV/Put`.
 //!
 //! 1. [`Methods::find`] looks up the handler and the policy of the method.
-//! 2. `admit` rejects the call if the member is a learner, has no leader although the client
-//!    requires one, or if the connection holds too much memory. Otherwise it creates the [`Actor`],
-//!    which carries the caller's identity.
+//! 2. `admit` rejects the call if the member is a learner, if the client requires a leader and
+//!    there is none, or if the connection holds too much memory. Otherwise `admit` creates the
+//!    [`Actor`], which carries the caller's identity.
 //! 3. `requests` reads the message, limits its size and decompresses it.
 //! 4. `identify` checks the policy of the method, such as "only `root`".
 //! 5. The handler decodes the message and returns the encoded response.
@@ -209,7 +209,7 @@ impl RpcServer {
         requests: Requests,
         actor: Actor,
         call: Admitted,
-        needs: MethodPolicy,
+        policy: MethodPolicy,
     ) -> ResponseFuture {
         if !self.is_behind(&actor) {
             let answers = handler(actor, requests);
@@ -217,7 +217,7 @@ impl RpcServer {
         }
         Box::pin(async move {
             let identified = pin!(async {
-                self.identify(&actor, needs).await?;
+                self.identify(&actor, policy).await?;
                 Ok(HandlerResponse::Stream(handler(actor, requests)))
             });
             let answered = in_time(call.deadline, identified).await;
@@ -234,15 +234,15 @@ impl RpcServer {
 
     /// Waits until this member can verify the caller's token, then checks the policy of the method.
     /// The permission for particular keys is checked when the request is executed.
-    async fn identify(&self, actor: &Actor, needs: MethodPolicy) -> Result<(), ApiError> {
+    async fn identify(&self, actor: &Actor, policy: MethodPolicy) -> Result<(), ApiError> {
         if let Some(credentials) = actor.credentials()
             && let Some(caught_up) = self.admission.catch_up(credentials)
         {
             caught_up.await?;
         }
-        match needs {
+        match policy {
             MethodPolicy::PerRequest => Ok(()),
-            needs => self.admission.check(actor, needs),
+            policy => self.admission.check(actor, policy),
         }
     }
 

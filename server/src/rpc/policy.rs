@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_nobody_thought_of_is_root_s() {
+    fn unlisted_methods_require_root() {
         for path in [
             "/etcdserverpb.Maintenance/Snapshot",
             "/etcdserverpb.Maintenance/Defragment",

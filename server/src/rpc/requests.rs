@@ -107,8 +107,8 @@ where
             // Reserve memory for the announced length, but not much more than the client has
             // actually sent.
             let whole = announced(&joined).map_or(0, |(_, length)| PREFIX_LEN + length);
-            let room = whole.min(needed * GROWTH);
-            joined.reserve(room.max(needed) - joined.len());
+            let capacity = whole.min(needed * GROWTH);
+            joined.reserve(capacity.max(needed) - joined.len());
         }
         joined.extend_from_slice(&data);
     }

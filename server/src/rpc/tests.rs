@@ -107,7 +107,7 @@ async fn status(front: &ListenerService, request: Request<Full<Bytes>>) -> (Code
 }
 
 #[tokio::test]
-async fn names_that_do_not_exist_get_grpc_go_s_words() {
+async fn unknown_methods_and_services_fail_as_in_grpc_go() {
     let front = ListenerService::new(Some(calls(echo()).into()), None);
     let text = "unknown method Nope for service etcdserverpb.KV".to_owned();
     assert_eq!(
@@ -148,7 +148,7 @@ async fn a_call_is_counted_once_with_its_code_and_bytes() {
 }
 
 #[tokio::test]
-async fn too_large_a_message_is_refused_as_grpc_go_does() {
+async fn oversized_message_is_rejected_as_in_grpc_go() {
     let front = ListenerService::new(Some(calls(echo()).into()), None);
     let text = "grpc: received message larger than max (1001 vs. 1000)".to_owned();
     assert_eq!(
@@ -178,7 +178,7 @@ async fn a_deadline_ends_a_call_that_does_not_answer() {
 /// Tokio's timers round up to a millisecond, so a handler could finish a call whose deadline has
 /// already passed.
 #[tokio::test]
-async fn a_deadline_that_has_passed_starts_nothing() {
+async fn expired_deadline_rejects_the_call() {
     let front = ListenerService::new(Some(calls(echo()).into()), None);
     let ended = status(&front, request(PUT, &[("grpc-timeout", "1n")], 1)).await;
     assert_eq!(ended.0, Code::DeadlineExceeded);
@@ -214,7 +214,7 @@ async fn a_deadline_ends_a_stream_with_trailers() {
 }
 
 #[tokio::test]
-async fn a_server_that_goes_ends_its_dialogues() {
+async fn shutdown_ends_bidirectional_streams() {
     let calls = calls(silent_stream());
     let stopping = calls.stopping.clone();
     let front = ListenerService::new(Some(calls.into()), None);
@@ -226,7 +226,7 @@ async fn a_server_that_goes_ends_its_dialogues() {
 }
 
 #[tokio::test]
-async fn a_stream_that_wants_a_leader_ends_when_there_is_none_for_long() {
+async fn require_leader_stream_ends_after_prolonged_leader_loss() {
     let admission = admission(false, true);
     let absence = admission.absence.clone();
     let calls = RpcServer {
@@ -246,7 +246,7 @@ async fn a_stream_that_wants_a_leader_ends_when_there_is_none_for_long() {
 }
 
 #[tokio::test]
-async fn who_wants_a_leader_is_refused_without_one() {
+async fn require_leader_call_is_rejected_without_a_leader() {
     let admission = admission(false, false);
     let has_leader = admission.leader.clone();
     let calls = RpcServer {
@@ -263,7 +263,7 @@ async fn who_wants_a_leader_is_refused_without_one() {
 }
 
 #[tokio::test]
-async fn a_learner_answers_little() {
+async fn learner_serves_only_a_few_methods() {
     let refused = [
         PUT,
         "/etcdserverpb.Watch/Watch",
@@ -296,7 +296,7 @@ async fn a_learner_answers_little() {
 }
 
 #[tokio::test]
-async fn plain_http_2_is_grpc_alone() {
+async fn plaintext_http2_serves_only_grpc() {
     let front = ListenerService::new(Some(calls(echo()).into()), None);
     let page = request("/health", &[("content-type", "text/html")], 1);
     let response = ask(&front, page).await;

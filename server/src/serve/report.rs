@@ -127,10 +127,10 @@ pub fn constants(metrics: &Metrics, config: &Config, identity: Identity) {
             .with_label_values(&[name, stage.label()])
             .set(0);
     }
-    for (admission, on) in config.feature_gates.all() {
+    for (gate, on) in config.feature_gates.all() {
         server
             .feature_enabled
-            .with_label_values(&[admission.name, admission.stage.label()])
+            .with_label_values(&[gate.name, gate.stage.label()])
             .set(i64::from(on));
     }
     tracing::info!(

@@ -59,13 +59,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_progress_is_told() {
+    fn status_is_reported_only_after_progress() {
         let reached = |applied, received| Reached { applied, received };
-        let told = |last, now| status(last, now).unwrap_or_default();
-        assert_eq!(told(reached(7, 9), reached(7, 9)), "");
-        assert!(told(reached(7, 9), reached(8, 9)).ends_with("entry 8"));
-        assert!(told(reached(7, 0), reached(7, 3 << 20)).ends_with("3 MiB"));
+        let line = |last, now| status(last, now).unwrap_or_default();
+        assert_eq!(line(reached(7, 9), reached(7, 9)), "");
+        assert!(line(reached(7, 9), reached(8, 9)).ends_with("entry 8"));
+        assert!(line(reached(7, 0), reached(7, 3 << 20)).ends_with("3 MiB"));
         // The received snapshot has been installed, so its directory is empty.
-        assert!(told(reached(7, 9), reached(90, 0)).ends_with("entry 90"));
+        assert!(line(reached(7, 9), reached(90, 0)).ends_with("entry 90"));
     }
 }

@@ -36,7 +36,7 @@ async fn until(mut is_so: impl FnMut() -> bool) {
 }
 
 #[tokio::test]
-async fn what_is_sent_is_a_file_of_etcd_s() {
+async fn streamed_snapshot_is_a_valid_etcd_file() {
     let bench = filled().await;
     let view = bench.member.node.reads().view();
     let mut stream = pin!(bench.services.snapshots.start(&Actor::System).unwrap());
@@ -73,7 +73,7 @@ async fn what_is_sent_is_a_file_of_etcd_s() {
 }
 
 #[tokio::test]
-async fn what_nobody_takes_is_given_up() {
+async fn snapshot_is_aborted_if_the_client_stops_reading() {
     let bench = filled().await;
     let snapshots = Snapshots {
         taken_within: Duration::from_millis(50),
@@ -92,7 +92,7 @@ async fn what_nobody_takes_is_given_up() {
 }
 
 #[tokio::test]
-async fn there_are_not_too_many_at_once() {
+async fn concurrent_snapshots_are_limited() {
     let bench = filled().await;
     let snapshots = &bench.services.snapshots;
     let start = || snapshots.start(&Actor::System);

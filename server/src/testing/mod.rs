@@ -54,7 +54,7 @@ const TARGETS: [(&str, Target); 18] = [
 const CASES: u32 = 300;
 
 #[test]
-fn no_input_breaks_a_promise() {
+fn corpus_and_mutated_inputs_violate_no_invariant() {
     let cases = env::var("STERNPOST_CASES").ok();
     let cases = cases.map_or(CASES, |cases| cases.parse().expect("a number"));
     for (corpus, target) in TARGETS {

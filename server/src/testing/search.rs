@@ -27,7 +27,7 @@ unsafe extern "C" {
 #[allow(improper_ctypes_definitions, reason = "both sides are Rust")]
 #[unsafe(no_mangle)]
 extern "C" fn rust_fuzzer_test_input(input: &[u8]) -> i32 {
-    TARGET.get().expect("one was chosen")(input);
+    TARGET.get().expect("a target was selected")(input);
     0
 }
 
@@ -38,7 +38,7 @@ unsafe extern "C" fn input(bytes: *const u8, length: usize) -> c_int {
 
 #[test]
 fn search() {
-    let given = env::var(VARIABLE).expect("scripts/fuzz.sh says what is wanted");
+    let given = env::var(VARIABLE).expect("scripts/fuzz.sh sets STERNPOST_FUZZ");
     let mut words = given.split(' ');
     let name = words.next().unwrap_or_default();
     let found = TARGETS.iter().find(|(corpus, _)| corpus.ends_with(name));
@@ -46,7 +46,7 @@ fn search() {
     TARGET.get_or_init(|| *target);
     libfuzzer_sys::initialize(std::ptr::null(), std::ptr::null());
     let words = std::iter::once("fuzz").chain(words);
-    let words = words.map(|word| CString::new(word).expect("no zero").into_raw());
+    let words = words.map(|word| CString::new(word).expect("no NUL byte").into_raw());
     let mut words: Vec<*mut c_char> = words.chain([std::ptr::null_mut()]).collect();
     let mut count = c_int::try_from(words.len() - 1).expect("a few words");
     let mut arguments = words.as_mut_ptr();

@@ -159,7 +159,7 @@ impl AcceptThread {
         listener.socket.set_read_timeout(Some(LOOK_EVERY))?;
         let listener = Arc::new(listener);
         let stopping = Arc::new(AtomicBool::new(false));
-        let door = AcceptLoop {
+        let acceptor = AcceptLoop {
             listener: listener.clone(),
             places: ConnectionSlots::of(share),
             workers,
@@ -168,7 +168,7 @@ impl AcceptThread {
         };
         let thread = thread::Builder::new()
             .name("accept".to_owned())
-            .spawn(move || door.run(&front))?;
+            .spawn(move || acceptor.run(&front))?;
         Ok(Self {
             listener,
             stopping,

@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_is_replaced_whatever_frames_it_comes_in() {
+    fn header_block_is_repaired_with_any_framing() {
         let settings = frame(4, 0, &[]);
         let data = frame(0, END_STREAM, b"data");
         let whole = frame(HEADERS, END_HEADERS, &[FIELDS, GOOD].concat());
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_stream_counts_as_much_as_the_first() {
+    fn later_header_blocks_are_repaired_too() {
         let [good, bad] =
             [GOOD, BAD].map(|last| frame(HEADERS, END_HEADERS, &[FIELDS, last].concat()));
         let expected = [&good[..], &good, &good].concat();
@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_block_keeps_to_the_length_of_a_frame() {
+    fn long_repaired_block_is_split_at_the_frame_size_limit() {
         let metadata = [&b"\0\x01a\x7f\xfb\x7e"[..], &[b'a'; 16378]].concat();
         let first = frame(HEADERS, 0, &[FIELDS, BAD].concat());
         let second = frame(CONTINUATION, END_HEADERS, &metadata);

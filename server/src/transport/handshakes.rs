@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_makes_room() {
+    fn oldest_handshake_is_cancelled_at_the_limit() {
         let handshakes = TlsHandshakes::default();
         let mut all: Vec<_> = (0..=UNDER_WAY_MAX as u64)
             .map(|number| handshakes.begin(number))

@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn what_h2_refuses_is_replaced_by_as_many_bytes() {
+    fn invalid_authority_is_replaced_by_a_value_of_equal_length() {
         for (field, new) in [
             (
                 &b"\x41\x0e#initially=[a]"[..],
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn all_else_stays() {
+    fn other_fields_are_unchanged() {
         for field in [
             &b""[..],
             b"\x41\x03a:1",

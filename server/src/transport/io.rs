@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_poll_sends_only_so_much() {
+    async fn bytes_per_poll_are_limited() {
         let (mut near, mut far) = pair().await;
         let reader = tokio::spawn(async move {
             let mut all = Vec::new();
@@ -343,7 +343,7 @@ mod tests {
         assert!(polls >= 8);
         near.shutdown().await.unwrap();
         drop(near);
-        assert!(reader.await.unwrap() == pieces, "in order, and all of it");
+        assert!(reader.await.unwrap() == pieces, "data lost or reordered");
     }
 
     /// A socket that always has more data to read.
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn who_never_stops_sending_waits_for_the_others() {
+    fn endless_sender_yields_after_its_time_slice() {
         let mut cx = Context::from_waker(std::task::Waker::noop());
         let mut near = DeferredIo::new(Endless);
         for _turn in 0..3 {
@@ -487,7 +487,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_socket_keeps_is_passed_on() {
+    fn push_flushes_data_buffered_by_the_socket() {
         let mut cx = Context::from_waker(std::task::Waker::noop());
         let mut near = DeferredIo::new(Keeping::default());
         let written = Pin::new(&mut near).poll_write(&mut cx, b"a last record");
@@ -500,7 +500,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn released_it_goes_on_by_itself_until_it_is_cut() {
+    async fn released_socket_works_without_push_until_cut() {
         let (owner, mut far) = pair().await;
         let mut near = owner.clone();
         assert!(owner.is_shared());
@@ -525,7 +525,7 @@ mod tests {
     /// The buffer of a client that reads slowly but steadily is never empty. It must release the
     /// bytes that were sent, or it grows without a limit.
     #[test]
-    fn a_reader_who_never_catches_up_costs_no_more() {
+    fn buffer_stays_bounded_for_a_slow_reader() {
         let mut cx = Context::from_waker(std::task::Waker::noop());
         let mut near = DeferredIo::new(Slow(false));
         let mut written = 0;

@@ -338,7 +338,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_taken_port_is_named() {
+    fn bind_error_names_the_address_in_use() {
         let config = Config::default();
         let first =
             Listener::bind(&Url::parse("http://127.0.0.1:0").unwrap(), &config, None).unwrap();
@@ -353,7 +353,7 @@ mod tests {
     /// Go, and so etcd, listens on both IPv4 and IPv6 for `0.0.0.0` and for `[::]`. Clients that
     /// resolve `localhost` to `::1` rely on that.
     #[test]
-    fn any_address_is_any_of_both_families() {
+    fn unspecified_address_listens_on_ipv4_and_ipv6() {
         for any in ["0.0.0.0", "[::]"] {
             let url = Url::parse(&format!("http://{any}:0")).unwrap();
             let listener = Listener::bind(&url, &Config::default(), None).unwrap();

@@ -128,7 +128,7 @@ async fn a_drain_ends_idle_connections_and_open_streams_of_the_server() {
 }
 
 #[tokio::test]
-async fn the_youngest_connection_goes_first() {
+async fn newest_connection_is_closed_first() {
     let (transport, endpoint) = started();
     let mut clients = Vec::new();
     for _ in 0..=transport.workers.len() {
@@ -151,7 +151,7 @@ async fn the_youngest_connection_goes_first() {
 }
 
 #[test]
-fn nothing_means_no_bound_and_off() {
+fn zero_means_unlimited_streams_and_no_pings() {
     let limits = Limits::new(&Config {
         max_concurrent_streams: 0,
         grpc_keepalive_timeout: Duration::ZERO,
@@ -162,7 +162,7 @@ fn nothing_means_no_bound_and_off() {
 }
 
 #[tokio::test]
-async fn a_stream_without_end_is_cut_off() {
+async fn drain_closes_an_endless_stream_after_the_grace_period() {
     let (transport, endpoint) = started();
     let mut client = connect(&endpoint).await;
     let mut watch = client.watch(ask()).await.unwrap().into_inner();
@@ -175,7 +175,7 @@ async fn a_stream_without_end_is_cut_off() {
 }
 
 #[tokio::test]
-async fn many_answers_arrive_whole() {
+async fn concurrent_responses_arrive_intact() {
     let (transport, endpoint) = started();
     let client = connect(&endpoint).await;
     let asked = (0..500).map(|_| {
@@ -277,7 +277,7 @@ async fn both_schemes_answer_at_one_address() {
 }
 
 #[tokio::test]
-async fn handshakes_that_stand_still_delay_nobody() {
+async fn stalled_handshakes_do_not_delay_other_clients() {
     let dir = tempfile::tempdir().unwrap();
     let (transport, way, urls) = started_with_tls(&dir);
     let address = urls[0].strip_prefix("https://").unwrap();
@@ -300,7 +300,7 @@ async fn handshakes_that_stand_still_delay_nobody() {
 }
 
 #[tokio::test]
-async fn a_refused_certificate_never_means_removed() {
+async fn rejected_certificate_is_not_mistaken_for_removal() {
     let dir = tempfile::tempdir().unwrap();
     let (own, foreign) = (Authority::new("own"), Authority::new("foreign"));
     let bundle = dir.path().join("own.crt");

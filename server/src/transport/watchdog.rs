@@ -11,9 +11,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// Interval between two checks while memory is short.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// A connection is stalled if, at its current rate, transferring its buffered bytes would take more
-/// than this many check intervals (five minutes). Slow clients are closed only while the budget is
-/// exceeded.
+/// A connection is stalled if transferring the bytes it holds would take more than this many check
+/// intervals (five minutes). Slow clients are closed only while the budget is exceeded.
 const LOOKS_MAX: u64 = 600;
 
 /// Bytes that each connection had transferred at the last check, by thread and connection number.
@@ -104,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_largest_go_first_and_no_more_than_needed() {
+    fn largest_connections_are_closed_until_the_excess_is_freed() {
         let connections: Vec<_> = [3, 50, 7, 20]
             .map(|bytes| (bytes, CancellationToken::new()))
             .into();

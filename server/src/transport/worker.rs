@@ -163,10 +163,10 @@ impl Worker {
         youngest.inspect(|open| open.cut.cancel()).is_some()
     }
 
-    /// Calls `look` for each open connection, with its number.
-    pub fn each(&self, mut look: impl FnMut(u64, &OpenConnection)) {
+    /// Calls `visit` for each open connection, with its number.
+    pub fn each(&self, mut visit: impl FnMut(u64, &OpenConnection)) {
         let open = self.live.open.lock();
-        open.iter().for_each(|(number, open)| look(*number, open));
+        open.iter().for_each(|(number, open)| visit(*number, open));
     }
 
     /// Hands a connection to this thread.
@@ -366,11 +366,11 @@ async fn serve_http(
     let connection = builder.serve_connection_with_upgrades(TokioIo::new(socket), served);
     let mut connection = pin!(connection);
     let mut stop = pin!(stops.this.cancelled());
-    let mut told = false;
+    let mut is_stopping = false;
 
     poll_fn(|cx| {
-        if !told && stop.as_mut().poll(cx).is_ready() {
-            told = true;
+        if !is_stopping && stop.as_mut().poll(cx).is_ready() {
+            is_stopping = true;
             if stops.is_cut() {
                 return Poll::Ready(Ok(()));
             }

@@ -37,7 +37,7 @@ fn close(code: CloseCode) -> Message {
 }
 
 #[tokio::test]
-async fn a_message_in_frames_is_a_request_and_counts_as_memory() {
+async fn fragmented_message_is_reassembled_and_counts_as_memory() {
     let bench = gateway::member().await;
     let connection = Connection {
         account: MemoryBudget::with(1 << 30).account(),

@@ -27,7 +27,7 @@ async fn read_in_pieces(bytes: &[u8], piece: usize) -> UnaryBody {
 }
 
 #[tokio::test]
-async fn one_plain_message_is_found_however_it_is_cut() {
+async fn single_message_is_read_with_any_chunk_size() {
     let bytes = framed(0, b"a message");
     for piece in 1..=bytes.len() {
         match read_in_pieces(&bytes, piece).await {
@@ -38,7 +38,7 @@ async fn one_plain_message_is_found_however_it_is_cut() {
 }
 
 #[tokio::test]
-async fn anything_else_is_odd() {
+async fn other_bodies_are_left_to_tonic() {
     let two = [framed(0, b"one"), framed(0, b"two")].concat();
     let cut = &framed(0, b"cut off")[..9];
     for bytes in [&two[..], cut, &framed(1, b"compressed"), &[0, 0], &[]] {
@@ -75,7 +75,7 @@ fn compressed(messages: &'static [&'static [u8]]) -> Body {
 }
 
 #[tokio::test]
-async fn a_compressed_message_is_the_same_one() {
+async fn compressed_message_is_decompressed() {
     let gzip = Some(CompressionEncoding::Gzip);
     let message = read_message(&mut compressed(&[b"a message"]), gzip, 1000).await;
     assert_eq!(&message.unwrap()[..], b"a message");
@@ -85,7 +85,7 @@ async fn a_compressed_message_is_the_same_one() {
 }
 
 #[tokio::test]
-async fn what_is_no_message_is_refused() {
+async fn malformed_body_is_rejected() {
     let refusal = async |bytes: Vec<u8>| {
         let refused = read_message(&mut Full::new(Bytes::from(bytes)), None, 1000).await;
         let status = refused.unwrap_err();
@@ -99,7 +99,7 @@ async fn what_is_no_message_is_refused() {
 }
 
 #[test]
-fn only_gzip_is_known() {
+fn only_gzip_is_supported() {
     let of = |name| {
         let mut headers = HeaderMap::new();
         headers.insert("grpc-encoding", HeaderValue::from_static(name));
@@ -117,7 +117,7 @@ fn only_gzip_is_known() {
 }
 
 #[tokio::test]
-async fn a_stream_is_the_same_however_it_comes() {
+async fn plain_and_compressed_streams_yield_the_same_messages() {
     let plain = [framed(0, b"one"), framed(0, b""), framed(0, b"three")].concat();
     let coded = compressed(&[b"one", b"", b"three"]);
     let gzip = Some(CompressionEncoding::Gzip);
