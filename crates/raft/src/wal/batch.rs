@@ -1,4 +1,4 @@
-//! Records that wait for the next write, and the callers that wait for them.
+//! The records queued for the next write, and the callers waiting for them to become durable.
 
 use super::{marks::Op, record::MARK_LEN};
 use crate::types::TypeConfig;
@@ -6,8 +6,8 @@ use openraft::storage::IOFlushed;
 use std::io;
 use tokio::sync::oneshot;
 
-/// The largest append that the caller may write inline: a few entries, whose write costs little
-/// more than the fdatasync.
+/// The largest append that the caller may write inline. Writing this many entries adds little to
+/// the cost of the fdatasync.
 const SMALL_OPS_MAX: usize = 4;
 const SMALL_BYTES_MAX: usize = 64 << 10;
 
@@ -61,8 +61,8 @@ impl Batch {
     }
 
     /// Reports the result to all waiters. An `IOFlushed::Notify` callback also covers the earlier
-    /// appends, so on success only the newest one is called. All other callbacks are independent,
-    /// and each is called.
+    /// appends, so on success only the newest `Notify` is called. Callbacks of other kinds are
+    /// always called.
     pub fn finish(&mut self, result: Result<(), &str>) {
         let answer = || result.map_err(|text| io::Error::other(text.to_string()));
         let notifies = |callback: &IOFlushed<_>| matches!(callback, IOFlushed::Notify(_));

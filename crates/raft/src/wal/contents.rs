@@ -17,7 +17,7 @@ const OTHERS_MAX: usize = 10;
 /// The contents of the log's directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Contents {
-    /// A log exists, even if the start that created it was interrupted.
+    /// Whether a log exists, even one whose creation was interrupted.
     pub has_log: bool,
     /// The log contains more than the entry that bootstraps a cluster. Otherwise the member may
     /// have lost its data, and must ask its peers whether it has run before.
@@ -69,8 +69,8 @@ pub fn remove_log(dir: &Path) -> io::Result<()> {
     each_file(dir, &mut |path| fs::remove_file(path))
 }
 
-/// Moves the files of the log in `from` to `to`, which is on the same file system. Files
-/// that an earlier, interrupted call has moved stay where they are.
+/// Moves the files of the log in `from` to `to`, which is on the same file system. An interrupted
+/// call can be repeated: files that were already moved stay in `to`.
 pub fn move_log(from: &Path, to: &Path) -> io::Result<()> {
     each_file(from, &mut |path| {
         let name = path.file_name().unwrap_or_default();
@@ -126,7 +126,7 @@ mod tests {
         LogStore::open(&options, Arc::new(Nobody)).unwrap().0
     }
 
-    /// Files and directories that a volume or an operator may have created.
+    /// Creates unrelated files and directories, such as a volume or an operator may leave there.
     fn litter(dir: &Path) -> [&'static str; 6] {
         let others = [
             ".snapshot",
@@ -146,25 +146,25 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_entries_of_ours_count() {
+    async fn unrelated_files_are_neither_counted_nor_touched() {
         let dir = tempfile::tempdir().unwrap();
         let missing = Contents::of(&dir.path().join("missing")).unwrap();
         assert_eq!(missing, Contents::default());
         let others = litter(dir.path());
         fs::write(dir.path().join(SPARE), "left over").unwrap();
-        let looked = || Contents::of(dir.path()).unwrap();
-        assert_eq!(looked().others, others);
-        assert!(!looked().has_log && !looked().has_entries);
+        let contents = || Contents::of(dir.path()).unwrap();
+        assert_eq!(contents().others, others);
+        assert!(!contents().has_log && !contents().has_entries);
 
         // First starts that were interrupted: after the log's header, after a vote, and after the
         // entry that bootstraps a cluster.
         open(dir.path()).close();
-        assert!(looked().has_log && !looked().has_entries);
+        assert!(contents().has_log && !contents().has_entries);
         let mut log = open(dir.path());
         log.save_vote(&Vote::new(1, 1)).await.unwrap();
         log.close();
         for index in 0..2 {
-            assert!(!looked().has_entries);
+            assert!(!contents().has_entries);
             let mut log = open(dir.path());
             let entry = Entry {
                 log_id: log_id(1, index),
@@ -173,20 +173,20 @@ mod tests {
             log.append([entry], IOFlushed::noop()).await.unwrap();
             log.close();
         }
-        assert!(looked().has_entries);
-        assert_eq!(looked().others, others);
+        assert!(contents().has_entries);
+        assert_eq!(contents().others, others);
         let elsewhere = tempfile::tempdir().unwrap();
         for _ in 0..2 {
             move_log(dir.path(), elsewhere.path()).unwrap();
-            assert!(!looked().has_log && Contents::of(elsewhere.path()).unwrap().has_entries);
+            assert!(!contents().has_log && Contents::of(elsewhere.path()).unwrap().has_entries);
         }
         remove_log(elsewhere.path()).unwrap();
         assert!(!Contents::of(elsewhere.path()).unwrap().has_log);
-        assert_eq!(looked().others, others);
+        assert_eq!(contents().others, others);
     }
 
     #[test]
-    fn a_log_that_can_not_be_read_is_not_a_missing_one() {
+    fn an_unreadable_log_counts_as_having_entries() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join(segment::name(1)), "damaged").unwrap();
         assert!(Contents::of(dir.path()).unwrap().has_entries);

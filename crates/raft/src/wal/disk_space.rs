@@ -2,8 +2,8 @@
 //! disk.
 //!
 //! A purge must work without free space. The purge record may be queued behind records that are
-//! waiting for space, so the segments are removed before the purge record is written. Until it is
-//! written, a file name records the purge.
+//! waiting for space, so the segments are removed before the purge record is written. Until then,
+//! the purge is recorded in the name of a file (a purge note).
 
 use super::{
     segment::{self, SPARE},
@@ -14,19 +14,20 @@ use std::{io, sync::Arc, time::Instant};
 use sternpost_storage::failpoint;
 
 /// The size of new segments under heavy write load (large values). Creating a segment takes several
-/// file system journal commits, which delay all other writes. With the normal segment size, that
-/// would happen ten times a second.
+/// file system journal commits, which delay all other writes. With the normal segment size, such a
+/// load would create ten segments a second.
 const LOADED_SEGMENT_BYTES: u64 = 64 << 20;
 
 impl Writer {
     /// Whether to prepare the next segment now. While the active segment is less than half full, a
-    /// purge may still free an old segment, which is cheaper to reuse than creating a new one.
+    /// purge may still free an old segment. Reusing that segment is cheaper than creating a new
+    /// one.
     pub(super) fn wants_spare(&self) -> bool {
         self.spare.is_none() && self.active.room() < self.segment_bytes / 2
     }
 
     /// Whether the active segment is the only file. If other processes then fill the disk, the log
-    /// can't continue after this segment, and there is no older one to purge.
+    /// can't continue after this segment, and has no older segment to purge.
     pub(super) fn is_single(&self) -> bool {
         self.spare.is_none() && self.shared.inner.lock().index.segments.len() == 1
     }
@@ -36,12 +37,12 @@ impl Writer {
         let files = &self.shared.files;
         let large = self.load.is_heavy.then_some(LOADED_SEGMENT_BYTES);
         // If there is no space for a large segment, there may be for one of the normal size.
-        let made = large
+        let created = large
             .filter(|large| *large > self.segment_bytes)
             .and_then(|large| files.create(SPARE, large).ok())
             .map_or_else(|| files.create(SPARE, self.segment_bytes), Ok);
-        self.shared.inner.lock().is_short = made.is_err();
-        match made {
+        self.shared.inner.lock().is_short = created.is_err();
+        match created {
             Ok(file) => {
                 self.spare = Some(file);
                 self.spare_retry = None;
@@ -63,7 +64,8 @@ impl Writer {
         }
     }
 
-    /// Waits while the disk is full, unless this is a caller's thread, which must not wait.
+    /// Waits while the disk is full. During an inline write, returns `Halt::Full` instead, because
+    /// the caller's thread must not block.
     pub(super) fn wait_for_space(&mut self, error: &io::Error) -> Result<(), Halt> {
         let shared = self.shared.clone();
         let dir = shared.files.path_of("");
@@ -99,13 +101,14 @@ impl Writer {
     }
 
     /// Removes the segments up to `upto` while the purge record is still queued behind records that
-    /// are waiting for disk space. A rename needs no space, so the oldest segment file is renamed
-    /// to record the purge until the purge record is durable.
+    /// are waiting for disk space. A rename needs no space, so the oldest segment file gets a name
+    /// that records the purge. That file is kept until the purge record is durable.
     fn purge_without_record(&mut self, upto: LogId) -> Result<(), Halt> {
         let files = self.shared.files.clone();
         if self.shared.stored_id(upto.index) != Some(upto) {
             // This purge follows a snapshot install, and the files still contain a different
-            // history. They will match only once the records queued ahead of the purge are written.
+            // history. The files will match the snapshot only once the records queued ahead of the
+            // purge are written.
             return Ok(());
         }
         let mut inner = self.shared.inner.lock();
@@ -183,12 +186,12 @@ impl Writer {
             let reusable = self.spare.is_none()
                 && Arc::strong_count(&oldest) == 1
                 && oldest.file.len().is_ok_and(|len| len == self.segment_bytes);
-            let gone = if reusable {
+            let released = if reusable {
                 files.rename(&name, SPARE)
             } else {
                 files.remove(&name)
             };
-            if let Err(error) = gone {
+            if let Err(error) = released {
                 tracing::warn!(file = files.path_of(&name), %error, "raft log: can't remove a purged segment; trying again later");
                 self.shared.inner.lock().index.segments.push_front(oldest);
                 return Ok(());

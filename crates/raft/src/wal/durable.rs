@@ -21,13 +21,13 @@ pub struct Durable {
 pub struct LogStopped;
 
 impl Durable {
-    /// The last durable entry of the current log.
+    /// The index of the last durable entry. A truncation can lower it.
     pub fn index(&self) -> Option<u64> {
         self.receiver.borrow().end.checked_sub(1)
     }
 
-    /// Waits until the log is durable up to `index`, which must be committed, because uncommitted
-    /// entries may be replaced.
+    /// Waits until the log is durable up to `index`. That entry must be committed, because
+    /// uncommitted entries may be replaced.
     pub async fn wait(&mut self, index: u64) -> Result<(), LogStopped> {
         let reached = self.receiver.wait_for(|now| now.end > index || now.stopped);
         match reached.await {

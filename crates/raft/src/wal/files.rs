@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lock_keeps_a_second_one_out() {
+    fn a_locked_directory_can_not_be_locked_again() {
         let dir = tempfile::tempdir().unwrap();
         let first = Directory::open(dir.path(), true).unwrap();
         let second = Directory::open(dir.path(), true).unwrap();

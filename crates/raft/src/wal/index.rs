@@ -8,8 +8,8 @@ use super::{
 use crate::types::Entry;
 use std::{collections::VecDeque, io, sync::Arc};
 
-/// The position of one record. It takes 16 bytes of memory for each entry, and purging the log
-/// bounds the total.
+/// The position of one record. The index keeps one position (16 bytes) in memory for each entry
+/// until the entry is purged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
     /// The low 32 bits of the segment's sequence number.
@@ -20,10 +20,10 @@ pub struct Position {
     crc: u32,
 }
 
-/// The index of the files: their segments, and the entries in the order of the records.
+/// The log's segments, and the position of each entry in them.
 #[derive(Default)]
 pub struct Index {
-    /// The ends of the log after the last record.
+    /// The log's first and last positions as of the last record.
     pub marks: Marks,
     /// The segments, oldest first, without a gap.
     pub segments: VecDeque<Arc<Segment>>,
@@ -130,7 +130,7 @@ impl Index {
         }
     }
 
-    /// The first index such that the records from there onward take at most `bytes_max` bytes.
+    /// The index at which the newest `bytes_max` bytes of records begin.
     pub fn first_within(&self, bytes_max: u64) -> u64 {
         let (mut low, mut high) = (self.base, self.base + self.positions.len() as u64);
         while low < high {

@@ -17,7 +17,7 @@ pub(super) struct Load {
 }
 
 impl Load {
-    /// No writes yet.
+    /// Starts the first measurement window.
     pub(super) fn new() -> Self {
         Self {
             since: Instant::now(),
@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_queued_up_while_a_disk_stalled_is_no_heavy_load() {
+    fn a_burst_after_a_disk_stall_is_not_heavy_load() {
         let mut load = Load::new();
         let begun = load.since;
         let mut wrote = |millis, mebibytes: u64| {

@@ -107,7 +107,7 @@ impl Wal {
             writer: Arc::new(Mutex::new(writer)),
             thread: Mutex::new(None),
         };
-        // The last run recorded this purge in a file name only, because the disk was full.
+        // Before the restart, the disk was full, so this purge was recorded only in a file name.
         if let Some(noted) = last_noted {
             wal.purge(noted)
                 .map_err(|error| OpenError::Log(error.to_string()))?;
@@ -129,7 +129,7 @@ impl Wal {
         Ok(())
     }
 
-    /// Runs one round of the writer on this thread; false once the writer has ended.
+    /// Runs one iteration of the writer on this thread. Returns false once the writer has stopped.
     #[cfg(any(test, feature = "testing"))]
     pub(crate) fn turn(&self) -> bool {
         self.writer.lock().round().is_ok()
@@ -140,7 +140,7 @@ impl Wal {
         self.shared.identity
     }
 
-    /// The ends of the log, including queued changes that have not been written yet.
+    /// The log's first and last positions, including queued changes that have not been written yet.
     pub fn marks(&self) -> Marks {
         self.shared.inner.lock().tail.marks
     }
@@ -157,7 +157,7 @@ impl Wal {
         }
     }
 
-    /// The oldest write in progress.
+    /// Tracks how long the oldest unfinished write has been waiting.
     pub(crate) fn writing(&self) -> &Writing {
         &self.shared.writing
     }
@@ -193,9 +193,9 @@ impl Wal {
         self.shared.writing.begin();
         drop(inner);
         // For a small append, two thread switches cost more than the write. So the caller writes
-        // inline if nothing else needs this thread meanwhile: a sole member has no peers, and a
-        // follower can't respond until the entry is durable. A leader with followers has to send
-        // the entry to them first.
+        // inline if this thread has nothing else to do meanwhile. That is true for a sole member,
+        // which has no peers, and for a follower, which can't respond until the entry is durable. A
+        // leader with followers has to send the entry to them first.
         let sent_first = !alone && !follows;
         if small && sent_first && turns {
             self.shared.soon.notify_one();
@@ -238,7 +238,7 @@ impl Wal {
         Ok(receiver)
     }
 
-    /// Makes a vote readable after `save_vote` has made it durable.
+    /// Sets the vote that `vote` returns. Called after `save_vote` has made the vote durable.
     pub fn vote_saved(&self, vote: Vote) {
         let mut inner = self.shared.inner.lock();
         inner.vote = Some(vote);
@@ -339,8 +339,8 @@ impl Wal {
         if start >= cached {
             return Ok(inner.tail.cached(start..end, bytes_max));
         }
-        // Plan the reads under the lock, and read without it. A segment that is purged meanwhile
-        // keeps its content as long as the plan refers to it.
+        // Plan the reads under the lock, and read without it. If a segment is purged meanwhile, its
+        // content stays readable as long as the plan refers to it.
         let index = &inner.index;
         let limit = index.limit(start..end.min(cached), bytes_max as u64);
         let stretches = Stretch::plan(index, start..limit, READ_BYTES_MAX)?;
@@ -378,7 +378,7 @@ impl Wal {
         inner.index.bytes_since(index) + inner.pending.bytes.len() as u64
     }
 
-    /// The first index such that the log from there onward takes at most about `bytes_max` bytes.
+    /// The index at which the newest `bytes_max` bytes of the log begin, approximately.
     pub fn first_within(&self, bytes_max: u64) -> u64 {
         let inner = self.shared.inner.lock();
         let waiting = inner.pending.bytes.len() as u64;

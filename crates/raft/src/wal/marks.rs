@@ -1,7 +1,8 @@
-//! The ends of the log, and how each record moves them.
+//! The log's first and last positions, and how each record changes them.
 //!
-//! Three views of the log use these rules, so they can't disagree: the callers' (requested
-//! changes), the writer's (changes in the files) and recovery's (changes found in the files).
+//! Callers apply these rules to the changes that they request, the writer to the changes that it
+//! has written, and recovery to the changes that it reads back. So the three views of the log can't
+//! disagree.
 
 use crate::types::{LogId, Vote};
 use std::io;
@@ -21,7 +22,7 @@ pub enum Op {
     Committed(Option<LogId>),
 }
 
-/// The ends of the log, the vote and the committed hint.
+/// The log's first and last positions, the vote and the committed hint.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Marks {
     /// The last vote.
@@ -30,9 +31,9 @@ pub struct Marks {
     pub committed: Option<LogId>,
     /// The last entry that was purged.
     pub purged: Option<LogId>,
-    /// The last entry; the last purged one if there is none.
+    /// The last entry, or the last purged entry if the log is empty.
     pub last: Option<LogId>,
-    /// The index of the first entry; equals `end` if there is none.
+    /// The index of the first entry; equals `end` if the log is empty.
     pub first: u64,
 }
 
@@ -133,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn purging_all_leaves_the_mark_as_last() {
+    fn after_a_full_purge_the_last_entry_is_the_purged_one() {
         let appends: Vec<Op> = (0..5).map(|i| Op::Append(log_id(1, i))).collect();
         let mut log = marks(&appends);
         log.apply(&Op::Purge(log_id(1, 2))).unwrap();

@@ -3,7 +3,7 @@
 //! Callers encode records into a shared buffer and return without waiting. The writer thread takes
 //! the whole buffer, writes it with one call, and makes it durable with one fdatasync. Records,
 //! including votes, reach the disk in call order. An entry can be read as soon as it is appended,
-//! durable or not: the newest entries from memory, older ones from the files.
+//! durable or not: the newest entries come from memory, and older ones from the files.
 //!
 //! For example, three appends arrive while the writer syncs an earlier batch:
 //!
@@ -17,14 +17,14 @@
 //!
 //! - `files`: abstracts the file operations, so that tests can inject data loss and errors.
 //! - `record`, `segment`: the file format. `marks`: the log's first and last positions, and how
-//!   records move them.
+//!   each record changes them.
 //! - `index`: the position of each entry in the files. `tail`: the callers' view of the log.
 //! - `contents`: inspects the directory before the log is opened. `recover`: reads the log at
 //!   startup.
 //! - `log`: the operations for callers. `writer`: the thread. `batch`, `shared`, `durable`: the
 //!   state that callers and the writer share. `disk_space`: prepares the next segment and handles a
 //!   full disk. `load`: measures the write load.
-//! - `scrubber`: scrubs the files while the log is in use.
+//! - `scrubber`: checks the files for corruption while the log is in use.
 //! - `store`: implements openraft's storage traits.
 //!
 //! A full disk does not stop the log. The next segment is always prepared in advance. If it can't

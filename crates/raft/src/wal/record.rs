@@ -1,8 +1,8 @@
 //! The format of a record: length | kind | checksum | payload.
 //!
-//! - length: u32, of the payload. kind: u8. checksum: u32, the CRC-32C of length, kind and payload,
-//!   continued from the previous record. So a record is valid only directly after its original
-//!   predecessor. All numbers are little-endian.
+//! - The length (u32) is that of the payload, and the kind is a u8. The checksum (u32) is the
+//!   CRC-32C of length, kind and payload, continued from the previous record's checksum. So a
+//!   record is valid only directly after its original predecessor. All numbers are little-endian.
 //! - This checksum chain begins with the segment's header record, which differs from segment to
 //!   segment. So the old content of a recycled file can't be mistaken for records.
 //! - Each write begins with a mark, which records how far the log was durable at that time. Damage
@@ -50,7 +50,7 @@ pub struct Mark {
     pub offset: u64,
     /// Everything before this offset of the segment was durable.
     pub synced_to: u64,
-    /// The number of times the log had been opened, including the current one. It makes the
+    /// How many times the log had been opened when the mark was written. This count makes the
     /// checksum chain differ after each reopening.
     pub opens: u64,
 }
@@ -109,7 +109,7 @@ pub fn push_entry(buffer: &mut Vec<u8>, entry: &Entry) -> usize {
     })
 }
 
-/// Appends any other change as a record.
+/// Appends the record for a change. Entries with a payload need `push_entry` instead.
 pub fn push_op(buffer: &mut Vec<u8>, op: &Op) -> usize {
     match op {
         Op::Vote(vote) => push(buffer, kind::VOTE, |buffer| {
@@ -301,7 +301,7 @@ impl Window {
         Ok(parse(self.bytes(offset, length as usize)?, crc))
     }
 
-    /// The first mark at or after `offset` in the segment whose header has the checksum `seed`.
+    /// Finds the first mark at or after `offset`. `seed` is the checksum of the segment's header.
     pub fn find_mark(&mut self, mut offset: u64, seed: u32) -> io::Result<Option<Mark>> {
         let mut head = [0; 5];
         head[..4].copy_from_slice(&(MARK_PAYLOAD as u32).to_le_bytes());
@@ -314,7 +314,7 @@ impl Window {
             let starts = bytes.len() - MARK_LEN + 1;
             for block in (0..starts).step_by(BLOCK) {
                 let end = starts.min(block + BLOCK);
-                // Most of the searched bytes were never written.
+                // Skip blocks of zeros: most of the searched range has never been written.
                 if is_zero(&bytes[block..end + 4]) {
                     continue;
                 }

@@ -39,7 +39,7 @@ pub struct RecoveredLog {
 }
 
 impl RecoveredLog {
-    /// The ends of the log, including purges that have no record yet.
+    /// The log's first and last positions, including purges that have no record yet.
     pub fn marks(&self) -> Marks {
         let mut marks = self.index.marks;
         for id in &self.noted {
@@ -77,14 +77,14 @@ pub fn recover(files: &dyn Files) -> Result<Option<RecoveredLog>, OpenError> {
         part.check_identity(files, identity)?;
     }
     let mut index = Index::starting_at(oldest.header.marks);
-    let mut said = Said::default();
+    let mut latest = Said::default();
     let mut end = (0, 0);
     for (at, part) in parts.iter().enumerate() {
         if part.header.marks != index.marks {
             return Err(part.misplaced(files));
         }
         let next = parts.get(at + 1);
-        end = part.scan(files, next, &mut index, &mut said)?;
+        end = part.scan(files, next, &mut index, &mut latest)?;
     }
     let noted: Vec<LogId> = names
         .iter()
@@ -108,17 +108,17 @@ pub fn recover(files: &dyn Files) -> Result<Option<RecoveredLog>, OpenError> {
             crc: end.1,
             begin: last.header.end,
             seed: last.header.crc,
-            synced_to: said.synced_to,
-            opens: said.opens + 1,
+            synced_to: latest.synced_to,
+            opens: latest.opens + 1,
         },
         noted,
     }))
 }
 
-/// Whether a log with only its first segment contains more than the entry that bootstraps a
-/// cluster. Returns true for unreadable data: opening the log will then report the error.
+/// Whether the log contains more than the entry that bootstraps a cluster. Reads only the first
+/// segment. Returns true for unreadable data: opening the log will then report the error.
 pub fn has_entries(files: &dyn Files) -> bool {
-    let look = || -> Result<bool, OpenError> {
+    let check = || -> Result<bool, OpenError> {
         let part = SegmentReader::open(files, 1)?;
         let io = |error: io::Error| failed(files, &part.name, &error);
         let mut window = Window::new(part.segment.file.clone()).map_err(io)?;
@@ -135,7 +135,7 @@ pub fn has_entries(files: &dyn Files) -> bool {
         part.check_tail(files, &mut window, offset)?;
         Ok(false)
     };
-    look().unwrap_or(true)
+    check().unwrap_or(true)
 }
 
 /// The latest values found in the mark records.
@@ -221,15 +221,15 @@ impl SegmentReader {
         files: &dyn Files,
         next: Option<&SegmentReader>,
         index: &mut Index,
-        said: &mut Said,
+        latest: &mut Said,
     ) -> Result<(u64, u32), OpenError> {
         let io = |error: io::Error| failed(files, &self.name, &error);
         let bad = |offset, detail: &str| damaged(files, &self.name, offset, detail);
         let mut window = Window::new(self.segment.file.clone()).map_err(io)?;
         let (mut offset, mut crc) = (self.header.end, self.header.crc);
-        said.opens = said.opens.max(self.header.message.opens);
+        latest.opens = latest.opens.max(self.header.message.opens);
         // The header was made durable before the file was renamed to a segment name.
-        said.synced_to = self.header.end;
+        latest.synced_to = self.header.end;
         let end = next.map(|next| next.header.message.previous_end);
         while end != Some(offset) {
             let Some(raw) = window.record(offset, crc).map_err(io)? else {
@@ -249,8 +249,8 @@ impl SegmentReader {
                 let mark = mark.filter(|mark| mark.offset == offset);
                 let mark =
                     mark.ok_or_else(|| bad(offset, "a mark that is invalid at this offset"))?;
-                said.opens = said.opens.max(mark.opens);
-                said.synced_to = said.synced_to.max(mark.synced_to);
+                latest.opens = latest.opens.max(mark.opens);
+                latest.synced_to = latest.synced_to.max(mark.synced_to);
             } else {
                 let op = raw.op().ok_or_else(|| {
                     let detail = format!("a record of kind {} that can't be read", raw.kind);

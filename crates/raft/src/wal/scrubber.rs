@@ -49,9 +49,9 @@ impl LogScrubber {
             }
             Ok(read)
         });
-        let place = || log.path_of(&segment::name(segment.sequence));
+        let path = || log.path_of(&segment::name(segment.sequence));
         read.map(Some)
-            .map_err(|error| format!("{}: {error}", place()))
+            .map_err(|error| format!("{}: {error}", path()))
     }
 }
 

@@ -19,7 +19,7 @@ const MAGIC: &[u8; 12] = b"sternpostlog";
 pub const SPARE: &str = "spare.log";
 /// The maximum size of one write in `write_again`.
 const AGAIN_BYTES_MAX: u64 = 1 << 20;
-/// Space that each segment reserves for its seal.
+/// Space that each segment reserves for its seal, the record that ends the segment.
 pub const SEAL_LEN: u64 = HEAD_LEN as u64;
 
 /// The file name of a segment.
@@ -60,7 +60,7 @@ pub struct Segment {
     pub file: Arc<dyn File>,
     /// The length of its file when it became a segment.
     pub bytes: u64,
-    /// The ends of the log at the start of this segment.
+    /// The log's first and last positions when this segment was started.
     pub start: Marks,
 }
 
@@ -78,12 +78,12 @@ pub struct Active {
     pub seed: u32,
     /// Everything before this offset is durable.
     pub synced_to: u64,
-    /// The number of times the log has been opened, including the current one.
+    /// How many times the log has been opened, including this time.
     pub opens: u64,
 }
 
 impl Active {
-    /// How many more bytes of records fit, including a mark before them.
+    /// The bytes that are still free for records and their marks.
     pub fn room(&self) -> u64 {
         self.segment
             .bytes
@@ -150,8 +150,8 @@ impl Active {
         Ok(())
     }
 
-    /// Records that the next segment exists, so that recovery notices if it is missing. This is
-    /// only a hint: it is not synced, and the log opens without it.
+    /// Records that the next segment exists, so that recovery notices if that segment is missing.
+    /// The seal is only a hint: it is not synced, and the log opens without it.
     pub fn seal(&self) -> io::Result<()> {
         let mut bytes = Vec::new();
         record::push(&mut bytes, kind::SEAL, |_| {});
@@ -172,7 +172,7 @@ pub struct SegmentStart {
     pub previous_crc: u32,
     /// The number of times the log has been opened.
     pub opens: u64,
-    /// The ends of the log at the start of the segment.
+    /// The log's first and last positions when the segment is started.
     pub marks: Marks,
 }
 
@@ -228,7 +228,7 @@ pub fn begin(files: &dyn Files, spare: Arc<dyn File>, place: &SegmentStart) -> i
 pub struct Header {
     /// The decoded message.
     pub message: SegmentHeader,
-    /// The ends of the log, decoded from `message`.
+    /// The log's first and last positions, decoded from `message`.
     pub marks: Marks,
     /// The offset of the first record after the header.
     pub end: u64,
@@ -277,7 +277,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_purge_note_is_read_back_and_nothing_else_is() {
+    fn only_well_formed_purge_note_names_are_parsed() {
         let id = log_id(3, 0x1f);
         assert_eq!(purge_note(&id), "purged-0000000000000003-000000000000001f");
         assert_eq!(noted_purge(&purge_note(&id)), Some(id));

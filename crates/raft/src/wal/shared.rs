@@ -27,7 +27,7 @@ pub(super) struct Shared {
     /// thread.
     pub(super) soon: Notify,
     pub(super) durable: watch::Sender<Durability>,
-    /// Updated while `inner` is locked.
+    /// Tracks the oldest unfinished write. Updated while `inner` is locked.
     pub(super) writing: Writing,
 }
 

@@ -40,8 +40,8 @@ use sternpost_storage::failpoint;
 /// The size of a segment. It is small because two segments always exist, one in use and one spare,
 /// and because the store is flushed at least once per 32 MiB of log.
 pub const SEGMENT_BYTES: u64 = 8 << 20;
-/// The maximum size of a limited read, unless a single entry is larger. This much fits into one
-/// message to a peer.
+/// The maximum size of a read for replication or apply, unless a single entry is larger. This much
+/// fits into one message to a peer.
 const LIMITED_BYTES_MAX: usize = 1 << 20;
 
 /// The options of a log.
@@ -68,7 +68,7 @@ pub struct Recovered {
     pub committed: Option<LogId>,
     /// The last purged entry.
     pub purged: Option<LogId>,
-    /// The last entry; the last purged one if there is none.
+    /// The last entry, or the last purged entry if the log is empty.
     pub last: Option<LogId>,
 }
 
@@ -114,7 +114,7 @@ impl LogStore {
         Ok(Self::over(wal))
     }
 
-    /// Runs one round of the log's writer; false once the writer has ended.
+    /// Runs one iteration of the log's writer. Returns false once the writer has stopped.
     #[cfg(any(test, feature = "testing"))]
     pub fn turn(&self) -> bool {
         self.wal.turn()
@@ -149,7 +149,7 @@ impl LogStore {
         self.wal.durable()
     }
 
-    /// The oldest write in progress.
+    /// Tracks how long the oldest unfinished write has been waiting.
     pub(crate) fn writing(&self) -> &Writing {
         self.wal.writing()
     }
@@ -160,7 +160,7 @@ impl LogStore {
         self.wal.set_alone(alone);
     }
 
-    /// Sets whether another member is the leader. This, too, only affects which thread writes small
+    /// Sets whether another member is the leader. This only affects which thread writes small
     /// appends.
     pub fn set_follows(&self, follows: bool) {
         self.wal.set_follows(follows);
@@ -183,7 +183,7 @@ impl LogStore {
         self.wal.bytes_since(index)
     }
 
-    /// The first index such that the log from there onward takes at most about `bytes_max` bytes.
+    /// The index at which the newest `bytes_max` bytes of the log begin, approximately.
     pub(crate) fn first_within(&self, bytes_max: u64) -> u64 {
         self.wal.first_within(bytes_max)
     }
@@ -193,9 +193,10 @@ impl LogStore {
         self.wal.is_short()
     }
 
-    /// Purges the log up to `upto`, which the store has flushed, if openraft is waiting for a vote
-    /// to be written. On a full disk, the vote can't be written before a purge has freed space, and
-    /// openraft can't request the purge while it waits. openraft requests the same purge later.
+    /// If openraft is waiting for a vote to be written, purges the log up to `upto`. The store must
+    /// have flushed up to that entry. On a full disk, the vote can't be written before a purge has
+    /// freed space, and openraft can't request the purge while it waits. openraft requests the same
+    /// purge later.
     pub(crate) fn purge_before_vote(&self, upto: LogId) -> io::Result<()> {
         let is_new = self.wal.marks().purged < Some(upto);
         // If the log contradicts an installed snapshot, openraft has to repair it.
@@ -215,21 +216,21 @@ impl LogStore {
         self.wal.path_of(name)
     }
 
-    /// The index of the first entry and the one after the last.
+    /// The range of indexes that the log contains.
     pub fn range(&self) -> Range<u64> {
         let marks = self.wal.marks();
         marks.first..marks.end()
     }
 
-    /// Whether the log contains no more than the entry that bootstraps a cluster: this member has
-    /// not taken part in one yet, or has lost its data.
+    /// Whether the log contains no more than the entry that bootstraps a cluster. If so, this
+    /// member has not taken part in a cluster yet, or has lost its data.
     pub fn is_new(&self) -> bool {
         self.range().end <= 1
     }
 
-    /// Advances the log past `mark`, the last entry of an installed snapshot, in case a crash
-    /// interrupted the install before the purge. Entries that conflict with the snapshot are
-    /// removed. Returns whether the log was changed.
+    /// Advances the log past `mark`, the last entry of an installed snapshot. This is needed if a
+    /// crash interrupted the install before the log was purged. Entries that conflict with the
+    /// snapshot are removed. Returns whether the log was changed.
     pub(crate) fn forward(&self, mark: LogId) -> io::Result<bool> {
         let marks = self.wal.marks();
         if marks.purged >= Some(mark) {
@@ -306,8 +307,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 }
 
-/// Reads entries in pieces of limited size. The stream is always ready, so that apply collects all
-/// of them into one chunk.
+/// Reads entries in pieces of limited size. The stream never returns `Pending`, so that the apply
+/// task collects all entries into one chunk.
 struct EntryStream {
     wal: Arc<Wal>,
     rest: Range<u64>,

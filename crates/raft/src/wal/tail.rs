@@ -15,7 +15,7 @@ pub const CACHE_BYTES_ALONE_MAX: usize = 1 << 20;
 /// The end of the log as callers see it, durable or not.
 #[derive(Default)]
 pub struct Tail {
-    /// The ends of the log, including all queued changes.
+    /// The log's first and last positions, including all queued changes.
     pub marks: Marks,
     /// The newest entries, up to the end of the log.
     cache: VecDeque<Cached>,
@@ -36,7 +36,7 @@ struct Cached {
 }
 
 impl Tail {
-    /// Creates the view of a log that is durable up to the end of `marks`.
+    /// Creates the view of a log whose state is `marks` and whose entries are all durable.
     pub fn new(marks: Marks, cache_bytes_max: usize) -> Self {
         Self {
             durable_end: marks.end(),
@@ -124,9 +124,10 @@ impl Tail {
         entries.map(|cached| cached.entry.clone()).collect()
     }
 
-    /// Records that the first `record` records are in the files, so their entries may be evicted
-    /// from the cache. An entry stays while a request waits for its outcome, because only the
-    /// cached copy has the reply channel. Admission control bounds the number of such entries.
+    /// Called when the records up to sequence number `record` are in the files, so their entries
+    /// may be evicted from the cache. An entry stays while a request waits for its outcome, because
+    /// only the cached copy has the reply channel. Admission control bounds the number of such
+    /// entries.
     pub fn written(&mut self, record: u64) {
         while self.cache_bytes > self.cache_bytes_max
             && let Some(front) = self.cache.front()
@@ -138,8 +139,8 @@ impl Tail {
         }
     }
 
-    /// Records that the first `record` records are durable. Returns the index after the last
-    /// durable entry.
+    /// Called when the records up to sequence number `record` are durable. Returns the index after
+    /// the last durable entry.
     pub fn synced(&mut self, record: u64) -> u64 {
         while let Some((waits_for, end)) = self.waiting.front().copied()
             && waits_for <= record
@@ -206,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn only_written_entries_leave_the_memory() {
+    fn only_written_entries_are_evicted() {
         let mut tail = tail(10);
         assert_eq!(tail.cache_start(), 0);
         tail.written(4);
@@ -219,33 +220,33 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_written_anew_does_not_leave_by_its_predecessors_write() {
+    fn writing_a_truncated_entry_does_not_evict_its_replacement() {
         let mut tail = tail(4);
         tail.apply(&Op::Truncate(Some(log_id(1, 0)))).unwrap();
         for index in 1..5 {
             tail.append(entry(2, index), 60).unwrap();
         }
-        // The four first records are in the files, none of the new entries is.
+        // The first four records are in the files, but none of the new entries are.
         tail.written(4);
         assert_eq!(tail.cache_start(), 1);
     }
 
     #[test]
-    fn durable_means_the_entry_that_is_there_now() {
+    fn syncing_a_truncated_entry_does_not_make_its_replacement_durable() {
         let mut tail = tail(4);
         assert_eq!(tail.synced(2), 2);
         tail.apply(&Op::Truncate(Some(log_id(1, 0)))).unwrap();
         assert_eq!(tail.durable_end(), 1);
         tail.append(entry(2, 1), 30).unwrap();
         tail.append(entry(2, 2), 30).unwrap();
-        // The old entries 2 and 3 become durable: the new ones are not.
+        // The old entries 2 and 3 become durable, but the new entries are not durable yet.
         assert_eq!(tail.synced(4), 1);
         assert_eq!(tail.synced(6), 2);
         assert_eq!(tail.synced(7), 3);
     }
 
     #[test]
-    fn what_is_purged_needs_no_log() {
+    fn purged_entries_count_as_durable() {
         let mut tail = tail(4);
         tail.apply(&Op::Purge(log_id(1, 1))).unwrap();
         assert_eq!((tail.cache_start(), tail.durable_end()), (2, 2));

@@ -46,7 +46,7 @@ pub(super) enum Halt {
 /// The writer thread. Runs until the log is closed or fails.
 pub fn run(writer: &Mutex<Writer>, shared: &Shared) {
     let mut turn = writer.lock();
-    // The last run may have left purged segments behind.
+    // Purged segments may be left over from before the restart.
     if let Err(halt) = turn.retire() {
         return turn.stop(&halt);
     }
@@ -113,7 +113,7 @@ pub struct Writer {
     pub(super) load: Load,
     /// Purges that are recorded in file names until their records are durable.
     pub(super) noted: Vec<LogId>,
-    /// The last purge attempted on a full disk, before its purge record could be written.
+    /// The last purge that was attempted without a purge record, because the disk was full.
     pub(super) tried: Option<LogId>,
     batch: Batch,
     /// The writer runs on a caller's thread, which must not wait for disk space.
@@ -278,20 +278,21 @@ impl Writer {
     }
 
     fn write_batch(&mut self, batch: &mut Batch) -> Result<(), Halt> {
-        // Each piece after the first puts its mark over buffer bytes that are already in the file.
+        // A batch that spans segments is written in pieces, each starting with a mark. In the
+        // buffer, that mark overwrites the end of the previous piece, which is already in the file.
         let (mut done, mut start) = (0, 0);
         while done < batch.ops.len() {
-            let mut room = self.active.room().saturating_sub(MARK_LEN as u64);
+            let mut free_bytes = self.active.room().saturating_sub(MARK_LEN as u64);
             let mut end = start + MARK_LEN;
             let mut count = 0;
             for (_, length) in &batch.ops[done..] {
                 // A record that is longer than a segment is written to a new segment, which grows
                 // to fit it.
                 let alone = count == 0 && self.active.is_fresh();
-                if u64::from(*length) > room && !alone {
+                if u64::from(*length) > free_bytes && !alone {
                     break;
                 }
-                room = room.saturating_sub(u64::from(*length));
+                free_bytes = free_bytes.saturating_sub(u64::from(*length));
                 end += *length as usize;
                 count += 1;
             }
@@ -309,12 +310,12 @@ impl Writer {
     }
 
     fn write_piece(&mut self, bytes: &mut [u8], ops: &[(Op, u32)], last: u64) -> Result<(), Halt> {
-        let mut places = Vec::with_capacity(ops.len());
+        let mut positions = Vec::with_capacity(ops.len());
         let sequence = self.active.segment.sequence;
         loop {
-            places.clear();
+            positions.clear();
             let written = self.active.write(bytes, |offset, length, crc| {
-                places.push((sequence, offset, length, crc));
+                positions.push((sequence, offset, length, crc));
             });
             match written {
                 Ok(()) => break,
@@ -323,8 +324,8 @@ impl Writer {
             }
         }
         let mut inner = self.shared.inner.lock();
-        for ((op, _), place) in ops.iter().zip(places) {
-            let applied = inner.index.apply(op, place);
+        for ((op, _), position) in ops.iter().zip(positions) {
+            let applied = inner.index.apply(op, position);
             applied.expect("the callers' view has accepted the same change");
         }
         inner.tail.written(last);
