@@ -1,6 +1,6 @@
-//! Replaces the crate of this name, in which openraft keeps its statistics. This version stores
-//! nothing, because no code reads them: the metrics are etcd's, from `server/src/metrics/`. The
-//! original keeps 25 MiB of tables in memory from its first use on (docs/adr/0008).
+//! Replaces the `base2histogram` crate, which openraft uses for its statistics. This version stores
+//! nothing, because no code reads those statistics: `server/src/metrics/` exports etcd's metrics
+//! instead. Once used, the original crate keeps 25 MiB of tables in memory (docs/adr/0008).
 //!
 //! The interface contains only what openraft uses.
 

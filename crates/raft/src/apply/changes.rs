@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_exchange_of_the_state_is_told_in_its_place() {
+    async fn a_snapshot_install_is_reported_as_lag_between_the_chunks() {
         let line = ChangeLine::new();
         let mut reader = line.subscribe();
         line.send(&[revoked(1)], 1);
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_slow_reader_is_told_and_goes_on() {
+    async fn a_slow_reader_gets_lagged_and_continues() {
         let line = ChangeLine::new();
         let mut reader = line.subscribe();
         for index in 0..=CHUNKS_MAX as u64 {
@@ -133,7 +133,7 @@ mod tests {
         }
         assert!(matches!(reader.next().await, Some(ChangeItem::Lagged)));
         let Some(ChangeItem::Next(item)) = reader.next().await else {
-            panic!("it goes on");
+            panic!("the reader must continue after the lag");
         };
         assert_eq!(item.index, 1);
     }

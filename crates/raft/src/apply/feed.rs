@@ -1,10 +1,10 @@
 //! The feed of applied changes, which watches and the lease clock follow.
 //!
 //! The changes of each applied batch of entries form a *chunk*. A chunk stays in a ring buffer
-//! until every reader has read it, or until the buffer is full. In
-//! that case a slow reader is notified that it lags, and catches up from the history. Apply never
-//! waits for a reader. The ring keeps chunks no longer than necessary, because each holds a view,
-//! and a view keeps dead rows on disk.
+//! until every reader has read it, or until the buffer is full. A reader that misses a chunk is
+//! notified that it lags, and catches up from the history. Apply never waits for a reader. The ring
+//! keeps chunks no longer than necessary, because each holds a view, and a view keeps dead rows on
+//! disk.
 
 use super::changes::{ChangeLine, ChangeReader};
 use parking_lot::Mutex;
@@ -23,7 +23,7 @@ use tokio::sync::watch;
 /// chunk per millisecond, so this is about a second.
 const CHUNKS_MAX: usize = 1024;
 
-/// The size of the keys and values by which a slow reader may lag. This bounds the feed's memory
+/// How many bytes of keys and values a slow reader may lag behind. This bounds the feed's memory
 /// use.
 const BYTES_MAX: usize = 32 << 20;
 
@@ -152,18 +152,18 @@ impl Feed {
         self.shared.changes.subscribe()
     }
 
-    /// Calls `hear` for each login from now on, before its entry counts as applied. So a caller
+    /// Calls `listener` for each login from now on, before its entry counts as applied. So a caller
     /// that has waited for the entry finds the login registered. The apply thread makes the call,
     /// which must not block. Only the first listener is registered.
-    pub fn on_login(&self, hear: impl Fn(u64, &Login) + Send + Sync + 'static) {
+    pub fn on_login(&self, listener: impl Fn(u64, &Login) + Send + Sync + 'static) {
         // A second listener would be a programming error. It is ignored.
-        let _ = self.shared.logins.set(Box::new(hear));
+        let _ = self.shared.logins.set(Box::new(listener));
     }
 
     /// Passes a login to the listener.
     pub(crate) fn logged_in(&self, index: u64, login: &Login) {
-        if let Some(hear) = self.shared.logins.get() {
-            hear(index, login);
+        if let Some(listener) = self.shared.logins.get() {
+            listener(index, login);
         }
     }
 

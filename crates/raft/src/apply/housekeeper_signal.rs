@@ -10,8 +10,8 @@ use std::{
     time::Duration,
 };
 
-/// The number of applied entries (or bytes, below) after which the housekeeper checks whether a
-/// flush is due.
+/// After this many applied entries, or `WAKE_BYTES` bytes, the housekeeper is woken to check
+/// whether a flush is due.
 const WAKE_ENTRIES: u64 = 256;
 const WAKE_BYTES: u64 = 2 << 20;
 

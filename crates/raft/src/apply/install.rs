@@ -8,8 +8,8 @@ use sternpost_storage::{Fault, StateMachine, StorageOptions, failpoint};
 impl ApplyWorker {
     /// Replaces this member's store with a received snapshot. Returns false after a fault. If the
     /// process dies before the snapshot's directory is renamed, the member continues with the old
-    /// store, otherwise with the new one. The log is purged up to the snapshot afterwards, or at
-    /// the next start.
+    /// store. After the rename, it continues with the new store. The log is purged up to the
+    /// snapshot afterwards, or at the next start.
     pub(super) fn install(&mut self, received_snapshot: ReceivedSnapshot) -> bool {
         let begun = Instant::now();
         failpoint!("raftBeforeApplySnap");

@@ -33,9 +33,9 @@ use tokio::sync::oneshot;
 /// housekeeper, and the stop request. The rest is headroom.
 const JOBS_MAX: usize = 8;
 
-/// How long chunks may delay a waiting compaction step, which takes a millisecond. So even if there
-/// is always a chunk to apply, compaction gets a fifth of the thread's time, and dead rows don't
-/// pile up.
+/// How long chunks may delay a waiting compaction step. A step takes a millisecond, so even if
+/// there is always a chunk to apply, compaction gets a fifth of the thread's time, and dead rows
+/// don't pile up.
 const CHUNKS_BEFORE_COMPACTION: Duration = Duration::from_millis(4);
 
 /// The maximum number of keys that a chunk may access to be applied inline. For so few keys, two
@@ -78,9 +78,9 @@ pub(crate) struct JobSender {
 }
 
 impl JobSender {
-    /// Applies a chunk inline if the apply thread is idle and the work is certain to be short,
-    /// because peer messages may be waiting for this thread. `None` if the chunk must be sent to
-    /// the apply thread; otherwise whether it was applied.
+    /// Applies a chunk inline if the apply thread is idle and the work is certain to be short. Long
+    /// work would delay the peer messages that this thread handles. Returns whether the chunk was
+    /// applied, or `None` if it must be sent to the apply thread.
     pub(crate) fn try_apply_inline(&self, entries: &[Entry], bytes: usize) -> Option<bool> {
         if bytes > BYTES_INLINE_MAX || entries.len() > KEYS_INLINE_MAX {
             return None;

@@ -2,8 +2,8 @@
 //! them to the apply worker.
 //!
 //! A chunk is applied only once the local log is durable up to its end. So the store is never ahead
-//! of the local log, even after a crash. Until it is sent, a snapshot consists only of the position
-//! of the last flush. A snapshot from another member replaces the store.
+//! of the local log, even after a crash. A local snapshot is only the position of the last flush;
+//! no data is copied until the snapshot is sent. A snapshot from another member replaces the store.
 
 use super::jobs::{Chunk, JobSender};
 use crate::{

@@ -48,7 +48,7 @@ mod tests {
     use sternpost_storage::{Entry, EntryPayload, LogMark, StateMachine};
 
     #[test]
-    fn only_older_views_that_are_held_are_named() {
+    fn only_older_views_that_are_still_held_are_returned() {
         // Each write publishes a view.
         let mut machine = StateMachine::in_memory();
         let reads = machine.read_handle();

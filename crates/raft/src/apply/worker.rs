@@ -31,8 +31,8 @@ pub(crate) struct CompactionResult {
     pub(crate) compact_revision: i64,
 }
 
-/// The state machine, and the components that receive its changes. Only the holder of the worker
-/// writes to the store.
+/// The state machine, and the components that receive its changes. Only the thread that has locked
+/// the worker writes to the store.
 pub(crate) struct ApplyWorker {
     pub(crate) machine: StateMachine,
     pub(crate) reads: ReadHandle,

@@ -214,7 +214,7 @@ impl Submitted {
     }
 }
 
-/// Without a result, the outcome of the remaining proposals is unknown.
+/// Proposals that still have no result fail with `OutcomeUnknown`.
 impl Drop for Submitted {
     fn drop(&mut self) {
         refuse(
@@ -261,7 +261,7 @@ mod tests {
         assert_eq!(sizes(&mixed), [1, LARGE_BYTES - 1]);
         let (first, bytes) = large.next().unwrap();
         assert_eq!((sizes(&first), bytes), (vec![half, half], 2 * half));
-        assert!(large.next().is_none(), "the third waits for them");
+        assert!(large.next().is_none(), "the third waits for the first two");
         large.under_way -= bytes;
         assert_eq!(large.next().map(|(_, bytes)| bytes), Some(half + 1));
         assert!(large.next().is_none());

@@ -1,8 +1,9 @@
 //! Membership changes: add, promote, remove and update members.
 //!
 //! The leader makes each change as one log entry, derived from the current membership. openraft
-//! appends the entry only if that membership is still the last one. So changes can't overwrite each
-//! other, and every quorum of one membership shares a voter with every quorum of the next.
+//! appends the entry only if the membership has not changed in the meantime. So changes can't
+//! overwrite each other, and every quorum of one membership shares a voter with every quorum of the
+//! next.
 
 use crate::{
     apply::Raft,
@@ -45,7 +46,8 @@ pub enum MembershipChange {
         id: u64,
         /// Its peer URLs.
         peer_urls: Vec<String>,
-        /// For a learner, the maximum number of learners, this one included. `None` adds a voter.
+        /// `Some(max)` adds a learner, unless the cluster would then have more than `max` learners.
+        /// `None` adds a voter.
         learners_max: Option<u64>,
     },
     /// Make a learner a voter.

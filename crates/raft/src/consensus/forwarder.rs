@@ -5,8 +5,9 @@
 //!
 //! When this member applies an entry of a later term, each command that was sent to T's leader has
 //! either been applied already or never will be. Commands that were not applied can be resent to
-//! the next leader with no risk of being applied twice, and so can commands that a leader refuses.
-//! A broken stream is no reason to resend, because the leader may have received the command.
+//! the next leader with no risk of being applied twice. Commands that a leader refuses can be
+//! resent, too. A broken stream is no reason to resend, because the leader may have received the
+//! command.
 
 use super::session::{self, Session};
 use crate::{
@@ -24,8 +25,8 @@ use tokio::sync::{mpsc, watch};
 /// number of commands in them.
 pub(crate) const BATCHES_MAX: usize = 1024;
 
-/// The pause before retrying a command that the leader refused, or that this member could not
-/// append although it seemed to be the leader.
+/// The pause before a command is retried. A retry is needed if the leader refused the command, or
+/// if this member seemed to be the leader but could not append it.
 const REST: Duration = Duration::from_millis(50);
 
 /// How often commands without a waiting caller are dropped.
@@ -61,7 +62,7 @@ struct ForwardQueue {
 impl Forwarder {
     /// Runs until stopped. Then answers the remaining commands with an error.
     pub(crate) async fn run(mut self) {
-        let mut hand = ForwardQueue::default();
+        let mut queue = ForwardQueue::default();
         let mut batches = Vec::new();
         let mut stop = self.stop.clone();
         let mut rest = tokio::time::interval(REST);
@@ -70,9 +71,9 @@ impl Forwarder {
         sweep.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let pending = self.pending.clone();
         loop {
-            let (idle, unsent) = (hand.resting.is_empty(), !hand.ready.is_empty());
-            let waiting = !idle || hand.lost;
-            let (refusals, outbox) = session::sides(&mut hand.session);
+            let (idle, unsent) = (queue.resting.is_empty(), !queue.ready.is_empty());
+            let waiting = !idle || queue.lost;
+            let (refusals, outbox) = session::sides(&mut queue.session);
             tokio::select! {
                 biased;
                 () = stopped(&mut stop) => break,
@@ -80,34 +81,34 @@ impl Forwarder {
                     if changed.is_err() {
                         break;
                     }
-                    let resting = std::mem::take(&mut hand.resting);
-                    hand.ready.extend(resting);
-                    self.turn(&mut hand);
+                    let resting = std::mem::take(&mut queue.resting);
+                    queue.ready.extend(resting);
+                    self.turn(&mut queue);
                 }
-                said = session::next_refusals(refusals) => self.handle_refusals(&mut hand, said),
-                () = pending.released() => hand.ready.extend(pending.take_released()),
+                reply = session::next_refusals(refusals) => self.handle_refusals(&mut queue, reply),
+                () = pending.released() => queue.ready.extend(pending.take_released()),
                 received = self.proposals.recv_many(&mut batches, BATCHES_MAX) => {
                     if received == 0 {
                         break;
                     }
-                    self.sort(&mut hand, batches.drain(..).flatten());
+                    self.sort(&mut queue, batches.drain(..).flatten());
                 }
-                room = session::room(outbox), if unsent => {
-                    if let Some(term) = hand.session.as_ref().map(Session::term) {
-                        let refused = session::send(room, term, &mut hand.ready, &pending);
+                permit = session::room(outbox), if unsent => {
+                    if let Some(term) = queue.session.as_ref().map(Session::term) {
+                        let refused = session::send(permit, term, &mut queue.ready, &pending);
                         for (data, error) in refused {
                             self.refuse([data], error);
                         }
                     }
                 }
                 _ = rest.tick(), if waiting => {
-                    let resting = std::mem::take(&mut hand.resting);
-                    hand.ready.extend(resting);
-                    self.turn(&mut hand);
+                    let resting = std::mem::take(&mut queue.resting);
+                    queue.ready.extend(resting);
+                    self.turn(&mut queue);
                 }
                 _ = sweep.tick(), if unsent || !self.pending.is_empty() => {
-                    self.sweep(&mut hand);
-                    self.turn(&mut hand);
+                    self.sweep(&mut queue);
+                    self.turn(&mut queue);
                 }
             }
         }
@@ -115,8 +116,8 @@ impl Forwarder {
         while let Some(batch) = self.proposals.recv().await {
             self.refuse(batch, ProposeError::Stopped);
         }
-        self.refuse(hand.ready, ProposeError::Stopped);
-        self.refuse(hand.resting, ProposeError::Stopped);
+        self.refuse(queue.ready, ProposeError::Stopped);
+        self.refuse(queue.resting, ProposeError::Stopped);
         self.pending.give_up(&self.counters);
     }
 
@@ -126,44 +127,45 @@ impl Forwarder {
 
     /// Takes new proposals from the batcher. If this member is the leader, the batcher has just
     /// failed to append them, so they wait before the next attempt.
-    fn sort(&self, hand: &mut ForwardQueue, proposals: impl Iterator<Item = Data>) {
+    fn sort(&self, queue: &mut ForwardQueue, proposals: impl Iterator<Item = Data>) {
         // If a disk has blocked the raft thread, the callers may have stopped waiting.
-        let (gone, proposals): (Vec<Data>, Vec<Data>) = proposals.partition(Data::is_abandoned);
-        self.refuse(gone, ProposeError::NoLeader);
+        let (abandoned, proposals): (Vec<Data>, Vec<Data>) =
+            proposals.partition(Data::is_abandoned);
+        self.refuse(abandoned, ProposeError::NoLeader);
         if self.leadership.borrow().leader == Some(self.member) {
-            hand.resting.extend(proposals);
+            queue.resting.extend(proposals);
         } else {
-            hand.ready.extend(proposals);
+            queue.ready.extend(proposals);
         }
     }
 
     /// Opens a session with the current leader, or submits the proposals locally if this member is
     /// the leader.
-    fn turn(&self, hand: &mut ForwardQueue) {
-        hand.lost = false;
+    fn turn(&self, queue: &mut ForwardQueue) {
+        queue.lost = false;
         let Leadership { term, leader, .. } = *self.leadership.borrow();
         let Some(leader) = leader else {
-            hand.session = None;
+            queue.session = None;
             return;
         };
         if leader == self.member {
-            hand.session = None;
-            self.take_home(hand);
-        } else if !Session::is(&hand.session, leader, term) {
+            queue.session = None;
+            self.take_home(queue);
+        } else if !Session::is(&queue.session, leader, term) {
             let metrics = self.raft.server_metrics();
-            hand.session = Session::open(&self.peers, &metrics, leader, term);
+            queue.session = Session::open(&self.peers, &metrics, leader, term);
         }
     }
 
     /// Returns the unsent proposals to the batcher, because this member is now the leader.
-    fn take_home(&self, hand: &mut ForwardQueue) {
-        if hand.ready.is_empty() {
+    fn take_home(&self, queue: &mut ForwardQueue) {
+        if queue.ready.is_empty() {
             return;
         }
-        let batch: Vec<Data> = hand.ready.drain(..).collect();
+        let batch: Vec<Data> = queue.ready.drain(..).collect();
         match self.own.try_send(batch) {
             Ok(()) => {}
-            Err(mpsc::error::TrySendError::Full(batch)) => hand.resting.extend(batch),
+            Err(mpsc::error::TrySendError::Full(batch)) => queue.resting.extend(batch),
             Err(mpsc::error::TrySendError::Closed(batch)) => {
                 self.refuse(batch, ProposeError::Stopped);
             }
@@ -171,14 +173,14 @@ impl Forwarder {
     }
 
     /// Handles refusals from the leader. `None` means that the stream has ended.
-    fn handle_refusals(&self, hand: &mut ForwardQueue, said: Option<ForwardedRefusals>) {
-        let Some(ForwardedRefusals { refusals }) = said else {
+    fn handle_refusals(&self, queue: &mut ForwardQueue, response: Option<ForwardedRefusals>) {
+        let Some(ForwardedRefusals { refusals }) = response else {
             // The session is opened again after a pause, if the leader is still the same.
-            hand.session = None;
-            hand.lost = true;
+            queue.session = None;
+            queue.lost = true;
             return;
         };
-        let Some(term) = hand.session.as_ref().map(Session::term) else {
+        let Some(term) = queue.session.as_ref().map(Session::term) else {
             return;
         };
         for ForwardedRefusal { id, reason } in refusals {
@@ -186,7 +188,7 @@ impl Forwarder {
                 continue;
             };
             match ForwardedReason::try_from(reason) {
-                Ok(ForwardedReason::NotLeader) => hand.resting.push(data),
+                Ok(ForwardedReason::NotLeader) => queue.resting.push(data),
                 Ok(ForwardedReason::Overloaded) => self.refuse([data], ProposeError::Overloaded),
                 Ok(ForwardedReason::Invalid | ForwardedReason::Unspecified) | Err(_) => {
                     tracing::error!("forwarded proposal: refused by the leader as invalid");
@@ -197,11 +199,11 @@ impl Forwarder {
     }
 
     /// Drops the commands whose callers have stopped waiting.
-    fn sweep(&self, hand: &mut ForwardQueue) {
+    fn sweep(&self, queue: &mut ForwardQueue) {
         self.pending.sweep(&self.counters);
-        let unsent = hand.ready.drain(..).chain(hand.resting.drain(..));
-        let (gone, kept): (Vec<Data>, Vec<Data>) = unsent.partition(Data::is_abandoned);
-        hand.ready.extend(kept);
-        self.refuse(gone, ProposeError::NoLeader);
+        let unsent = queue.ready.drain(..).chain(queue.resting.drain(..));
+        let (abandoned, kept): (Vec<Data>, Vec<Data>) = unsent.partition(Data::is_abandoned);
+        queue.ready.extend(kept);
+        self.refuse(abandoned, ProposeError::NoLeader);
     }
 }

@@ -6,8 +6,8 @@
 //! heartbeats. openraft stops sending heartbeats when a transfer begins, so if the target does not
 //! take over, another member will.
 //!
-//! The leader keeps its leadership if a transfer would not help: if there is no quorum without its
-//! log, or if every member's disk is full.
+//! The leader keeps its leadership if a transfer would not help: if the other members have no
+//! quorum without it, or if every member's disk is full.
 
 use super::leading::Lead;
 use crate::{
@@ -56,13 +56,13 @@ impl Handover {
     /// Runs until stopped.
     pub(crate) async fn run(mut self) {
         let mut memory = Memory::default();
-        let mut looks = tokio::time::interval(self.disks.election_timeout / LOOKS);
-        looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut checks = tokio::time::interval(self.disks.election_timeout / LOOKS);
+        checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             let due = tokio::select! {
                 biased;
                 () = stopped(&mut self.stop) => return,
-                due = looks.tick() => due,
+                due = checks.tick() => due,
             };
             self.compare_heartbeats(due.elapsed());
             self.look(&mut memory).await;

@@ -10,8 +10,8 @@ use openraft::{Instant as _, async_runtime::watch::WatchReceiver as _};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::watch;
 
-/// A transfer target that lags by more entries than this must catch up first, because no proposals
-/// are accepted during a transfer.
+/// The maximum lag of a transfer target, in entries. A target that lags more must catch up before
+/// the transfer begins, because no proposals are accepted during a transfer.
 const LAG_MAX: u64 = 1000;
 
 /// A member has caught up if it lags by at most this many entries, which take about a tenth of a
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn the_nearest_voter_that_can_write_is_the_transfer_target() {
+    fn the_healthy_voter_with_the_longest_log_is_the_transfer_target() {
         assert_eq!(transfer_target(&[]), None);
         assert_eq!(
             transfer_target(&[member(9), member(10), member(8)]),

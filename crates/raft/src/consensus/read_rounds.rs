@@ -24,8 +24,7 @@ use tokio::{
 const JOINED_MAX: usize = 256;
 
 /// If a round served at least this many reads, the task pauses before the next round to batch more
-/// reads. A
-/// round costs several messages, no matter how many reads it serves.
+/// reads. A round costs several messages, no matter how many reads it serves.
 const CROWD: usize = 16;
 
 /// The length of the pause after a round with at least `CROWD` reads. It is short compared with the

@@ -153,7 +153,7 @@ impl Roster {
         Some(Step::Promote(learner.id))
     }
 
-    /// The next step toward listing a process under its advertised URLs.
+    /// The next step that is needed for the member list to contain `peer` with its advertised URLs.
     fn publish(&self, peer: &LivePeer) -> Option<Step> {
         let urls = peer.peer_urls.clone();
         let step = match self.members.iter().find(|member| member.id == peer.id) {

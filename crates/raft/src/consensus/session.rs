@@ -99,13 +99,13 @@ pub(super) async fn next_refusals(refusals: Option<&mut Refusals>) -> Option<For
     }
 }
 
-/// Waits until the stream has room for one more message. Never returns if there is no session or
-/// its stream has ended: `next_refusals` reports that.
+/// Waits until the stream has capacity for one more message. Never returns if there is no session
+/// or its stream has ended: `next_refusals` reports that.
 pub(super) async fn room(outbox: Option<&Outbox>) -> OwnedPermit<ForwardedProposals> {
     if let Some(outbox) = outbox
-        && let Ok(room) = outbox.clone().reserve_owned().await
+        && let Ok(permit) = outbox.clone().reserve_owned().await
     {
-        return room;
+        return permit;
     }
     std::future::pending().await
 }
@@ -113,7 +113,7 @@ pub(super) async fn room(outbox: Option<&Outbox>) -> OwnedPermit<ForwardedPropos
 /// Sends as many proposals as fit into one message to the leader of `term`. Returns
 /// those that can't be sent, each with its error.
 pub(super) fn send(
-    room: OwnedPermit<ForwardedProposals>,
+    permit: OwnedPermit<ForwardedProposals>,
     term: u64,
     ready: &mut VecDeque<Data>,
     pending: &Forwarded,
@@ -139,7 +139,7 @@ pub(super) fn send(
     }
     if !proposals.is_empty() {
         failpoint!("raftBeforeForwardPropose");
-        room.send(ForwardedProposals { term, proposals });
+        permit.send(ForwardedProposals { term, proposals });
     }
     refused
 }

@@ -7,9 +7,9 @@
 //! election, so the wait has a time limit.
 //!
 //! If all members have restarted, none of them remembers the acknowledgements, but their logs still
-//! exist. So for some time, this member does not campaign with, or vote for, a log that lacks
-//! entries of a running voter. Those entries may have been committed on the strength of an
-//! acknowledgement for data that this member has since lost.
+//! exist. So for some time, this member does not campaign if a running voter has a longer log, and
+//! does not vote for a candidate whose log is shorter than that voter's. The voter's additional
+//! entries may be committed, because this member may have acknowledged them before it lost data.
 //!
 //! The responses also show whether etcd has served the cluster again since its data was migrated
 //! (the takeover).
@@ -31,9 +31,9 @@ use tokio::{
     time::{Instant, Sleep, sleep, timeout, timeout_at},
 };
 
-/// The time limit of the first wait, as a fraction of the election timeout: an unresponsive voter
-/// delays this member by at most two fifths. No other member campaigns sooner than that after the
-/// leader is lost.
+/// How long this member waits for the voters' first responses, as a fraction of the election
+/// timeout. After the leader is lost, the other members wait at least this long before they
+/// campaign.
 const LIMIT: (u32, u32) = (2, 5);
 
 /// The timeout of one request: a fifth of an election timeout, which is several round trips.
@@ -196,7 +196,8 @@ impl StartupCheck {
 
     /// Records the newest vote that the other voters have reported, without sending it to anyone.
     /// This member may have voted in that term before it lost its data, and must not vote twice.
-    /// This must run after the answers have been compared with the term in this member's log.
+    /// Recording the vote raises this member's term, so the answers must be compared with its log
+    /// first.
     async fn adopt(&self, voters: &[Voter]) -> Option<()> {
         let votes = voters.iter().filter_map(|voter| {
             let vote = voter.first?.vote?;

@@ -28,8 +28,8 @@ use tokio::{
 /// The receiving ends of the tasks' channels, and the senders that publish the leadership.
 pub(crate) struct Inboxes {
     pub(crate) proposals: mpsc::Receiver<Vec<Data>>,
-    /// Sends proposals back to `proposals` when this member becomes the leader before they are
-    /// forwarded.
+    /// If this member becomes the leader, the forwarder uses this sender to return unsent proposals
+    /// to the batcher.
     pub(crate) resubmit: mpsc::Sender<Vec<Data>>,
     pub(crate) reads: mpsc::Receiver<ReadGroup>,
     pub(crate) changes: mpsc::Receiver<ChangeRequest>,

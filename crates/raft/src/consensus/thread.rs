@@ -52,7 +52,7 @@ pub(crate) struct RaftThread {
 /// openraft's handle, and the runtime that it runs on.
 pub(crate) struct Opened {
     pub(crate) raft: Raft,
-    /// The runtime of the raft thread, for work that should run close to openraft.
+    /// The runtime of the raft thread, for work that should reach openraft without a thread switch.
     pub(crate) runtime: Handle,
 }
 
@@ -97,7 +97,7 @@ impl RaftThread {
     }
 }
 
-/// Runs openraft and the tasks until `stop`. Sends to `opened` once openraft has
+/// Runs openraft and the tasks until `stop` becomes true. Sends to `opened` once openraft has
 /// started.
 pub(crate) async fn run(
     setup: Setup,

@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn rests_shrink_with_the_rows_and_grow_with_stalls() {
+    fn pauses_are_proportional_to_rows_and_longer_during_stalls() {
         assert_eq!(compaction().rest(1000, false), Duration::from_millis(10));
         assert_eq!(compaction().rest(100, false), Duration::from_millis(1));
         assert_eq!(compaction().rest(100, true), Duration::from_millis(100));

@@ -1,8 +1,8 @@
 //! Detects stalled disk writes, both to the log and to the store (during apply).
 //!
-//! A write is stalled once it has waited for an election timeout, or for five if it goes to a store
-//! whose disk has free space. Then this member gives up its leadership (`handover`), the `watchdog`
-//! logs a warning, and the health check fails.
+//! A write is stalled once it has waited for an election timeout, or for five election timeouts if
+//! it is a write to the store and the disk has free space. During a stall, this member gives up its
+//! leadership (`handover`), the `watchdog` logs a warning, and the health check fails.
 
 use crate::{
     status::{NodeCounters, Wait},
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_that_is_only_busy_has_more_time() {
+    fn a_busy_store_has_a_longer_stall_limit() {
         assert_eq!(stuck(StalledData::State, waited(4, None), ELECTION), None);
         assert!(stuck(StalledData::State, waited(5, None), ELECTION).is_some());
     }

@@ -2,8 +2,9 @@
 //! the log can be purged. It also paces the removal of dead rows, and returns freed space to the
 //! file system.
 //!
-//! The log is purged only up to a position that was read before a completed flush began. So any
-//! change that the store loses in a crash is still in the log.
+//! The applied position is read before each flush, and the log is purged up to that position only
+//! after the flush has completed. So any change that the store loses in a crash is still in the
+//! log.
 
 use super::{compaction_pace::CompactionPace, purger::Purger};
 use crate::{
@@ -27,24 +28,24 @@ use tokio::sync::{mpsc, oneshot, watch};
 /// The memtable size that triggers a flush.
 const FLUSH_MEMTABLE_BYTES: u64 = 16 << 20;
 
-/// The amount of unflushed log that triggers a flush. With only a limit on the number of entries,
-/// large transactions would make the replay many times longer.
+/// The amount of unflushed log that triggers a flush. If only the number of entries were limited,
+/// large transactions would make the replay after a restart many times longer.
 const FLUSH_LOG_BYTES: u64 = 32 << 20;
 
 /// The maximum number of entries between flushes, so that the replay after a restart takes at most
 /// half a second.
 pub(crate) const FLUSH_ENTRIES_MAX: u64 = 20_000;
 
-/// The minimum time between the last flush and a flush that is triggered only by reads skipping
-/// tombstones.
+/// Reads that skip many tombstones trigger a flush only if this much time has passed since the last
+/// flush.
 const FLUSH_DELETED_EVERY: Duration = Duration::from_secs(5);
 
 /// How often an idle housekeeper checks whether the storage engine is stalling writes. While
 /// entries are being applied, it checks on every wake-up.
 const IDLE_TICK: Duration = Duration::from_secs(1);
 
-/// How long a defragmentation waits for readers of older views. Rows that a longer read still pins
-/// keep their space until the next defragmentation.
+/// How long a defragmentation waits for readers of older views. If a read takes longer, the rows
+/// that it pins keep their space until the next defragmentation.
 const OLD_VIEWS_WAIT: Duration = Duration::from_secs(10);
 
 /// How long a defragmentation lets readers of the feed hold an older view.
@@ -130,7 +131,7 @@ pub(crate) struct HousekeeperLoop {
     compaction: CompactionPace,
     /// When to repeat a flush that has failed because the disk was full.
     flush_retry: Option<Instant>,
-    /// After the last flush, dead large values were taking up too much disk space.
+    /// Whether obsolete large values took up too much disk space after the last flush.
     wasteful: bool,
     /// When the last flush began.
     flushed_at: Option<Instant>,
@@ -171,7 +172,8 @@ impl HousekeeperLoop {
     fn tidy(&self) {
         self.housekeeper.snapshots.tidy();
         if self.housekeeper.snapshots.take_installed() {
-            // Reset the progress: only the new state's view can tell whether it contains dead rows.
+            // Reset the progress: the installed state may contain dead rows, which only its view
+            // can show.
             self.housekeeper.removed_up_to.send_replace(-1);
         }
     }
@@ -226,7 +228,8 @@ impl HousekeeperLoop {
         self.housekeeper.purger.log.is_short() && !self.flushed_at.is_some_and(is_recent)
     }
 
-    /// Whether reads have to skip tombstones that a flush would begin to remove.
+    /// Whether a flush is due because reads have to skip tombstones. The flush starts their
+    /// removal.
     fn deleted_are_in_the_way(&self) -> bool {
         self.housekeeper.wakes.has_met_deleted()
             && self.housekeeper.flusher.unflushed_bytes() > 0

@@ -47,8 +47,8 @@ impl Purger {
         let Some(flushed) = self.positions.flushed.lock().mark else {
             return;
         };
-        let told = self.purges.borrow().and_then(|purge| purge.upto);
-        let purged = told.map_or(0, |upto| upto + 1);
+        let requested = self.purges.borrow().and_then(|purge| purge.upto);
+        let purged = requested.map_or(0, |upto| upto + 1);
         let is_short = self.log.is_short();
         let purgeable = match is_short {
             true => self.all_flushed(flushed),
@@ -61,7 +61,7 @@ impl Purger {
             upto: if is_worth_it { purgeable } else { purged }.checked_sub(1),
         };
         self.purges
-            .send_if_modified(|told| told.replace(purge) != Some(purge));
+            .send_if_modified(|requested| requested.replace(purge) != Some(purge));
         if is_short {
             // An error means that the log has failed, and the log reports that failure itself.
             let _ = self
@@ -94,8 +94,9 @@ impl Purger {
         older.max(beyond_bytes).min(flushed.index + 1).min(limit)
     }
 
-    /// The number of entries that may be purged while the disk has no space for the log: all that
-    /// are flushed, because writes matter more than slow followers.
+    /// The number of entries that may be purged while the disk has no space for the log: all
+    /// flushed entries, because accepting writes matters more than keeping entries for slow
+    /// followers.
     fn all_flushed(&self, flushed: LogMark) -> u64 {
         self.snapshots.purge_limit(|last| last >= flushed.index);
         flushed.index + 1

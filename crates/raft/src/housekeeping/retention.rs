@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn more_catchup_entries_keep_more_bytes_and_fewer_keep_no_less() {
+    fn retained_bytes_grow_with_catchup_entries_and_have_a_minimum() {
         let of = |entries| Retention::new(entries);
         assert_eq!(of(0).bytes(), LOG_BYTES);
         assert_eq!(of(0).stream_entries(), STREAM_ENTRIES_MIN);

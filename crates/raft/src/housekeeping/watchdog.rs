@@ -99,6 +99,9 @@ mod tests {
         assert!(!is_silent(5, 1_000_004, election));
         assert!(is_silent(5, 1_000_005, election));
         assert!(!is_silent(9, 5, election));
-        assert!(!is_silent(0, u64::MAX, election), "no other could lead");
+        assert!(
+            !is_silent(0, u64::MAX, election),
+            "a sole voter is not monitored"
+        );
     }
 }

@@ -175,7 +175,8 @@ impl RaftNode {
     }
 
     /// Confirms with a quorum that this member is still the leader, and returns its term. On
-    /// success, every decision that it made as that term's leader before the call is valid.
+    /// success, all decisions that this member made as the leader of that term before the call are
+    /// valid.
     pub async fn confirm_leadership(&self) -> Result<u64, ReadIndexError> {
         if !self.inner.context.counters.is_running() {
             return Err(ReadIndexError::Stopped);
@@ -189,9 +190,9 @@ impl RaftNode {
         self.inner.context.counters.is_sole_leader()
     }
 
-    /// Whether a quorum has confirmed this leader within the last `time`. A promise that the leader
-    /// makes within an election timeout of the confirmation, such as a lease renewal, is safe: the
-    /// next leader either has the promise in its state or can still honor it. This call is cheap.
+    /// Whether a quorum has confirmed this leader within the last `time`. For an election timeout
+    /// after a confirmation, the leader can safely make a promise such as a lease renewal. The next
+    /// leader either has the promise in its state or can still honor it. This call is cheap.
     pub fn is_confirmed_within(&self, time: Duration) -> bool {
         let counters = &self.inner.context.counters;
         let limit = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
@@ -199,7 +200,8 @@ impl RaftNode {
     }
 
     /// The reason why this member can't write, if writes to its log or its store are stalled.
-    /// Unless it is the only member, it serves only serializable reads during the stall.
+    /// During the stall, this member serves only serializable reads, unless it is the cluster's
+    /// only member.
     pub fn stuck(&self) -> Option<String> {
         self.inner.context.disks.stuck().map(|stuck| stuck.why)
     }
@@ -209,7 +211,8 @@ impl RaftNode {
         self.inner.lead().progress()
     }
 
-    /// The last membership in the log, which consensus uses. It may be neither committed nor applied.
+    /// The last membership in the log, which is the one that raft uses. Its entry may not be
+    /// committed or applied yet.
     pub fn members(&self) -> Vec<ListedMember> {
         let metrics = self.inner.raft.server_metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();

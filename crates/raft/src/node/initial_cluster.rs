@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_begins_behind_the_state() {
+    fn the_log_starts_after_the_restored_state() {
         let dir = tempfile::tempdir().unwrap();
         let wal = dir.path().join("wal");
         let node = |id| Node {

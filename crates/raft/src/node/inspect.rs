@@ -46,14 +46,14 @@ fn inspect_log(wal: &Path) -> Result<(Identity, Range<u64>), OpenError> {
 }
 
 /// Checks the log in `wal` and the store at `store`, and that the log continues the store. Reports
-/// progress to `told` in bytes of the store's rows.
+/// its progress, measured in bytes of the store's rows, by calling `progress`.
 pub fn inspect(
     wal: &Path,
     store: &Path,
-    told: &mut dyn FnMut(u64),
+    progress: &mut dyn FnMut(u64),
 ) -> Result<Inspected, OpenError> {
     let (identity, log) = inspect_log(wal)?;
-    let found = offline::check(&StorageOptions::at(store), told)?;
+    let found = offline::check(&StorageOptions::at(store), progress)?;
     // After the installation of a snapshot, the next start may still have to purge the log.
     if found.installed.is_none() || found.installed != found.applied {
         data::check(found.applied, &log, wal, store)?;

@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_goes_on_behind_an_entry_of_another() {
+    fn a_built_log_continues_after_the_given_entry() {
         let dir = tempfile::tempdir().unwrap();
         let wal = dir.path().join("wal");
         let identity = Identity {

@@ -44,7 +44,7 @@ impl LogReader {
         })
     }
 
-    /// The index of the first entry and the one after the last.
+    /// The range of indexes that the log contains.
     pub fn range(&self) -> Range<u64> {
         self.log.range()
     }

@@ -28,10 +28,10 @@ pub(crate) fn config(options: &NodeOptions) -> Config {
     };
     let heartbeat = millis(options.heartbeat_interval);
     let election = millis(options.election_timeout);
-    // A follower campaigns after the leader's lease has expired (`election_max`) and a random time
-    // between `election_min` and `election_max` has passed. As in etcd, that is never before a full
-    // election timeout without a message from the leader. The campaign usually starts within 1.2
-    // election timeouts, whereas etcd waits for a random 1 to 2 election timeouts.
+    // Before it campaigns, a follower waits for the leader's lease to expire (`election_max`), and
+    // then for a random time between `election_min` and `election_max`. As in etcd, the total is at
+    // least one election timeout since the leader's last message. The campaign usually starts
+    // within 1.2 election timeouts, whereas etcd waits for a random 1 to 2 election timeouts.
     let election_min = (election * 2 / 5).max(heartbeat + 1);
     let election_max = (election * 3 / 5).max(election_min + 1);
     let snapshot_entries = options.snapshot_entries.max(FLUSH_ENTRIES_MAX);

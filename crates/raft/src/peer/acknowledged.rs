@@ -1,4 +1,4 @@
-//! Tracks what the other members have acknowledged since this member started.
+//! Tracks the terms and entries that the other members have acknowledged since this member started.
 
 use crate::{
     types::{Acknowledged, LogId},
@@ -8,8 +8,8 @@ use openraft::{RaftLogReader as _, storage::RaftLogStorage as _};
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, io};
 
-/// The maximum number of members that are tracked. Real clusters don't stay larger than this, but a
-/// caller may claim any ID.
+/// The maximum number of members that are tracked. Real clusters are smaller, but a caller may
+/// claim any ID, so the table needs a limit.
 const MEMBERS_MAX: usize = 256;
 
 /// The newest acknowledgement of each member.

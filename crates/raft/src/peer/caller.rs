@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_caller_comes_back() {
+    fn caller_metadata_round_trips() {
         let caller = Caller::new(u64::MAX, 0x8e9e_05c5, 7);
         let mut metadata = MetadataMap::new();
         caller.write(&mut metadata);
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_or_no_number_is_refused() {
+    fn missing_or_malformed_fields_are_refused() {
         let mut metadata = MetadataMap::new();
         assert!(Caller::read(&metadata).is_err());
         Caller::new(1, 2, 3).write(&mut metadata);

@@ -180,8 +180,8 @@ impl Convert<pb::TransferLeaderRequest> for TransferLeaderRequest<TypeConfig> {
     }
 }
 
-/// Converts the response to a transfer request. The expected values are left out, because the
-/// receiver has them.
+/// Converts the response to a transfer request. The `expected` fields of an error are left out,
+/// because the leader knows them from its request.
 pub(crate) fn transfer_to_message(
     response: &TransferLeaderResponse<TypeConfig>,
 ) -> pb::TransferLeaderResponse {
@@ -197,7 +197,7 @@ pub(crate) fn transfer_to_message(
     pb::TransferLeaderResponse { refusal }
 }
 
-/// Converts a message to the response to `request`.
+/// Decodes the response to the transfer request `request`.
 pub(crate) fn transfer_from_message(
     request: &TransferLeaderRequest<TypeConfig>,
     message: pb::TransferLeaderResponse,
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn appends_come_back() {
+    fn appends_round_trip() {
         for message in [
             append(None, &[]),
             append(None, &[(1, 0), (1, 1)]),
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn votes_and_transfers_come_back() {
+    fn votes_and_transfers_round_trip() {
         let mut request =
             VoteRequest::<TypeConfig>::new(Vote::new(7, 1), Some(log_id(6, u64::MAX)));
         request.leadership_transfer = true;

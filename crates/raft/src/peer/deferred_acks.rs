@@ -2,8 +2,9 @@
 //! response.
 //!
 //! For a single put, each follower gets two requests: the entry, and soon after it the commit
-//! index. The leader does not need the response to the second one, which costs a packet and a
-//! wake-up. Piggybacking it on the response to the next entry avoids both costs.
+//! index. The leader does not need a prompt response to the second request, and sending one costs a
+//! packet and a wake-up. Piggybacking that response on the response to the next entry avoids both
+//! costs.
 
 use super::transport::{Incoming, PeerError};
 use futures_util::{Stream, StreamExt as _, stream};
@@ -87,7 +88,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_that_may_wait_goes_with_the_next() {
+    async fn a_deferred_response_is_sent_with_the_next_response() {
         let (sender, mut answers) = held(&[true, false], &Arc::default());
         sender.send(Ok(matched(1))).expect("it is received");
         assert!(answers.next().now_or_never().is_none());
@@ -99,7 +100,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_does_not_wait_longer_than_to_the_next_heartbeat() {
+    async fn a_heartbeat_releases_a_deferred_response() {
         let heartbeat = Arc::default();
         let (sender, mut answers) = held(&[true], &heartbeat);
         sender.send(Ok(matched(1))).expect("it is received");
@@ -111,7 +112,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_must_not_wait_or_comes_last_goes_at_once() {
+    async fn urgent_and_final_responses_are_sent_at_once() {
         let (sender, mut answers) = held(&[false, true], &Arc::default());
         sender.send(Ok(matched(1))).expect("it is received");
         assert!(answers.next().now_or_never().is_some());

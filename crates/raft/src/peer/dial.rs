@@ -27,9 +27,11 @@ impl Dial for PlainTcp {
     fn dial<'a>(&'a self, url: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {
         Box::pin(async move {
             let refused = |detail| io::Error::new(io::ErrorKind::InvalidInput, detail);
-            let address = url
-                .strip_prefix("http://")
-                .ok_or_else(|| refused(format!("{url}: only http:// can be dialled")))?;
+            let address = url.strip_prefix("http://").ok_or_else(|| {
+                refused(format!(
+                    "{url}: only http:// URLs are supported without TLS"
+                ))
+            })?;
             let stream = TcpStream::connect(address.trim_end_matches('/')).await?;
             stream.set_nodelay(true)?;
             Ok(Box::new(stream) as Box<dyn Connection>)

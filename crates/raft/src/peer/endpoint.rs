@@ -116,7 +116,7 @@ impl Endpoint {
         let refused = |text: String| Err(PeerError::Refused(text));
         if !(PROTOCOL_MIN..=PROTOCOL_MAX).contains(&caller.protocol) {
             return refused(format!(
-                "protocol {} is not supported; versions {PROTOCOL_MIN} to {PROTOCOL_MAX} are",
+                "protocol {} is not supported; supported versions: {PROTOCOL_MIN} to {PROTOCOL_MAX}",
                 caller.protocol
             ));
         }
@@ -281,10 +281,10 @@ impl Endpoint {
     }
 
     /// Stops this member if it has lost its data: it could vote twice, and entries that it has
-    /// acknowledged could be lost. This covers the case that no peer was reachable at startup to
-    /// report that this member had run before, and the caller reports it now. The check is skipped
-    /// after contact with a leader, because the caller may then know this member from the current
-    /// run.
+    /// acknowledged could be lost. Normally a peer reports at startup that this member has run
+    /// before. This check is for the case that no peer was reachable then, and the caller reports
+    /// it now. The check is skipped after contact with a leader, because the caller may then know
+    /// this member from the current run.
     fn check_memory(&self, caller: &Caller) -> Result<(), PeerError> {
         let EndpointParts { log, heard, .. } = &*self.parts;
         if !log.is_new() || heard.ever() {
@@ -292,8 +292,8 @@ impl Endpoint {
         }
         let id = self.parts.identity.member_id;
         let text = format!(
-            "member {id:x} has already been bootstrapped: member {:x} knows it, but its raft log is new. Bring \
-             the data back, or remove the member (etcdctl member remove {id:x}) and add it again",
+            "member {id:x} has already been bootstrapped: member {:x} knows it, but its raft log is new. Restore \
+             its data, or remove the member (etcdctl member remove {id:x}) and add it again",
             caller.from
         );
         self.parts.faults.raise(&text);
@@ -381,8 +381,8 @@ impl Endpoint {
         })
     }
 
-    /// The members of the cluster, as applied on this member. Any caller that speaks the protocol
-    /// and does not name another cluster may ask.
+    /// Returns the members of the cluster, as applied on this member. The caller need not be a
+    /// member, but must use a supported protocol version and must not name another cluster.
     pub async fn members(
         &self,
         caller: &Caller,

@@ -5,8 +5,8 @@ use futures_util::StreamExt as _;
 use std::error::Error as _;
 use tonic::{Code, Status, Streaming, metadata::MetadataValue};
 
-/// The metadata key that marks a refusal as meaning that the caller was permanently removed. The
-/// status code is not sufficient, since a proxy between members may refuse a call, too.
+/// The metadata key that is set if a call is refused because the caller was permanently removed.
+/// The status code is not sufficient, since a proxy between members may refuse a call, too.
 const REMOVED: &str = "sternpost-removed";
 
 /// Whether another member has refused a call because this member was permanently removed.
@@ -55,15 +55,15 @@ impl From<Status> for PeerError {
     }
 }
 
-/// The message of a status with all its causes. For a broken connection, the message alone does not
-/// say that a certificate was refused.
+/// The message of a status with all its causes. The message alone may report only a broken
+/// connection, while a cause says that a certificate was refused.
 fn in_full(status: &Status) -> String {
     let mut text = status.message().to_owned();
     let mut cause = status.source();
     while let Some(error) = cause {
-        let said = error.to_string();
-        if !text.contains(&said) {
-            text = format!("{text}: {said}");
+        let message = error.to_string();
+        if !text.contains(&message) {
+            text = format!("{text}: {message}");
         }
         cause = error.source();
     }
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_member_can_say_that_this_one_was_removed() {
+    fn a_refusal_by_a_proxy_does_not_count_as_removal() {
         let removed = Status::from(PeerError::Removed);
         assert!(says_removed(&removed));
         assert_eq!(PeerError::from(removed), PeerError::Removed);

@@ -36,7 +36,7 @@ where
     };
     if let Ok(value) = T::from_message(message) {
         let sent = value.to_message();
-        let again = T::from_message(sent.clone()).expect("what was taken is taken again");
+        let again = T::from_message(sent.clone()).expect("a re-encoded message is valid");
         assert_eq!(again.to_message(), sent);
     }
 }

@@ -13,15 +13,15 @@ use tokio::sync::watch;
 /// The lag limit. Lag is measured in thousandths of the configured maximum.
 const LIMIT: u64 = 1000;
 
-/// How far a lag above the limit may rise from its lowest value, in the unit of `LIMIT`. This is
-/// needed because progress comes in steps.
+/// A member whose lag is above the limit must be catching up. Progress comes in steps, so its lag
+/// may still rise this far above its lowest value so far. The unit is that of `LIMIT`.
 const SLACK: u64 = LIMIT / 4;
 
 /// The lag limits, and the handles needed to measure a member's lag.
 #[derive(Clone)]
 pub(crate) struct LagRule {
     pub(crate) log: LogStore,
-    /// How far this member would purge its log.
+    /// How far this member wants to purge its log.
     pub(crate) purges: watch::Receiver<Option<Purge>>,
     pub(crate) retention: Retention,
 }

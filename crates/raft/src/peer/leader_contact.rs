@@ -1,5 +1,5 @@
 //! Tracks when this member last received a message from its leader. openraft remembers a leader
-//! until there is another, even if the leader has been gone for a long time.
+//! until a new one is elected, even if the old leader has been gone for a long time.
 
 use crate::types::TypeConfig;
 use openraft::raft::{StreamAppendError, StreamAppendResult};

@@ -1,7 +1,7 @@
 //! Implements openraft's network on top of a [`Transport`].
 //!
-//! openraft cancels a call at its hard limit and does not learn the reason, so each call here uses
-//! a shorter timeout. A stream that makes no progress is ended as well.
+//! When a call reaches openraft's hard timeout, openraft cancels it without learning why it failed.
+//! So each call here uses a shorter timeout. A stream that makes no progress is ended as well.
 
 use super::{
     caller::Caller,
@@ -150,8 +150,8 @@ impl Peer {
         members.any(|(id, record)| id.0 == self.id && !record.client_urls.is_empty())
     }
 
-    /// Logs an error and converts it for openraft, which does not retry at once if the member can't
-    /// be reached or refuses the call.
+    /// Logs an error and converts it for openraft. If the member can't be reached or refuses the
+    /// call, the converted error makes openraft back off before it retries.
     fn failure(&self, error: &PeerError) -> Failure {
         self.say(&error.to_string());
         let text = || AnyError::error(format!("member {:x}: {error}", self.id));
@@ -206,8 +206,8 @@ impl Peer {
                 member,
                 error = text,
                 "peer belongs to another cluster: start all members with the same --initial-cluster and \
-                 --initial-cluster-token, restore all from the same snapshot if there is one, and start the \
-                 wrong one with an empty data directory"
+                 --initial-cluster-token, restore them all from the same snapshot if you use one, and restart the \
+                 misconfigured member with an empty data directory"
             );
         } else {
             tracing::warn!(member, ?purpose, error = text, "peer does not respond");
@@ -256,8 +256,8 @@ impl Peer {
             .within(OPENING_MAX, RPCTypes::AppendEntries, call)
             .await;
         if opened.is_err() {
-            // openraft only backs off before it takes entries for a stream, and this stream has
-            // taken none. Without this pause, openraft would retry immediately.
+            // openraft backs off only when a stream asks it for entries, and this stream failed
+            // before asking. Without this pause, openraft would retry immediately.
             tokio::time::sleep(REOPEN_AFTER).await;
         }
         let incoming = opened?;
@@ -362,7 +362,9 @@ impl RaftNetworkV2<TypeConfig> for Peer {
                 AppendEntriesResponse::Conflict
             }
             Err(StreamAppendError::Conflict(_)) => {
-                let error = PeerError::Broken("a conflict before the first entry".into());
+                let error = PeerError::Broken(
+                    "the peer reported a conflict before the first log entry".into(),
+                );
                 return Err(self.failure(&error));
             }
             Err(StreamAppendError::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote),

@@ -54,8 +54,8 @@ impl ConsensusPermit {
         self.advance(Phase::Cleared);
     }
 
-    /// Ends the check after all voters have answered. Later reports are ignored, because they don't
-    /// describe the data as it was at startup.
+    /// Ends the check after all voters have answered. Later reports are ignored, because they may
+    /// include acknowledgements that this member has sent since startup.
     pub(crate) fn settle(&self) {
         self.advance(Phase::Settled);
     }
@@ -85,8 +85,8 @@ impl ConsensusPermit {
         }
     }
 
-    /// Checks that this member's data (`own`) covers the term and entry that another member says it
-    /// has acknowledged.
+    /// Checks that this member's data (`own`) covers `acknowledged`: the term and entry that this
+    /// member has acknowledged, according to another member.
     pub(crate) fn compare(
         &self,
         own: Acknowledged,
@@ -135,9 +135,9 @@ impl ConsensusPermit {
         self.is_given() && !self.is_behind()
     }
 
-    /// Whether a running voter has a longer log than `candidate`, whose log ends at `last`. The
-    /// additional entries may have been committed on the strength of an acknowledgement for data
-    /// that this member has since lost.
+    /// Whether a running voter has a longer log than `candidate`, whose log ends at `last`. That
+    /// voter's additional entries may be committed, because this member may have acknowledged them
+    /// before it lost data.
     pub(super) fn prefers_another(&self, candidate: u64, last: Option<LogId>) -> bool {
         let ahead = self.ahead.lock();
         let mut others = ahead.iter().filter(|(id, _)| **id != candidate);
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_log_that_a_running_voter_surpasses_gets_no_vote() {
+    async fn a_candidate_gets_no_vote_if_a_running_voter_has_a_longer_log() {
         let permit = permit();
         permit.give();
         permit.given().await.unwrap();

@@ -47,8 +47,8 @@ impl Proposals {
         }
     }
 
-    /// The refusals. This stream ends after the follower's stream has ended and all results are
-    /// known.
+    /// Returns the stream of refusals, which ends after the follower's stream has ended and all
+    /// results are known.
     pub(super) fn answers(self) -> Incoming<'static, ForwardedRefusals> {
         Box::pin(stream::unfold(self, |mut proposals| async move {
             let answer = proposals.next().await?;

@@ -1,6 +1,6 @@
-//! A transport that records what other members acknowledge. When it asks a member for a vote, it
-//! includes what that member had acknowledged. It also keeps openraft from flooding a member that
-//! has lost such data.
+//! A transport that records what other members acknowledge. Each vote request includes the
+//! addressee's last acknowledgement, so that the addressee can detect data loss. The transport also
+//! keeps openraft from flooding a member that has lost acknowledged data.
 //!
 //! A member that has lost entries refuses all entries after them, and openraft would send the
 //! refused entries again at once. So this transport converts the refusal to an error, because

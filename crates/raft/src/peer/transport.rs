@@ -8,7 +8,7 @@ use sternpost_proto::internal as pb;
 use thiserror::Error;
 
 /// The maximum size of one message on the peer port. The log store limits the entries in a message
-/// to 1 MiB, or one larger entry. The largest configurable request size is far below this.
+/// to 1 MiB, or one larger entry. The largest configurable request size is far below this maximum.
 pub const MESSAGE_BYTES_MAX: usize = 256 << 20;
 
 /// The purpose of a connection. Each purpose has a separate connection, so that no large message

@@ -20,9 +20,9 @@ struct Sent {
 }
 
 impl Unanswered {
-    /// Adds a request. Returns true if the response may be deferred. That requires an earlier
-    /// response on this stream, so that the state of the peer's log is known, and that no commit
-    /// depends on this response.
+    /// Adds a request. Returns true if the response may be deferred. That is the case if no commit
+    /// depends on the response, and the peer has already responded on this stream, so that the
+    /// state of its log is known.
     pub(super) fn note(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
         let last = request.entries.last().map(|entry| entry.log_id);
         let mut sent = self.0.lock();
@@ -88,10 +88,10 @@ mod tests {
     /// Requests are sent without waiting for answers. If a late answer to an old request confirmed
     /// a newer one, a deposed leader would believe that it still leads, and return stale reads.
     #[test]
-    fn an_answer_does_not_speak_for_a_request_that_was_sent_later() {
+    fn a_response_does_not_confirm_a_later_request() {
         let unanswered = Unanswered::default();
         unanswered.note(&request(1, 3));
-        // It carries the commit index, and goes no further.
+        // This request carries only the commit index, and no entries.
         unanswered.note(&request(3, 3));
         unanswered.note(&request(3, 4));
         assert!(unanswered.answered(&Ok(Some(log_id(1, 3)))));
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn the_peer_needs_what_comes_after_its_last_answer() {
+    fn the_next_needed_entry_follows_the_last_match() {
         let unanswered = Unanswered::default();
         // A request without entries does not show what the peer needs.
         unanswered.note(&request(2, 2));

@@ -28,8 +28,8 @@ pub(crate) struct Forwarded {
 #[derive(Default)]
 struct Table {
     sent: HashMap<u64, Sent>,
-    /// Proposals that were sent to an earlier leader, and can no longer be applied with that
-    /// leader's fence.
+    /// Proposals that are safe to resend: they were fenced to the term of an earlier leader, so the
+    /// copy that was sent can no longer be applied.
     released: Vec<Data>,
 }
 
@@ -126,7 +126,7 @@ impl Forwarded {
     }
 
     /// Records that entries up to this term have been applied and answered. Commands that were sent
-    /// to an earlier leader will not be applied any more, so they are released.
+    /// to an earlier leader will not be applied any more, so they are released for resending.
     pub(crate) fn applied(&self, term: u64) {
         if self.is_empty() {
             return;
@@ -231,12 +231,12 @@ mod tests {
     }
 
     #[test]
-    fn only_the_entry_that_counts_is_the_answer() {
+    fn only_an_entry_with_matching_member_and_term_answers_a_proposal() {
         let pending = Forwarded::new(5);
         let (data, _outcome) = proposal(9);
         assert_eq!(pending.enter(&data, 3), Ok(9));
         let again = pending.enter(&proposal(9).0, 3);
-        assert_eq!(again, Err(ProposeError::Overloaded), "the same again");
+        assert_eq!(again, Err(ProposeError::Overloaded), "duplicate ID");
         let entry = |term| Data::from_encoded(pending.fenced(&data, term));
         let stale = applied(4, Err(Rejection::StaleProposal));
         assert!(pending.answered(&entry(3), &stale).is_none());
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_term_frees_what_was_sent_before() {
+    fn a_later_term_releases_proposals_of_earlier_terms() {
         let pending = Forwarded::new(5);
         let outcomes: Vec<Outcome> = (1..4)
             .map(|term| {

@@ -1,9 +1,9 @@
 //! Passes proposals from the request threads to the raft thread, and their outcomes back, in
 //! batches.
 //!
-//! Waking another thread costs more than the consensus work. So the proposals that a request thread
-//! makes in one turn of its scheduler travel as one message, and so do the outcomes of one applied
-//! chunk.
+//! Waking another thread costs more than the consensus work. So a request thread sends all
+//! proposals from one turn of its scheduler as one message. The outcomes of one applied chunk also
+//! return as one message.
 //!
 //! Each request thread has a queue for each node. Once all ready handlers have run, a task sends
 //! the queued proposals. The outcomes go to a task on the same runtime, which completes the
@@ -125,7 +125,7 @@ thread_local! {
 }
 
 impl ProposalQueues {
-    /// Queues that feed the two channels and receive outcomes through `returns`.
+    /// Creates queues that send to `proposals` and `reads`, and receive outcomes through `returns`.
     pub(crate) fn new(
         counters: Arc<NodeCounters>,
         proposals: mpsc::Sender<Vec<Data>>,

@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lowest_hold_counts_as_long_as_it_is_held() {
+    fn the_lowest_live_pin_limits_the_purge() {
         let holds = Arc::new(LogPins::default());
         let lowest = || holds.lowest(|_| true);
         assert_eq!(lowest(), None);
@@ -106,12 +106,12 @@ mod tests {
     }
 
     #[test]
-    fn a_hold_that_is_given_up_says_so() {
+    fn a_pin_that_is_released_early_sets_its_flag() {
         let holds = Arc::new(LogPins::default());
         let (seven, nine) = (holds.hold(7), holds.hold(9));
         assert_eq!(holds.lowest(|index| index > 7), Some(9));
         assert!(seven.outrun().is_set() && !nine.outrun().is_set());
-        // It stays given up, because the entries are gone.
+        // The pin stays released, because the entries are gone.
         assert_eq!(holds.lowest(|_| true), Some(9));
         assert!(seven.outrun().is_set());
     }

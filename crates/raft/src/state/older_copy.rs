@@ -4,7 +4,8 @@
 //! When a node detects a stale copy, it writes a marker file (the note) that prevents the member
 //! from starting in this directory again. The note contains the member's ID, and the term and entry
 //! that the member had acknowledged. The note is removed once the log reaches that point again,
-//! which means that the newer data was restored, or once the directory belongs to another member.
+//! which means that the newer data was restored. It is also removed if the directory now belongs to
+//! another member.
 
 use crate::types::{Acknowledged, OpenError, log_id};
 use std::{
@@ -104,7 +105,7 @@ impl DataPlace {
         format!(
             "{parent} holds data that was taken over from etcd in its term {own}, but etcd has served this cluster \
              again since, up to term {theirs}; move {parent}/state* and {wal}/*.log away and start this member again: it \
-             takes over what etcd has left and gets the rest from the other members"
+             then migrates etcd's current data and gets any missing entries from the other members"
         )
     }
 
@@ -156,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_condemned_copy_is_refused_until_the_newer_data_is_back() {
+    fn a_stale_copy_is_refused_until_the_newer_data_is_restored() {
         let dir = tempfile::tempdir().unwrap();
         let place = DataPlace::new(0xab, &dir.path().join("wal"), &dir.path().join("state"));
         let state = |term, last| Acknowledged { term, last };

@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn the_highest_number_counts_and_the_rest_is_removed() {
+    fn the_highest_numbered_store_is_current_and_older_ones_are_removed() {
         let dir = tempfile::tempdir().unwrap();
         let stores = Stores::new(dir.path().join("state"));
         assert_eq!(stores.newest().unwrap(), dir.path().join("state"));
@@ -224,7 +224,7 @@ mod tests {
     /// The first store may be a mounted volume, and a mount point can't be removed. Once a newer
     /// store has replaced it, the member must still start.
     #[test]
-    fn a_volume_stays_and_its_store_goes() {
+    fn removing_a_store_keeps_its_mount_point() {
         let dir = tempfile::tempdir().unwrap();
         let stores = Stores::new(dir.path().join("state"));
         fs::create_dir_all(dir.path().join("state/lost+found")).unwrap();
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_is_placed_above_all_others() {
+    fn a_placed_copy_gets_the_highest_number() {
         let dir = tempfile::tempdir().unwrap();
         let stores = Stores::new(dir.path().join("state"));
         make(&dir.path().join("state")).unwrap();

@@ -22,8 +22,8 @@ pub(crate) const BACKLOG_MAX: u64 = 5_000;
 /// so `BACKLOG_MAX` would not bound them.
 const IN_FLIGHT_MAX: usize = 65_536;
 
-/// The maximum total size of the proposals in flight. With etcd's request limit of 1.5 MiB the
-/// count alone would allow 96 GiB.
+/// The maximum total size of the proposals in flight. With etcd's request limit of 1.5 MiB,
+/// `IN_FLIGHT_MAX` alone would allow 96 GiB.
 const IN_FLIGHT_BYTES_MAX: usize = 256 << 20;
 
 const RUNNING: u8 = 0;
@@ -156,8 +156,9 @@ impl NodeCounters {
         also(sole);
     }
 
-    /// Disables the shortcuts of a sole leader, before another member can take part. Calls nest:
-    /// the shortcuts stay disabled until each call is matched by [`NodeCounters::allow_sole`].
+    /// Disables the shortcuts of a sole leader, such as reads without a barrier. Must be called
+    /// before another member can take part. Calls nest: the shortcuts stay disabled until each call
+    /// is matched by [`NodeCounters::allow_sole`].
     pub(crate) fn hold_off_sole(&self, also: impl FnOnce(bool)) {
         let mut shared = self.shared.lock();
         *shared += 1;
@@ -192,7 +193,7 @@ impl NodeCounters {
         self.confirmed_us.load(Ordering::Acquire)
     }
 
-    /// The oldest batch of entries that is being applied.
+    /// Tracks how long the current batch of entries has been waiting to be applied.
     pub(crate) fn applying(&self) -> &Writing {
         &self.applying
     }

@@ -31,7 +31,8 @@ pub(crate) struct FullDisk {
     counters: Arc<NodeCounters>,
     /// When enough space became available, while the engine still reports a full disk.
     has_space_since: Option<Instant>,
-    /// The time of the last wait. A much later wait means that the disk has filled up again.
+    /// The time of the last wait. If the next wait comes much later, the disk has filled up a
+    /// second time.
     waited: Option<Instant>,
 }
 
@@ -93,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_disk_is_waited_for_but_not_an_engine_that_does_not_come_back() {
+    fn waiting_times_out_only_after_space_has_become_free() {
         let mut disk = FullDisk::new("/".into(), Arc::new(NodeCounters::default()));
         let begun = Instant::now();
         let at = |secs| begun + Duration::from_secs(secs);
@@ -102,7 +103,7 @@ mod tests {
         let patience =
             (600..).position(|second| !disk.is_patient(Some(FREE_BYTES_MIN), at(second)));
         assert_eq!(patience, Some(20));
-        // A wait much later is about another full disk.
+        // A much later wait means that the disk has filled up again, so the time limit restarts.
         assert!(disk.is_patient(Some(FREE_BYTES_MIN), at(700)));
         assert!((701..719).all(|second| disk.is_patient(Some(FREE_BYTES_MIN), at(second))));
         assert!(disk.is_patient(Some(0), at(719)));

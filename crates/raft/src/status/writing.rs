@@ -30,7 +30,8 @@ impl Writing {
         self.0.lock().get_or_insert_with(Wait::new);
     }
 
-    /// Records that the write has finished. If `more` is pending, its wait starts now.
+    /// Records that the write has finished. If `more` is true, another write is pending, and its
+    /// wait starts now.
     pub(crate) fn done(&self, more: bool) {
         *self.0.lock() = more.then(Wait::new);
     }
@@ -53,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_comes_after_a_write_has_not_waited_with_it() {
+    fn the_wait_time_restarts_after_each_write() {
         let writing = Writing::default();
         writing.no_space("nothing waits".into());
         assert!(writing.waits().is_none());

@@ -61,7 +61,9 @@ fn open_behind_header(change: impl FnOnce(&mut Vec<u8>, usize, u32)) {
         opens: 1,
         marks: Marks::default(),
     };
-    let spare = files.create(SPARE, FILE_BYTES).expect("memory has room");
+    let spare = files
+        .create(SPARE, FILE_BYTES)
+        .expect("memory does not fail");
     let active = segment::begin(&files, spare, &place).expect("memory does not fail");
     let name = segment::name(1);
     let mut bytes = files.get(&name).expect("just made").0.lock().clone();

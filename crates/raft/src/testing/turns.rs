@@ -23,7 +23,7 @@ use tokio::sync::watch;
 /// How often [`Opening::opened`] checks whether the node is open.
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 
-/// The files and the state of a simulated node, and limits that are smaller than in
+/// The files, the state and the limits of a simulated node. The limits are smaller than in
 /// production.
 pub struct Ground {
     /// The log's files.

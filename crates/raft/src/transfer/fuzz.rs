@@ -33,7 +33,7 @@ pub fn fuzz_snapshot_stream(data: &[u8]) {
     let (slot, _) = Sessions::default()
         .begin()
         .now_or_never()
-        .expect("nobody else has it");
+        .expect("the slot is free");
     let (progress, _steps) = mpsc::channel(1);
     let working = Working { progress, bytes: 0 };
     let dir = place.path().join("incoming");
@@ -49,6 +49,9 @@ pub fn fuzz_snapshot_stream(data: &[u8]) {
             }
         }
     }
-    let entries = std::fs::read_dir(place.path()).expect("it is still there");
-    assert!(entries.count() <= 1, "a file beside the directory");
+    let entries = std::fs::read_dir(place.path()).expect("the directory still exists");
+    assert!(
+        entries.count() <= 1,
+        "a file was written outside the directory"
+    );
 }

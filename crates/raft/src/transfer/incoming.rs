@@ -43,7 +43,7 @@ impl Working {
         self.bytes += bytes as u64;
         if self.bytes / WORKING_BYTES > before {
             let working = pb::SnapshotWorking { bytes: self.bytes };
-            // If the channel is full, the messages in it are recent enough.
+            // If the channel is full, skip this message: the queued ones already show progress.
             let _ = self.progress.try_send(SnapshotProgress {
                 step: Some(Step::Working(working)),
             });
@@ -73,8 +73,8 @@ pub(super) struct IncomingState {
 }
 
 impl IncomingState {
-    /// Starts a transfer, resuming from any of these files that an earlier transfer left in `dir`.
-    /// Removes everything else there.
+    /// Starts a transfer. If an earlier transfer left parts of `files` in `dir`, resumes from those
+    /// parts. Removes everything else in `dir`.
     pub(super) fn open(
         dir: PathBuf,
         slot: Slot,

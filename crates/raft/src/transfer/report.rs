@@ -61,17 +61,17 @@ mod tests {
     }
 
     #[test]
-    fn a_state_that_has_not_arrived_was_given_up() {
-        let told = Arc::new(Told::default());
+    fn a_dropped_transfer_is_reported_as_aborted() {
+        let observer = Arc::new(Told::default());
         let (to, from) = (TransferDirection::To(2), TransferDirection::From(1));
-        SnapshotTransfer::begin(told.clone(), to).arrived();
-        drop(SnapshotTransfer::begin(told.clone(), from));
+        SnapshotTransfer::begin(observer.clone(), to).arrived();
+        drop(SnapshotTransfer::begin(observer.clone(), from));
         let expected = [
             (to, None),
             (to, Some(true)),
             (from, None),
             (from, Some(false)),
         ];
-        assert_eq!(*told.0.lock(), expected);
+        assert_eq!(*observer.0.lock(), expected);
     }
 }

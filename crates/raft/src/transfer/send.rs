@@ -47,8 +47,7 @@ impl From<String> for SendError {
 }
 
 /// Sends the snapshot over the streaming RPC that `exchange` opens. Returns the receiver's vote
-/// once the
-/// receiver has installed the snapshot or does not need it.
+/// once the receiver has installed the snapshot or does not need it.
 pub(crate) async fn send<F, S, E>(
     own: OwnState,
     vote: pb::Vote,
@@ -80,8 +79,8 @@ where
         failure = failed(&mut upload) => Err(failure),
         outcome = follow(&mut steps, have) => outcome.map_err(SendError::from),
     };
-    // Dropping `own` releases the pin on the log after the snapshot. Dropping both values also ends
-    // the upload.
+    // Dropping `own` releases the pin on the log after the snapshot. Dropping `own` and `steps`
+    // also ends the upload.
     drop((own, steps));
     if let Err(SendError::Failed(_)) = outcome {
         tokio::time::sleep(RETRY_PAUSE).await;

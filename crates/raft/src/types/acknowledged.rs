@@ -11,8 +11,9 @@ use sternpost_proto::internal as pb;
 /// that time.
 ///
 /// Values are ordered by term first. Only the leader of a newer term may remove entries from a log,
-/// and a member saves that term before it removes them. So if a log's value is lower than the one
-/// its member has acknowledged, the log is a stale copy or has lost entries.
+/// and a member saves that term before it removes them. So a member's value never decreases. If its
+/// log yields a lower value than the member has acknowledged, the log is a stale copy or has lost
+/// entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Acknowledged {
     /// The term.

@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn votes_and_positions_come_back() {
+    fn votes_and_positions_round_trip() {
         for vote in [
             Vote::new(0, 0),
             Vote::new(7, 9),
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn memberships_come_back() {
+    fn memberships_round_trip() {
         for membership in [Membership::default(), membership()] {
             let message = membership_to_message(&membership);
             assert_eq!(membership_from_message(message).unwrap(), membership);
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_come_back() {
+    fn entries_round_trip() {
         let payloads = [
             EntryPayload::Blank,
             EntryPayload::Normal(Data::from_encoded(Bytes::from_static(b"command"))),

@@ -74,7 +74,7 @@ pub enum MembershipError {
     #[error("not a learner")]
     NotLearner,
     /// The change would remove the last voter.
-    #[error("the last voter")]
+    #[error("the last voter can't be removed")]
     LastVoter,
     /// The change was proposed, but its outcome is unknown: it may still be committed.
     #[error("outcome unknown")]

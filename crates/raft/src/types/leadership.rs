@@ -5,7 +5,8 @@
 pub struct Leadership {
     /// The current term.
     pub term: u64,
-    /// The leader, if one is known and (when it is this member) still backed by a quorum.
+    /// The leader, if one is known. This member counts as the leader only while a quorum confirms
+    /// its leadership.
     pub leader: Option<u64>,
     /// This member is the leader, and it has applied the first entry of its term.
     pub leads: bool,

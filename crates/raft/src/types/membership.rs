@@ -49,19 +49,19 @@ mod tests {
     use crate::types::raft::Node;
     use std::collections::BTreeMap;
 
-    /// A learner can apply and acknowledge a write before the leader has applied it. A leader that
-    /// skips the read barrier because it is the sole voter could then miss the write, so the
-    /// barrier depends on learners, too.
+    /// A learner can apply and acknowledge a write before the leader has applied it. If the leader
+    /// skipped the read barrier because it is the sole voter, a read could miss that write. So the
+    /// leader may skip the barrier only if there are no learners either.
     #[test]
-    fn a_learner_is_company() {
+    fn a_sole_voter_with_a_learner_is_not_the_only_member() {
         let with = |nodes: &[u64]| {
             let nodes = nodes.iter().map(|id| (*id, Node::default()));
             let nodes: BTreeMap<u64, Node> = nodes.collect();
             let membership = Membership::new(vec![BTreeSet::from([1])], nodes).unwrap();
             StoredMembership::new(None, membership)
         };
-        let (alone, beside_a_learner) = (with(&[1]), with(&[1, 2]));
+        let (alone, with_learner) = (with(&[1]), with(&[1, 2]));
         assert!(is_only_member(&alone, 1) && !is_only_member(&alone, 2));
-        assert!(is_sole_voter(&beside_a_learner, 1) && !is_only_member(&beside_a_learner, 1));
+        assert!(is_sole_voter(&with_learner, 1) && !is_only_member(&with_learner, 1));
     }
 }

@@ -19,8 +19,8 @@ pub trait Observer: Send + Sync + 'static {
     fn log_synced(&self, _took: Duration) {}
     /// One write to the log: its size, and its duration including the sync.
     fn log_written(&self, _bytes: u64, _took: Duration) {}
-    /// One batch of entries was applied to the state machine. Entries that had been applied before
-    /// have no outcome. The proposals are answered after this call.
+    /// One batch of entries was applied to the state machine. `_outcomes` omits entries that had
+    /// already been applied earlier. The proposals are answered after this call.
     fn chunk_applied(&self, _entries: &[Entry], _outcomes: &[Applied], _took: Duration) {}
     /// This member is the leader, and its heartbeats were more than two heartbeat intervals late.
     fn heartbeats_late(&self, _by: Duration) {}

@@ -33,8 +33,8 @@ impl Data {
     }
 
     /// Decodes a proposal that a follower has forwarded to the leader of `term`. `None` if the
-    /// bytes are not a command, or the command is not fenced to that term (`proposed_in_term` in
-    /// its header).
+    /// bytes are not a command, or if the command's fence (`proposed_in_term` in its header) is not
+    /// that term.
     pub(crate) fn forwarded(encoded: Bytes, term: u64) -> Option<Self> {
         let data = Self::from_encoded(encoded);
         let header = data.command().ok()?.header.as_ref()?;

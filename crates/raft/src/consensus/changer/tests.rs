@@ -39,7 +39,7 @@ fn voters(membership: &Membership) -> Vec<u64> {
 }
 
 #[test]
-fn members_come_as_voters_or_learners() {
+fn members_are_added_as_voters_or_learners() {
     let voter = after(add(4, "http://10.0.0.4:2380", None)).unwrap();
     assert_eq!(voters(&voter), [1, 2, 4]);
     let added = voter.get_node(&4).unwrap();
@@ -53,7 +53,7 @@ fn members_come_as_voters_or_learners() {
 }
 
 #[test]
-fn beside_a_single_voter_a_new_one_waits_for_its_vote() {
+fn a_second_voter_joins_as_a_non_voter_until_promoted() {
     let single = Membership::new(vec![BTreeSet::from([1])], BTreeMap::from([node(1)]));
     let last = StoredMembership::new(Some(log_id(1, 4)), single.unwrap());
     let joins = next(&add(4, "http://10.0.0.4:2380", None), &last, |_| false).unwrap();
@@ -77,7 +77,7 @@ fn beside_a_single_voter_a_new_one_waits_for_its_vote() {
 }
 
 #[test]
-fn what_stands_against_a_new_member_is_found_in_etcd_s_order() {
+fn add_errors_are_checked_in_the_same_order_as_in_etcd() {
     let taken = "http://10.0.0.2:2380";
     let table = [
         (add(9, taken, Some(0)), MembershipError::Removed),
@@ -103,7 +103,7 @@ fn only_a_learner_is_promoted() {
 }
 
 #[test]
-fn a_removed_member_is_no_learner_either() {
+fn a_removed_voter_does_not_remain_as_a_learner() {
     let remove = |id| after(MembershipChange::Remove { id });
     let without = remove(2).unwrap();
     assert_eq!((voters(&without), without.get_node(&2)), (vec![1], None));
@@ -117,7 +117,7 @@ fn a_removed_member_is_no_learner_either() {
 }
 
 #[test]
-fn an_update_changes_the_urls_alone() {
+fn an_update_changes_only_the_urls() {
     let update = |id, url: &str| {
         after(MembershipChange::Update {
             id,

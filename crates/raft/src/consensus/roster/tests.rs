@@ -14,7 +14,7 @@ fn peer(id: u64, host: u64, phase: PeerPhase) -> LivePeer {
     }
 }
 
-/// Healthy voters with the IDs from 1 on. The first one leads.
+/// A roster of healthy voters with the IDs 1 to `size`. Member 1 is the leader.
 fn healthy(size: u64) -> Roster {
     let mut roster = Roster {
         leader: 1,
@@ -35,7 +35,7 @@ fn stop(roster: &mut Roster, id: u64) {
     roster.progress.members.remove(&id);
 }
 
-/// The member comes back empty, with ten times its ID.
+/// Restarts a member with an empty volume. Its new ID is ten times the old one.
 fn wipe(roster: &mut Roster, id: u64) {
     stop(roster, id);
     roster.peers.push(peer(10 * id, id, PeerPhase::Waiting));
@@ -130,7 +130,7 @@ fn a_member_that_is_gone_stays_unless_it_is_surplus() {
 }
 
 #[test]
-fn a_leader_hands_over_and_leaves_only_a_working_quorum() {
+fn a_leaving_leader_hands_over_and_is_removed_only_if_a_quorum_remains() {
     let mut roster = healthy(3);
     roster.peers[0].phase = PeerPhase::Leaving;
     roster.surplus = vec![1, 2];
