@@ -30,10 +30,10 @@ pub(crate) struct Rows {
 pub(crate) type OnRowRead<'t> = dyn FnMut(u64) + 't;
 
 /// Checks all rows. The fault names the first inconsistent row.
-pub(crate) fn rows(read: &dyn Read, told: &mut OnRowRead<'_>) -> Result<Rows, Fault> {
-    let (keys, attached) = current(read, told)?;
-    let versions = versions(read, told)?;
-    let events = events(read, told)?;
+pub(crate) fn rows(read: &dyn Read, on_row: &mut OnRowRead<'_>) -> Result<Rows, Fault> {
+    let (keys, attached) = current(read, on_row)?;
+    let versions = versions(read, on_row)?;
+    let events = events(read, on_row)?;
     if keys + versions != events {
         let detail = format!(
             "the history has {events} events, but {keys} keys and {versions} earlier versions refer to it"
@@ -60,7 +60,7 @@ pub(crate) fn rows(read: &dyn Read, told: &mut OnRowRead<'_>) -> Result<Rows, Fa
 }
 
 /// Checks `cur`. Returns the number of live keys, and how many of them have a lease.
-fn current(read: &dyn Read, told: &mut OnRowRead<'_>) -> Result<(u64, u64), Fault> {
+fn current(read: &dyn Read, on_row: &mut OnRowRead<'_>) -> Result<(u64, u64), Fault> {
     let (mut keys, mut attached) = (0, 0);
     each(read, Family::Cur, &[], &mut |key, row| {
         let (header, value) = rows::decode_current(key, row)?;
@@ -69,7 +69,7 @@ fn current(read: &dyn Read, told: &mut OnRowRead<'_>) -> Result<(u64, u64), Faul
         })?;
         keys += 1;
         attached += u64::from(header.lease != 0);
-        told((key.len() + row.len()) as u64);
+        on_row((key.len() + row.len()) as u64);
         Ok(())
     })?;
     Ok((keys, attached))
@@ -99,7 +99,7 @@ fn is_put(event: &LogRow<'_>, header: &Header, expected: CurrentValue<'_>) -> bo
 }
 
 /// Checks `ver`. Returns the number of its rows: all versions except the current ones of live keys.
-fn versions(read: &dyn Read, told: &mut OnRowRead<'_>) -> Result<u64, Fault> {
+fn versions(read: &dyn Read, on_row: &mut OnRowRead<'_>) -> Result<u64, Fault> {
     let (mut count, mut user_key) = (0, Vec::new());
     each(read, Family::Ver, &[], &mut |key, row| {
         let (prefix, revision) = rows::split_ver_key(key)?;
@@ -109,7 +109,7 @@ fn versions(read: &dyn Read, told: &mut OnRowRead<'_>) -> Result<u64, Fault> {
             event.key == user_key && version == version_of(event)
         })?;
         count += 1;
-        told((key.len() + row.len()) as u64);
+        on_row((key.len() + row.len()) as u64);
         Ok(())
     })?;
     Ok(count)
@@ -130,13 +130,13 @@ fn version_of(event: &LogRow<'_>) -> VerRow {
 }
 
 /// Checks `log`. Returns the number of events, not counting the rows added by `--bump-revision`.
-fn events(read: &dyn Read, told: &mut OnRowRead<'_>) -> Result<u64, Fault> {
+fn events(read: &dyn Read, on_row: &mut OnRowRead<'_>) -> Result<u64, Fault> {
     let mut count = 0;
     each(read, Family::Log, &[], &mut |key, row| {
         let event = rows::decode_log(rows::decode_log_key(key)?, row)?;
         // A bumped revision has no key, so no other family refers to it.
         count += u64::from(!event.key.is_empty());
-        told((key.len() + row.len()) as u64);
+        on_row((key.len() + row.len()) as u64);
         Ok(())
     })?;
     Ok(count)

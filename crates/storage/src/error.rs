@@ -68,8 +68,8 @@ pub enum Rejection {
     /// The role has no permission for exactly this range.
     #[error("permission is not granted to the role")]
     PermissionNotGranted,
-    /// The change would remove something that `root` needs, or the range of a
-    /// permission is invalid.
+    /// The change would remove the user `root` or its role `root` while
+    /// authentication is enabled, or the range of a permission is invalid.
     #[error("invalid auth management")]
     InvalidAuthMgmt,
     /// Users or roles have changed since the permissions were checked.

@@ -76,7 +76,7 @@ impl Store {
         }
     }
 
-    /// One store on each engine.
+    /// Returns two stores, one in memory and one on RocksDB.
     pub(crate) fn both() -> [Self; 2] {
         [Self::memory(), Self::rocks()]
     }

@@ -143,8 +143,8 @@ impl Importer {
         self.put_auth(&meta::role(name), &role.encode_to_vec());
     }
 
-    /// Marks the state digest as specific to this member, because other members
-    /// import data up to different entries. The digest can't be compared until
+    /// Marks the state digest as specific to this member, because each member's
+    /// import ends at a different log entry. The digest can't be compared until
     /// the next `DigestBase`. `taken_over` holds the terms at which etcd's raft
     /// log ended.
     pub fn mark_digest_local(&mut self, taken_over: TakenOver) {
@@ -154,8 +154,8 @@ impl Importer {
     }
 
     /// Adds the attributes that a member has published.
-    pub fn attributes(&mut self, member: MemberId, said: &MemberRecord) {
-        let row = said.encode_to_vec();
+    pub fn attributes(&mut self, member: MemberId, published: &MemberRecord) {
+        let row = published.encode_to_vec();
         let key = meta::attributes(member);
         let part = DigestRecord::Attributes {
             member,
@@ -285,7 +285,8 @@ impl Importer {
         Ok(main)
     }
 
-    /// The last revision that an interrupted import wrote. Some of its rows may be missing.
+    /// The last revision that an interrupted import wrote. Some rows of that revision may be
+    /// missing.
     pub fn kept(&self) -> Option<i64> {
         self.kept.map(|kept| kept.main)
     }

@@ -32,15 +32,15 @@ pub struct CheckedStore {
 }
 
 /// Checks a whole store: first the checksums of its files, then all rows. Calls
-/// `told` with the size of each row. Writes nothing except RocksDB's info log.
-pub fn check(options: &StorageOptions, told: &mut dyn FnMut(u64)) -> Result<CheckedStore, Fault> {
+/// `on_row` with the size of each row. Writes nothing except RocksDB's info log.
+pub fn check(options: &StorageOptions, on_row: &mut dyn FnMut(u64)) -> Result<CheckedStore, Fault> {
     let store = backend::open_to_read(options)?;
     let read = &*store;
     read.verify_files()?;
     if let Some(format) = get_owned(read, Family::Meta, meta::FORMAT)? {
         meta::check_format(&format)?;
     }
-    let found = check::rows(read, told)?;
+    let found = check::rows(read, on_row)?;
     let state = get_owned(read, Family::Meta, meta::STATE)?;
     let state = state.map_or(Ok(StateRow::default()), |row| StateRow::decode(&row))?;
     let installed = get_owned(read, Family::Meta, meta::INSTALLED)?;

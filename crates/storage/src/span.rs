@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ends_as_etcd_reads_them() {
+    fn range_ends_are_interpreted_as_in_etcd() {
         assert_eq!(KeySpan::new(b"a", b""), KeySpan::One(b"a"));
         assert_eq!(
             KeySpan::new(b"a", b"\0"),

@@ -41,7 +41,7 @@ pub struct StateMachine {
 /// The result of a batch of entries. Its view has already been published.
 pub struct AppliedBatch {
     /// The results of the entries, in order. Entries up to the applied mark are
-    /// skipped and have none.
+    /// skipped and have no result.
     pub outcomes: Vec<Applied>,
     /// The state after the batch.
     pub view: Arc<ReadView>,

@@ -96,7 +96,7 @@ fn replay(inputs: Vec<Vec<u8>>, fuzz: fn(&[u8])) {
         fuzz(&input);
         Ok(())
     });
-    outcome.expect("no input breaks a promise: save the one shown in the corpus");
+    outcome.expect("an input violates an invariant; add the input shown to the corpus");
 }
 
 #[test]

@@ -67,11 +67,11 @@ fn run(path: &Path, blocks: &[Block], engine: &mut impl Engine) -> String {
     for block in blocks {
         let steps =
             parse(&block.statements).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-        let told: String = steps
+        let actual: String = steps
             .iter()
             .map(|step| session.step(engine, step))
             .collect();
-        output.push(format!("{}---\n{told}", block.statements));
+        output.push(format!("{}---\n{actual}", block.statements));
     }
     output.join("\n")
 }
@@ -99,33 +99,33 @@ fn check(path: &Path, update: bool, failures: &mut Vec<String>) {
         expected.join("\n")
     };
     let memory = run(path, &blocks, &mut Machine::in_memory(usize::MAX));
-    let told = [
+    let actual = [
         ("the model", model),
         ("memory", memory),
         ("RocksDB", run_on_rocksdb(path, &blocks)),
     ];
-    for (engine, told) in told {
-        if told != expected {
+    for (engine, actual) in actual {
+        if actual != expected {
             failures.push(format!(
                 "{} on {engine}:\n{}",
                 path.display(),
-                first_difference(&expected, &told)
+                first_difference(&expected, &actual)
             ));
         }
     }
 }
 
-fn first_difference(expected: &str, told: &str) -> String {
+fn first_difference(expected: &str, actual: &str) -> String {
     let lines = expected.lines().map(Some).chain(std::iter::repeat(None));
     let pairs = lines
-        .zip(told.lines().map(Some).chain(std::iter::repeat(None)))
+        .zip(actual.lines().map(Some).chain(std::iter::repeat(None)))
         .zip(1..);
     let (pair, number) = pairs
         .into_iter()
         .find(|(pair, _)| pair.0 != pair.1)
         .expect("they differ");
-    let (expected, told) = (pair.0.unwrap_or("the end"), pair.1.unwrap_or("the end"));
-    format!("  line {number}\n  expected {expected}\n  got      {told}")
+    let (expected, actual) = (pair.0.unwrap_or("the end"), pair.1.unwrap_or("the end"));
+    format!("  line {number}\n  expected {expected}\n  got      {actual}")
 }
 
 fn check_all(directory: &str) {
@@ -187,7 +187,7 @@ fn hash() {
 
 /// Every directory needs a test function, otherwise its scripts would never run.
 #[test]
-fn every_directory_is_looked_at() {
+fn every_script_directory_has_a_test() {
     let known = [
         "alarm",
         "auth",

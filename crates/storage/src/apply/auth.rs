@@ -232,8 +232,8 @@ impl Edit<'_, '_> {
         role.cloned().ok_or(Rejection::RoleNotFound)
     }
 
-    /// Returns a record with the credentials that this entry sets. The hash is
-    /// empty for a user without a password.
+    /// Returns a user record with the credentials that the current log entry
+    /// sets. The hash is empty for a user without a password.
     fn with_password(&self, no_password: bool, hash: &[u8]) -> UserRecord {
         UserRecord {
             password_hash: match no_password {

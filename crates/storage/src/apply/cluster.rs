@@ -60,8 +60,8 @@ pub(super) fn membership(
 
 /// Stores the attributes that a member has published. Has no effect if that
 /// member is not, or no longer, in the cluster.
-pub(super) fn attributes(txn: &mut WriteTxn<'_>, said: &MemberAttributes) -> Response {
-    let id = MemberId(said.member_id);
+pub(super) fn attributes(txn: &mut WriteTxn<'_>, published: &MemberAttributes) -> Response {
+    let id = MemberId(published.member_id);
     let writer = txn.writer();
     let Some(at) = writer
         .cluster
@@ -72,8 +72,8 @@ pub(super) fn attributes(txn: &mut WriteTxn<'_>, said: &MemberAttributes) -> Res
         return Response::Empty;
     };
     let own = MemberRecord {
-        name: said.name.clone(),
-        client_urls: said.client_urls.clone(),
+        name: published.name.clone(),
+        client_urls: published.client_urls.clone(),
         ..MemberRecord::default()
     };
     let row = own.encode_to_vec();
@@ -91,20 +91,20 @@ pub(super) fn attributes(txn: &mut WriteTxn<'_>, said: &MemberAttributes) -> Res
 }
 
 /// Sets the cluster version, which all members support.
-pub(super) fn version(txn: &mut WriteTxn<'_>, decided: &ClusterVersion) -> Response {
+pub(super) fn version(txn: &mut WriteTxn<'_>, request: &ClusterVersion) -> Response {
     let writer = txn.writer();
     writer
         .overlay
-        .put_meta(meta::CLUSTER_VERSION, decided.version.as_bytes());
-    writer.cluster.version = Some(decided.version.as_str().into());
-    txn.digest(DigestRecord::ClusterVersion(&decided.version));
+        .put_meta(meta::CLUSTER_VERSION, request.version.as_bytes());
+    writer.cluster.version = Some(request.version.as_str().into());
+    txn.digest(DigestRecord::ClusterVersion(&request.version));
     txn.changed(StateChange::Members);
     Response::Empty
 }
 
 /// Starts or ends a downgrade.
-pub(super) fn downgrade(txn: &mut WriteTxn<'_>, asked: &Downgrade) -> Response {
-    let target = asked.target_version.as_str();
+pub(super) fn downgrade(txn: &mut WriteTxn<'_>, request: &Downgrade) -> Response {
+    let target = request.target_version.as_str();
     let writer = txn.writer();
     if target.is_empty() {
         writer.overlay.delete_meta(meta::DOWNGRADE);

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// Sets the digest to a value that depends only on the entry `index` and the
 /// revisions. Data migrated from etcd doesn't say which entry set a password or
-/// enabled authentication, so the index of this entry is recorded instead.
+/// enabled authentication, so `index` is recorded for both.
 ///
 /// `etcd_term` is the last term in the etcd log that the leader migrated. All members store the
 /// `etcd_term` of the first `DigestBase` entry, because that term identifies the etcd run that the

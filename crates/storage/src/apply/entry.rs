@@ -49,8 +49,9 @@ pub struct Applied {
 /// header of a response inside a transaction contains only the revision.
 #[derive(Clone, Debug)]
 pub enum Response {
-    /// The response to entries without a result: blank entries, membership,
-    /// checkpoints, attributes, users, roles and logins.
+    /// The response to entries that return no data: blank entries, logins,
+    /// lease checkpoints, and changes to the membership, member attributes,
+    /// users or roles.
     Empty,
     /// A put.
     Put(pb::PutResponse),

@@ -1,6 +1,7 @@
 //! Applies logins. The server verifies the password before it proposes the
-//! login. This code rejects the login if the password has changed since, so
-//! that every member gets the same result.
+//! login. This code rejects the login if the password has changed in the
+//! meantime. The check runs at apply time, so that every member gets the same
+//! result.
 
 use super::Response;
 use crate::{

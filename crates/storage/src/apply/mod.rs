@@ -37,7 +37,7 @@ pub(crate) fn entry(writer: &mut Writer, entry: &Entry) -> Result<Applied, Fault
         && txn::reads_the_past(request)
         && writer.overlay.changes().len() > 0
     {
-        // Reads at an old revision don't include pending changes, so write them first.
+        // Reads at an old revision see only the engine, so write the pending changes first.
         writer.write_out()?;
     }
     let mut txn = WriteTxn::begin(writer);

@@ -40,7 +40,7 @@ fn header(revision: i64) -> Option<pb::ResponseHeader> {
 }
 
 #[test]
-fn puts_number_versions() {
+fn puts_increment_the_version() {
     for mut store in Store::both() {
         assert_eq!(store.put("a", "1"), 2);
         let request = pb::PutRequest {
@@ -81,7 +81,7 @@ fn puts_number_versions() {
 }
 
 #[test]
-fn ignore_flags_need_the_key_and_keep_what_they_name() {
+fn ignore_flags_require_the_key_and_keep_value_or_lease() {
     let mut store = Store::memory();
     store.grant(7);
     let keep_value = pb::PutRequest {
@@ -155,9 +155,10 @@ fn deletes_in_key_order_at_one_revision() {
     }
 }
 
-/// A large transaction reads the existing keys in advance. Pending changes must take precedence.
+/// A large transaction prefetches the existing keys. Pending changes must take precedence over the
+/// prefetched data.
 #[test]
-fn a_txn_of_very_many_keys_meets_each_as_it_is() {
+fn a_large_txn_sees_pending_changes_despite_prefetching() {
     let key = |number: usize| format!("key-{number:04}");
     for mut store in Store::both() {
         for number in (0..1500).step_by(3) {
@@ -184,7 +185,7 @@ fn a_txn_of_very_many_keys_meets_each_as_it_is() {
 }
 
 #[test]
-fn txn_answers_carry_the_revision_each_saw() {
+fn txn_responses_carry_the_revision_of_their_operation() {
     for mut store in Store::both() {
         store.put("a", "1");
         let nested = success(vec![range_op("a", "z")]);
@@ -294,7 +295,7 @@ fn compares_see_the_state_before_the_txn() {
 }
 
 #[test]
-fn one_failed_check_leaves_nothing() {
+fn a_txn_with_a_failed_check_changes_nothing() {
     let mut store = Store::memory();
     store.put("a", "1");
     store.put("a", "2");
@@ -310,7 +311,7 @@ fn one_failed_check_leaves_nothing() {
         ignore_value: true,
         ..put_request("b", "", 0)
     };
-    // The transaction creates this key, but it didn't exist before.
+    // `ignore_value` needs an existing key, and `b` does not exist.
     let no_key = op(Request::RequestPut(no_key));
     for (bad, rejection) in [
         (range_at(4), Rejection::FutureRevision),
@@ -332,7 +333,8 @@ fn one_failed_check_leaves_nothing() {
 #[test]
 fn txn_ranges_read_old_revisions_as_written() {
     for mut store in Store::both() {
-        // All entries are in one batch, so nothing is written when the transaction is applied.
+        // All entries are in one batch, so the earlier ones are still pending when the transaction
+        // is applied.
         let past = pb::RangeRequest {
             revision: 3,
             ..range_request("a", "z")
@@ -363,7 +365,7 @@ fn txn_ranges_read_old_revisions_as_written() {
 }
 
 #[test]
-fn leases_take_their_keys_along() {
+fn revoking_a_lease_deletes_its_keys() {
     for mut store in Store::both() {
         let unknown = store.run(Verb::Put(put_request("a", "1", 7)));
         assert_eq!(unknown.response.unwrap_err(), Rejection::LeaseNotFound);
@@ -457,7 +459,7 @@ fn a_command_for_another_term_does_nothing() {
 }
 
 #[test]
-fn checkpoints_keep_what_remains() {
+fn checkpoints_store_the_remaining_ttl() {
     let mut store = Store::memory();
     store.grant(7);
     let leases = [(7, 30), (99, 5)]
@@ -488,7 +490,7 @@ fn alarm(store: &mut Store, clear: bool, member_id: u64, kind: AlarmType) -> (us
 }
 
 #[test]
-fn alarms_come_and_go() {
+fn alarms_are_raised_and_cleared() {
     for mut store in Store::both() {
         assert_eq!(alarm(&mut store, true, 1, AlarmType::Nospace), (0, false));
         assert_eq!(alarm(&mut store, false, 2, AlarmType::Nospace), (1, true));
@@ -508,7 +510,7 @@ fn alarms_come_and_go() {
 }
 
 #[test]
-fn alarms_refuse_what_they_should() {
+fn active_alarms_reject_forbidden_commands() {
     let nested = success(vec![op(Request::RequestTxn(success(vec![put_op(
         "a", "1",
     )])))]);
@@ -593,18 +595,18 @@ fn members_follow_membership_and_attributes() {
     let mut store = Store::rocks();
     let entry = store.next(EntryPayload::Membership(membership(&[5, 3], &[3])));
     assert_eq!(store.apply(entry).changes, [StateChange::Members]);
-    let said = |member_id, name: &str| MemberAttributes {
+    let published = |member_id, name: &str| MemberAttributes {
         member_id,
         name: name.to_owned(),
         client_urls: vec!["http://c".to_owned()],
     };
     assert!(
         store
-            .run(Verb::MemberAttributes(said(9, "stranger")))
+            .run(Verb::MemberAttributes(published(9, "stranger")))
             .changes
             .is_empty()
     );
-    store.run(Verb::MemberAttributes(said(5, "five")));
+    store.run(Verb::MemberAttributes(published(5, "five")));
     store.run(Verb::ClusterVersion(internal::ClusterVersion {
         version: "3.7.0".to_owned(),
     }));
@@ -625,8 +627,8 @@ fn members_follow_membership_and_attributes() {
     assert_eq!(store.machine.membership(), Some(membership(&[5, 3], &[3])));
     let entry = store.next(EntryPayload::Membership(membership(&[3, 7], &[3])));
     store.apply(entry);
-    // The member was removed before.
-    let late = store.run(Verb::MemberAttributes(said(5, "late")));
+    // Member 5 publishes its attributes after it has been removed.
+    let late = store.run(Verb::MemberAttributes(published(5, "late")));
     assert!(late.changes.is_empty());
     store.machine.flusher().flush().unwrap();
     let mut store = store.crash();
@@ -641,9 +643,10 @@ fn members_follow_membership_and_attributes() {
     ));
 }
 
-/// Each founding member takes the names of the others from its own flags, so names may differ.
+/// At bootstrap, each member reads the names of its peers from its own flags, so members may
+/// disagree on the names.
 #[test]
-fn the_digest_does_not_know_what_members_call_each_other() {
+fn the_digest_ignores_member_names_in_the_membership() {
     let digest = |name: &str, url: &str| {
         let node = internal::Node {
             id: 3,
@@ -668,7 +671,7 @@ fn the_digest_does_not_know_what_members_call_each_other() {
 }
 
 #[test]
-fn the_digest_tells_histories_apart() {
+fn different_histories_have_different_digests() {
     let mut digests = Vec::new();
     for story in 0..6 {
         let mut store = Store::memory();

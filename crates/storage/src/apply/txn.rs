@@ -16,7 +16,8 @@ use sternpost_proto::{
     every_operation,
 };
 
-/// A transaction that writes at least this many keys first scans for the ones that already exist.
+/// A transaction that writes at least this many keys first scans the store to find out which of
+/// them already exist.
 const MANY_KEYS: u64 = 1000;
 
 /// Whether any range request in the transaction specifies a revision.
@@ -121,7 +122,7 @@ fn run_put(txn: &mut WriteTxn<'_>, put: &pb::PutRequest) -> Result<pb::PutRespon
 
 fn run_range(txn: &WriteTxn<'_>, range: &pb::RangeRequest) -> Result<pb::RangeResponse, ReadError> {
     let mut answer = if range.revision > 0 && range.revision <= txn.begin_revision() {
-        // The changes of this transaction aren't visible at that revision.
+        // The changes of this transaction aren't visible at the requested revision.
         txn.before().range(range)?
     } else {
         let pending = txn.pending();

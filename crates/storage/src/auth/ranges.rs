@@ -134,10 +134,10 @@ mod tests {
         assert_eq!(ranges(&[("a", "e"), ("b", "c"), ("a", "b")]), one);
         assert_eq!(ranges(&[("a", "e"), ("d", ""), ("a", "")]), one);
         assert_eq!(ranges(&[("a", "c"), ("d", "e")]).0.len(), 2);
-        // A key and the next possible key touch.
+        // `a\0` is the successor of `a`, so the two ranges touch.
         assert_eq!(ranges(&[("a", ""), ("a\0", "")]).0.len(), 1);
         assert_eq!(ranges(&[("a", ""), ("a\0\0", "")]).0.len(), 2);
-        // A range without an end includes all later ones.
+        // An open-ended range absorbs all ranges that start after it.
         assert_eq!(
             ranges(&[("b", "\0"), ("x", "z"), ("a", "b")]),
             ranges(&[("a", "\0")])
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_must_be_inside() {
+    fn a_request_must_lie_within_a_permitted_range() {
         let sets = [ranges(&[("b", "d"), ("f", "")])];
         let inside = [("b", ""), ("b", "d"), ("c", "d"), ("c\0x", ""), ("f", "")];
         for (key, end) in inside.into_iter().chain([("f", "f\0")]) {
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn an_open_end_needs_an_open_end() {
+    fn an_open_ended_request_needs_an_open_ended_permission() {
         let sets = [ranges(&[("a", "\u{7f}"), ("m", "\0")])];
         assert!(covers(&sets, "m", "\0"));
         assert!(covers(&sets, "a", "\0"));
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn sets_cover_together() {
+    fn several_sets_can_cover_a_range_together() {
         let sets = [
             ranges(&[("a", "c"), ("e", "g")]),
             ranges(&[("c", "e"), ("k", "")]),
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_without_keys_asks_for_its_first() {
+    fn an_empty_range_needs_permission_for_its_first_key() {
         let sets = [ranges(&[("b", "d")])];
         assert!(covers(&sets, "c", "a"));
         assert!(covers(&sets, "b", "b"));

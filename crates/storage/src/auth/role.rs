@@ -9,7 +9,7 @@ use sternpost_proto::{
 };
 
 /// A stored role with its merged key ranges. The ranges are merged when the
-/// role changes, not on each check.
+/// role changes, not on each permission check.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Role {
     pub record: RoleRecord,

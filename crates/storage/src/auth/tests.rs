@@ -55,7 +55,7 @@ fn format(store: &Store) -> Option<Vec<u8>> {
     get_owned(store.view().snapshot(), Family::Meta, meta::FORMAT).unwrap()
 }
 
-/// A version without support for users would give everyone access.
+/// An older version without authentication would ignore the users and give everyone access.
 #[test]
 fn older_versions_refuse_a_store_with_users() {
     for mut store in Store::both() {
@@ -108,14 +108,14 @@ fn users_survive_a_crash() {
 }
 
 #[test]
-fn passwords_are_not_told() {
+fn debug_output_omits_password_hashes() {
     let mut store = Store::memory();
     add_user(&mut store, "a");
     assert!(!format!("{:?}", store.view().auth()).contains("hash"));
 }
 
 #[test]
-fn a_login_leaves_no_trace() {
+fn a_login_does_not_change_the_stored_state() {
     for mut store in Store::both() {
         enable(&mut store);
         let before = store.view();

@@ -29,7 +29,7 @@ pub(crate) struct Memory {
     state: RwLock<State>,
     /// The data that is guaranteed to survive a power failure.
     flushed: RwLock<State>,
-    /// Each snapshot holds a clone, so that snapshots can be counted.
+    /// Each snapshot holds a clone of this `Arc`, so its reference count counts the snapshots.
     held: Arc<()>,
     /// Simulates a write stall: `try_write` writes nothing.
     busy: AtomicBool,

@@ -284,9 +284,9 @@ impl Backend for Rocks {
             .db
             .flush_cfs_opt(&families, &options)
             .map_err(|error| self.database.fault(error))?;
-        // Later writes may not be part of this flush, so only earlier ones are
-        // subtracted. Concurrent flushes may subtract the same bytes twice,
-        // hence the lower limit of 0.
+        // Writes made during this flush may not be part of it, so only the
+        // bytes written before the flush are subtracted. Concurrent flushes may
+        // subtract the same bytes twice, hence the lower limit of 0.
         let less = |bytes: u64| Some(bytes.saturating_sub(before));
         let unflushed_bytes = &self.database.unflushed_bytes;
         let _ = unflushed_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
@@ -314,9 +314,9 @@ impl Backend for Rocks {
     fn sizes(&self) -> Result<EngineSizes, Fault> {
         let database = &self.database;
         let memtables = database.sum(&DATA, properties::CUR_SIZE_ALL_MEM_TABLES)?;
-        // The total size of all files would include files that only old views
-        // use. Garbage in blob files isn't counted, because it is reclaimed
-        // automatically.
+        // Counts only live files, because the total size would include files
+        // that only old views use. Garbage in blob files isn't counted, because
+        // it is reclaimed automatically.
         let (blobs, dead_blobs) = database.blobs()?;
         let data_bytes = memtables
             + database.sum(&DATA, properties::LIVE_SST_FILES_SIZE)?
@@ -433,7 +433,8 @@ struct RocksScan<'a> {
 }
 
 impl RocksScan<'_> {
-    /// Checks the iterator's status, because it becomes invalid both at the end and after an error.
+    /// Checks the iterator's status. An iterator becomes invalid both at the end and after an
+    /// error, and only the status distinguishes the two.
     fn check(&mut self) -> Result<(), Fault> {
         if self.iterator.valid() {
             return Ok(());

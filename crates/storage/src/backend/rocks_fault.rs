@@ -89,7 +89,7 @@ mod tests {
     /// When RocksDB opens a damaged store, it blames the manifest, whichever file is damaged. The
     /// message must name the right file and tell the operator what to do.
     #[test]
-    fn the_file_at_fault_is_named_and_what_to_do() {
+    fn corruption_errors_name_the_file_and_the_remedy() {
         let mismatch = "Corruption: block checksum mismatch in /d/000102.sst offset 26240";
         let text = format!("{mismatch}  The file /d/MANIFEST-000116 may be corrupted.");
         assert_eq!(
@@ -97,16 +97,16 @@ mod tests {
             format!("storage engine: {mismatch}. {ADVICE}")
         );
         let text = "Corruption: checksum mismatch  The file /d/MANIFEST-000116 may be corrupted.";
-        let told = of_text(text.to_owned()).to_string();
+        let message = of_text(text.to_owned()).to_string();
         let expected =
             "checksum mismatch, in /d/MANIFEST-000116 or in one of the files that it lists. Put";
-        assert!(told.contains(expected), "{told}");
+        assert!(message.contains(expected), "{message}");
     }
 
     /// Some of RocksDB's errors name no path, only "a directory". Without the path of the store,
     /// the last log line would not say which disk has failed.
     #[test]
-    fn the_store_is_named_where_no_file_in_it_is() {
+    fn errors_without_a_path_get_the_store_directory() {
         let placed = |text: &str| placed(Path::new("/d"), text.to_owned());
         assert_eq!(
             placed("IO error: While fsync: a directory: Input/output error"),
@@ -132,14 +132,14 @@ mod tests {
     /// RocksDB creates an empty database if `CURRENT` is missing. The member would then serve an
     /// empty store, or rebuild the state from an incomplete log.
     #[test]
-    fn a_store_that_has_lost_its_head_is_not_a_new_one() {
+    fn a_store_without_its_current_file_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
         check_current(dir.path()).unwrap();
         std::fs::write(dir.path().join("000007.sst"), "").unwrap();
-        let told = check_current(dir.path()).unwrap_err().to_string();
+        let message = check_current(dir.path()).unwrap_err().to_string();
         assert!(
-            told.contains("CURRENT: file is missing, but 000007.sst exists"),
-            "{told}"
+            message.contains("CURRENT: file is missing, but 000007.sst exists"),
+            "{message}"
         );
         std::fs::write(dir.path().join("CURRENT"), "").unwrap();
         check_current(dir.path()).unwrap();

@@ -20,12 +20,14 @@ const MEMTABLE_BYTES_MAX: usize = 64 << 20;
 /// them at the last, so the other memtables must absorb a second of writes
 /// while the disk is busy.
 const BUFFERS_MAX: i32 = 6;
-/// The memtable size is divided by these numbers for the families with small rows.
+/// `ver` and `meta` have small rows, so their memtable size is the configured size divided by these
+/// numbers.
 const VER_BUFFER_SHARE: usize = 2;
 const META_BUFFER_SHARE: usize = 4;
-/// Memtables grow in steps of this size, the smallest that RocksDB accepts.
-/// dbSize includes memtables, and a new member with a quota of a few pages
-/// (which etcd's users configure in tests) must accept its first keys.
+/// Memtables grow in steps of this size, the smallest that RocksDB accepts. The
+/// steps must be small because dbSize includes memtables: a new member must
+/// accept its first keys even with a quota of a few pages, which etcd's users
+/// configure in tests.
 const ARENA_BLOCK_BYTES: usize = 4 << 10;
 /// `cur` isn't part of dbSize, so its memtable may grow in larger steps.
 const CUR_ARENA_BLOCK_BYTES: usize = 64 << 10;
@@ -104,7 +106,7 @@ pub(super) fn database(storage: &StorageOptions, cache: &Cache) -> Options {
 /// a database would start them, too.
 pub fn start_engine_threads() {
     let Ok(mut env) = Env::new() else {
-        // Opening a database reports the error.
+        // The error is reported later, when a database is opened.
         return;
     };
     env.set_high_priority_background_threads(1);
@@ -134,7 +136,8 @@ fn limit_compaction_rate(options: &mut Options) {
 /// Sets the rate at which files are deleted, for which the `rocksdb` crate has no method.
 fn limit_deletion_rate(options: &mut Options) {
     let Ok(env) = Env::new() else {
-        // The default environment always exists. Without it, files would be deleted at once.
+        // The default environment always exists. If it didn't, deletions would merely be
+        // unthrottled.
         return;
     };
     // SAFETY: options and environment are valid until the end of this function.

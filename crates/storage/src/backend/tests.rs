@@ -39,7 +39,7 @@ fn rows(read: &dyn Read, from: &str, until: Option<&str>) -> String {
         scan.advance().unwrap();
     }
     scan.advance().unwrap();
-    assert!(scan.item().is_none(), "the end is the end");
+    assert!(scan.item().is_none(), "a finished scan has no item");
     out.join(" ")
 }
 
@@ -75,7 +75,7 @@ fn scans_keep_their_bounds() {
 }
 
 #[test]
-fn a_write_that_need_not_wait_is_made() {
+fn try_write_succeeds_without_a_stall() {
     let directory = TempDir::new().unwrap();
     for backend in engines(&directory) {
         let mut batch = WriteBatch::default();
@@ -86,7 +86,7 @@ fn a_write_that_need_not_wait_is_made() {
 }
 
 #[test]
-fn snapshots_do_not_move() {
+fn snapshots_do_not_see_later_writes() {
     let directory = TempDir::new().unwrap();
     for backend in engines(&directory) {
         write(&*backend, &[("a", Some("1"))]);
@@ -244,7 +244,7 @@ fn write_large(backend: &dyn Backend, numbers: std::ops::Range<u32>, seed: Optio
 }
 
 #[test]
-fn deleted_large_values_give_their_space_back_before_anybody_asks() {
+fn deleted_large_values_are_reclaimed_without_a_defragmentation() {
     let directory = TempDir::new().unwrap();
     let backend = Rocks::open(&options(directory.path())).unwrap();
     write_large(&backend, 0..160, Some(1));
@@ -252,7 +252,7 @@ fn deleted_large_values_give_their_space_back_before_anybody_asks() {
     let full = backend.sizes().unwrap();
     assert!(full.data_bytes >= 160 << 20, "{full:?}");
     assert!(!backend.has_much_garbage().unwrap());
-    // Keeps every eighth row, so that each file still contains live data.
+    // Deletes all but every eighth row, so that each file still contains live data.
     for eight in 0..20 {
         write_large(&backend, eight * 8 + 1..eight * 8 + 8, None);
     }
@@ -262,7 +262,7 @@ fn deleted_large_values_give_their_space_back_before_anybody_asks() {
         std::thread::sleep(Duration::from_millis(10));
         backend.has_much_garbage().unwrap()
     });
-    assert!(is_wasteful, "never in half a minute");
+    assert!(is_wasteful, "no garbage detected within 30 seconds");
     let dead = backend.sizes().unwrap();
     assert!(dead.data_bytes < full.data_bytes / 4, "{dead:?}");
     backend.compact_values().unwrap();
@@ -299,7 +299,7 @@ fn prefix_ends() {
 /// RocksDB's manual compaction returns no error, so a defragmentation could report success although
 /// it has failed on a damaged file.
 #[test]
-fn files_that_can_not_be_rewritten_are_told_of() {
+fn a_failed_file_rewrite_is_reported() {
     let directory = TempDir::new().unwrap();
     let backend = Rocks::open(&options(directory.path())).unwrap();
     for key in ["a", "b"] {
@@ -317,6 +317,6 @@ fn files_that_can_not_be_rewritten_are_told_of() {
             std::fs::write(&path, bytes).unwrap();
         }
     }
-    let told = backend.compact_files().unwrap_err().to_string();
-    assert!(told.contains("failed; see"), "{told}");
+    let message = backend.compact_files().unwrap_err().to_string();
+    assert!(message.contains("failed; see"), "{message}");
 }

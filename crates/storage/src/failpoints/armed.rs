@@ -13,7 +13,7 @@ use std::{
 /// A failpoint, defined at compile time.
 struct Point {
     name: &'static str,
-    /// Whether the step at this point can fail, so that the term `return` is allowed.
+    /// Whether the step at this point can fail. Only then is the term `return` allowed.
     fails: bool,
 }
 

@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_term_is_refused() {
+    fn invalid_terms_are_rejected() {
         for terms in [
             "",
             "3*",

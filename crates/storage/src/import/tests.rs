@@ -169,7 +169,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
-    fn a_copy_is_equal_and_stays_so(
+    fn an_imported_store_stays_equal_to_its_source(
         before in proptest::collection::vec(any_step(), 0..60),
         after in proptest::collection::vec(any_step(), 0..30),
         cut in 0..=100_usize,
@@ -200,7 +200,7 @@ proptest! {
     }
 }
 
-/// Adds the rows that are newer than the newest one of the copy.
+/// Imports the rows of `store` that are newer than the copy's newest row.
 fn add_new_rows(copy: &mut Importer, store: &Store) {
     let newest = copy.revision().to_be_bytes();
     for (key, value) in rows_of(&store.view()) {
@@ -213,7 +213,7 @@ fn add_new_rows(copy: &mut Importer, store: &Store) {
 /// Imports the rows of a running store as they are written, while leases, users
 /// and compactions change.
 #[test]
-fn a_copy_follows() {
+fn an_import_follows_a_running_store() {
     let mut store = Store::memory();
     let backend = Arc::new(Memory::default());
     let mut importer = Importer::on(backend.clone()).unwrap();
@@ -232,7 +232,7 @@ fn a_copy_follows() {
         add_new_rows(&mut importer, &store);
         assert!(
             !importer.end_lease(LeaseId(round + 1)).unwrap(),
-            "it has keys"
+            "the lease still has keys"
         );
         store.compact(before + 2).unwrap();
         if round % 2 == 1 {
@@ -284,7 +284,7 @@ fn a_copy_follows() {
 /// Case 14 of the hashes that were recorded from etcd: `etcdutl snapshot
 /// restore --bump-revision 10 --mark-compacted`.
 #[test]
-fn a_bumped_revision_is_hashed_and_seen_by_nobody() {
+fn a_bumped_revision_is_hashed_but_has_no_event() {
     let mut store = Store::memory();
     store.put("a", "1");
     let mut bumped = copy(&store.view(), Some(10));
@@ -327,7 +327,7 @@ fn older_versions_refuse_a_store_with_a_bumped_revision() {
 }
 
 #[test]
-fn rows_out_of_order_and_foreign_ones_are_refused() {
+fn unordered_and_invalid_rows_are_rejected() {
     let mut store = Store::memory();
     store.put("a", "1");
     store.put("a", "2");
@@ -342,7 +342,7 @@ fn rows_out_of_order_and_foreign_ones_are_refused() {
 }
 
 #[test]
-fn a_store_is_not_built_over_another() {
+fn an_import_does_not_overwrite_an_existing_store() {
     let mut store = Store::rocks();
     store.put("a", "1");
     let directory = store.directory.take().unwrap();
@@ -369,9 +369,10 @@ fn keys_of_unknown_leases_stay() {
     assert_eq!(view.keys_total(), 1);
 }
 
-/// Two members of one cluster. One of them was built from etcd's rows in between.
+/// Of two members of a cluster, one has applied the whole log and the other was imported from
+/// etcd's rows. Their digests differ until both have applied a `DigestBase`.
 #[test]
-fn digests_can_be_compared_from_their_base_on() {
+fn digests_are_comparable_after_a_digest_base() {
     let user = |name: &str| {
         Verb::Auth(AuthChange {
             change: Some(Change::UserAdd(UserAdd {
@@ -417,12 +418,12 @@ fn digests_can_be_compared_from_their_base_on() {
     assert!(own != other && comparable(&member) && !comparable(&taken));
     for store in [&mut member, &mut taken] {
         store.put("b", "2");
-        // The second one has no effect on the term.
+        // The second `DigestBase` doesn't change the recorded etcd term.
         for etcd_term in [8, 9] {
             store.run(Verb::DigestBase(DigestBase { etcd_term }));
         }
         // A user's record contains the index of the entry that set the
-        // password, which must be equal by now.
+        // password. That index must now be equal on both members.
         store.run(Verb::Auth(AuthChange {
             change: Some(Change::RoleAdd(AuthRoleAddRequest {
                 name: "r".to_owned(),
@@ -439,6 +440,6 @@ fn digests_can_be_compared_from_their_base_on() {
     assert_eq!(own, other);
     drop(taken);
     let again = StateMachine::on(backend).unwrap().read_handle().view();
-    assert!(again.digest_is_comparable(), "after a restart, too");
+    assert!(again.digest_is_comparable(), "comparable after a restart");
     assert_eq!(again.taken_over().map(|log| log.last_term), Some(8));
 }

@@ -41,8 +41,8 @@ pub struct CompactionProgress {
 /// The number of rows per step for an offline store, where no requests are waiting.
 pub(crate) const OFFLINE_STEP_ROWS: usize = 4096;
 
-/// The maximum number of rows that one event makes obsolete: one row in `log`
-/// and one in `ver`, both for the replaced version and for the event itself.
+/// The maximum number of rows that one event makes obsolete: the replaced
+/// version and the event itself each have one row in `log` and one in `ver`.
 const ROWS_PER_EVENT_MAX: usize = 4;
 
 /// The versions that an event makes obsolete.

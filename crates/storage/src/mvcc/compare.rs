@@ -46,7 +46,7 @@ impl Path {
         depth: usize,
     ) -> Result<(), ReadError> {
         if depth > TXN_DEPTH_MAX {
-            // A malformed operation is rejected with the same error.
+            // Reuses the error with which malformed operations are rejected.
             return Err(Rejection::KeyNotFound.into());
         }
         let mut all = true;
@@ -168,7 +168,7 @@ fn holds_for(compare: &pb::Compare, version: &Version<'_>) -> bool {
         Ok(CompareResult::NotEqual) => order != Ordering::Equal,
         Ok(CompareResult::Greater) => order == Ordering::Greater,
         Ok(CompareResult::Less) => order == Ordering::Less,
-        // As in etcd, an unknown operator is true.
+        // As in etcd, a comparison with an unknown operator holds.
         Err(_) => true,
     }
 }
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_numbers_hold_as_in_etcd() {
+    fn unknown_enum_values_compare_as_in_etcd() {
         let version = Version {
             key: b"k",
             header: Header::default(),

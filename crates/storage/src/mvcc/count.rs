@@ -41,18 +41,19 @@ const BLOCK_KEYS_MIN: u64 = 64;
 const BLOCK_BYTES_MAX: u64 = 1 << 20;
 /// The target size of such a split, and the maximum size after a merge.
 const BLOCK_BYTES_TARGET: u64 = 512 << 10;
-/// Overwriting a key adds to the size of its block only if the new row is at
-/// least this large. For smaller rows, it isn't worth copying the block on each
-/// put.
+/// Overwriting a key increases the tracked size of its block only if the new
+/// row is at least this large. For smaller rows, it isn't worth copying the
+/// block on each put.
 const LARGE_ROW_BYTES: u64 = 16 << 10;
-/// The maximum number of deleted keys that a merge may combine with live ones.
-/// Skipping them takes about a millisecond.
+/// The maximum number of deleted keys in a merged block that also has live
+/// keys. A scan takes about a millisecond to skip this many.
 const BLOCK_DELETED_MAX: u64 = 2048;
 /// The maximum number of blocks in a run, which is a group of consecutive
 /// blocks. A count first adds up whole runs, and a change copies only one run.
 const RUN_BLOCKS_MAX: usize = 64;
-/// How many blocks to look ahead for an empty one before a scan starts. The
-/// limit keeps this search from slowing down ranges that return few keys.
+/// Before a scan starts, at most this many blocks are searched for the next
+/// empty block. The limit keeps this search from slowing down ranges that
+/// return few keys.
 const FILLED_BLOCKS_MAX: usize = 256;
 
 /// The table of all blocks, immutable once published.
@@ -78,9 +79,9 @@ struct Block {
     burden: ScanCost,
 }
 
-/// The reasons why a block is slower to read than its number of keys suggests.
-/// Tracked since the table was loaded, and not stored: a wrong value costs
-/// time, but never causes a wrong count.
+/// Extra read costs of a block that its number of keys doesn't show. They are
+/// kept only in memory, and tracked from the time the table is loaded: a wrong
+/// value costs time, but never causes a wrong count.
 #[derive(Clone, Copy, Debug, Default)]
 struct ScanCost {
     /// The approximate size of the block's rows.

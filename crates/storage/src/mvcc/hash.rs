@@ -96,10 +96,10 @@ impl RevisionSet {
 }
 
 impl Hasher {
-    /// Starts before the first row.
+    /// Creates a hasher that hasn't read any rows yet.
     pub(crate) fn new(scope: HashScope) -> Self {
         let sum = crc32c::crc32c(b"key");
-        // Without compacted rows, the first two walks would find nothing.
+        // Without a compaction, the walks `Window` and `Obsolete` would find nothing.
         let (walk, next) = if scope.compact_revision > 0 {
             let after = Revision::new(scope.compact_revision + 1, 0);
             (Walk::Window, after)

@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_hide_the_base() {
+    fn pending_changes_take_precedence_over_the_base() {
         let base = Memory::default();
         let mut batch = WriteBatch::default();
         for key in ["b", "d", "f"] {

@@ -23,8 +23,8 @@ use sternpost_proto::{
 };
 
 /// A count at an old revision may always read this many events before it falls
-/// back to iterating over the keys, because opening the two iterators for the
-/// fallback costs about as much.
+/// back to iterating over the keys. Reading them costs about as much as opening
+/// the two iterators for the fallback.
 const GROWTH_EVENTS_MIN: i64 = 64;
 
 /// The state that a request is answered from.
@@ -40,8 +40,12 @@ pub(crate) struct Source<'a> {
 
 impl Source<'_> {
     /// Returns the revision to read at. A requested revision of 0 or less means the current one.
-    pub(crate) fn resolve(&self, asked: i64) -> Result<i64, Rejection> {
-        let revision = if asked <= 0 { self.revision } else { asked };
+    pub(crate) fn resolve(&self, requested: i64) -> Result<i64, Rejection> {
+        let revision = if requested <= 0 {
+            self.revision
+        } else {
+            requested
+        };
         if revision > self.revision {
             return Err(Rejection::FutureRevision);
         }
@@ -181,7 +185,7 @@ impl Source<'_> {
             counted.see(version.key);
             if plan.filter.keeps(&version) {
                 kept += 1;
-                // The key after the limit only sets `more`.
+                // The first key beyond the limit isn't returned; it is read only to set `more`.
                 if plan.limit.is_none_or(|limit| kept <= limit) {
                     sink.push(plan.shown(version));
                 }

@@ -205,7 +205,7 @@ impl<'a> VersionScan<'a> {
             }
             self.scan.advance()?;
         }
-        // No version has revision 0, so this position is after the oldest one.
+        // No version has revision 0, so this seek key sorts after the key's oldest version.
         self.seek.clear();
         rows::put_ver_key(&mut self.seek, &self.user_key, Revision::new(0, 0));
         self.scan.seek(&self.seek)?;

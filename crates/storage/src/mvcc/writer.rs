@@ -83,8 +83,8 @@ impl Writer {
         }
     }
 
-    /// Records that the store contains rows of this format. Versions that don't
-    /// support it must not open the store any more.
+    /// Records that the store contains rows of this format. Sternpost versions
+    /// that don't support the format must no longer open the store.
     pub(crate) fn raise_format(&mut self, format: u32) {
         if self.format < format {
             self.format = format;

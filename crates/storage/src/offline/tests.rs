@@ -31,7 +31,7 @@ fn checked(options: &StorageOptions) -> Result<CheckedStore, Fault> {
 }
 
 #[test]
-fn a_sound_store_is_read_from_end_to_end() {
+fn an_intact_store_passes_a_full_check() {
     let (_directory, options) = store();
     let mut bytes = 0;
     let found = check(&options, &mut |row| bytes += row).unwrap();
@@ -47,7 +47,7 @@ fn a_sound_store_is_read_from_end_to_end() {
 }
 
 #[test]
-fn a_row_that_is_missing_or_too_much_is_found() {
+fn a_missing_or_extra_row_is_detected() {
     let newest =
         |key: &str| rows::log_key(Revision::new(if key == "large" { 203 } else { 202 }, 0));
     let (directory, options) = store();
@@ -111,7 +111,7 @@ fn a_flipped_bit_is_found_wherever_it_is() {
 }
 
 #[test]
-fn what_is_dead_gives_its_room_back() {
+fn defragmenting_reclaims_the_space_of_compacted_rows() {
     let (_directory, options) = store();
     let sound = checked(&options).unwrap();
     let (before, after) = defragment(&options).unwrap();

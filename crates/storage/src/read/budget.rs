@@ -38,8 +38,8 @@ pub struct BoundedView {
 
 impl ReadView {
     /// Returns the same state with a budget for its reads.
-    pub fn with_budget(&self, effort: ReadBudget) -> BoundedView {
-        let left = Arc::new(RemainingBudget::new(effort));
+    pub fn with_budget(&self, budget: ReadBudget) -> BoundedView {
+        let left = Arc::new(RemainingBudget::new(budget));
         let view = self.through(|read| {
             let left = left.clone();
             Arc::new(BoundedRead { read, left })
@@ -78,10 +78,10 @@ struct RemainingBudget {
 }
 
 impl RemainingBudget {
-    fn new(effort: ReadBudget) -> Self {
+    fn new(budget: ReadBudget) -> Self {
         Self {
-            rows: AtomicU64::new(effort.rows),
-            bytes: AtomicU64::new(effort.bytes),
+            rows: AtomicU64::new(budget.rows),
+            bytes: AtomicU64::new(budget.bytes),
             is_cut: AtomicBool::new(false),
             met_deleted: AtomicBool::new(false),
         }
@@ -115,7 +115,8 @@ struct BoundedRead {
 
 impl Read for BoundedRead {
     fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, Fault> {
-        // Only lookups in `cur` are cut off. A row that another row refers to must still be found.
+        // Once the budget is exceeded, only lookups in `cur` are skipped. A row in another family
+        // must still be found, because a row that was already read may refer to it.
         if family == Family::Cur && self.left.is_cut() {
             return Ok(false);
         }

@@ -2,9 +2,9 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The number of stored digests, which take 128 KiB. This covers how far two
-/// healthy members can be apart by the time a response arrives. Must be a power
-/// of two.
+/// The number of stored digests, which take 128 KiB. Two healthy members are
+/// fewer entries apart than this by the time one receives the other's digest.
+/// Must be a power of two.
 const ENTRIES: u64 = 1 << 14;
 
 /// The state digest after a log entry. If members that have applied the same
@@ -77,10 +77,10 @@ mod tests {
             let digest = u32::MAX - index as u32;
             digests.note(StateDigest { index, digest });
         }
-        assert_eq!(digests.at(0), None, "its place was taken");
+        assert_eq!(digests.at(0), None, "its slot was overwritten");
         assert_eq!(digests.at(1), Some(u32::MAX - 1));
         assert_eq!(digests.at(ENTRIES), Some(u32::MAX - ENTRIES as u32));
-        assert_eq!(digests.at(ENTRIES + 1), None, "not there yet");
+        assert_eq!(digests.at(ENTRIES + 1), None, "not stored yet");
         digests.forget();
         assert_eq!(digests.at(1), None);
     }

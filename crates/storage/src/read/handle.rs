@@ -33,7 +33,8 @@ pub(crate) struct PublishedState {
 }
 
 impl PublishedState {
-    /// Starts with `view`, which must already be counted in `live_views`.
+    /// Creates the shared state with `view` as the newest view. The view must already be counted in
+    /// `live_views`.
     pub(crate) fn new(
         backend: Arc<dyn Backend>,
         view: Arc<ReadView>,

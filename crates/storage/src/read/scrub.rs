@@ -46,7 +46,7 @@ mod tests {
     use crate::fixture::{Store, noise, text};
 
     #[test]
-    fn all_rows_are_read_once_a_round() {
+    fn each_scrub_round_reads_every_row_once() {
         for mut store in Store::both() {
             for number in 0..100 {
                 store.put(&format!("key-{number}"), &text(&noise(1000, number)));

@@ -333,7 +333,7 @@ impl ReadView {
         match self.range(&request) {
             Ok(mut response) => Ok(response.kvs.pop()),
             Err(ReadError::Fault(fault)) => Err(fault),
-            // The caller has checked the revision against this view.
+            // Not expected: `previous` has already checked that the revision is readable.
             Err(ReadError::Rejected(_)) => Ok(None),
         }
     }

@@ -73,16 +73,18 @@ impl EncodedResponse {
 
     /// Appends the fields of a message.
     pub(crate) fn put_message(&mut self, message: &impl Message) {
-        let room = self.room(message.encoded_len());
-        message.encode(room).expect("the piece has room for it");
+        let buffer = self.room(message.encoded_len());
+        message
+            .encode(buffer)
+            .expect("the buffer has enough capacity");
     }
 
     /// Appends a range response as one operation of a transaction response.
     pub(crate) fn put_operation(&mut self, mut range: EncodedResponse) {
         let inner = 1 + encoded_len_varint(range.bytes() as u64) + range.bytes();
-        let room = self.room(2 * (1 + VARINT_BYTES_MAX));
-        put_head(room, RESPONSES, inner);
-        put_head(room, RESPONSE_RANGE, range.bytes());
+        let buffer = self.room(2 * (1 + VARINT_BYTES_MAX));
+        put_head(buffer, RESPONSES, inner);
+        put_head(buffer, RESPONSE_RANGE, range.bytes());
         range.close();
         if range.closed_bytes <= COPIED_BYTES_MAX {
             for piece in range.pieces {
@@ -126,14 +128,14 @@ impl Sink for EncodedResponse {
         for (_, number) in numbers {
             length += number_len(number);
         }
-        let room = self.room(1 + VARINT_BYTES_MAX + length);
-        put_head(room, KVS, length);
-        put_bytes(room, 1, version.key);
+        let buffer = self.room(1 + VARINT_BYTES_MAX + length);
+        put_head(buffer, KVS, length);
+        put_bytes(buffer, 1, version.key);
         for (field, number) in numbers {
-            put_number(room, field, number);
+            put_number(buffer, field, number);
         }
-        put_bytes(room, 5, version.value);
-        put_number(room, 6, header.lease);
+        put_bytes(buffer, 5, version.value);
+        put_number(buffer, 6, header.lease);
     }
 }
 

@@ -110,9 +110,9 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// Accepts each field at most once, in ascending order, and no empty ones.
-    /// Every row thus has only one encoding, and hashes to the same value here
-    /// as in the source store.
+    /// Splits an encoded `KeyValue` into its fields. Rejects fields that are
+    /// repeated, out of order or empty. Every row thus has only one encoding,
+    /// and hashes to the same value here as in the source store.
     fn split(mut rest: &'a [u8]) -> Option<Self> {
         let mut fields = Self::default();
         let mut last = 0;
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_come_back() {
+    fn rows_round_trip() {
         let revision = Revision::new(900, 3);
         let row = |key, change| LogRow {
             key,
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn what_etcd_would_not_write_is_refused() {
+    fn rows_that_etcd_would_not_write_are_rejected() {
         let revision = Revision::new(900, 3);
         let (key, value) = encoded(revision, &put(b"k"));
         let tail = |more: &[u8]| [&value[..], more].concat();

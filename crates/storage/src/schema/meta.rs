@@ -50,8 +50,8 @@ pub(crate) const USER: u8 = b'u';
 pub struct TakenOver {
     /// The term of the last entry known to be committed.
     pub committed_term: u64,
-    /// The term of the last entry. No member that could have voted for the owner of this log had a
-    /// committed entry with a higher term.
+    /// The term of the last entry. It is an upper bound for the terms of the committed entries on
+    /// every member that could have voted for this log's owner.
     pub last_term: u64,
 }
 

@@ -27,11 +27,11 @@ pub(crate) const FORMAT: u32 = FORMAT_WITH_BUMP;
 /// contained large values, too.
 pub(crate) const FORMAT_WITHOUT_AUTH: u32 = 2;
 
-/// Set with the first user or role. A version without support for users would
-/// give everyone access, so it must not open the store.
+/// The format from the first user or role on. A version without support for
+/// users would give everyone access, so it must not open the store.
 pub(crate) const FORMAT_WITH_AUTH: u32 = 3;
 
-/// Set with the first row of the history that has no key. A restore with
+/// The format once the history contains a row without a key. A restore with
 /// `--bump-revision` writes such a row.
 pub(crate) const FORMAT_WITH_BUMP: u32 = 4;
 

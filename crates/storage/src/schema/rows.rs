@@ -36,7 +36,7 @@ impl<'a> CurrentValue<'a> {
     }
 }
 
-/// Encodes a `cur` row. A negative version means that only `log` contains the value.
+/// Encodes a `cur` row. A negative `version` field means that only `log` contains the value.
 pub(crate) fn encode_current(out: &mut Vec<u8>, header: &Header, value: CurrentValue<'_>) {
     let (version, value) = match value {
         CurrentValue::Here(value) => (header.version, value),
@@ -141,7 +141,7 @@ pub(crate) fn encode_log(out: &mut Vec<u8>, row: &LogRow<'_>) {
         LogChange::Delete => LOG_DELETE,
         LogChange::Bump => LOG_BUMP,
     });
-    // No write has revision 0, so it can represent `None`.
+    // No write has revision 0, so 0 can represent `None`.
     let previous = row.previous.unwrap_or_default();
     varint::put_signed(out, previous.main);
     varint::put_signed(out, previous.sub);
@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn large_values_stay_in_the_history() {
+    fn large_values_are_stored_only_in_the_history() {
         let value = vec![7; LARGE_VALUE_BYTES];
         let small = &value[1..];
         assert_eq!(CurrentValue::of(small), CurrentValue::Here(small));
@@ -482,7 +482,7 @@ mod tests {
     }
 
     #[test]
-    fn ver_seek_finds_the_newest_not_beyond() {
+    fn ver_seek_finds_the_newest_version_at_a_revision() {
         let mut seek = Vec::new();
         put_ver_seek(&mut seek, b"a", 9);
         assert!(ver(b"a", 10, 0) < seek);

@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn round_trips_the_borders() {
+    fn boundary_values_round_trip() {
         for value in [
             0,
             1,
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_cut_and_overlong_numbers() {
+    fn truncated_and_overlong_numbers_are_rejected() {
         assert_eq!(take(&mut [].as_slice()), None);
         assert_eq!(take(&mut [0x80].as_slice()), None);
         assert_eq!(take(&mut [0xff; 11].as_slice()), None);

@@ -40,7 +40,7 @@ fn a_checkpoint_holds_all_that_was_written_before_it() {
             if round % 10 != 0 {
                 continue;
             }
-            // There is no other flush than that of the checkpoint.
+            // The test doesn't flush, so the checkpoint must do so.
             let path = dir.path().join(format!("checkpoint-{round}"));
             let checkpoint = store.machine.flusher().checkpoint(&path).unwrap();
             assert_eq!(checkpoint.state, store.machine.describe().unwrap());
@@ -80,7 +80,7 @@ fn a_copy_is_checked_marked_and_opened() {
 }
 
 #[test]
-fn a_copy_of_something_else_is_refused() {
+fn a_copy_that_differs_from_its_summary_is_rejected() {
     let mut store = Store::rocks();
     store.put("key", "value");
     let dir = tempfile::tempdir().unwrap();
@@ -94,7 +94,7 @@ fn a_copy_of_something_else_is_refused() {
 }
 
 #[test]
-fn damage_of_any_file_and_files_that_do_not_belong_are_found() {
+fn damaged_and_unexpected_files_are_detected() {
     let mut store = Store::rocks();
     store.put("key", "value");
     let dir = tempfile::tempdir().unwrap();
@@ -119,12 +119,15 @@ fn damage_of_any_file_and_files_that_do_not_belong_are_found() {
         std::fs::write(&path, &bytes).unwrap();
         check(&to, &files).unwrap();
         std::fs::write(to.join("000099.sst"), "").unwrap();
-        assert!(check(&to, &files).is_err(), "one too many");
+        assert!(
+            check(&to, &files).is_err(),
+            "an extra file must be rejected"
+        );
     }
 }
 
 #[test]
-fn only_names_of_a_store_are_taken() {
+fn only_file_names_of_a_store_are_accepted() {
     let whole = [
         "000012.sst",
         "000013.blob",
@@ -199,7 +202,11 @@ fn after_a_switch_everyone_but_old_views_sees_the_new_store() {
 
         assert_eq!(behind.machine.describe().unwrap(), state);
         assert_eq!(reads.view().state_digest(), state.digest);
-        assert_eq!(reads.digest_at(old_entry), None, "it was another state's");
+        assert_eq!(
+            reads.digest_at(old_entry),
+            None,
+            "the digest belongs to the replaced store"
+        );
         assert_eq!((old_view.keys_total(), reads.view().keys_total()), (1, 100));
         assert_eq!(reads.sizes().pinned_views, 1);
         // The old store remains readable, but is no longer flushed.

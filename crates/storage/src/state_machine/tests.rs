@@ -108,7 +108,7 @@ fn replay_is_a_no_op() {
 }
 
 #[test]
-fn chunks_and_engines_do_not_matter() {
+fn results_do_not_depend_on_batching_or_engine() {
     let mut faces = Vec::new();
     for chunk in [1, 7, 1000] {
         for mut store in Store::both() {
@@ -233,7 +233,7 @@ fn everything_is_there_after_a_clean_stop() {
 }
 
 #[test]
-fn huge_chunks_are_written_in_parts() {
+fn huge_batches_are_written_in_parts() {
     let mut store = Store::rocks();
     let value = "x".repeat(1 << 20);
     let entries: Vec<_> = (0..12)
@@ -246,8 +246,8 @@ fn huge_chunks_are_written_in_parts() {
     assert_eq!(store.view().keys_total(), 12);
 }
 
-/// Large values that are stored twice and moved by compactions keep the disk so busy that RocksDB
-/// stalls all writes, small ones included.
+/// If large values were stored twice and moved by compactions, the disk would be so busy that
+/// RocksDB would stall all writes, small ones included.
 #[test]
 fn a_large_value_is_kept_once() {
     let mut store = Store::rocks();
@@ -326,10 +326,10 @@ fn unknown_commands_stop_the_node() {
         let fault = store.machine.apply_batch(&[good, bad]).map(drop);
         assert!(
             store.machine.apply_batch(&[later]).is_err(),
-            "nothing goes on after a fault"
+            "every call must fail after a fault"
         );
         assert!(store.machine.compaction_step(10).is_err());
-        assert_eq!(store.view().revision(), 1, "nothing of the chunk is seen");
+        assert_eq!(store.view().revision(), 1, "the batch must not be visible");
         matches!(fault, Err(Fault::Entry { index: 1, .. }))
     };
     let mut later = command(Verb::Put(put_request("k", "v", 0)));
@@ -371,7 +371,7 @@ fn housekeeping_gives_space_back_without_traffic() {
 }
 
 #[test]
-fn a_quota_of_a_few_pages_has_room() {
+fn a_new_store_fits_in_a_quota_of_a_few_pages() {
     let mut store = Store::rocks();
     store.put("k", "small");
     let value: String = (0..4096u32)
@@ -424,7 +424,7 @@ fn compaction_steps_are_bounded_and_end() {
     assert_eq!(store.list("k", "", 40), [("k".to_owned(), "38".to_owned())]);
 }
 
-/// An in-memory engine whose disk is full for the next writes.
+/// An in-memory engine that fails its next `refusals` writes as if the disk were full.
 #[derive(Default)]
 struct Full {
     memory: Memory,
@@ -505,17 +505,17 @@ impl Backend for Full {
     }
 }
 
-/// On a full disk the batch is written again and again until there is space. No entry may be lost
-/// or applied twice by that.
+/// On a full disk, the write of a batch is retried until there is space. The retries must not lose
+/// an entry or apply one twice.
 #[test]
-fn a_chunk_that_finds_no_room_waits_and_is_written_once() {
+fn a_batch_waits_for_disk_space_and_is_written_once() {
     let all = entries(&mut Store::memory());
-    let mut roomy = StateMachine::in_memory();
-    roomy.apply_batch(&all).unwrap();
+    let mut reference = StateMachine::in_memory();
+    reference.apply_batch(&all).unwrap();
     let backend = Arc::new(Full::default());
     let mut full = StateMachine::on(backend.clone()).unwrap();
-    let asked = Arc::new(AtomicUsize::new(0));
-    let count = asked.clone();
+    let handler_calls = Arc::new(AtomicUsize::new(0));
+    let count = handler_calls.clone();
     full.on_disk_full(move |fault| {
         assert!(matches!(fault, Fault::DiskFull(_)), "{fault}");
         count.fetch_add(1, Relaxed);
@@ -524,24 +524,24 @@ fn a_chunk_that_finds_no_room_waits_and_is_written_once() {
     let reads = full.read_handle();
     backend.refusals.store(3, Relaxed);
     full.apply_batch(&all).unwrap();
-    assert_eq!(asked.load(Relaxed), 3);
-    let (one, other) = (reads.view(), roomy.read_handle().view());
+    assert_eq!(handler_calls.load(Relaxed), 3);
+    let (one, other) = (reads.view(), reference.read_handle().view());
     // The number of pauses doesn't affect the hash.
-    let mut rests = 0;
-    let hash = one.hash_all(1, &mut || rests += 1).unwrap();
+    let mut pauses = 0;
+    let hash = one.hash_all(1, &mut || pauses += 1).unwrap();
     assert_eq!(hash, other.hash_all(1000, &mut || {}).unwrap());
-    assert!(rests > 0);
+    assert!(pauses > 0);
     assert_eq!(one.applied(), other.applied());
 }
 
 /// A batch that RocksDB can't write at once is applied in memory and written later. A compaction
-/// step in between must not publish a view that contains the batch, because watchers would take its
-/// events for delivered and skip them.
+/// step in between must not publish a view that contains the batch, because watchers would assume
+/// that its events had been delivered, and skip them.
 #[test]
-fn a_chunk_that_may_not_wait_is_begun_and_ended_later() {
+fn a_batch_that_would_block_is_completed_later() {
     let all = entries(&mut Store::memory());
-    let mut roomy = StateMachine::in_memory();
-    let expected = roomy.apply_batch(&all).unwrap();
+    let mut reference = StateMachine::in_memory();
+    let expected = reference.apply_batch(&all).unwrap();
     for compacts in [false, true] {
         let backend = Arc::new(Full::default());
         let mut full = StateMachine::on(backend.clone()).unwrap();
@@ -558,7 +558,7 @@ fn a_chunk_that_may_not_wait_is_begun_and_ended_later() {
                     assert_eq!(reads.view().applied(), before);
                     if compacts {
                         full.compaction_step(1).unwrap();
-                        // It isn't published before its events are returned, either.
+                        // The written batch stays unpublished until its events are returned.
                         assert_eq!(reads.view().applied(), before);
                     }
                     full.apply_batch(chunk).unwrap()
@@ -569,14 +569,14 @@ fn a_chunk_that_may_not_wait_is_begun_and_ended_later() {
         }
         assert_eq!(format!("{outcomes:?}"), format!("{:?}", expected.outcomes));
         while !full.compaction_step(1000).unwrap().done {}
-        while !roomy.compaction_step(1000).unwrap().done {}
+        while !reference.compaction_step(1000).unwrap().done {}
         let hash = |view: Arc<ReadView>| view.hash_all(1, &mut || {}).unwrap();
-        assert_eq!(hash(reads.view()), hash(roomy.read_handle().view()));
+        assert_eq!(hash(reads.view()), hash(reference.read_handle().view()));
     }
 }
 
 #[test]
-fn a_chunk_that_need_not_wait_for_room_is_a_fault() {
+fn a_full_disk_without_a_handler_is_a_fault() {
     let all = entries(&mut Store::memory());
     let backend = Arc::new(Full::default());
     let mut full = StateMachine::on(backend.clone()).unwrap();

@@ -12,11 +12,11 @@ use crate::{
 use std::collections::BTreeSet;
 use sternpost_proto::etcdserverpb as pb;
 
-/// Panics unless the rows of this view are consistent. They are at any time,
-/// even in the middle of a compaction.
+/// Panics unless the rows of this view are consistent. They must be consistent
+/// at all times, even in the middle of a compaction.
 pub(crate) fn audit(view: &ReadView) {
     let found = check::rows(view.snapshot(), &mut |_| ());
-    let found = found.expect("rows that fit together");
+    let found = found.expect("the rows are consistent");
     let keys = usize::try_from(found.keys).expect("few keys");
     check_distinct(view);
     check_listed(view, keys);
@@ -26,7 +26,7 @@ pub(crate) fn audit(view: &ReadView) {
     }
 }
 
-/// Two events can't be the same version of a key.
+/// Checks that no two rows of `cur` and `ver` refer to the same event.
 fn check_distinct(view: &ReadView) {
     let current = scan(view, Family::Cur).into_iter().map(|(key, row)| {
         let (header, _) = rows::decode_current(&key, &row).expect("a row of cur");
@@ -42,7 +42,7 @@ fn check_distinct(view: &ReadView) {
     }
 }
 
-/// A list contains every live key.
+/// Checks that a range request for all keys returns every live key.
 fn check_listed(view: &ReadView, keys: usize) {
     let everything = pb::RangeRequest {
         key: "\0".into(),
@@ -80,11 +80,11 @@ fn check_compacted(view: &ReadView) {
         }
         assert!(
             seen.insert(event.key.to_vec()),
-            "an older row than {revision} of its key is left"
+            "the compaction left an older version of the key at {revision}"
         );
         assert!(
             event.change != LogChange::Delete || revision.main == view.compact_revision(),
-            "a dead tombstone at {revision}"
+            "the compaction left an obsolete tombstone at {revision}"
         );
     }
 }

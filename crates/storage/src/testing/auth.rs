@@ -14,7 +14,7 @@ use sternpost_proto::{
     internal::{Command, UserRecord},
 };
 
-/// A user, as an owned value for scripts.
+/// The caller of a request: an owned counterpart of `AuthInfo`, for scripts.
 #[derive(Clone, Debug, Default)]
 pub struct Who {
     /// The name of the user.
@@ -30,7 +30,7 @@ pub enum Right {
     Login,
     /// An action that only `root` may perform.
     Admin,
-    /// Getting a response that was read at this auth revision.
+    /// Receiving the response to a read. The token must have the current auth revision.
     Current,
     /// Reading or watching a range.
     Range(Bytes, Bytes),

@@ -21,7 +21,7 @@ use std::path::PathBuf;
 use std::{fmt, sync::Arc};
 use sternpost_proto::{etcdserverpb as pb, internal::MemberRecord, mvccpb};
 
-/// The numbers of a store that affect every response.
+/// The revisions, the number of keys and the applied mark of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Summary {
     /// The current revision.
@@ -51,7 +51,7 @@ pub trait Engine {
     fn apply(&mut self, entries: &[Entry]) -> Vec<Applied>;
     /// Deletes at most `rows_max` obsolete rows. Returns true when none is left.
     fn compaction_step(&mut self, rows_max: usize) -> bool;
-    /// Makes everything durable that was applied.
+    /// Makes all applied entries durable.
     fn flush(&mut self);
     /// Simulates a crash, restarts, and applies the lost entries again.
     fn reopen(&mut self);
@@ -189,7 +189,7 @@ pub struct Machine {
     pin: Option<Pin>,
 }
 
-/// The number of entries after which another view is pinned.
+/// A new view is pinned each time this many entries have been applied.
 const PIN_ENTRIES: usize = 16;
 
 enum StoreLocation {
@@ -246,30 +246,30 @@ impl Machine {
             assert_eq!(
                 batch.outcomes.iter().any(changes),
                 batch.view.state_digest() != digest,
-                "the digest moves if and only if something changes"
+                "the digest must change if and only if the state changes"
             );
             if let Some(last) = batch.outcomes.last() {
                 assert_eq!(
                     batch.view.revision(),
                     last.revision,
-                    "the view's revision is not the last outcome's"
+                    "the view's revision differs from that of the last result"
                 );
                 assert_eq!(
                     batch.view.applied(),
                     Some(last.mark),
-                    "the view's mark is not the last outcome's"
+                    "the view's applied mark differs from that of the last result"
                 );
             }
             let published = self.view();
             assert_eq!(
                 published.applied(),
                 batch.view.applied(),
-                "the chunk's view is not published"
+                "the batch's view is not published"
             );
             assert_eq!(
                 self.machine().applied(),
                 batch.view.applied(),
-                "the machine's mark is not its view's"
+                "the state machine and its view have different applied marks"
             );
             outcomes.extend(batch.outcomes);
         }
@@ -280,7 +280,7 @@ impl Machine {
     fn check_again(&self, again: &[Applied]) {
         let again: Vec<String> = again.iter().map(|applied| format!("{applied:?}")).collect();
         let first = &self.outcomes[self.outcomes.len() - again.len()..];
-        assert_eq!(first, again, "replay of the log gave other outcomes");
+        assert_eq!(first, again, "replaying the log gave different results");
     }
 }
 
@@ -301,13 +301,13 @@ impl Engine for Machine {
         let rows_max = u64::try_from(rows_max.max(4)).expect("a 64-bit machine");
         assert!(
             progress.rows_deleted <= rows_max,
-            "a compaction step deleted {} rows of {rows_max}",
+            "a compaction step deleted {} rows, but the limit is {rows_max}",
             progress.rows_deleted
         );
         assert_eq!(
             self.view().compaction_finished(),
             progress.done,
-            "the view does not know how far the compaction is"
+            "the view and the step disagree on whether the compaction has finished"
         );
         self.pin.iter().for_each(Pin::check);
         audit(&self.view());
@@ -360,7 +360,7 @@ impl Engine for Machine {
         let in_small_chunks = drain(&mut answer(view.cursor(request))?, keys_max, 1);
         assert_eq!(
             in_small_chunks, streamed,
-            "what is streamed depends on the size of the chunks"
+            "the streamed result depends on the chunk size"
         );
         Ok(streamed)
     }
@@ -379,12 +379,12 @@ impl Engine for Machine {
         let short = answer(view.history(from, revisions_max, 1))?;
         assert!(
             history.starts_with(&short),
-            "a history cut by bytes is another one"
+            "the history with a byte limit is not a prefix of the full history"
         );
         assert_eq!(
             short.is_empty(),
             history.is_empty(),
-            "a history never gets on"
+            "a history read with a byte limit makes no progress"
         );
         Ok(history)
     }
@@ -436,7 +436,7 @@ fn drain(cursor: &mut RangeCursor, keys_max: usize, bytes_max: usize) -> Streame
         let chunk = no_fault(cursor.next_chunk(keys_max, bytes_max));
         assert!(
             chunk.len() <= keys_max,
-            "a chunk of {} keys where {keys_max} were asked for",
+            "a chunk has {} keys, but the limit is {keys_max}",
             chunk.len()
         );
         if chunk.is_empty() {

@@ -14,9 +14,9 @@ use sternpost_proto::internal::{Command, CommandHeader, command::Verb};
 /// Further entries are ignored: a longer input finds no new cases.
 const COMMANDS_MAX: usize = 64;
 
-/// Applies arbitrary commands, each after two bytes for its length. Checks that
-/// nothing panics, and that two machines with different batches get the same
-/// results, the same digest, the same hash, and the same faults.
+/// Applies arbitrary commands, each prefixed with a two-byte length. Checks
+/// that nothing panics, and that two machines with different batches get the
+/// same results, the same digest, the same hash, and the same faults.
 pub fn fuzz_commands(data: &[u8]) {
     let entries = entries(data);
     let mut whole = StateMachine::in_memory();
@@ -35,13 +35,13 @@ pub fn fuzz_commands(data: &[u8]) {
             assert_eq!(
                 format!("{at_once:?}"),
                 format!("{one_by_one:?}"),
-                "outcomes depend on the chunks"
+                "the results depend on the batching"
             );
             compare(&whole, &single);
         }
         (Err(_), Err(_)) => {}
         (at_once, one_by_one) => panic!(
-            "at once {:?}, one by one {:?}: whether to stop depends on the chunks",
+            "the faults depend on the batching: in one batch {:?}, one by one {:?}",
             at_once.map(|outcomes| outcomes.len()),
             one_by_one.map(|batches| batches.len())
         ),
@@ -53,12 +53,12 @@ fn compare(whole: &StateMachine, single: &StateMachine) {
     assert_eq!(
         whole.state_digest(),
         single.state_digest(),
-        "the digest depends on the chunks"
+        "the digest depends on the batching"
     );
     assert_eq!(
         whole.revision(),
         single.revision(),
-        "the revision depends on the chunks"
+        "the revision depends on the batching"
     );
     let hash = |view: &Arc<crate::ReadView>| {
         let mut task = view.hash_kv(0).expect("the current revision is readable");
@@ -71,7 +71,7 @@ fn compare(whole: &StateMachine, single: &StateMachine) {
     assert_eq!(
         hash(&whole),
         hash(&single),
-        "the hash depends on the chunks"
+        "the hash depends on the batching"
     );
 }
 
@@ -169,12 +169,13 @@ fn fuzz_version_keys(data: &[u8]) {
         assert_eq!(
             version_key(a, 2).cmp(&version_key(b, 3)),
             a.cmp(b),
-            "the key goes before the revision"
+            "rows sort by key first, then by revision"
         );
     }
 }
 
-/// Splits the input into keys, with one byte for the length, and values, with two.
+/// Splits the input into key-value pairs. Each pair starts with the length of its key (one byte)
+/// and the length of its value (two bytes).
 pub(super) fn pairs(data: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     let mut rest = data;
     let mut take = move |length: usize| {

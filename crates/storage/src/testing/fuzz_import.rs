@@ -5,8 +5,9 @@ use crate::{LogMark, StateMachine, backend::Memory, import::Importer};
 use bytes::Bytes;
 use std::{ops::ControlFlow, sync::Arc};
 
-/// Imports rows of etcd's history, each with the lengths of its key and value.
-/// A store that accepts the rows must open, and export the same rows.
+/// Imports rows of etcd's history, each prefixed with the lengths of its key
+/// and value. A store that accepts the rows must open, and export the same
+/// rows.
 pub fn fuzz_import(data: &[u8]) {
     let backend = Arc::new(Memory::default());
     let mut importer = Importer::on(backend.clone()).expect("memory does not fail");
@@ -17,7 +18,7 @@ pub fn fuzz_import(data: &[u8]) {
     if importer.finish((-1, -1), applied, &Bytes::new()).is_err() {
         return;
     }
-    let machine = StateMachine::on(backend).expect("what was built opens");
+    let machine = StateMachine::on(backend).expect("the imported store opens");
     let mut rows = machine.read_handle().view().history_rows();
     let mut left = taken.iter();
     while !rows

@@ -21,7 +21,8 @@ impl MemoryDisk {
         self.memory.set_busy(busy);
     }
 
-    /// Runs `meanwhile` during the next flush, because a real engine accepts writes then.
+    /// Runs `meanwhile` during the next flush, because a real engine accepts writes while it
+    /// flushes.
     pub fn while_flushing(&self, meanwhile: impl FnOnce() + Send + 'static) {
         self.memory.while_flushing(meanwhile);
     }

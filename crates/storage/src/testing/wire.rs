@@ -1,4 +1,4 @@
-//! Checks that encoded responses equal those in messages.
+//! Checks that directly encoded responses equal the responses that are built as protobuf messages.
 
 use crate::{
     error::{Fault, ReadError, Rejection},
@@ -7,20 +7,21 @@ use crate::{
 use prost::Message;
 use sternpost_proto::etcdserverpb::{self as pb, request_op::Request};
 
-/// The prefix, which a server replaces with the length.
+/// Stands in for the prefix in which the server stores the length of the message.
 const PREFIX: &[u8] = b"before";
 
-/// Repeats a range request with an encoded response.
+/// Repeats a range request with direct encoding, and compares the responses.
 pub(super) fn check_range(
     view: &ReadView,
     request: &pb::RangeRequest,
     answered: &Result<pb::RangeResponse, Rejection>,
 ) {
     let encoded = encoded(|wire| view.encode_range(request, wire, &mut || ()));
-    assert_eq!(&encoded, answered, "an encoded range is another one");
+    assert_eq!(&encoded, answered, "the encoded range response differs");
 }
 
-/// Repeats a transaction with an encoded response, if it contains only ranges.
+/// Repeats a transaction with direct encoding, and compares the responses. Only transactions that
+/// consist of ranges are checked.
 pub(super) fn check_read_txn(
     view: &ReadView,
     request: &pb::TxnRequest,
@@ -29,7 +30,10 @@ pub(super) fn check_read_txn(
     let is_range = |op: &pb::RequestOp| matches!(op.request, Some(Request::RequestRange(_)));
     if request.success.iter().chain(&request.failure).all(is_range) {
         let encoded = encoded(|wire| view.encode_read_txn(request, wire, &mut || ()).map(|_| ()));
-        assert_eq!(&encoded, answered, "an encoded transaction is another one");
+        assert_eq!(
+            &encoded, answered,
+            "the encoded transaction response differs"
+        );
     }
 }
 

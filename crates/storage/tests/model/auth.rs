@@ -32,7 +32,7 @@ const BEGINNING: &str = "user add root h; user grant root root; user add a h; ro
     role grant r readwrite a..b; user grant a r; role add s; role grant s read b..\"\\xff\"
     user grant a s; auth enable";
 
-/// Random plans for one run, with a check of everything at the end.
+/// Random plans for one run. The last step verifies the whole state.
 pub fn plans() -> impl Strategy<Value = Vec<Plan>> {
     let beginning = parse(BEGINNING).expect("the beginning is a script");
     let steps = beginning.len();
@@ -133,7 +133,7 @@ fn hash() -> impl Strategy<Value = Bytes> {
 }
 
 fn login() -> impl Strategy<Value = EntryPayload> {
-    // The steps at the beginning set the passwords in its first entries.
+    // `BEGINNING` sets the passwords in the first log entries, so these indexes often match.
     (user(), 0..12_u64).prop_map(|(user, password_index)| {
         let token_digest = Bytes::new();
         let login = Login {

@@ -24,14 +24,15 @@ use sternpost_storage::{
 #[derive(Clone)]
 pub struct Plan(Step);
 
-/// The final script shows the converted step, so raw plans needn't be readable.
+/// A failure prints the script with the converted steps, so raw plans needn't be readable.
 impl fmt::Debug for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("..")
     }
 }
 
-/// The current revisions, which raw numbers are converted to.
+/// The store's current and compact revision. Raw numbers are mapped to revisions in or near this
+/// range.
 #[derive(Clone, Copy)]
 struct Now {
     revision: i64,
@@ -45,7 +46,7 @@ impl Plan {
         Self(step)
     }
 
-    /// Returns the step for stores that are in the same state as the model.
+    /// Returns the step with its raw revisions converted to fit the current state of `model`.
     pub fn settle(&self, model: &Model) -> Step {
         let summary = model.summary();
         let now = Now {
@@ -80,8 +81,8 @@ impl Plan {
 }
 
 impl Now {
-    /// Usually returns a readable revision. Sometimes 0, the first or last one,
-    /// or one just outside of them.
+    /// Usually returns a readable revision. Sometimes returns 0, a boundary of
+    /// the readable range, or a revision outside that range.
     fn settle(self, raw: i64) -> i64 {
         let (kind, number) = (raw % 8, raw / 8);
         let first = self.compact_revision.max(0);
@@ -151,7 +152,7 @@ impl Now {
     }
 }
 
-/// Random plans for one run, with a check of everything at the end.
+/// Random plans for one run. The last step verifies the whole state.
 pub fn plans() -> impl Strategy<Value = Vec<Plan>> {
     let checked = step().prop_map(|mut step| {
         if let Step::Apply(payloads) = &mut step {
@@ -249,7 +250,7 @@ fn payload() -> impl Strategy<Value = EntryPayload> {
     ]
 }
 
-/// More versions of one key than a read skips one by one.
+/// Writes so many versions of one key that a read must seek instead of stepping over them.
 fn burst() -> impl Strategy<Value = Vec<EntryPayload>> {
     (key(), vec(0..6_u8, 8..24)).prop_map(|(key, writes)| {
         let write = |write: u8| {
@@ -274,7 +275,7 @@ fn burst() -> impl Strategy<Value = Vec<EntryPayload>> {
     })
 }
 
-/// A membership with one voter more than learners, sorted by ID.
+/// A membership of the IDs 1 to `members`. The first half, rounded up, are voters.
 fn membership(members: u64) -> EntryPayload {
     let node = |id: u64| internal::Node {
         id,
@@ -301,7 +302,7 @@ pub fn raw() -> impl Strategy<Value = i64> {
     0..4096_i64
 }
 
-/// Keys that are prefixes of each other, or contain zero bytes, the highest byte, or more bytes.
+/// Edge-case keys: prefixes of each other, keys with 0x00 or 0xff bytes, and a longer key.
 pub fn key() -> impl Strategy<Value = Bytes> {
     let keys: [&[u8]; 13] = [
         b"\0",
@@ -356,7 +357,7 @@ pub fn put() -> impl Strategy<Value = pb::PutRequest> {
     )
 }
 
-/// Values near the size from which on they are stored only once.
+/// Puts with a value near 16 KiB. Values of that size or more are stored only in `log`.
 fn large_put() -> impl Strategy<Value = pb::PutRequest> {
     let length = (16 << 10) - 2..(16 << 10) + 2_usize;
     (put(), length).prop_map(|(put, length)| pb::PutRequest {
@@ -486,9 +487,9 @@ fn write_operation() -> BoxedStrategy<pb::RequestOp> {
     .boxed()
 }
 
-/// Removes the operations because of which the server would reject a
-/// transaction: two puts of the same key in a branch, or a put of a key that a
-/// delete covers.
+/// Removes the operations that would make the server reject the transaction:
+/// two puts of the same key in a branch, or a put of a key that a delete
+/// covers.
 fn drop_conflicts(request: &mut pb::TxnRequest) {
     for branch in [&mut request.success, &mut request.failure] {
         let mut taken = Footprint::default();

@@ -1,6 +1,6 @@
 //! Runs random scripts on the model and on the store, on both engines and with
 //! different batch sizes. All of them must give the same results, and all
-//! stores the same digest.
+//! stores must have the same digest.
 //!
 //! `STERNPOST_CASES` sets the number of runs. A failure prints a short script.
 //! Save it under `testscripts/`, with `---` as the last line, to add it to the
@@ -78,11 +78,11 @@ impl Run {
         let expected = self.session.step(&mut self.model, step);
         let mut digest = None;
         for candidate in &mut self.candidates {
-            let told = candidate.session.step(&mut candidate.engine, step);
-            same(&expected, &told).map_err(|detail| format!("{}: {detail}", candidate.name))?;
+            let actual = candidate.session.step(&mut candidate.engine, step);
+            same(&expected, &actual).map_err(|detail| format!("{}: {detail}", candidate.name))?;
             let own = candidate.engine.digest();
             if *digest.get_or_insert(own) != own {
-                return Err(format!("{}: another digest", candidate.name));
+                return Err(format!("{}: the digest differs", candidate.name));
             }
         }
         Ok(())
@@ -107,18 +107,18 @@ fn compare(
     Ok(())
 }
 
-fn same(expected: &str, told: &str) -> Result<(), String> {
-    if expected == told {
+fn same(expected: &str, actual: &str) -> Result<(), String> {
+    if expected == actual {
         return Ok(());
     }
     let mut expected = expected.lines();
-    let mut told = told.lines();
+    let mut actual = actual.lines();
     loop {
-        let pair = (expected.next(), told.next());
+        let pair = (expected.next(), actual.next());
         if pair.0 != pair.1 {
-            let (expected, told) = (pair.0.unwrap_or("nothing"), pair.1.unwrap_or("nothing"));
+            let (expected, actual) = (pair.0.unwrap_or("nothing"), pair.1.unwrap_or("nothing"));
             return Err(format!(
-                "the last step tells\n  {told}\nwhere the model tells\n  {expected}"
+                "the last step returned\n  {actual}\nbut the model returned\n  {expected}"
             ));
         }
     }
@@ -144,7 +144,7 @@ fn explore(
         let again = parse(&text).map_err(|error| TestCaseError::fail(error.to_string()))?;
         if print(&again) != text {
             return Err(TestCaseError::fail(
-                "the script is not read back as it was written",
+                "the script changes when it is printed and parsed again",
             ));
         }
         Ok(())
@@ -156,7 +156,7 @@ fn explore(
         let failed_again = catch_unwind(run).unwrap_or(true);
         assert!(!failed_again, "{reason}\n\n{}", print(&steps));
         panic!(
-            "{reason}\nonly sometimes, so the store is not deterministic:\n\n{}",
+            "{reason}\nthe failure is intermittent, so the store is not deterministic:\n\n{}",
             print(&steps)
         );
     }
@@ -177,12 +177,12 @@ fn in_memory() -> Vec<Candidate> {
 }
 
 #[test]
-fn memory_tells_what_the_model_tells() {
+fn memory_backend_matches_model() {
     explore(cases(), generate::plans(), in_memory);
 }
 
 #[test]
-fn rocksdb_tells_what_the_model_tells() {
+fn rocksdb_backend_matches_model() {
     explore(cases() / CASES_PER_ROCKSDB_CASE, generate::plans(), || {
         let mut candidates = in_memory();
         candidates.push(Candidate::on_rocksdb("RocksDB", usize::MAX));
@@ -193,12 +193,12 @@ fn rocksdb_tells_what_the_model_tells() {
 
 /// Tests users, roles and permissions, with one batch or many, with and without restarts.
 #[test]
-fn memory_permits_what_the_model_permits() {
+fn memory_permissions_match_model() {
     explore(cases(), auth::plans(), in_memory);
 }
 
 #[test]
-fn rocksdb_permits_what_the_model_permits() {
+fn rocksdb_permissions_match_model() {
     explore(cases() / CASES_PER_ROCKSDB_CASE, auth::plans(), || {
         vec![
             Candidate::on_rocksdb("RocksDB", usize::MAX),
@@ -209,14 +209,14 @@ fn rocksdb_permits_what_the_model_permits() {
 
 /// Tests thousands of keys, with all entries of a step in one batch.
 #[test]
-fn memory_counts_what_the_model_counts() {
+fn memory_counts_match_model() {
     explore(cases() / CASES_PER_CROWD, crowd::plans(), || {
         vec![Candidate::in_memory("in memory", usize::MAX)]
     });
 }
 
 #[test]
-fn rocksdb_counts_what_the_model_counts() {
+fn rocksdb_counts_match_model() {
     explore(cases() / CASES_PER_CROWD_ON_ROCKSDB, crowd::plans(), || {
         vec![
             Candidate::on_rocksdb("RocksDB", usize::MAX),
@@ -247,10 +247,11 @@ fn counts_span_many_runs_of_blocks() {
     assert_eq!(store.summary().keys_total, i64::from(KEYS));
 }
 
-/// The server rejects transactions that write a key twice. If one is applied
-/// nevertheless, no member may stop, and all must get the same result.
+/// The server rejects transactions that write a key twice. If such a
+/// transaction is applied anyway, no member may stop, and all members must get
+/// the same result.
 #[test]
-fn unchecked_entries_do_no_harm() {
+fn invalid_transactions_do_not_crash_or_diverge() {
     let config = Config {
         cases: cases(),
         failure_persistence: None,

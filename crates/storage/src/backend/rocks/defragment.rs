@@ -1,16 +1,16 @@
 //! Reclaims the space of deleted rows on request.
 //!
-//! Compactions are rate-limited, so the duration depends on how many files are read. The families
-//! that count towards the quota lose all their garbage: `meta` is small and always rewritten, `log`
-//! and `ver` only if they have garbage. `cur` doesn't count towards the quota, and is rewritten only
-//! if much of it is garbage.
+//! Compactions are rate-limited, so the duration depends on how many files are read. All garbage is
+//! removed from the families that count towards the quota: `meta` is small and always rewritten,
+//! `log` and `ver` only if they have garbage. `cur` doesn't count towards the quota, and is
+//! rewritten only if much of it is garbage.
 
 use super::{Database, fault};
 use crate::{error::Fault, schema::Family};
 use rocksdb::{BottommostLevelCompaction, CompactOptions, properties};
 
-/// `cur` is rewritten if at least 1/N of its bytes are in files that overlap older files. Automatic
-/// compactions leave about 1/10.
+/// `cur` is rewritten if at least 1/N of its bytes are in files that overlap older files. After
+/// automatic compactions, that share is about 1/10.
 const REPLACED_BYTES_SHARE: u64 = 4;
 /// `cur` is also rewritten if at least 1/N of its rows are tombstones.
 const TOMBSTONE_SHARE: u64 = 64;
@@ -40,7 +40,7 @@ impl Database {
         })
     }
 
-    /// Rewrites the history with its large values.
+    /// Rewrites `log`, including the blob files that hold its large values.
     pub(super) fn reclaim_large_values(&self) -> Result<(), Fault> {
         self.reporting_errors(|| self.rewrite_large_values())
     }

@@ -169,9 +169,8 @@ impl Counts {
         Ok(())
     }
 
-    /// Merges a small block into the previous one, or the next block into the
-    /// small one, unless the result would be too large. Returns the position of
-    /// the merged block.
+    /// Merges a small block with the previous or the next block, unless the
+    /// result would be too large. Returns the position of the merged block.
     fn merge(&mut self, at: BlockPosition, overlay: &mut Overlay) -> Option<BlockPosition> {
         let fits =
             |other: BlockPosition| self.table.block(other).can_merge_with(self.table.block(at));

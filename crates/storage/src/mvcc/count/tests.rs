@@ -262,7 +262,7 @@ impl Live {
 /// values next to the range, counting a few small keys would take tens of milliseconds on an RPC
 /// thread.
 #[test]
-fn small_keys_are_counted_without_reading_large_ones_beside_them() {
+fn counting_small_rows_does_not_read_adjacent_large_ones() {
     let mut live = Live::new();
     for number in 0..50 {
         live.create_large(format!("a{number:02}").as_bytes(), 100_000);
@@ -282,13 +282,13 @@ fn small_keys_are_counted_without_reading_large_ones_beside_them() {
 /// A count may read two blocks completely, so blocks are limited by their bytes and not only by
 /// their number of keys.
 #[test]
-fn blocks_of_large_keys_are_small() {
+fn blocks_with_large_rows_hold_few_keys() {
     let mut live = Live::new();
     for number in 0..200 {
         live.create_large(format!("k{number:03}").as_bytes(), 300_000);
         live.store();
     }
-    // More blocks than two runs can have.
+    // There are too many blocks to fit into two runs.
     assert!(blocks(live.counts.table()).len() > 2 * RUN_BLOCKS_MAX);
     let read = live.read_to_count(b"k050", b"k150");
     assert!(read <= 2 * (BLOCK_BYTES_MAX + 300_000), "{read}");
@@ -304,7 +304,7 @@ fn blocks_of_large_keys_are_small() {
 /// RocksDB visits deleted keys one by one until a compaction has removed them. Without the table of
 /// blocks, each list over a deleted range would be slow for minutes.
 #[test]
-fn walks_leave_out_what_was_deleted() {
+fn scans_skip_blocks_of_deleted_keys() {
     let mut live = Live::new();
     for number in 0..40_000 {
         live.create(&key(number));
@@ -335,7 +335,7 @@ fn walks_leave_out_what_was_deleted() {
 }
 
 #[test]
-fn one_huge_chunk_is_cut_at_once() {
+fn one_huge_batch_is_split_into_blocks_immediately() {
     let mut live = Live::new();
     for number in 0..30_000 {
         live.create(&key(number));
@@ -361,7 +361,7 @@ fn views_keep_their_table() {
 }
 
 #[test]
-fn refuses_damage() {
+fn a_damaged_count_table_is_rejected() {
     let backend = Memory::default();
     let mut batch = WriteBatch::default();
     batch.put(Family::Meta, &meta::count(b"x"), &[1]);

@@ -14,13 +14,13 @@ const NOTHING: u32 = 1_084_519_789;
 fn check(story: &dyn Fn(&mut Story), expected: &[(i64, u32, i64)]) {
     for compacts in [false, true] {
         for store in Store::both() {
-            let mut told = Story { store, compacts };
-            story(&mut told);
+            let mut scenario = Story { store, compacts };
+            story(&mut scenario);
             for &(revision, hash, compact_revision) in expected {
                 assert_eq!(
-                    told.store.hash(revision),
+                    scenario.store.hash(revision),
                     (hash, compact_revision),
-                    "revision {revision}, scrubs {compacts}"
+                    "revision {revision}, compacted rows deleted: {compacts}"
                 );
             }
         }
@@ -141,7 +141,7 @@ fn case_8_live_at_the_compaction_superseded_later() {
 }
 
 #[test]
-fn case_9_beside_a_key_that_stays() {
+fn case_9_superseded_next_to_an_unchanged_key() {
     let story = |s: &mut Story| {
         s.put("a", "1");
         s.put("b", "2");
@@ -169,7 +169,7 @@ fn case_10_compaction_on_a_tombstone() {
 }
 
 #[test]
-fn case_11_nothing_lives_in_the_end() {
+fn case_11_no_live_key_remains() {
     let story = |s: &mut Story| {
         s.put("a", "1");
         s.put("b", "2");
@@ -207,7 +207,7 @@ fn case_13_all_deleted_then_compacted() {
 }
 
 #[test]
-fn a_half_done_compaction_does_not_show() {
+fn an_unfinished_compaction_does_not_affect_the_hash() {
     let mut compacted = Store::memory();
     let mut halfway = Store::memory();
     for store in [&mut compacted, &mut halfway] {
@@ -229,7 +229,8 @@ fn a_half_done_compaction_does_not_show() {
         }
         store.compact(40).unwrap();
     }
-    // Stops at different positions, also in the middle of a revision. Then C is raised.
+    // Interrupts the compaction at various positions, including in the middle of a revision. Then
+    // raises the compact revision.
     for steps in 1..9 {
         halfway.machine.compaction_step(4).unwrap();
         assert!(!halfway.view().compaction_finished(), "{steps}");
@@ -272,7 +273,7 @@ fn a_half_done_compaction_does_not_show() {
 }
 
 #[test]
-fn refuses_what_is_compacted_or_to_come() {
+fn compacted_and_future_revisions_are_rejected() {
     use crate::{ReadError, Rejection};
     let mut store = Store::memory();
     for value in ["1", "2", "3"] {

@@ -77,7 +77,7 @@ fn every_revision_is_still_there() {
 }
 
 #[test]
-fn refuses_revisions_out_of_reach() {
+fn compacted_and_future_revisions_are_rejected() {
     let mut store = store();
     store.compact(5).unwrap();
     let ask = |revision| {
@@ -98,7 +98,7 @@ fn refuses_revisions_out_of_reach() {
 }
 
 #[test]
-fn limits_cut_and_count_does_not_mind() {
+fn a_limit_truncates_the_keys_but_not_the_count() {
     let store = store();
     for revision in [0, 4] {
         for (limit, more) in [
@@ -220,7 +220,7 @@ fn many_versions_of_one_key_are_skipped() {
 }
 
 #[test]
-fn cursors_walk_what_a_range_answers() {
+fn cursors_return_the_same_keys_as_a_range() {
     let store = store();
     for revision in [0, 4] {
         for limit in [0, 1, 2, 3, 5] {
@@ -254,7 +254,7 @@ fn cursors_walk_what_a_range_answers() {
 }
 
 #[test]
-fn previous_versions_until_they_are_compacted() {
+fn previous_versions_are_readable_until_compacted() {
     let mut store = store();
     let history = store.view().history(2, 100, 1 << 20).unwrap();
     assert_eq!(history.len(), 6);
@@ -292,7 +292,7 @@ fn previous_versions_until_they_are_compacted() {
 }
 
 #[test]
-fn counts_of_old_revisions_either_way() {
+fn old_revisions_are_counted_from_history_or_by_scanning() {
     let mut store = Store::memory();
     let mut counts = vec![0, 0];
     for round in 0..400 {
@@ -334,7 +334,7 @@ fn counts_of_old_revisions_either_way() {
 }
 
 #[test]
-fn pages_of_many_keys_tell_the_exact_count() {
+fn pages_of_many_keys_report_the_exact_count() {
     let mut store = Store::memory();
     for number in 0..3000 {
         store.put(&format!("k{number:04}"), "");
@@ -366,7 +366,7 @@ fn pages_of_many_keys_tell_the_exact_count() {
 }
 
 #[test]
-fn an_encoded_answer_of_many_pieces_is_the_same() {
+fn a_response_encoded_in_many_buffers_equals_the_message() {
     let mut store = Store::memory();
     for number in 0..700 {
         let value = "v".repeat((number * number) % 3000);
@@ -403,7 +403,7 @@ fn an_encoded_answer_of_many_pieces_is_the_same() {
 }
 
 #[test]
-fn a_sorted_range_of_few_out_of_many() {
+fn a_sorted_range_with_a_small_limit_returns_the_right_keys() {
     let mut store = Store::memory();
     for number in 0..1000 {
         store.put(

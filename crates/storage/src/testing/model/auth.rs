@@ -1,6 +1,6 @@
 //! The users and roles of the model. To check a permission, the ranges that the
-//! user's permissions cover are subtracted from the requested range. It is
-//! permitted if nothing remains.
+//! user's permissions cover are subtracted from the requested range. The
+//! request is permitted if nothing remains.
 
 use super::{Model, users::Auth};
 use crate::{
@@ -16,7 +16,7 @@ use sternpost_proto::{
     internal::{AuthChange, LeaseRevoke, Login, UserRecord, auth_change::Change},
 };
 
-/// The keys from the first one on, up to the second one (exclusive) if there is one.
+/// A key range: the inclusive start and the exclusive end, if any.
 type Span = (Vec<u8>, Option<Vec<u8>>);
 
 impl Model {
@@ -120,7 +120,8 @@ impl Model {
         }
     }
 
-    /// An expiry must be of the current term, and a user needs a permission for a revocation.
+    /// Checks a lease revocation. An expiry must have been decided in the current term. Any other
+    /// revocation needs write access to the keys of the lease.
     pub(super) fn check_revoke(
         &self,
         who: &Who,
@@ -137,7 +138,7 @@ impl Model {
         }
     }
 
-    /// The login is rejected if the password has changed since.
+    /// Applies a login. Rejects it if the password has changed since the server verified it.
     pub(super) fn log_in(
         &self,
         login: &Login,
@@ -171,7 +172,7 @@ impl Model {
     }
 
     fn each_key(&self, who: &Who, lease: i64, kind: Type) -> Result<(), Rejection> {
-        // 0 means no lease, although keys without a lease contain it.
+        // 0 means no lease. Looking it up would return all keys that have no lease.
         let keys = match lease {
             0 => Vec::new(),
             _ => self.lease_keys(LeaseId(lease)),
@@ -291,7 +292,7 @@ impl Auth {
                 });
                 refuse_if(all.len() == before, Rejection::PermissionNotGranted)?;
             }
-            _ => unreachable!("changes of users are handled apart"),
+            _ => unreachable!("changes to users are handled separately"),
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! HashKV as etcd computes it: hashes all rows that a finished compaction
-//! leaves. At or before the compact revision, it skips those that aren't in a
-//! set of rows to keep.
+//! leaves. At or before the compact revision, it skips every row that `keep`
+//! doesn't return.
 
 use super::Model;
 use crate::{error::Rejection, event::Event, ids::Revision, read::HashKv};
@@ -28,7 +28,7 @@ impl Model {
             if row.revision.main > hash_revision {
                 continue;
             }
-            // If there are no rows to keep, none is skipped.
+            // As in etcd, no row is skipped if `keep` is empty.
             let compacted = row.revision.main <= self.compact_revision;
             if compacted && !keep.is_empty() && !keep.contains(&row.revision) {
                 continue;

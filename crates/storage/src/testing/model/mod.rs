@@ -190,13 +190,13 @@ impl Model {
         Response::Empty
     }
 
-    /// CORRUPT rejects every write, NOSPACE those that need space.
-    fn check_alarms(&self, takes_room: bool) -> Result<(), Rejection> {
+    /// The CORRUPT alarm rejects every write. The NOSPACE alarm rejects writes that need space.
+    fn check_alarms(&self, needs_space: bool) -> Result<(), Rejection> {
         let on = |kind: pb::AlarmType| self.alarms.iter().any(|(_, alarm)| *alarm == kind as i32);
         if on(pb::AlarmType::Corrupt) {
             return Err(Rejection::Corrupt);
         }
-        if takes_room && on(pb::AlarmType::Nospace) {
+        if needs_space && on(pb::AlarmType::Nospace) {
             return Err(Rejection::NoSpace);
         }
         Ok(())
@@ -384,12 +384,13 @@ impl Model {
         let old = std::mem::take(&mut self.members);
         for node in membership.nodes {
             let id = MemberId(node.id);
-            let said = old.get(&id).filter(|member| !member.name.is_empty());
+            let published = old.get(&id).filter(|member| !member.name.is_empty());
             let votes = voters.contains(&node.id);
             let record = MemberRecord {
-                name: said.map_or(node.name, |member| member.name.clone()),
+                name: published.map_or(node.name, |member| member.name.clone()),
                 peer_urls: node.peer_urls,
-                client_urls: said.map_or(node.client_urls, |member| member.client_urls.clone()),
+                client_urls: published
+                    .map_or(node.client_urls, |member| member.client_urls.clone()),
                 is_learner: !votes && !node.joining,
                 is_joining: !votes && node.joining,
             };

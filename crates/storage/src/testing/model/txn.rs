@@ -63,8 +63,9 @@ impl Model {
         Ok(())
     }
 
-    /// Unlike in a separate range request, a negative revision is compared with
-    /// the compact revision.
+    /// Checks the revision of a range inside a transaction. Unlike in a
+    /// standalone range request, a negative revision is compared with the
+    /// compact revision.
     fn check_range(&self, revision: i64) -> Result<(), Rejection> {
         if revision > self.revision {
             return Err(Rejection::FutureRevision);
@@ -142,7 +143,7 @@ fn holds_for(compare: &pb::Compare, kv: &mvccpb::KeyValue) -> bool {
     )
 }
 
-/// An unknown operator is true.
+/// A comparison with an unknown operator holds.
 fn verdict(compare: &pb::Compare, ordering: Ordering) -> bool {
     match CompareResult::try_from(compare.result) {
         Ok(CompareResult::Equal) => ordering.is_eq(),

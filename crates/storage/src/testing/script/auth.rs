@@ -29,7 +29,7 @@ impl Parser {
     pub(super) fn payload_of_user(&mut self) -> Result<EntryPayload, ParseError> {
         let who = self.who()?;
         let EntryPayload::Command(mut command) = self.payload()? else {
-            return self.error("a command expected");
+            return self.error("expected a command");
         };
         Arc::make_mut(&mut command).header = Some(CommandHeader {
             user: who.user,
@@ -83,7 +83,7 @@ impl Parser {
                 name,
                 role: self.text()?,
             }),
-            _ => return self.error(format!("a user can't {action}")),
+            _ => return self.error(format!("unknown user action {action}")),
         })
     }
 
@@ -107,14 +107,14 @@ impl Parser {
                     range_end,
                 })
             }
-            _ => return self.error(format!("a role can't {action}")),
+            _ => return self.error(format!("unknown role action {action}")),
         })
     }
 
     fn permission(&mut self) -> Result<authpb::Permission, ParseError> {
         let kind = self.text()?;
         let Some(kind) = Type::from_str_name(&kind.to_ascii_uppercase()) else {
-            return self.error(format!("no permission to {kind}"));
+            return self.error(format!("unknown permission type {kind}"));
         };
         let (key, range_end) = self.range()?;
         Ok(authpb::Permission {
@@ -142,7 +142,7 @@ impl Parser {
             "read_lease" => Right::ReadLease(self.number()?),
             "user" => Right::User(self.text()?),
             "role" => Right::Role(self.text()?),
-            other => return self.error(format!("no right to {other}")),
+            other => return self.error(format!("unknown right {other}")),
         };
         Ok(Step::May(who, right))
     }

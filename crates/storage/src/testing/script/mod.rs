@@ -63,13 +63,13 @@ pub enum Step {
     Apply(Vec<EntryPayload>),
     /// A range request.
     Range(pb::RangeRequest),
-    /// A range read with a cursor, in chunks of so many keys.
+    /// A range read with a cursor, in chunks of the given number of keys.
     Stream(usize, pb::RangeRequest),
     /// A read-only transaction.
     ReadTxn(pb::TxnRequest),
     /// The number of keys in a range.
     Count(Bytes, Bytes),
-    /// Revisions: the first one, and the maximum number.
+    /// A read of the history: the first revision, and the maximum number of revisions.
     History(i64, usize),
     /// HashKV.
     Hash(i64),
@@ -91,9 +91,9 @@ pub enum Step {
     Verify,
     /// Sets the term of the following entries.
     Term(u64),
-    /// Runs a compaction step with so many rows, or all steps.
+    /// Runs one compaction step with the given row limit, or all steps if `None`.
     CompactionStep(Option<usize>),
-    /// Makes everything durable that was applied.
+    /// Makes all applied entries durable.
     Flush,
     /// Simulates a crash and a restart.
     Reopen,

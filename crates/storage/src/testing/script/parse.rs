@@ -53,7 +53,7 @@ enum Token {
     End,
 }
 
-/// Longer symbols come first.
+/// Longer symbols come first, so that the tokenizer finds the longest match.
 const SYMBOLS: [&str; 9] = ["..", "!=", "=", "<", ">", "?", "{", "}", ","];
 
 pub(super) fn is_bare(byte: u8) -> bool {
@@ -95,7 +95,7 @@ fn token(rest: &str) -> Result<(Token, usize), String> {
     }
     let length = rest.bytes().take_while(|byte| is_bare(*byte)).count();
     if length == 0 {
-        return Err(format!("what is {rest:?}?"));
+        return Err(format!("unexpected input {rest:?}"));
     }
     Ok((Token::Word(rest.as_bytes()[..length].to_vec()), length))
 }
@@ -106,7 +106,7 @@ fn quoted(rest: &str) -> Result<(Token, usize), String> {
     let mut at = 1;
     loop {
         match bytes.get(at) {
-            None => return Err("a string without end".to_owned()),
+            None => return Err("unterminated string".to_owned()),
             Some(b'"') => return Ok((Token::Word(word), at + 1)),
             Some(b'\\') => {
                 let digits = rest
@@ -163,7 +163,7 @@ impl Parser {
 
     pub(super) fn word(&mut self) -> Result<Bytes, ParseError> {
         let Some(Token::Word(word)) = self.peek() else {
-            return self.error(format!("a word expected, not {:?}", self.peek()));
+            return self.error(format!("expected a word, found {:?}", self.peek()));
         };
         let word = Bytes::from(word.clone());
         self.position += 1;
@@ -178,7 +178,7 @@ impl Parser {
     pub(super) fn number<T: std::str::FromStr>(&mut self) -> Result<T, ParseError> {
         let text = self.text()?;
         text.parse()
-            .or_else(|_| self.error(format!("a number expected, not {text}")))
+            .or_else(|_| self.error(format!("expected a number, found {text}")))
     }
 
     /// Whether the next token on this line is a word.
@@ -363,12 +363,12 @@ impl Parser {
         let clear = match self.text()?.as_str() {
             "raise" => false,
             "clear" => true,
-            other => return self.error(format!("raise or clear expected, not {other}")),
+            other => return self.error(format!("expected raise or clear, found {other}")),
         };
         let member_id = self.number()?;
         let kind = self.text()?;
         let Some(kind) = pb::AlarmType::from_str_name(&kind) else {
-            return self.error(format!("no alarm {kind}"));
+            return self.error(format!("unknown alarm {kind}"));
         };
         Ok(internal::AlarmChange {
             clear,
@@ -434,7 +434,7 @@ impl Parser {
             } else if self.take_word("ignore_lease") {
                 request.ignore_lease = true;
             } else {
-                return self.error("no option of put");
+                return self.error("unknown option for put");
             }
         }
         Ok(request)
@@ -487,17 +487,17 @@ impl Parser {
                 request.sort_order = match self.text()?.as_str() {
                     "asc" => SortOrder::Ascend as i32,
                     "desc" => SortOrder::Descend as i32,
-                    other => return self.error(format!("no order {other}")),
+                    other => return self.error(format!("unknown sort order {other}")),
                 }
             }
             "sort" => {
                 let target = self.text()?;
                 let Some(target) = SortTarget::from_str_name(&target.to_ascii_uppercase()) else {
-                    return self.error(format!("no sort target {target}"));
+                    return self.error(format!("unknown sort target {target}"));
                 };
                 request.sort_target = target as i32;
             }
-            _ => return self.error(format!("no option {name}")),
+            _ => return self.error(format!("unknown option {name}")),
         }
         Ok(())
     }
@@ -531,7 +531,7 @@ impl Parser {
             "delete" => Request::RequestDeleteRange(self.delete()?),
             "get" => Request::RequestRange(self.range_request()?),
             "txn" => Request::RequestTxn(self.txn()?),
-            other => return self.error(format!("no operation {other}")),
+            other => return self.error(format!("unknown operation {other}")),
         };
         Ok(pb::RequestOp {
             request: Some(request),
@@ -542,14 +542,14 @@ impl Parser {
         use pb::compare::CompareTarget;
         let target = self.text()?;
         let Some(target) = CompareTarget::from_str_name(&target.to_ascii_uppercase()) else {
-            return self.error(format!("no compare target {target}"));
+            return self.error(format!("unknown compare target {target}"));
         };
         let (key, range_end) = self.range()?;
         let Some(result) = ["=", ">", "<", "!=", "?"]
             .iter()
             .position(|sign| self.take(&Token::Symbol(sign)))
         else {
-            return self.error("a sign of comparison expected");
+            return self.error("expected a comparison operator");
         };
         let unset = self.take_word("unset");
         let target_union = match target {

@@ -56,7 +56,7 @@ pub(super) fn applied(lines: &mut Lines, applied: &Applied) {
         if let Some(revision_events) = &applied.events {
             assert_eq!(
                 revision_events.revision, revision,
-                "events of another revision than their entry's"
+                "the events and their entry have different revisions"
             );
             revision_events
                 .events
@@ -94,7 +94,7 @@ fn outcome(lines: &mut Lines, revision: i64, response: &Response) {
 
 /// The server adds the outer header, so it must be missing here.
 fn headless(header: Option<&pb::ResponseHeader>) {
-    assert_eq!(header, None, "an outer header");
+    assert_eq!(header, None, "unexpected outer header");
 }
 
 fn put(lines: &mut Lines, prefix: &str, response: &pb::PutResponse) {
@@ -144,7 +144,8 @@ pub(super) fn txn(lines: &mut Lines, prefix: &str, response: &pb::TxnResponse) {
     });
 }
 
-/// An inner header contains only the revision. That of a nested transaction is present, but empty.
+/// An inner header contains only the revision. The header of a nested transaction is present, but
+/// empty.
 fn header(header: Option<&pb::ResponseHeader>) -> String {
     let Some(header) = header else {
         return "no header! ".to_owned();
@@ -154,7 +155,10 @@ fn header(header: Option<&pb::ResponseHeader>) -> String {
         revision,
         ..Default::default()
     };
-    assert_eq!(header, &alone, "more than the revision in an inner header");
+    assert_eq!(
+        header, &alone,
+        "an inner header must contain only the revision"
+    );
     format!("{revision}: ")
 }
 
@@ -260,7 +264,7 @@ pub(super) fn history(lines: &mut Lines, engine: &impl Engine, history: &[Revisi
         for event in &revision_events.events {
             assert_eq!(
                 event.revision.main, revision_events.revision,
-                "an event in another revision's list"
+                "an event is listed under the wrong revision"
             );
             lines.line(event_text(event));
             if let Some(previous) = engine.previous(event) {

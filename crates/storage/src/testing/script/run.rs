@@ -83,7 +83,7 @@ fn replay(lines: &mut Lines, outcomes: &[Applied]) {
 fn read(lines: &mut Lines, engine: &impl Engine, step: &Step) {
     match step {
         Step::Range(request) => answer(lines, engine.range(request), |lines, response| {
-            assert_eq!(response.header, None, "an outer header");
+            assert_eq!(response.header, None, "unexpected outer header");
             render::range(lines, "", &response);
         }),
         Step::Stream(chunk, request) => {
@@ -92,7 +92,7 @@ fn read(lines: &mut Lines, engine: &impl Engine, step: &Step) {
             })
         }
         Step::ReadTxn(request) => answer(lines, engine.read_txn(request), |lines, response| {
-            assert_eq!(response.header, None, "an outer header");
+            assert_eq!(response.header, None, "unexpected outer header");
             render::txn(lines, "", &response);
         }),
         Step::Count(key, range_end) => {
@@ -122,7 +122,7 @@ fn read(lines: &mut Lines, engine: &impl Engine, step: &Step) {
         Step::May(who, right) => answer(lines, engine.may(who, right), |lines, ()| {
             lines.line("yes");
         }),
-        _ => unreachable!("the steps that change something are handled apart"),
+        _ => unreachable!("steps that change the store are handled separately"),
     }
 }
 
@@ -238,7 +238,8 @@ fn verify_revision(lines: &mut Lines, engine: &impl Engine, revision: i64) {
     read(lines, engine, &Step::Hash(revision));
 }
 
-/// Prints the whole history. Checks that the history from each later revision is its tail.
+/// Prints the whole history. Checks that the history from each later revision is a suffix of the
+/// whole history.
 fn verify_history(lines: &mut Lines, engine: &impl Engine, compact_revision: i64, revision: i64) {
     let whole = engine
         .history(compact_revision, usize::MAX)
@@ -255,7 +256,7 @@ fn verify_history(lines: &mut Lines, engine: &impl Engine, compact_revision: i64
             .expect("a readable revision");
         assert_eq!(
             history, tail,
-            "the history from {from} is not the tail of the whole"
+            "the history from {from} is not a suffix of the whole history"
         );
         let two = engine.history(from, 2).expect("a readable revision");
         assert_eq!(
