@@ -7,10 +7,10 @@ use crate::target::{Kind, Plan, Target};
 use std::path::Path;
 use tempfile::TempDir;
 
-/// The command line tool, with variables for an object store.
+/// The command line tool, with the environment variables for an object store.
 #[derive(Clone, Default)]
 pub struct BackupTool {
-    /// The variables.
+    /// The environment variables to run the tool with.
     pub variables: Vec<(&'static str, String)>,
 }
 
@@ -54,10 +54,11 @@ impl BackupTool {
         names.map(str::to_owned).collect()
     }
 
-    /// Restores a backup, and starts a server with its data. `flags` are further ones for the tool.
+    /// Restores a backup, and starts a server with its data. `flags` are additional flags for
+    /// `snapshot restore`.
     ///
     /// # Panics
-    /// When one of the two fails.
+    /// When the restore fails, or the server does not start.
     #[must_use]
     pub fn restore(&self, url: &str, flags: &[&str]) -> Restored {
         let dir = TempDir::new().expect("the temporary directory is writable");

@@ -1,8 +1,8 @@
 //! Runs the members of `docker-compose.yml` as local processes, for `make cluster`.
 //!
 //! Each service whose command is `etcd` is a member. It serves clients on the port that the file
-//! publishes, and its peers on the next one. Service names in URLs are replaced by a loopback
-//! address, and `--data-dir` by a directory below one that the caller chooses.
+//! publishes, and peers on that port plus one. Service names in URLs are replaced by a loopback
+//! address. `--data-dir` becomes a subdirectory of a directory that the caller chooses.
 
 use serde_yaml_ng::Value;
 use std::collections::BTreeMap;
@@ -131,7 +131,7 @@ services:
     }
 
     #[test]
-    fn what_is_no_cluster_is_refused() {
+    fn files_without_valid_members_are_rejected() {
         for text in ["", "services: {}", "services: {a: {command: [etcd]}}"] {
             assert!(members(text).is_err(), "{text}");
         }

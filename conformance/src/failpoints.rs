@@ -1,4 +1,4 @@
-//! Controls a server's failpoints over HTTP, with the interface of gofail that etcd uses.
+//! Controls a server's failpoints over HTTP, using the same interface as etcd's gofail.
 //!
 //! The server must be built with failpoints. [`Failpoints::environment`] has the variables to start
 //! it with; after that, [`Failpoints::arm`] makes the server panic, sleep or fail at a named step.
@@ -28,7 +28,7 @@ impl Failpoints {
         Self::on_host(&Addresses::loopback().host(0))
     }
 
-    /// Uses the host of a client endpoint, or a plain host.
+    /// Uses the host part of `endpoint`, which is either `host:port` or just a host.
     #[must_use]
     pub fn on_host(endpoint: &str) -> Self {
         let host = endpoint.split(':').next().unwrap_or_default();
@@ -91,7 +91,7 @@ impl Failpoints {
         assert_eq!(answer.status, 204, "{name}={terms}: {}", answer.body);
     }
 
-    /// Arms a failpoint with terms that end the process. It may exit before it responds.
+    /// Arms a failpoint with terms that end the process. The server may exit before it responds.
     ///
     /// # Panics
     /// When the server rejects the request.

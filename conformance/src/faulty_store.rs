@@ -1,4 +1,4 @@
-//! A proxy in front of an object store that can fail in several ways.
+//! A proxy that injects several kinds of failures in front of an object store.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -49,7 +49,7 @@ pub struct FaultyStore {
 }
 
 impl FaultyStore {
-    /// Starts a proxy for the store at this address. It doesn't fail at first.
+    /// Starts a proxy for the store at this address. Initially no fault is active.
     pub fn before(store: String) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("there is a free port");
         let address = listener.local_addr().expect("it is bound").to_string();
@@ -75,7 +75,7 @@ impl FaultyStore {
     }
 }
 
-/// Forwards a connection. Errors end it, as they would on a network.
+/// Forwards a connection. Any I/O error closes the connection, as it would on a real network.
 fn serve(mut client: TcpStream, store: &str, fault: &Arc<Mutex<Option<StoreFault>>>) {
     let Ok(mut server) = TcpStream::connect(store) else {
         return;
@@ -106,7 +106,7 @@ fn serve(mut client: TcpStream, store: &str, fault: &Arc<Mutex<Option<StoreFault
             }
             Some(StoreFault::CutsOff | StoreFault::Full) => {}
             Some(StoreFault::Stalls) => {
-                // Until the fault ends: then the connection is closed.
+                // Stall until the fault ends, then close the connection.
                 while fault.lock().is_ok_and(|fault| *fault == current) {
                     std::thread::park_timeout(Duration::from_millis(50));
                 }

@@ -65,8 +65,8 @@ pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 /// The header block of a gRPC call, encoded without HPACK's dynamic table.
 #[must_use]
 pub fn call(path: &str) -> Vec<u8> {
-    // `:method: POST` and `:scheme: http` are entries of HPACK's static table. The fields take
-    // their names from that table, too.
+    // `:method: POST` and `:scheme: http` are entries of HPACK's static table. The next three
+    // header fields refer to that table for their names.
     let mut block = vec![0x83, 0x86];
     let fields: [(&[u8], &str); 3] = [
         (&[0x04], path),

@@ -1,5 +1,6 @@
 //! Black-box tests: servers run as separate processes, and the tests use them over gRPC, HTTP and
-//! command lines. This crate links neither Sternpost's server nor etcd, only the wire contract.
+//! command lines. This crate links neither Sternpost's server nor etcd, only the protobuf
+//! definitions.
 //!
 //! Most tests start one [`target::Target`] of each [`binaries::Kind`], send both the same requests
 //! and compare the responses:

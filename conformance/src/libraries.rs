@@ -36,7 +36,7 @@ impl LibraryServer {
         Self {
             target,
             _socket_dir: None,
-            how: "openly",
+            how: "without TLS or authentication",
             variables,
         }
     }
@@ -91,7 +91,7 @@ impl LibraryServer {
         served
     }
 
-    /// Runs the test program in `dir`, a path below this crate, and prints its output.
+    /// Runs the test program in `dir`, a path relative to this crate, and prints its output.
     ///
     /// # Panics
     /// When the program fails.

@@ -3,8 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Families of the reference that Sternpost need not have: the prefix of their names, and a
-/// description.
+/// etcd metric families that Sternpost does not have to export, as name prefix and description.
 const NOT_OURS: [(&str, &str); 3] = [
     ("go_", "of the Go runtime"),
     (
@@ -96,7 +95,7 @@ pub fn samples(page: &str, names: &[&str]) -> BTreeMap<String, f64> {
     samples.collect()
 }
 
-/// Families of the reference that Sternpost lacks or that differ in structure.
+/// Lists the etcd metric families that are missing from Sternpost or have a different structure.
 #[must_use]
 pub fn differences(
     theirs: &BTreeMap<String, Family>,
@@ -123,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_is_read() {
+    fn metrics_page_is_parsed_into_families() {
         let page = "# TYPE h histogram\nh_bucket{a=\"x\",le=\"1e+00\"} 0\nh_sum{a=\"x\"} 0\n# TYPE c counter\nc 1\n";
         let families = families(page);
         assert_eq!(families["h"].kind, "histogram");

@@ -18,17 +18,18 @@ const START_LIMIT: Duration = Duration::from_secs(20);
 const START_TRIES: usize = 6;
 /// Time limit for an answer during the start.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
-/// Interval between two checks whether it answers.
+/// Interval between two readiness checks.
 const PAUSE: Duration = Duration::from_millis(100);
-/// The services with the first of their ports. SeaweedFS also opens Unix sockets in `/tmp` that are
-/// named by these ports, and would connect to the ones of another instance.
+/// Each service with the first port of its range. Instances need different ports even on different
+/// addresses: SeaweedFS names its Unix sockets in `/tmp` after the ports, and would otherwise
+/// connect to the sockets of another instance.
 const SERVICES: [(&str, u16); 4] = [
     ("master", 20_000),
     ("volume", 21_000),
     (FILER, 22_000),
     (S3, 23_000),
 ];
-/// The service in which a bucket is a directory.
+/// SeaweedFS's file service, which stores each bucket as a directory.
 const FILER: &str = "filer";
 const S3: &str = "s3";
 /// The number of ports of each service.
@@ -41,22 +42,23 @@ const ACCESS: &str = "conformance-s3-access";
 pub struct ObjectStore {
     process: Child,
     host: String,
-    /// Added to the first port of each service.
+    /// This instance's offset from the first port of each service.
     number: u16,
     dir: TempDir,
 }
 
 impl ObjectStore {
-    /// Starts the store with an empty bucket; `None` with a message if it is not installed.
+    /// Starts the store with an empty bucket. If SeaweedFS is not installed, prints a message and
+    /// returns `None`.
     ///
     /// # Panics
     /// When it does not start, or is missing although `STERNPOST_SEAWEEDFS` is `required`.
     #[must_use]
     pub fn start(bucket: &str) -> Option<Self> {
         let Some(program) = binaries::seaweedfs() else {
-            let wish = std::env::var("STERNPOST_SEAWEEDFS").unwrap_or_default();
+            let setting = std::env::var("STERNPOST_SEAWEEDFS").unwrap_or_default();
             assert!(
-                wish != "required",
+                setting != "required",
                 "SeaweedFS is missing: run `make reference`"
             );
             println!("SeaweedFS is missing: backups to S3 are not tested");
@@ -76,7 +78,7 @@ impl ObjectStore {
                 Err(log) => println!("SeaweedFS did not start: {log}"),
             }
         }
-        panic!("SeaweedFS did not start {START_TRIES} times");
+        panic!("SeaweedFS did not start in {START_TRIES} attempts");
     }
 
     /// Starts the process and waits until it answers. Returns its log if it does not.
@@ -118,7 +120,7 @@ impl ObjectStore {
         };
         let deadline = Instant::now() + START_LIMIT;
         let address = store.address();
-        // Without credentials the list of buckets is forbidden.
+        // The request has no credentials, so a store that is ready answers 403.
         loop {
             let answer = status(&address);
             if matches!(answer, Ok(403)) {
@@ -148,7 +150,8 @@ impl ObjectStore {
         format!("{}:{port}", self.host)
     }
 
-    /// The variables of a server that reaches the store at `address`, with credentials in a file.
+    /// The environment variables for a server that reaches the store at `address`. The credentials
+    /// are passed in a file.
     ///
     /// # Panics
     /// When the file can't be written.
@@ -180,7 +183,7 @@ impl ObjectStore {
     }
 }
 
-/// The status of the list of buckets.
+/// Requests the list of buckets without credentials, and returns the HTTP status.
 fn status(address: &str) -> io::Result<u16> {
     let stream = http::connect(address)?;
     stream.set_read_timeout(Some(ANSWER_LIMIT))?;

@@ -37,7 +37,10 @@ impl OrderedWatch {
         let request = pb::WatchRequest {
             request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)),
         };
-        requests.send(request).await.expect("there is room for one");
+        requests
+            .send(request)
+            .await
+            .expect("the channel has capacity");
         let answer = watch.watch(ReceiverStream::new(queue)).await;
         let mut answers = answer.expect("a stream is opened").into_inner();
         let created = answers.message().await.expect("the stream lives");
@@ -62,7 +65,10 @@ impl OrderedWatch {
         assert!(!answer.canceled, "{}", answer.cancel_reason);
         for event in &answer.events {
             let kv = event.kv.as_ref().expect("an event has a key");
-            assert_eq!(kv.mod_revision, self.next_revision, "each once, in order");
+            assert_eq!(
+                kv.mod_revision, self.next_revision,
+                "each revision arrives once, in order"
+            );
             self.next_revision += 1;
             self.events += 1;
         }
@@ -72,7 +78,7 @@ impl OrderedWatch {
     /// Reads responses for this long.
     pub async fn read_for(&mut self, time: Duration) {
         let end = tokio::time::Instant::now() + time;
-        // The stream keeps the part of a message that has already arrived.
+        // Cancelling `next` loses nothing, because the stream keeps a partly received message.
         while tokio::time::timeout_at(end, self.next()).await.is_ok() {}
     }
 }

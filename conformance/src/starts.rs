@@ -17,7 +17,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// Limit from exec to ready, on a busy machine.
+/// Time limit for a started server to become ready, allowing for a busy machine.
 const LIMIT: Duration = Duration::from_secs(30);
 /// Interval of checks whether the process has ended.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
@@ -97,7 +97,7 @@ impl Start {
     /// log.
     ///
     /// # Errors
-    /// When no network namespace can be created: it takes root and Linux.
+    /// When no network namespace can be created. That requires root and Linux.
     ///
     /// # Panics
     /// When the program is missing, or the working directory can't be written.
@@ -116,18 +116,18 @@ impl Start {
             .tempdir()
             .expect("the temporary directory is writable");
         if !self.file.is_empty() {
-            std::fs::write(dir.path().join(FILE), &self.file).expect("it is ours");
+            std::fs::write(dir.path().join(FILE), &self.file).expect("the directory is writable");
         }
         let notices = dir.path().join("notify");
-        let notified = UnixDatagram::bind(&notices).expect("its path is short");
+        let notified = UnixDatagram::bind(&notices).expect("the socket path is short enough");
         notified
             .set_read_timeout(Some(LOOK_EVERY))
-            .expect("it is not zero");
+            .expect("the timeout is not zero");
         let mut child = self.spawn(&kind.program(), dir.path(), &notices);
         let outcome = watch(&mut child, &notified);
         let _ = child.kill();
         let _ = child.wait();
-        // etcd creates its `.snap` files with the permissions that the umask leaves.
+        // Only Sternpost is checked, because etcd relies on the umask to protect its `.snap` files.
         if kind == Kind::Sternpost {
             let readable = readable_by_others(dir.path());
             assert!(readable.is_empty(), "{}: {readable:?}", self.line);
@@ -141,7 +141,7 @@ impl Start {
         let is_variable = |word: &&str| word.contains('=') && !word.starts_with('-');
         let count = words.iter().take_while(|word| is_variable(word)).count();
         let (variables, flags) = words.split_at(count);
-        let log = std::fs::File::create(dir.join("log")).expect("it is ours");
+        let log = std::fs::File::create(dir.join("log")).expect("the directory is writable");
         let mut command = Command::new(program);
         command
             .args(flags)
@@ -223,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_table_is_read() {
+    fn table_of_starts_is_parsed() {
         let starts = read("# x\n=\n! why\nA=1 --b\n  c: 1{CR}\n  d:\n    e: 2\n\n> so\n--f\n");
         let start = |line: &str, file: &str, differs: Option<&str>, says: Option<&str>| Start {
             line: line.to_owned(),
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_read() {
+    fn proc_net_addresses_are_parsed() {
         assert_eq!(address("0100007F:094B").as_deref(), Some("127.0.0.1:2379"));
         let any = "00000000000000000000000000000000:094C";
         assert_eq!(address(any).as_deref(), Some("[::]:2380"));

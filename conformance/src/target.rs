@@ -27,7 +27,7 @@ use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-/// Limit from exec to the first response, on a busy machine.
+/// Time limit from exec to the first response, allowing for a busy machine.
 const START_LIMIT: Duration = Duration::from_secs(30);
 /// Number of attempts to start: another process may take a port between the choice of the port and
 /// the server's bind.
@@ -94,8 +94,8 @@ impl Plan {
         self
     }
 
-    /// Turns fsync off, by a flag that both servers have. For tests that compare responses and
-    /// don't crash the server.
+    /// Turns fsync off, by a flag that both servers have. Meant for tests that compare responses
+    /// and don't crash the server.
     #[must_use]
     pub fn without_fsync(self) -> Self {
         self.flag("--unsafe-no-fsync=true")
@@ -207,9 +207,9 @@ impl Plan {
         let endpoint = server.endpoint();
         server.security.turn_on(&endpoint);
         let credentials = server.security.credentials.clone();
-        let guests = vec![endpoint.clone()];
+        let endpoints = vec![endpoint.clone()];
         Ok(Target {
-            _company: BackgroundClients::come(&server.surroundings, guests, &credentials),
+            _company: BackgroundClients::come(&server.surroundings, endpoints, &credentials),
             server: Some(server),
             endpoint,
             credentials,

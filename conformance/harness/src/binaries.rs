@@ -1,9 +1,9 @@
 //! Locates the programs under test.
 //!
 //! `STERNPOST_BIN` names the Sternpost binary. By default it is taken from the directory that the
-//! tests were built into. `STERNPOST_REFERENCE_BIN` names the directory of the reference build
-//! (default: `reference/bin` of this crate), `STERNPOST_KUBERNETES_BIN` that of the API server
-//! (default: `kubernetes/bin`).
+//! tests were built into. `STERNPOST_REFERENCE_BIN` names the directory of the reference etcd
+//! (default: `conformance/reference/bin`). `STERNPOST_KUBERNETES_BIN` names the directory of the
+//! Kubernetes API server (default: `conformance/kubernetes/bin`).
 
 use std::env;
 use std::path::PathBuf;
@@ -87,15 +87,15 @@ pub fn benchmark() -> PathBuf {
     reference("benchmark")
 }
 
-/// The path of a Prometheus program (`prometheus` or `promtool`), if it is installed.
-/// `prometheus/bin` of this crate, where `make reference` installs it, takes precedence over
-/// `PATH`.
+/// The path of a Prometheus program (`prometheus` or `promtool`), if it is installed. `make
+/// reference` installs it in `conformance/prometheus/bin`, which is searched before `PATH`.
 #[must_use]
 pub fn prometheus(name: &str) -> Option<PathBuf> {
     installed("prometheus", name)
 }
 
-/// The path of SeaweedFS, an object store, if it is installed: like [`prometheus`].
+/// The path of SeaweedFS, an object store, if it is installed. The search order is the same as for
+/// [`prometheus`].
 #[must_use]
 pub fn seaweedfs() -> Option<PathBuf> {
     installed("seaweedfs", "weed")
@@ -125,20 +125,21 @@ pub fn kube_apiserver() -> PathBuf {
 
 /// The top directory of the clone that contains the current directory.
 ///
-/// The path of the build is not used, because several clones may share one target directory.
+/// The path is not fixed at compile time, because several clones may share one target directory.
 ///
 /// # Panics
 /// When the current directory is not in a clone.
 #[must_use]
 pub fn root() -> PathBuf {
-    let here = env::current_dir().expect("a program runs somewhere");
+    let here = env::current_dir().expect("the current directory exists");
     let mut above = here.ancestors();
     let found = above.find(|dir| dir.join("conformance/Cargo.toml").is_file());
-    let found = found.unwrap_or_else(|| panic!("{} is in no clone of Sternpost", here.display()));
+    let found =
+        found.unwrap_or_else(|| panic!("{} is not inside a clone of Sternpost", here.display()));
     found.to_owned()
 }
 
-/// The directory of this crate, which contains the reference build and the client programs in other
+/// The `conformance` directory, which contains the reference build and the client programs in other
 /// languages.
 ///
 /// # Panics

@@ -231,14 +231,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn chunks_are_put_together() {
+    fn chunked_body_is_reassembled() {
         let raw = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n2\r\nde\r\n0\r\n\r\n";
         let answer = parse(raw).unwrap();
         assert_eq!((answer.status, answer.body.as_str()), (200, "abcde"));
     }
 
     #[test]
-    fn an_answer_has_begun_with_its_first_chunk() {
+    fn streamed_response_is_parsed_after_its_first_chunk() {
         let head = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n".to_vec();
         assert_eq!(begun(&head, false), None);
         let raw = [&head[..], b"3\r\nabc\r\n"].concat();

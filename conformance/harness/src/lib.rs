@@ -1,11 +1,11 @@
-//! The machine under the black-box tests: processes, networks, disks and certificates.
+//! Infrastructure for the black-box tests: processes, networks, disks and certificates.
 //!
 //! Nothing here knows etcd's API. `sternpost-conformance` starts servers with these modules and
 //! re-exports them.
 //!
 //! * [`binaries`]: where the programs under test are;
 //! * [`process`]: starts a server, collects its log, and stops it when the test ends;
-//! * [`wait`]: waits for a condition instead of a time;
+//! * [`wait`]: polls for a condition instead of sleeping for a fixed time;
 //! * [`http`]: a plain HTTP client;
 //! * [`tls`]: certificates for tests, and connections that use them;
 //! * [`network`]: hosts in network namespaces whose links can be cut, slow or lossy;

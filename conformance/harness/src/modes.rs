@@ -3,10 +3,12 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-/// Names of directories with a member's data: the one in the data directory, and `--wal-dir`.
+/// Names of the directories that hold a member's data: `member` in the data directory, and `wal`
+/// for `--wal-dir`.
 const DATA: [&str; 2] = ["member", "wal"];
 
-/// Files and directories in members' data below `dir` that users other than the owner can access.
+/// Searches the member data below `dir`. Returns the files and directories that users other than
+/// the owner can access.
 #[must_use]
 pub fn readable_by_others(dir: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
@@ -14,7 +16,7 @@ pub fn readable_by_others(dir: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Skips what has been deleted meanwhile.
+/// Searches `dir` recursively. Skips entries that are deleted during the search.
 fn search(dir: &Path, is_data: bool, found: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         let Ok(data) = entry.metadata() else { continue };

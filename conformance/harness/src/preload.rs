@@ -7,7 +7,8 @@ use std::process::Command;
 /// The variable of the dynamic linker that names libraries to load first.
 pub const VARIABLE: &str = "LD_PRELOAD";
 
-/// Adds variables to those of a server. Where both have libraries to load, it loads both.
+/// Appends `more` to a server's environment variables. If both lists set `LD_PRELOAD`, the two
+/// values are joined, so that all libraries are loaded.
 #[must_use]
 pub fn with(
     mut variables: Vec<(String, PathBuf)>,
@@ -26,7 +27,7 @@ pub fn with(
     variables
 }
 
-/// Compiles `source`, a path below this crate, into `dir`, with these options of the compiler.
+/// Compiles `source`, a path relative to `conformance/`, into `dir` with these compiler options.
 /// Returns the path for `LD_PRELOAD`.
 ///
 /// # Panics

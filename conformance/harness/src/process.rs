@@ -58,7 +58,7 @@ fn done(result: libc::c_int) -> io::Result<()> {
 /// start other threads afterwards.
 ///
 /// # Errors
-/// When the process lacks the privilege: it takes root.
+/// When the process lacks the privilege. The call requires root.
 pub fn new_pids() -> io::Result<()> {
     // SAFETY: the call only changes the PID namespace of this thread's future children.
     done(unsafe { libc::unshare(libc::CLONE_NEWPID) })
@@ -81,10 +81,10 @@ pub fn limit_descriptors(soft: u64, hard: u64) -> io::Result<()> {
 /// client ends of many connections.
 ///
 /// # Panics
-/// When the system rejects the change, which needs no privilege.
+/// When the system rejects the change, although it needs no privilege.
 pub fn raise_descriptors() {
     let (_, most) = descriptors();
-    limit_descriptors(most, most).expect("up to the hard limit anyone may go");
+    limit_descriptors(most, most).expect("any process may raise its soft limit to the hard one");
 }
 
 /// The soft and the hard limit of this process for open file descriptors.
@@ -172,7 +172,8 @@ impl Process {
         unsafe {
             command.pre_exec(move || {
                 libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL);
-                // The server has to set the permissions of its files explicitly.
+                // With a umask of 0, files are private only if the server sets their permissions
+                // explicitly.
                 libc::umask(0);
                 place.enter()
             });
@@ -206,7 +207,9 @@ impl Process {
                 follow(BufReader::new(stderr), file, &sink);
             }
         });
-        let child = child.recv().expect("the thread tells how it went");
+        let child = child
+            .recv()
+            .expect("the thread reports the result of the spawn");
         Self {
             child: child
                 .unwrap_or_else(|error| panic!("cannot start {}: {error}", program.display())),
@@ -217,8 +220,8 @@ impl Process {
         }
     }
 
-    /// Waits until the server accepts clients. Returns false when it ends first or exceeds the
-    /// limit.
+    /// Waits until the server accepts clients. Returns false if the server exits first, or is not
+    /// ready within `limit`.
     #[must_use]
     pub fn wait_ready(&self, limit: Duration) -> bool {
         let (log, changed) = &*self.log;
@@ -233,7 +236,7 @@ impl Process {
         let (log, changed) = &*self.log;
         let guard = log.lock().expect("the log reader never panics");
         let silent = |log: &mut Log| log.tail.is_empty() && !log.ended;
-        let _said = changed.wait_timeout_while(guard, limit, silent);
+        let _waited = changed.wait_timeout_while(guard, limit, silent);
     }
 
     /// The process id.
@@ -286,7 +289,7 @@ impl Process {
         status
     }
 
-    /// Waits for the process to exit on its own account, and returns the exit status.
+    /// Waits for the process to exit without a signal from the test, and returns the exit status.
     ///
     /// # Panics
     /// When the process is still running after `limit`.
@@ -346,12 +349,12 @@ impl Process {
         let found = file.seek(SeekFrom::Start(begin));
         let found = found.ok().and_then(|_| search(&mut BufReader::new(file)));
         if let Some(before) = found.filter(|_| !std::thread::panicking()) {
-            panic!("a server has logged a secret after: {before}");
+            panic!("a server logged a secret; the text before it is: {before}");
         }
     }
 
-    /// Checks that other users can't read the data. A server that has not been ready may have left
-    /// files of etcd as they were.
+    /// Checks that other users can't read the data. Skips a server that never became ready, because
+    /// files that etcd created may still have their original permissions.
     fn check_modes(&mut self) {
         let is_ready = self.log.0.lock().is_ok_and(|log| log.ready);
         let data_dir = self.data_dir.take().filter(|_| is_ready);
@@ -378,13 +381,13 @@ fn follow(lines: impl BufRead, mut file: File, log: &(Mutex<Log>, Condvar)) {
         let line = String::from_utf8_lossy(&line).into_owned();
         let _ = writeln!(file, "{line}");
         let mut log_now = log.0.lock().expect("no holder panics");
-        let news = log_now.tail.is_empty() || line.contains(READY);
+        let should_wake = log_now.tail.is_empty() || line.contains(READY);
         log_now.ready |= line.contains(READY);
         if log_now.tail.len() == TAIL {
             log_now.tail.pop_front();
         }
         log_now.tail.push_back(line);
-        if news {
+        if should_wake {
             log.1.notify_all();
         }
     }

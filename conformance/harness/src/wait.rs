@@ -22,7 +22,7 @@ pub fn until<T>(what: &str, limit: Duration, mut look: impl FnMut() -> Option<T>
 }
 
 /// Runs a future on a separate thread and waits for its result. The caller may be inside a Tokio
-/// runtime, where blocking on another one panics.
+/// runtime, where blocking on a second runtime would panic.
 ///
 /// # Panics
 /// When the future panics, or the thread can't be started.

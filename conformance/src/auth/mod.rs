@@ -29,7 +29,7 @@ const ROLES: [(&str, Type, &str); 3] = [
     ("writer", Type::Write, "k/"),
     ("other", Type::Readwrite, "x/"),
 ];
-/// Leases with a key attached to each, and one without a key.
+/// Lease IDs, each with the key that is attached to the lease, if any.
 const LEASES: [(i64, Option<&str>); 3] =
     [(70, Some("k/leased")), (71, Some("x/leased")), (72, None)];
 /// A lease TTL in seconds that exceeds the length of every run.
@@ -142,8 +142,8 @@ pub fn after(prefix: &str) -> String {
     let (last, rest) = prefix
         .as_bytes()
         .split_last()
-        .expect("a prefix has a letter");
+        .expect("the prefix is not empty");
     let mut end = rest.to_vec();
     end.push(last + 1);
-    String::from_utf8(end).expect("the next letter is one")
+    String::from_utf8(end).expect("the incremented prefix is valid UTF-8")
 }

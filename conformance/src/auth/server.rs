@@ -22,22 +22,24 @@ impl AuthServer {
     /// # Panics
     /// When the server rejects a request.
     pub async fn create(target: Target) -> Self {
-        let anybody = target.client().await;
-        let made = set_up(&anybody).await;
-        made.unwrap_or_else(|status| panic!("{} has no users: {status}", target.name()));
-        let mut realm = Self {
+        let client_without_token = target.client().await;
+        let made = set_up(&client_without_token).await;
+        made.unwrap_or_else(|status| {
+            panic!("cannot create the users on {}: {status}", target.name())
+        });
+        let mut server = Self {
             target,
-            anonymous: anybody,
+            anonymous: client_without_token,
             tokens: BTreeMap::new(),
         };
-        realm.log_in().await;
-        restore(&realm.client("root"))
+        server.log_in().await;
+        restore(&server.client("root"))
             .await
-            .expect("root may do all");
-        realm
+            .expect("root has all permissions");
+        server
     }
 
-    /// Logs all users in again, for new tokens.
+    /// Logs all users in again to get new tokens.
     ///
     /// # Panics
     /// When the server rejects a request.
@@ -56,7 +58,7 @@ impl AuthServer {
     pub async fn enable(&mut self) {
         let mut auth = self.client("root").auth;
         let enabled = auth.auth_enable(pb::AuthEnableRequest {}).await;
-        enabled.expect("there is a root");
+        enabled.expect("the root user exists");
         self.log_in().await;
     }
 
@@ -84,7 +86,7 @@ impl AuthServer {
         &self,
         name: &'static str,
         credentials: &Credentials,
-        proof: Option<(&'static str, String)>,
+        header: Option<(&'static str, String)>,
     ) -> Caller {
         let client = Client::connect_with(self.target.endpoint(), credentials).await;
         Caller {
@@ -92,7 +94,7 @@ impl AuthServer {
             endpoint: self.target.endpoint().to_owned(),
             credentials: credentials.clone(),
             wire: client.wire,
-            auth_header: proof,
+            auth_header: header,
         }
     }
 }

@@ -1,5 +1,5 @@
-//! A client that writes consecutive numbers to a key or lease that no other client uses, and the
-//! check that the server still has the last acknowledged number.
+//! A client that writes consecutive numbers to a key or lease that no other client uses. After a
+//! restart, it checks that the server still has the last acknowledged number.
 
 use crate::client::Client;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,7 +18,7 @@ pub(super) enum Item {
     Lease,
 }
 
-/// The numbers of one client.
+/// Tracks the numbers that one client has written.
 #[derive(Debug)]
 pub(super) struct Acked {
     item: Item,
@@ -44,8 +44,8 @@ impl Acked {
         self.acked.load(Ordering::SeqCst)
     }
 
-    /// Writes until a request fails because the server has ended. The last number sent may have
-    /// been executed.
+    /// Writes until a request fails because the server has ended. The failed write may still have
+    /// been applied.
     pub(super) async fn write(&self, mut client: Client) {
         loop {
             let number = self.sent.fetch_add(1, Ordering::SeqCst) + 1;
@@ -86,11 +86,10 @@ impl Acked {
         Ok(())
     }
 
-    /// Fails if the server doesn't have the last number that was acknowledged, or a later one that
-    /// was sent.
+    /// Checks that the server has the last acknowledged number, or a later number that was sent.
     ///
     /// # Panics
-    /// In that case.
+    /// When the server has any other number.
     pub(super) async fn check(&self, client: &mut Client, by: &str) {
         let kvs = self.read(client).await;
         let found = match self.item {
@@ -98,8 +97,7 @@ impl Acked {
                 let value = String::from_utf8_lossy(&kv.value);
                 value.parse().expect("a number")
             }),
-            // The linearizable read before it ensures that the member's list of leases is up to
-            // date.
+            // The linearizable read above ensures that the member's list of leases is up to date.
             Item::Lease => self.newest_lease(client).await,
         };
         let (acked, sent) = (self.last(), self.sent.load(Ordering::SeqCst));
@@ -115,13 +113,13 @@ impl Acked {
             key: self.key().into(),
             ..Default::default()
         };
-        let found = client.kv.range(range).await.expect("it serves");
+        let found = client.kv.range(range).await.expect("the member responds");
         found.into_inner().kvs
     }
 
     async fn newest_lease(&self, client: &mut Client) -> u64 {
         let leases = client.lease.lease_leases(pb::LeaseLeasesRequest {}).await;
-        let leases = leases.expect("it serves").into_inner().leases;
+        let leases = leases.expect("the member responds").into_inner().leases;
         let first = self.lease(0);
         let numbers = leases.iter().filter_map(|lease| {
             let number = u64::try_from(lease.id - first).ok()?;

@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
 /// Interval between two probes at each remaining member. Probes don't wait for earlier ones,
-/// because a request that was forwarded to the dead leader can take until its timeout.
+/// because a request that was forwarded to the dead leader can hang until it times out.
 const PROBE_EVERY: Duration = Duration::from_millis(10);
 /// Time limit for the first successful write.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -35,7 +35,7 @@ impl Gaps {
         cluster.wait_equal().await;
     }
 
-    /// The median.
+    /// The median gap.
     #[must_use]
     pub fn median(&self) -> Duration {
         let mut sorted = self.took.clone();
@@ -43,7 +43,7 @@ impl Gaps {
         sorted.get(sorted.len() / 2).copied().unwrap_or_default()
     }
 
-    /// The longest.
+    /// The longest gap.
     #[must_use]
     pub fn longest(&self) -> Duration {
         self.took.iter().max().copied().unwrap_or_default()

@@ -15,11 +15,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use sternpost_proto::etcdserverpb as pb;
 
-/// Concurrent clients, each with a key or lease that no other one writes.
+/// Concurrent clients, each with a key or lease that no other client writes.
 const WRITERS: usize = 4;
 /// How often each server runs in the environment [`Condition::ChangedHands`].
 const TIMES: usize = 2;
-/// Time limit for the writes of one turn, also on a very busy machine.
+/// Time limit for the writes of one turn, allowing for a very busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
 
 impl Cluster {
@@ -44,7 +44,8 @@ impl Cluster {
         }
     }
 
-    /// Revokes the remaining leases of [`Self::change_hands_first`], once the cluster runs.
+    /// Revokes the leases that [`Self::change_hands_first`] left behind. The cluster must be
+    /// running.
     ///
     /// # Panics
     /// When a request fails.
@@ -133,7 +134,7 @@ impl Cluster {
                 task.await.expect("a writer never panics");
             }
         });
-        wait::until("enough answers", LIMIT, || {
+        wait::until("enough writes are acknowledged", LIMIT, || {
             (acked() >= enough).then_some(())
         });
         self.end(way);

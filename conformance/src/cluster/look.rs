@@ -1,5 +1,5 @@
-//! Requests for the state of a cluster: status, leader, member list, hashes. Also membership
-//! changes that use them.
+//! Requests for the state of a cluster: status, leader, member list, hashes. Also leadership
+//! transfers and member replacement, which build on these requests.
 
 use super::{Cluster, START_LIMIT};
 use crate::client::Client;
@@ -44,9 +44,9 @@ impl Cluster {
             .member_id
     }
 
-    /// The value of `--initial-cluster` for a joining member, from the member list of a running
-    /// one. A `linearizable` list needs a quorum. Any other list may lack a member that was just
-    /// added.
+    /// The value of `--initial-cluster` for a joining member, built from the member list that a
+    /// running member returns. A `linearizable` list needs a quorum. A serializable list may lack a
+    /// member that was just added.
     ///
     /// # Panics
     /// When no member answers in time.
@@ -71,7 +71,7 @@ impl Cluster {
         words.collect::<Vec<String>>().join(",")
     }
 
-    /// The leader, if all running members agree on it and it is one of them.
+    /// The leader, if it is running and all running members agree on it.
     pub async fn leader(&self) -> Option<usize> {
         let mut leader = None;
         let mut term = 0;

@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::time::Duration;
 
-/// Port for clients. It differs from the default port, on which another server may listen on all
-/// addresses.
+/// Port for clients. It differs from the default port, because another server may be listening on
+/// that port on all addresses.
 pub const CLIENT_PORT: u16 = 12379;
 /// Port for peers. It differs from the default port, as [`CLIENT_PORT`] does.
 pub const PEER_PORT: u16 = 12380;
@@ -98,13 +98,14 @@ impl Member {
         self
     }
 
-    /// Limits the write rate of all its files to that of this disk.
+    /// Puts all files of the member on this rate-limited disk.
     pub(super) fn on_disk(mut self, disk: Option<SlowDisk>) -> Self {
         self.disk = disk;
         self
     }
 
-    /// Uses these security settings. `flags` must already contain their flags.
+    /// Uses these security settings. The member's flags must already include the matching security
+    /// flags.
     pub(super) fn secured(mut self, security: &Security) -> Self {
         self.security = security.clone();
         self

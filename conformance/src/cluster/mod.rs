@@ -1,4 +1,4 @@
-//! A cluster of several members, of either server, all started with the same flags.
+//! A cluster of Sternpost or etcd members, all started with the same flags.
 //!
 //! ```text
 //! let mut cluster = Plan::new(Kind::Sternpost, 3).flag("--snapshot-count=50").start();
@@ -7,9 +7,9 @@
 //! cluster.start(0);                          // waits until the member is healthy
 //! ```
 //!
-//! Each cluster reserves loopback addresses on which no other one runs. Its members always use the
-//! same ports, so two clusters that use the same [`Addresses`] one after the other have the same
-//! member IDs. On a [`Network`], each member runs on a separate host.
+//! Each cluster reserves loopback addresses that no other cluster uses. Members always use the same
+//! ports, so two clusters that use the same [`Addresses`] one after the other have the same member
+//! IDs. On a [`Network`], each member runs on a separate host.
 
 mod acked;
 pub mod failover;
@@ -50,18 +50,19 @@ const IPV6_PORTS: u16 = 13_000;
 const IPV6_CLUSTERS: u32 = 900;
 /// Index of the member with a slow disk. The others are a quorum without it.
 const SLOW_MEMBER: usize = 2;
-/// The write rate of a cheap network volume. The largest value takes a third of a second.
+/// The write rate of a cheap network volume. At this rate, writing the largest value takes a third
+/// of a second.
 const SLOW_DISK_BYTES_PER_SEC: u64 = 4 << 20;
 /// Ports of a cluster on `[::1]`: two for each member.
 const CLUSTER_PORTS: u16 = 20;
-/// A process that listens on this port has reserved the addresses of a cluster: on the last host of
-/// an IPv4 network, or on `[::1]`, where the number of the cluster is added to the port.
+/// A process reserves the addresses of a cluster by listening on this port. For IPv4, it listens on
+/// the last host of the cluster's subnet. For `[::1]`, it adds the cluster's number to the port.
 const CLAIMS: u16 = 31_000;
 
 /// The addresses on which the members of a cluster listen.
 #[derive(Clone)]
 pub enum Addresses {
-    /// The first three numbers of loopback addresses, `127.x.y`.
+    /// The first three octets of the loopback addresses, `127.x.y`.
     Loopback(String),
     /// The first port on `[::1]`, the only loopback address of IPv6.
     LoopbackIpv6(u16),
@@ -119,8 +120,8 @@ impl Addresses {
     }
 }
 
-/// All numbers below `end`. The first one depends on the process ID, so that concurrent suites
-/// rarely try the same one.
+/// All numbers below `end`. The starting point depends on the process ID, so that concurrent suites
+/// rarely try the same number.
 fn numbers(end: u32) -> impl Iterator<Item = u32> {
     let first = std::process::id() * 8;
     (0..end).map(move |nth| (first + nth) % end)
@@ -303,7 +304,7 @@ pub struct Cluster {
     addresses: Addresses,
     company: Option<BackgroundClients>,
     members: Vec<Member>,
-    // After the members, which must have ended.
+    // Declared after `members`, because the members must exit before this field is dropped.
     _backups: Option<OwnBackups>,
     dir: TempDir,
 }
@@ -460,12 +461,12 @@ impl Cluster {
         }
     }
 
-    /// kill -9 of a member, if it runs.
+    /// Kills a member with SIGKILL, if it is running.
     pub fn kill(&mut self, nth: usize) {
         self.members[nth].kill();
     }
 
-    /// kill -9 of all members, as simultaneously as one thread can.
+    /// Kills all members at nearly the same time: sends every SIGKILL before waiting for any exit.
     pub fn kill_all(&mut self) {
         for member in &self.members {
             member.send_kill();
@@ -483,12 +484,12 @@ impl Cluster {
         self.members[nth].stop()
     }
 
-    /// SIGSTOP.
+    /// Pauses a member with SIGSTOP.
     pub fn pause(&mut self, nth: usize) {
         self.members[nth].pause();
     }
 
-    /// SIGCONT.
+    /// Resumes a paused member with SIGCONT.
     pub fn resume(&mut self, nth: usize) {
         self.members[nth].resume();
     }
@@ -503,8 +504,8 @@ impl Cluster {
     }
 
     /// Waits until a member is healthy again after its disk was full. The storage engine may fail
-    /// to resume, and the member then exits. In this case, restarts it like a service manager, and
-    /// returns its last log line.
+    /// to resume, and the member then exits. In that case, this method restarts the member as a
+    /// service manager would, and returns the last log line before the exit.
     ///
     /// # Panics
     /// When the member neither recovers nor exits in time.
@@ -521,8 +522,8 @@ impl Cluster {
         })
     }
 
-    /// Creates a member that joins the cluster. The test must have added it by the URL in
-    /// [`Self::urls`], and starts it later. Returns its number.
+    /// Creates a member that joins the cluster. The test must already have called MemberAdd with
+    /// the peer URL from [`Self::urls`]. Returns the member's number without starting the member.
     ///
     /// # Panics
     /// When no member returns a member list.

@@ -10,7 +10,7 @@ use std::process::Command;
 use sternpost_proto::etcdserverpb as pb;
 use tempfile::TempDir;
 
-/// With fewer members, there is no quorum while one is replaced.
+/// Minimum cluster size. A smaller cluster has no quorum while a member is being replaced.
 const MEMBERS_MIN: usize = 3;
 /// Number of leases that are granted and revoked after the copy was made.
 const LEASES: i64 = 20;

@@ -1,4 +1,5 @@
-//! Changes the members of a new cluster as early as etcd's documentation allows, as scripts do.
+//! Changes the membership of a new cluster as early as etcd's documentation allows, like an
+//! operator's script.
 
 use super::{Cluster, member};
 use crate::client::Client;
@@ -8,9 +9,11 @@ use std::time::Duration;
 use sternpost_proto::etcdserverpb as pb;
 use tonic::Status;
 
-/// Time after which members must accept a change, according to etcd's documentation.
+/// Time after a start by which the cluster must accept a membership change, according to etcd's
+/// documentation.
 const MANUAL_WAITS: Duration = Duration::from_secs(5);
-/// In a smaller cluster, an added member that does not run costs the quorum.
+/// Minimum cluster size. Smaller clusters are skipped, because adding a member that does not run
+/// can leave them without a quorum.
 const MEMBERS_MIN: usize = 3;
 
 impl Cluster {
@@ -21,8 +24,8 @@ impl Cluster {
     /// When a request is rejected.
     pub(super) fn change_members_early(&self) {
         let whole = self.running().len() == self.size();
-        // Until the added member is removed, every quorum of four needs the slow member, whose disk
-        // is still busy with the start.
+        // Until the added member is removed, a quorum is three of four members and must include the
+        // slow member. Its disk is still busy with the writes from its startup.
         let needs_slow =
             self.size() == MEMBERS_MIN && self.surroundings().has(Condition::SlowFollower);
         let has = self.surroundings().has(Condition::EarlyChanges);

@@ -8,8 +8,8 @@ use sternpost_proto::etcdserverpb as pb;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::MissedTickBehavior;
 
-/// Interval between two puts at each member. Puts don't wait for earlier ones, because an
-/// unanswered request would hide when the member accepts writes again.
+/// Interval between two puts at each member. Puts don't wait for earlier ones, because waiting for
+/// an unanswered request would hide the moment at which the member accepts writes again.
 const PUT_EVERY: Duration = Duration::from_millis(20);
 /// The prefix of all keys.
 const PREFIX: &str = "steady/";
@@ -92,7 +92,7 @@ impl Steady {
         gaps.max().unwrap_or_default()
     }
 
-    /// Ends the load. Returns the keys of acknowledged puts that a member does not have.
+    /// Ends the load. Returns the keys that were acknowledged but are missing on member `nth`.
     ///
     /// # Panics
     /// When the member does not answer.

@@ -17,7 +17,7 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use pb::watch_request::RequestUnion;
 
-/// Limit for the arrival of a response.
+/// How long to wait for a response.
 const LIMIT: Duration = Duration::from_secs(15);
 /// Interval at which a progress request is repeated, because the server may drop it.
 const ASK_AGAIN: Duration = Duration::from_millis(120);
@@ -76,7 +76,8 @@ struct InboxState {
     progress: VecDeque<pb::WatchResponse>,
     events: BTreeMap<i64, Vec<Event>>,
     alive: BTreeSet<i64>,
-    /// The last revision sent to each watch, and whether the next response may continue it.
+    /// The last revision sent to each watch, and whether the next response may carry more events of
+    /// that revision.
     last: BTreeMap<i64, (i64, bool)>,
     violations: Vec<String>,
     ended: Option<tonic::Status>,
@@ -88,12 +89,12 @@ impl Inbox {
     /// # Errors
     /// When no response arrives before the limit, or the stream has ended.
     pub async fn control(&self) -> Result<pb::WatchResponse, tonic::Status> {
-        self.wait("watch answer", |mail| mail.controls.pop_front())
+        self.wait("a watch response", |mail| mail.controls.pop_front())
             .await
     }
 
-    /// Returns the first progress response at `revision` or later. Calls `ask` to send the request,
-    /// and again until there is a response.
+    /// Returns the first progress response at `revision` or later. Calls `ask` repeatedly to send
+    /// the request until there is such a response.
     ///
     /// # Errors
     /// When no response arrives before the limit, or the stream has ended.
@@ -119,8 +120,8 @@ impl Inbox {
         }
     }
 
-    /// Returns the events of a watch as soon as there are `count` of them, or those that arrived
-    /// before the limit.
+    /// Returns the events of a watch as soon as there are `count` of them. On a timeout, returns
+    /// the events received so far.
     pub async fn events(&self, watch_id: i64, count: usize) -> Vec<Event> {
         let enough = |mail: &mut InboxState| {
             let there = mail.events.get(&watch_id).map_or(0, Vec::len);
@@ -129,8 +130,8 @@ impl Inbox {
         self.take(watch_id, enough).await
     }
 
-    /// Returns the events of a watch as soon as they reach `revision`, or those that arrived before
-    /// the limit.
+    /// Returns the events of a watch as soon as they reach `revision`. On a timeout, returns the
+    /// events received so far.
     pub async fn events_up_to(&self, watch_id: i64, revision: i64) -> Vec<Event> {
         let enough = |mail: &mut InboxState| {
             let last = mail.events.get(&watch_id)?.last()?;
@@ -189,7 +190,9 @@ impl Inbox {
                 }
             }
             if timeout_at(deadline, arrived).await.is_err() {
-                return Err(tonic::Status::deadline_exceeded(format!("no {what} came")));
+                return Err(tonic::Status::deadline_exceeded(format!(
+                    "timed out waiting for {what}"
+                )));
             }
         }
     }

@@ -12,8 +12,9 @@ use pb::watch_request::RequestUnion;
 /// Range of the keys in a large revision. No other operation writes there.
 const KEYS: (&[u8], &[u8]) = (b"large/", b"large0");
 
-/// Puts `keys` values of `bytes` each and deletes them in one revision. Returns the responses that
-/// a watcher with `prev_kv` receives for the delete, after the one that creates the watch.
+/// Puts `keys` values of `bytes` each and deletes them in one revision. Returns two kinds of
+/// responses of a watcher with `prev_kv`: first the `created` response, then the responses for the
+/// delete.
 ///
 /// # Errors
 /// When the server rejects a request.

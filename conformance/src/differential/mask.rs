@@ -18,7 +18,7 @@ pub struct Mask {
 pub const MASKS: &[Mask] = &[
     Mask {
         what: "header.cluster_id, header.member_id: only zero or not",
-        why: "hashes of the peer URLs, which hold a port of the test's run",
+        why: "hashes of the peer URLs, which contain a port that differs per server",
         apply: |_, reply| {
             for_each_header(reply, &mut |header| {
                 header.cluster_id = header.cluster_id.min(1);
@@ -28,7 +28,7 @@ pub const MASKS: &[Mask] = &[
     },
     Mask {
         what: "header.raft_term: only zero or not",
-        why: "counts elections; two raft libraries start counting differently",
+        why: "counts elections, and the two raft libraries start counting differently",
         apply: |_, reply| {
             for_each_header(reply, &mut |header| {
                 header.raft_term = header.raft_term.min(1);
@@ -55,7 +55,7 @@ pub const MASKS: &[Mask] = &[
     },
     Mask {
         what: "LeaseLeases.leases: order",
-        why: "by remaining time, so by the clock",
+        why: "sorted by remaining time, which depends on the clock",
         apply: |_, reply| {
             if let Reply::Leases(reply) = reply {
                 reply.leases.sort_by_key(|lease| lease.id);
@@ -72,13 +72,13 @@ pub const MASKS: &[Mask] = &[
         },
     },
     Mask {
-        what: "Range sorted by other than KEY: order of equals, and which equals a limit keeps",
+        what: "Range not sorted by KEY: order of ties, and which ties a limit keeps",
         why: "the reference's sort is not stable",
         apply: |op, reply| ties::normalize(op, reply),
     },
     Mask {
-        what: "RangeStream: borders of chunks",
-        why: "their size follows a heuristic; only the sum is promised",
+        what: "RangeStream: chunk boundaries",
+        why: "chunk sizes follow a heuristic; only the merged result is guaranteed",
         apply: |_, reply| {
             if let Reply::RangeStream(chunks) = reply {
                 merge_chunks(chunks);
@@ -87,7 +87,7 @@ pub const MASKS: &[Mask] = &[
     },
     Mask {
         what: "Status: leader, sizes, raft position: only zero or not",
-        why: "ids, files and log entries are each server's own",
+        why: "ids, files and log entries differ between servers",
         apply: |_, reply| {
             if let Reply::Status(status) = reply {
                 status.leader = status.leader.min(1);
@@ -101,7 +101,7 @@ pub const MASKS: &[Mask] = &[
     },
     Mask {
         what: "Status.errors: runs of spaces",
-        why: "Go's text form of a message varies them on purpose from build to build",
+        why: "Go's protobuf text format deliberately varies its spacing between builds",
         apply: |_, reply| {
             if let Reply::Status(status) = reply {
                 for text in &mut status.errors {
@@ -113,7 +113,7 @@ pub const MASKS: &[Mask] = &[
     },
     Mask {
         what: "MemberList: ID (only zero or not), URLs (only how many)",
-        why: "hold a port of the test's run, or its hash",
+        why: "URLs contain a port that differs per server, and IDs are hashes of URLs",
         apply: |_, reply| {
             if let Reply::Members(list) = reply {
                 for member in &mut list.members {
@@ -125,7 +125,7 @@ pub const MASKS: &[Mask] = &[
         },
     },
     Mask {
-        what: "Authenticate.token: its parts, and how long all but a number are",
+        what: "Authenticate.token: only its parts and the lengths of the non-numeric ones",
         why: "made of random letters, an index and a signature",
         apply: |_, reply| {
             if let Reply::Authenticate(reply) = reply {
@@ -142,7 +142,7 @@ pub const MASKS: &[Mask] = &[
     },
     Mask {
         what: "Hash.hash: only that there is one",
-        why: "of the whole file, which every server lays out in its own way",
+        why: "covers the whole database file, whose layout differs between servers",
         apply: |_, reply| {
             if let Reply::Hash(reply) = reply {
                 reply.hash = reply.hash.min(1);
@@ -151,7 +151,7 @@ pub const MASKS: &[Mask] = &[
     },
     Mask {
         what: "WatchResponse to a progress request: how many",
-        why: "the reference drops a request while a watcher is behind, so it is asked again",
+        why: "the reference drops a request while a watcher lags, so the request is repeated",
         apply: |op, reply| {
             if let (Op::WatchProgress(_), Reply::Watch(replies)) = (op, reply) {
                 replies.truncate(1);
@@ -163,8 +163,9 @@ pub const MASKS: &[Mask] = &[
 /// Removes the permitted differences from a response.
 ///
 /// Two differences are not in the table, because they depend on timing: how events are batched into
-/// responses, and the header revision of a batch (the event's own for a live event, the store's
-/// while catching up). The `watch` module compares single events instead and checks the guarantees.
+/// responses, and the header revision of a batch. The header has the event's revision for a live
+/// event, and the store's revision while the watcher catches up. The `watch` module compares single
+/// events instead and checks the guarantees.
 pub fn apply(op: &Op, mut reply: Reply) -> Reply {
     for mask in MASKS {
         (mask.apply)(op, &mut reply);
@@ -210,8 +211,8 @@ fn for_each_header(reply: &mut Reply, act: &mut dyn FnMut(&mut pb::ResponseHeade
     }
 }
 
-/// Headers inside a transaction's response have only a revision. Masking them, too, still shows
-/// whether their ids are zero.
+/// Also visits the nested headers of a transaction's response, which should contain only a
+/// revision. The masks preserve whether an id is zero, so an unexpected id is still detected.
 fn for_each_txn_header(txn: &mut pb::TxnResponse, act: &mut dyn FnMut(&mut pb::ResponseHeader)) {
     use pb::response_op::Response;
     txn.header.iter_mut().for_each(&mut *act);

@@ -79,7 +79,7 @@ pub struct RunOptions<'a> {
     /// Name of the test, for the command that repeats the run.
     pub test: &'static str,
     /// With authentication: the credentials of users that have a certificate, and of
-    /// [`users::ANONYMOUS`]. The run's own connection is then root's.
+    /// [`users::ANONYMOUS`]. The run's own connection then authenticates as root.
     pub users: Option<&'a BTreeMap<String, Credentials>>,
 }
 
@@ -91,31 +91,31 @@ pub struct RunOptions<'a> {
 /// # Panics
 /// When a server rejects a watch stream.
 pub async fn run(
-    course: &RunOptions<'_>,
+    options: &RunOptions<'_>,
     targets: [&Target; 2],
     coverage: &mut Coverage,
 ) -> Result<(), Box<Difference>> {
     let [one, other] = targets;
-    let nobody = BTreeMap::new();
-    let certificates = course.users.unwrap_or(&nobody);
-    let seed = course.seed;
+    let no_users = BTreeMap::new();
+    let certificates = options.users.unwrap_or(&no_users);
+    let seed = options.seed;
     let mut run = Run {
         seed,
-        test: course.test,
+        test: options.test,
         number: 0,
         sessions: [
             open(one, certificates).await,
             open(other, certificates).await,
         ],
         names: [one.name(), other.name()],
-        generator: match course.users {
+        generator: match options.users {
             Some(users) => Generator::with_users(seed, users.len() > 1),
             None => Generator::new(seed),
         },
         coverage,
         trace: std::env::var_os("STERNPOST_TRACE").is_some(),
     };
-    for _ in 0..course.count {
+    for _ in 0..options.count {
         let op = run.generator.draw();
         run.step(op).await?;
     }
@@ -171,13 +171,13 @@ impl Run<'_> {
 }
 
 async fn open(target: &Target, certificates: &BTreeMap<String, Credentials>) -> Session {
-    let people =
+    let callers =
         CallerClients::connect(target.client().await, target.endpoint(), certificates).await;
-    let session = Session::open(people).await;
+    let session = Session::open(callers).await;
     session.unwrap_or_else(|status| panic!("{} refuses a watch stream: {status}", target.name()))
 }
 
-/// Formats two responses. Of long lists of events, only those that differ are included.
+/// Formats two responses. For lists of events, includes only the events that differ.
 fn shown(left: &Reply, right: &Reply) -> (String, String) {
     let (Reply::Settled(one, broken_one), Reply::Settled(other, broken_other)) = (left, right)
     else {

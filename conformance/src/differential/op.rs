@@ -59,7 +59,7 @@ pub enum Op {
     Hash,
     /// Maintenance.Status.
     Status,
-    /// Maintenance.MoveLeader to this member, or to the current leader.
+    /// Maintenance.MoveLeader to this member, or to the current leader if `None`.
     MoveLeader(Option<u64>),
     /// Maintenance.Downgrade.
     Downgrade(pb::DowngradeRequest),

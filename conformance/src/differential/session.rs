@@ -15,7 +15,8 @@ use tokio_stream::StreamExt;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Request, Response, Status};
 
-/// Longer than the server's own request timeout, so that the server's error is compared.
+/// Time limit of an operation. It is longer than the server's own request timeout, so that the
+/// server's timeout error is the one that gets compared.
 const LIMIT: Duration = Duration::from_secs(30);
 
 /// The connections and watches of a run to one server.
@@ -51,7 +52,7 @@ impl Session {
             Ok(Ok(reply)) => reply,
             Ok(Err(status)) => refusal(&status),
             Err(_) => refusal(&Status::deadline_exceeded(format!(
-                "nothing within {LIMIT:?}"
+                "no response within {LIMIT:?}"
             ))),
         };
         if let (Op::Authenticate(request), Reply::Authenticate(reply)) = (op, &reply) {
@@ -222,7 +223,7 @@ impl Session {
         }
     }
 
-    /// Also checks that only the last chunk has a header.
+    /// Calls RangeStream, and checks that only the last chunk has a header.
     async fn range_stream(&mut self, request: &pb::RangeRequest) -> Result<Reply, Status> {
         let chunks = self.client.kv.range_stream(request.clone()).await?;
         let chunks: Result<Vec<pb::RangeStreamResponse>, _> = chunks.into_inner().collect().await;
@@ -281,8 +282,8 @@ fn with_bad_version<T>(message: T) -> Result<Request<T>, Status> {
     Ok(request)
 }
 
-/// Converts a status. If the client made it from a broken connection, the text includes the causes;
-/// a status from the server has none.
+/// Converts an error status into a reply. If the client created the status because the connection
+/// broke, the text includes the chain of causes. A status from the server has no causes.
 fn refusal(status: &Status) -> Reply {
     let mut text = status.message().to_owned();
     let mut source = status.source();

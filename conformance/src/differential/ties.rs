@@ -11,7 +11,7 @@ use pb::request_op::Request;
 use pb::response_op::Response;
 
 /// Sorts pairs with equal sort values by key. If the limit cuts through such a group, the pairs of
-/// the group are blanked, because each server may return others of it.
+/// the group are blanked, because each server may return a different subset of the group.
 pub fn normalize(op: &Op, reply: &mut Reply) {
     match (op, reply) {
         (Op::Range(request) | Op::RequireLeader(request), Reply::Range(reply)) => {

@@ -17,13 +17,13 @@ pub const ANONYMOUS: &str = "";
 /// The caller of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CallerIdentity {
-    /// The run's initial connection. With authentication, it is root's.
+    /// The run's initial connection. If authentication is enabled, it authenticates as root.
     InitialConnection,
     /// A caller without a token or a user's certificate.
     Anonymous,
     /// A caller with an invalid token.
     InvalidToken,
-    /// A user with the token of the last login, or without one.
+    /// A user who sends the token from their last login, or no token if they have not logged in.
     Token(String),
     /// A user identified by the common name of a certificate.
     Certificate(String),
@@ -61,14 +61,14 @@ impl CallerClients {
     /// When there are no credentials for the caller.
     #[must_use]
     pub fn client(&self, who: &CallerIdentity) -> Client {
-        let nobody = || &self.others[ANONYMOUS];
+        let anonymous = || &self.others[ANONYMOUS];
         match who {
             CallerIdentity::InitialConnection => self.own.clone(),
-            CallerIdentity::Anonymous => nobody().clone(),
-            CallerIdentity::InvalidToken => nobody().with_token(STRANGE_TOKEN),
+            CallerIdentity::Anonymous => anonymous().clone(),
+            CallerIdentity::InvalidToken => anonymous().with_token(STRANGE_TOKEN),
             CallerIdentity::Token(name) => match self.tokens.get(name) {
-                Some(token) => nobody().with_token(token),
-                None => nobody().clone(),
+                Some(token) => anonymous().with_token(token),
+                None => anonymous().clone(),
             },
             CallerIdentity::Certificate(name) => self.others[name].clone(),
         }

@@ -16,7 +16,7 @@ use sternpost_proto::mvccpb::{Event, KeyValue, event::EventType};
 use pb::watch_create_request::FilterType;
 use pb::watch_request::RequestUnion;
 
-/// Number of long-lived streams, without the one that watches everything.
+/// Number of long-lived streams, not counting the stream that watches all keys.
 ///
 /// Only the last stream has watchers that start at future revisions, because etcd doesn't respond
 /// to progress requests on a stream with such a watcher. That stream has no watchers of past
@@ -42,13 +42,13 @@ pub struct WatchStreams {
     all: WatchStream,
     streams: Vec<WatchStream>,
     watchers: BTreeMap<(usize, i64), Watcher>,
-    /// All events, as the watcher of everything received them.
+    /// All events, as received by the watcher of all keys.
     history: Vec<Event>,
     compacted: Option<i64>,
 }
 
 impl WatchStreams {
-    /// Opens the streams, and starts the watcher of everything at revision 1.
+    /// Opens the streams, and starts the watcher of all keys at revision 1.
     ///
     /// # Errors
     /// When the server rejects the watch.
@@ -214,7 +214,7 @@ impl WatchStreams {
         let events = self.all.inbox.events_up_to(0, revision).await;
         if seen(&events) != revision {
             broken.push(format!(
-                "the watcher of everything ends at revision {} instead of {revision}",
+                "the watcher of all keys ends at revision {} instead of {revision}",
                 seen(&events)
             ));
         }

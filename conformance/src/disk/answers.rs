@@ -11,7 +11,8 @@ use pb::watch_request::RequestUnion;
 
 /// The error that clients get for damaged data.
 const DAMAGED: &str = "etcdserver: stored data can't be read, see this member's log";
-/// Limit for a watch of some thousand events. It takes much less, even on a busy machine.
+/// Time limit for receiving a few thousand watch events. They take much less time, even on a busy
+/// machine.
 const WATCH_LIMIT: Duration = Duration::from_secs(60);
 
 /// Responses by request, formatted so that equal data gives equal text.
@@ -29,27 +30,27 @@ pub async fn read_all(client: &mut Client, revisions: &[i64], last: i64) -> Answ
             ..Default::default()
         };
         let reply = client.kv.range(request).await;
-        let told = reply.map(|reply| {
+        let result = reply.map(|reply| {
             let reply = reply.into_inner();
             format!("{} {:?}", reply.count, reply.kvs)
         });
-        answers.insert(format!("range at {revision}"), told);
+        answers.insert(format!("range at {revision}"), result);
     }
     for revision in revisions.iter().copied().chain([last]) {
         let request = pb::HashKvRequest { revision };
         let reply = client.maintenance.hash_kv(request).await;
-        let told = reply.map(|reply| {
+        let result = reply.map(|reply| {
             let reply = reply.into_inner();
             format!("{} above {}", reply.hash, reply.compact_revision)
         });
-        answers.insert(format!("hash at {revision}"), told);
+        answers.insert(format!("hash at {revision}"), result);
     }
     let start = revisions.first().copied().unwrap_or(last);
-    let told = match tokio::time::timeout(WATCH_LIMIT, history(client, start, last)).await {
-        Ok(told) => told.map(|events| format!("{events:?}")),
+    let result = match tokio::time::timeout(WATCH_LIMIT, history(client, start, last)).await {
+        Ok(result) => result.map(|events| format!("{events:?}")),
         Err(_) => Err(Status::deadline_exceeded("the watch received no events")),
     };
-    answers.insert("history".to_owned(), told);
+    answers.insert("history".to_owned(), result);
     answers.insert("leases".to_owned(), leases(client).await);
     answers
 }
@@ -86,21 +87,21 @@ async fn history(client: &mut Client, start: i64, last: i64) -> Result<Vec<Event
 
 async fn leases(client: &mut Client) -> Result<String, Status> {
     let list = client.lease.lease_leases(pb::LeaseLeasesRequest {}).await?;
-    let mut told = Vec::new();
+    let mut details = Vec::new();
     for lease in list.into_inner().leases {
         let request = pb::LeaseTimeToLiveRequest {
             id: lease.id,
             keys: true,
         };
         let reply = client.lease.lease_time_to_live(request).await?.into_inner();
-        told.push((lease.id, reply.granted_ttl, reply.keys));
+        details.push((lease.id, reply.granted_ttl, reply.keys));
     }
-    Ok(format!("{told:?}"))
+    Ok(format!("{details:?}"))
 }
 
-/// Compares responses with the expected ones. A response must be equal or the error for damaged
-/// data. If the process has `ended`, a lost connection is accepted, too. Returns the number of
-/// errors.
+/// Compares responses with the expected ones. Each response must either match or be the error for
+/// damaged data. If the process has `ended`, a lost connection is accepted, too. Returns the number
+/// of errors.
 ///
 /// # Errors
 /// With the first response that is wrong.
@@ -108,9 +109,9 @@ pub fn compare(found: &Answers, right: &Answers, ended: bool) -> Result<usize, S
     let mut errors = 0;
     for (question, answer) in found {
         match (answer, &right[question]) {
-            (Ok(told), Ok(right)) if told == right => {}
-            (Ok(told), right) => {
-                return Err(format!("{question}: got {}", difference(told, right)));
+            (Ok(actual), Ok(right)) if actual == right => {}
+            (Ok(actual), right) => {
+                return Err(format!("{question}: got {}", difference(actual, right)));
             }
             (Err(status), _) => {
                 let gone = ended && matches!(status.code(), Code::Unavailable | Code::Unknown);
@@ -125,9 +126,9 @@ pub fn compare(found: &Answers, right: &Answers, ended: bool) -> Result<usize, S
 }
 
 /// Shows the first position where two texts differ.
-fn difference(told: &str, right: &Result<String, Status>) -> String {
-    let right = right.as_deref().unwrap_or("an error");
-    let pairs = told.char_indices().zip(right.chars());
+fn difference(actual: &str, expected: &Result<String, Status>) -> String {
+    let expected = expected.as_deref().unwrap_or("an error");
+    let pairs = actual.char_indices().zip(expected.chars());
     let same = |pair: &((usize, char), char)| pair.0.1 == pair.1;
     let at = pairs.take_while(same).last().map_or(0, |(left, _)| left.0);
     let piece = |text: &str| {
@@ -136,5 +137,9 @@ fn difference(told: &str, right: &Result<String, Status>) -> String {
             .take(200)
             .collect::<String>()
     };
-    format!("...{}..., expected ...{}...", piece(told), piece(right))
+    format!(
+        "...{}..., expected ...{}...",
+        piece(actual),
+        piece(expected)
+    )
 }

@@ -1,8 +1,8 @@
 //! A data directory that has every kind of file and record, and copies of it to damage.
 //!
-//! [`Dataset::create`] runs a server for several sessions, stops it and records all responses.
-//! Tests damage a copy of the directory ([`Dataset::copy`]) and compare the responses of a server
-//! that runs on it with the recorded ones.
+//! [`Dataset::create`] starts and stops a server several times, with writes in between, and records
+//! its responses to a fixed set of reads. Tests damage a copy of the directory ([`Dataset::copy`])
+//! and compare the responses of a server that runs on it with the recorded ones.
 
 use super::answers::{Answers, read_all};
 use crate::client::Client;
@@ -61,13 +61,17 @@ impl Dataset {
                     revision: revisions[0],
                     physical: true,
                 };
-                client.kv.compact(request).await.expect("it is not new");
+                client
+                    .kv
+                    .compact(request)
+                    .await
+                    .expect("the revision can be compacted");
                 let request = pb::DefragmentRequest {};
                 client
                     .maintenance
                     .defragment(request)
                     .await
-                    .expect("it can");
+                    .expect("the defragmentation succeeds");
             }
             target.stop();
             if session + 2 == SESSIONS {
@@ -86,7 +90,7 @@ impl Dataset {
             ..Default::default()
         };
         let now = target.client().await.kv.range(everything).await;
-        let now = now.expect("it was read before").into_inner();
+        let now = now.expect("the same range was read before").into_inner();
         target.stop();
         Self {
             newest: now.kvs.into_iter().map(|kv| (kv.key, kv.value)).collect(),
@@ -105,8 +109,9 @@ impl Dataset {
         files
     }
 
-    /// Files as they were before the last session: the log segment that was written then, and the
-    /// store's `MANIFEST` and `CURRENT`. Putting them back simulates files that are out of date.
+    /// Files as they were before the last session: the log segment that was the newest at that
+    /// time, and the store's `MANIFEST` and `CURRENT`. Putting them back simulates files that are
+    /// out of date.
     ///
     /// # Panics
     /// When the files can't be read.
@@ -115,9 +120,9 @@ impl Dataset {
         let dir = self.dir.path().join("older");
         let mut files = Vec::new();
         for part in ["member/wal", "member/state"] {
-            for entry in fs::read_dir(dir.join(part)).expect("they were kept") {
+            for entry in fs::read_dir(dir.join(part)).expect("the older files were saved") {
                 let name = Path::new(part).join(entry.expect("a name").file_name());
-                let bytes = fs::read(dir.join(&name)).expect("they were kept");
+                let bytes = fs::read(dir.join(&name)).expect("the older files were saved");
                 files.push((name, bytes));
             }
         }
@@ -137,7 +142,7 @@ impl Dataset {
         &self.newest
     }
 
-    /// Sends the same requests to a server that runs on a copy.
+    /// Repeats the recorded reads on a server that runs on a copy.
     pub async fn read(&self, target: &Target) -> Answers {
         let mut client = target.client().await;
         read_all(&mut client, &self.revisions, self.last).await
@@ -270,7 +275,11 @@ fn keep_older(data: &Path, older: &Path) {
 async fn begin(client: &mut Client, rng: &mut StdRng) {
     for id in 1..=LEASES {
         let request = pb::LeaseGrantRequest { ttl: LEASE_TTL, id };
-        client.lease.lease_grant(request).await.expect("it is new");
+        client
+            .lease
+            .lease_grant(request)
+            .await
+            .expect("the lease ID is unused");
     }
     let mut value = vec![0; BIG];
     for _ in 0..BIG_PUTS {

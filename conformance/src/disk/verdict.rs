@@ -9,13 +9,13 @@ use std::time::Duration;
 use sternpost_proto::etcdserverpb as pb;
 use tonic::{Code, Status};
 
-/// Requests whose responses change with the writes of the check itself.
+/// Reads whose responses change when `judge` overwrites the keys.
 const CHANGING: [&str; 2] = ["range at 0", "leases"];
 
-/// Limit for the arrival of a log line, which is read asynchronously.
+/// How long to wait for a log line. The server's log is read asynchronously.
 const LOG_LIMIT: Duration = Duration::from_secs(20);
 
-/// The reaction to damage. A wrong response is never accepted, so it isn't one of these.
+/// An acceptable reaction to damage. A wrong response is never acceptable, so it has no variant.
 #[derive(Debug)]
 pub enum Verdict {
     /// The server refused to start. This was its last log line.
@@ -102,13 +102,13 @@ fn faulty(status: &Status, errors: usize, target: &mut Target) -> Verdict {
         let (_, line) = target.wait_end();
         return Verdict::Stopped(line);
     }
-    let said = wait::until("the log says why an answer is an error", LOG_LIMIT, || {
+    let explanation = wait::until("the log says why an answer is an error", LOG_LIMIT, || {
         let log = target.log_text();
         let mut lines = log.lines();
-        let said = lines.find(|line| line.contains("cannot read stored data"));
-        said.map(str::to_owned)
+        let explanation = lines.find(|line| line.contains("cannot read stored data"));
+        explanation.map(str::to_owned)
     });
-    Verdict::Errors(errors, said)
+    Verdict::Errors(errors, explanation)
 }
 
 /// Overwrites every key, compares the previous values, and defragments the store, which rewrites

@@ -29,7 +29,8 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const BREATH: Duration = Duration::from_millis(100);
 /// Number of idle connections to each member.
 const IDLE: usize = 1000;
-/// The same with 256 descriptors. etcd then accepts 106 connections, and the suite needs some.
+/// Number of idle connections to a member that is limited to 256 descriptors. etcd then accepts
+/// only 106 connections, and the suite needs some of them.
 const IDLE_OF_FEW: usize = 50;
 /// Interval between two checks of the idle connections.
 const IDLE_LOOK: Duration = Duration::from_secs(1);
@@ -37,7 +38,8 @@ const IDLE_LOOK: Duration = Duration::from_secs(1);
 const GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 /// The type of a GOAWAY frame.
 const GO_AWAY: u8 = 7;
-/// Buffer size for what a server sends on an idle connection, which is less.
+/// Size of the read buffer for an idle connection. A server sends less than this on such a
+/// connection.
 const TOLD_MAX: usize = 1024;
 
 /// Clients that run until this value is dropped. They reconnect to restarted members.
@@ -55,16 +57,19 @@ impl BackgroundClients {
         endpoints: Vec<String>,
         credentials: &Credentials,
     ) -> Option<Self> {
-        let guests = [
+        let conditions = [
             Condition::NeverReads,
             Condition::ListsAll,
             Condition::IdleConnections,
         ];
-        if !guests.iter().any(|guest| environment.has(*guest)) {
+        if !conditions
+            .iter()
+            .any(|condition| environment.has(*condition))
+        {
             return None;
         }
         let (environment, credentials) = (environment.clone(), credentials.clone());
-        let (stay, leave) = oneshot::channel();
+        let (stay, dropped) = oneshot::channel();
         // The clients need a separate thread, because a suite's runtime can end earlier.
         let thread = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread()
@@ -88,7 +93,7 @@ impl BackgroundClients {
                         all.spawn(idle(guest, if few { IDLE_OF_FEW } else { IDLE }));
                     }
                 }
-                let _ = leave.await;
+                let _ = dropped.await;
             });
         });
         Some(Self {
@@ -198,14 +203,15 @@ async fn idle(guest: Guest, count: usize) {
     }
 }
 
-/// Whether the server has neither closed the connection nor announced that with a GOAWAY frame.
+/// Whether the connection is still usable: the server has not closed it and has not sent GOAWAY.
 fn is_welcome(stream: &mut Stream) -> bool {
-    let mut told = [0; TOLD_MAX];
-    // Without this, reads would stop after some connections because of Tokio's cooperative budget.
-    let read = coop::unconstrained(stream.read(&mut told)).now_or_never();
+    let mut buffer = [0; TOLD_MAX];
+    // Without `unconstrained`, Tokio's cooperative budget would make the reads return pending after
+    // the first few connections.
+    let read = coop::unconstrained(stream.read(&mut buffer)).now_or_never();
     match read {
         None => true,
-        Some(Ok(length)) => length > 0 && !is_farewell(&told[..length]),
+        Some(Ok(length)) => length > 0 && !is_farewell(&buffer[..length]),
         Some(Err(_)) => false,
     }
 }
@@ -236,13 +242,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_goes_when_it_is_told_to() {
+    fn goaway_frame_is_detected() {
         let settings = [0, 0, 6, 4, 0, 0, 0, 0, 0, 0, 5, 0, 0, 64, 7];
-        let farewell = [
+        let goaway = [
             0, 0, 8, GO_AWAY, 0, 0, 0, 0, 0, 127, 255, 255, 255, 0, 0, 0, 0,
         ];
         assert!(!is_farewell(&settings));
-        assert!(is_farewell(&farewell));
-        assert!(is_farewell(&[&settings[..], &farewell[..]].concat()));
+        assert!(is_farewell(&goaway));
+        assert!(is_farewell(&[&settings[..], &goaway[..]].concat()));
     }
 }

@@ -40,8 +40,9 @@ impl LogVolume {
         let made = DirBuilder::new()
             .mode(0o700)
             .create(space.path().join(LOST_AND_FOUND));
-        made.expect("a new volume takes a directory");
-        // etcd removes and creates the directory, which is impossible for a mount point.
+        made.expect("a new volume is writable");
+        // etcd deletes and recreates its WAL directory, which fails for a mount point. So etcd gets
+        // a subdirectory.
         let wal_dir = match kind == Kind::Etcd || environment.has(Condition::ChangedHands) {
             true => space.path().join("wal"),
             false => space.path().to_owned(),

@@ -1,11 +1,11 @@
-//! The environment of the servers under test: conditions that operators' machines have and a
-//! temporary directory on a quiet machine lacks, such as a mounted log volume, a low descriptor
-//! limit, or clients that don't read.
+//! The environment of the servers under test: production conditions that a test on an idle machine
+//! would otherwise miss, such as a mounted log volume, a low descriptor limit, or clients that
+//! don't read.
 //!
 //! [`Environment::of_run`] draws several conditions from the seed of a run and prints them.
 //! [`crate::target`] and [`crate::cluster`] apply them when they start servers, so a suite only
-//! passes the environment on. `STERNPOST_ENVIRONMENT` selects conditions by name, which repeats a
-//! run:
+//! passes the environment on. `STERNPOST_ENVIRONMENT` selects conditions by name, so that a run can
+//! be repeated:
 //!
 //! ```text
 //! seed 1: STERNPOST_ENVIRONMENT=LogVolume,OnlyIpv6
@@ -85,15 +85,15 @@ const ALL: [Condition; 14] = [
     Condition::ChangedHands,
     Condition::OwnBackups,
 ];
-/// Maximum number of conditions in an environment. Three consecutive seeds, the first a multiple of
-/// three, cover all conditions.
+/// Maximum number of conditions in an environment. Seeds `3n`, `3n + 1` and `3n + 2` together cover
+/// all conditions.
 const TOGETHER: usize = 5;
 /// The name of an environment without conditions.
 const TIDY: &str = "Tidy";
 /// The default soft limit of descriptors on Linux.
 const USUAL_DESCRIPTORS: u64 = 1024;
-/// The limit of [`Condition::FewDescriptors`]. etcd needs at least 150, which leaves none for
-/// clients.
+/// The limit of [`Condition::FewDescriptors`]. etcd reserves 150 descriptors for itself, so a limit
+/// of 150 would leave none for clients.
 const FEW_DESCRIPTORS: u64 = 256;
 /// The limit that the test process needs for its idle connections and everything else.
 const DESCRIPTORS: u64 = 16_384;
@@ -105,8 +105,9 @@ pub struct Environment {
 }
 
 impl Environment {
-    /// The environment of a run: the one that `STERNPOST_ENVIRONMENT` names, otherwise one drawn
-    /// from the seed, without the conditions that are impossible on this machine. Prints it.
+    /// Selects and prints the environment of a run. Uses the conditions in `STERNPOST_ENVIRONMENT`
+    /// if that variable is set. Otherwise draws conditions from the seed, and drops those that are
+    /// impossible on this machine.
     ///
     /// # Panics
     /// When a name is unknown, or a required condition is impossible.
@@ -120,7 +121,7 @@ impl Environment {
         environment
     }
 
-    /// An environment with these conditions, and those that they need.
+    /// An environment with these conditions and the conditions that they depend on.
     #[must_use]
     pub fn with(conditions: impl IntoIterator<Item = Condition>) -> Self {
         let mut conditions: BTreeSet<_> = conditions.into_iter().collect();
@@ -143,11 +144,11 @@ impl Environment {
 
     /// Draws conditions from the seed alone. All are equally frequent.
     fn draw(seed: u64) -> Self {
-        let hands = ALL.len().div_ceil(TOGETHER);
-        let hand = usize::try_from(seed % hands as u64).expect("hands are few");
+        let groups = ALL.len().div_ceil(TOGETHER);
+        let group = usize::try_from(seed % groups as u64).expect("there are few groups");
         let mut all = ALL;
-        all.shuffle(&mut StdRng::seed_from_u64(seed / hands as u64));
-        Self::with(all.into_iter().skip(hand * TOGETHER).take(TOGETHER))
+        all.shuffle(&mut StdRng::seed_from_u64(seed / groups as u64));
+        Self::with(all.into_iter().skip(group * TOGETHER).take(TOGETHER))
     }
 
     fn named(names: &str) -> Self {
@@ -252,7 +253,7 @@ impl Condition {
             Self::LogVolume => Space::create(1 << 20).map(drop),
             Self::FirstProcess => {
                 let tried = std::thread::spawn(process::new_pids).join();
-                let tried = tried.map_err(|_| "a thread ends".to_owned())?;
+                let tried = tried.map_err(|_| "the probing thread panicked".to_owned())?;
                 tried.map_err(|error| format!("PID namespace: {error}"))
             }
             Self::OnlyIpv6 => {
@@ -289,7 +290,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seeds_in_a_row_have_every_condition() {
+    fn three_consecutive_seeds_cover_all_conditions() {
         for first in [0, 3, 300] {
             let drawn = (first..first + 3).map(Environment::draw);
             let all: BTreeSet<_> = drawn.flat_map(|one| one.conditions).collect();
@@ -300,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_printed_names_it_again() {
+    fn printed_environment_parses_back() {
         for environment in [
             Environment::default(),
             Environment::with([Condition::EarlyChanges, Condition::ListsAll]),

@@ -5,7 +5,8 @@ use crate::backup_tool::BackupTool;
 use std::path::PathBuf;
 use tempfile::TempDir;
 
-/// The directory of the backups of one server or cluster. Dropping it restores them.
+/// The directory of the backups of one server or cluster. Dropping this value checks that the
+/// backups can be restored.
 pub struct OwnBackups {
     dir: TempDir,
 }
@@ -24,7 +25,8 @@ impl OwnBackups {
         })
     }
 
-    /// The variables for the servers. etcd and older versions ignore them, but not the flags.
+    /// The environment variables that enable backups. etcd and older Sternpost versions ignore
+    /// unknown variables, whereas they would reject the equivalent flags.
     #[must_use]
     pub fn variables(&self) -> [(String, PathBuf); 2] {
         let variable = |name: &str, value| (format!("ETCD_STERNPOST_BACKUP_{name}"), value);
@@ -41,7 +43,7 @@ impl Drop for OwnBackups {
             return;
         }
         let (tool, url) = (BackupTool::default(), self.dir.path().display().to_string());
-        // A server that ran for a short time may have none.
+        // A server that ran only briefly may not have taken a backup.
         if !tool.names(&url).is_empty() {
             let data = self.dir.path().join("restored").display().to_string();
             tool.done(&["snapshot", "restore", &url, "--data-dir", &data]);

@@ -46,7 +46,7 @@ impl Security {
         }
     }
 
-    /// The same settings for another server, without the token of this one.
+    /// Copies the settings for another server. The copy has no authentication token.
     #[must_use]
     pub fn anew(&self) -> Self {
         Self {

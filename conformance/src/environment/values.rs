@@ -1,8 +1,8 @@
 //! Values of any length, and the short text that represents each in records.
 //!
 //! Suites record every value that is written or read, to compare them. For a long value they record
-//! only its name and length, such as `3f~1400000`. The bytes of the value are computed from these
-//! two, so [`short`] returns this text only if every byte is correct.
+//! only its name and length, such as `3f~1400000`. The bytes of the value are computed from the
+//! name and the length, so [`short`] returns this text only if every byte is correct.
 
 use bytes::Bytes;
 use rand::rngs::StdRng;
@@ -11,7 +11,7 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use sternpost_proto::mvccpb::Event;
 
-/// Separates name and length, and follows the length within the value.
+/// The separator between name and length. In the full value, it also follows the length.
 const MARK: char = '~';
 /// Maximum length of name, length and separators.
 const HEAD_MAX: usize = 64;
@@ -20,7 +20,7 @@ const HEAD_MAX: usize = 64;
 const LENGTH_MAX: usize = 1_468_006;
 /// One value in this many is long.
 const LONG_RATIO: u32 = 16;
-/// One of the other values in this many is as short as possible.
+/// Among the values that are not long, one in this many is as short as possible.
 const SHORT_RATIO: u32 = 4;
 /// Number of positions in [`NOISE`] at which a long value can begin.
 const OFFSETS: usize = 1 << 16;
@@ -69,7 +69,8 @@ impl Values {
         let mut name = String::new();
         loop {
             name.push(char::from(DIGITS[(number % base) as usize]));
-            // Subtracting 1 makes use of longer names that begin with the first digit.
+            // Subtracting 1 avoids skipping names such as `00`, which plain base 62 would treat as
+            // equal to `0`.
             match (number / base).checked_sub(1) {
                 None => return name,
                 Some(rest) => number = rest,
@@ -78,7 +79,7 @@ impl Values {
     }
 }
 
-/// The value for its short form.
+/// Expands a short form into the full value.
 #[must_use]
 pub fn long(text: &str) -> Bytes {
     let length = text
@@ -138,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_value_is_known_by_each_of_its_bytes() {
+    fn corrupt_or_truncated_long_value_changes_the_short_form() {
         for (text, length) in [("a~1400000", 1_400_000), ("Zz~40", 40)] {
             let mut value = long(text).to_vec();
             assert_eq!((value.len(), short(&value)), (length, text.to_owned()));

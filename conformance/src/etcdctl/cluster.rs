@@ -1,5 +1,5 @@
-//! Runs etcdctl scripts on two clusters. They have the same commands as for a single member, and
-//! control commands that start with `@`:
+//! Runs etcdctl scripts on two clusters. The scripts have the same commands as those for a single
+//! member, plus control commands that start with `@`:
 //!
 //! | line | meaning |
 //! |---|---|
@@ -158,7 +158,8 @@ impl<'a> Side<'a> {
             // Depending on the output format, etcdctl pads ids with zeros, with spaces, or not at
             // all.
             names.push((format!("{number:016x}"), name.clone()));
-            // The leading space separates padding from a column separator.
+            // The leading space is part of the match, so that the space of a column separator is
+            // not mistaken for padding.
             names.push((format!(" {number:>16x}"), format!(" {name}")));
             names.push((id.clone(), name.clone()));
         }
@@ -249,7 +250,7 @@ fn in_order(mut output: Output) -> Output {
         text.push_str(&list_in_order(line));
         text.push('\n');
     }
-    // Separates the first member of a list from the header, which has no empty line after it.
+    // etcdctl prints no empty line between the header and the first member, so insert one.
     text = text.replacen("\"ID\" : ", "\n\"ID\" : ", 1);
     // Output in the `fields` format has a block for each member with an empty line after it. Other
     // formats have a line for each member.
@@ -281,7 +282,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_are_put_in_one_order() {
+    fn members_are_sorted_in_every_format() {
         assert_eq!(
             list_in_order(r#"{"members":[{"ID":2},{"ID":1}]}"#),
             r#"{"members":[{"ID":1},{"ID":2}]}"#

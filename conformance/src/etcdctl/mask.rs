@@ -12,11 +12,11 @@ pub struct Mask {
     pub why: &'static str,
 }
 
-/// Permitted differences in values after a known text.
+/// All permitted differences. Each masked value is found by the text that precedes it.
 pub const MASKS: &[Mask] = &[
     Mask {
         after: &["\"raft_term\":", "\"RaftTerm\" : ", "\"raftTerm\":"],
-        why: "counts elections; two raft libraries start counting differently",
+        why: "counts elections, and the two raft libraries start counting differently",
     },
     Mask {
         after: &[
@@ -25,7 +25,7 @@ pub const MASKS: &[Mask] = &[
             "\"raftAppliedIndex\":",
             "\"RaftAppliedIndex\" : ",
         ],
-        why: "counts log entries, among them each server's own",
+        why: "counts log entries, including each server's internal ones",
     },
     Mask {
         after: &[
@@ -34,7 +34,7 @@ pub const MASKS: &[Mask] = &[
             "\"dbSizeInUse\":",
             "\"DBSizeInUse\" : ",
         ],
-        why: "bytes of two different storage engines",
+        why: "file sizes depend on the storage engine",
     },
     Mask {
         after: &[
@@ -100,7 +100,7 @@ impl Identity {
         Self { names }
     }
 
-    /// Uses known pairs of value and placeholder.
+    /// Creates an identity from pairs of value and placeholder.
     #[must_use]
     pub fn known(names: Vec<(String, String)>) -> Self {
         Self { names }
@@ -110,7 +110,7 @@ impl Identity {
 /// Replaces all values that may differ.
 #[must_use]
 pub fn apply(identity: &Identity, bound: &BTreeMap<String, String>, mut output: Output) -> Output {
-    // This comes before the masks, which would otherwise mask a part of "took too long".
+    // This step must run before the masks, which would otherwise replace a part of "took too long".
     if output.stdout.contains("Throughput") {
         ignore_load_result(&mut output);
     }
@@ -140,7 +140,7 @@ pub fn apply(identity: &Identity, bound: &BTreeMap<String, String>, mut output: 
 }
 
 /// Turns a failed `check perf` into a passed one, because its result depends on the machine's load.
-/// Two of the tool's three failure messages lack the prefix that the others have.
+/// Two of the tool's three failure messages lack the `FAIL:` prefix.
 fn ignore_load_result(output: &mut Output) {
     for (verdict, neutral) in [
         ("FAIL", "PASS"),
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_load_check_is_as_good_as_a_fast_one() {
+    fn failed_and_passed_check_perf_are_equal_after_masking() {
         let masked = |text: &str, end: &str| {
             let output = Output {
                 end: end.to_owned(),

@@ -61,7 +61,7 @@ pub fn etcdctl(
     } else {
         let _ = child.kill();
         let _ = child.wait();
-        "ended by us".to_owned()
+        "stopped by the test".to_owned()
     };
     let mut errors = String::new();
     if let Some(mut stderr) = child.stderr.take() {
@@ -75,8 +75,8 @@ pub fn etcdctl(
     }
 }
 
-/// Reads the output. Returns false if the requested lines arrived before the command's end, or the
-/// time limit passed.
+/// Reads the output. The returned flag is true if the command closed its output. It is false if
+/// reading stopped after `until_lines` lines or at the time limit.
 fn read_lines(child: &mut Child, until_lines: Option<usize>) -> (String, bool) {
     let stdout = child.stdout.take().expect("stdout is piped");
     let (sender, lines) = mpsc::channel();

@@ -1,5 +1,5 @@
-//! Generates random JSON requests from the protobuf descriptors: valid ones, unusual ones that are
-//! valid, and invalid ones.
+//! Generates random JSON requests from the protobuf descriptors: ordinary, unusual but valid, and
+//! invalid.
 
 use prost::Message as _;
 use prost_types::field_descriptor_proto::{Label, Type};
@@ -13,7 +13,7 @@ use sternpost_proto::{DESCRIPTORS, ROUTES};
 
 /// Methods whose responses depend only on earlier requests. Two thirds of the requests use `OFTEN`.
 ///
-/// Excluded are methods that wait for other clients, change members, grant leases implicitly or
+/// The lists omit methods that wait for other clients, change members, grant leases implicitly or
 /// crash etcd (docs/compat.md). `tests/gateway.rs` tests every path.
 const OFTEN: [&str; 8] = [
     "KV/Range",
@@ -148,8 +148,8 @@ impl Generator {
         let (path, method) = route.expect("each of them has a path");
         let request = self.methods[*method].input_type().to_owned();
         let mut text = self.message(&request, 0);
-        // Requests that grant a lease stay intact: a lease that lost its TTL could expire during
-        // the comparison.
+        // Lease grants are never corrupted, because a lease granted without its TTL could expire
+        // during the comparison.
         if !wanted.ends_with("Grant") && self.one_in(40) {
             // Simulates truncated or mistyped JSON.
             let at = self.random.random_range(0..text.len());

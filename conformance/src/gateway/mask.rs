@@ -25,7 +25,7 @@ const CHOSEN_MAX: i128 = 1000;
 /// Lists whose order etcd leaves undefined.
 const SETS: [&str; 2] = ["leases", "keys"];
 
-/// Replaces these values.
+/// Replaces the server-specific values in a response with placeholders.
 pub fn mask(value: Value) -> Value {
     match value {
         Value::Object(fields) => {

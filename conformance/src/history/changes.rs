@@ -51,15 +51,15 @@ impl History {
     /// The recorded changes after `revision`.
     #[must_use]
     pub fn since(&self, revision: i64) -> BTreeMap<i64, (Changes, Instant)> {
-        let told = self.told();
-        let newer = told.range(revision + 1..);
+        let recorded = self.told();
+        let newer = recorded.range(revision + 1..);
         newer.map(|(at, changes)| (*at, changes.clone())).collect()
     }
 
     /// Removes revisions before `oldest`, which have been compacted.
     pub fn forget_before(&self, oldest: i64) {
-        let mut told = self.told();
-        *told = told.split_off(&oldest);
+        let mut recorded = self.told();
+        *recorded = recorded.split_off(&oldest);
     }
 
     /// Watches all keys from `start` until `end` has been received, or indefinitely without `end`.

@@ -4,7 +4,8 @@ use crate::history::event::revision;
 use std::collections::BTreeSet;
 use sternpost_proto::mvccpb::Event;
 
-/// The received revisions: `last` for the range without gaps, and the single revisions after it.
+/// The revisions received so far. All revisions up to `last` have arrived, and `beyond` holds those
+/// that arrived after a gap.
 #[derive(Debug)]
 pub struct CombinedProgress {
     last: i64,
@@ -55,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn what_one_has_not_told_another_does() {
+    fn gaps_are_filled_by_events_from_other_watchers() {
         let mut together = CombinedProgress::default();
         assert_eq!(together.last(), 1);
         together.add_events(&told(&[2, 3, 3]));

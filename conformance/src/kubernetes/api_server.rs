@@ -1,4 +1,4 @@
-//! Runs the real `kube-apiserver` with either server as its store.
+//! Runs the real `kube-apiserver` with Sternpost or etcd as its store.
 
 use crate::binaries;
 use crate::process::Process;
@@ -10,7 +10,8 @@ use std::net::TcpListener;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-/// Limit for a start. The API server writes its default roles and other objects before it is ready.
+/// Time limit for startup. The API server writes its default roles and other objects before it is
+/// ready.
 const START_LIMIT: Duration = Duration::from_secs(180);
 const HOST: &str = "127.0.0.1";
 const TOKEN: &str = "conformance";

@@ -34,7 +34,7 @@ pub type Rows = BTreeMap<String, Row>;
 pub enum Op {
     /// Puts a key with a value and a lease.
     Put(String, String, i64),
-    /// Deletes a key, or the keys from the first up to the second.
+    /// Deletes a single key, or a range if the second field gives its end.
     Delete(String, Option<String>),
 }
 
@@ -45,7 +45,8 @@ pub enum Shape {
     Single,
     /// A transaction.
     Flat,
-    /// A transaction that contains all operations but the first in a nested transaction.
+    /// A transaction with the first operation at the top level and the rest in a nested
+    /// transaction.
     Nested,
 }
 
@@ -57,7 +58,7 @@ pub struct Write {
     pub guard: Option<(String, i64)>,
     /// Operations if the condition holds.
     pub then: Vec<Op>,
-    /// Operations otherwise.
+    /// Operations if the condition does not hold.
     pub otherwise: Vec<Op>,
     /// The kind of request.
     pub shape: Shape,
@@ -158,7 +159,7 @@ fn request(op: &Op) -> Request {
 #[must_use]
 pub fn put(op: &Op) -> pb::PutRequest {
     let Op::Put(key, value, lease) = op else {
-        panic!("{op:?} is no put");
+        panic!("{op:?} is not a put");
     };
     pb::PutRequest {
         key: key.clone().into(),
@@ -175,7 +176,7 @@ pub fn put(op: &Op) -> pb::PutRequest {
 #[must_use]
 pub fn delete(op: &Op) -> pb::DeleteRangeRequest {
     let Op::Delete(from, to) = op else {
-        panic!("{op:?} is no deletion");
+        panic!("{op:?} is not a delete");
     };
     pb::DeleteRangeRequest {
         key: from.clone().into(),
@@ -213,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_changes_what_is_there() {
+    fn changes_of_a_write_depend_on_the_existing_keys() {
         let delete = |from: &str, to: &str| Op::Delete(from.into(), Some(to.into()));
         let mut write = Write {
             guard: Some(("a".into(), 2)),

@@ -12,7 +12,7 @@ use sternpost_proto::etcdserverpb as pb;
 use sternpost_proto::mvccpb::KeyValue;
 use tonic::{Code, Status};
 
-/// Limit for reading the history. Some thousand revisions take much less.
+/// Time limit for reading the history. A few thousand revisions take much less time.
 const WATCH_LIMIT: Duration = Duration::from_secs(30);
 /// Limit of reported violations.
 const REPORTS_MAX: usize = 20;
@@ -46,8 +46,8 @@ pub fn report(when: &str, checked: Result<CheckStats, Vec<String>>) -> CheckStat
     }
 }
 
-/// Compares a restarted server with all recorded operations. These operations are settled
-/// afterwards, and the next check begins after them.
+/// Compares a restarted server with all recorded operations. The operations are then removed from
+/// the ledger, so the next check covers only newer ones.
 ///
 /// # Errors
 /// With all violations found.
@@ -82,16 +82,16 @@ async fn look(
     // meanwhile.
     loop {
         let (current, _) = everything(client).await?;
-        let told_before = history.last();
-        if current < told_before {
+        let last_received = history.last();
+        if current < last_received {
             wrong.push(format!(
-                "revisions lost: the store is at {current}, a watcher received {told_before}"
+                "revisions lost: the store is at {current}, a watcher received {last_received}"
             ));
             return Ok(());
         }
         seen.revisions += read_back(client, history, current, wrong).await?;
-        let told = history.since(model.revision);
-        let found = model.replay(&ledger.settle(), &told, current, wrong);
+        let changes = history.since(model.revision);
+        let found = model.replay(&ledger.settle(), &changes, current, wrong);
         seen.found.acked += found.acked;
         seen.found.unknown_done += found.unknown_done;
         seen.found.expired += found.expired;
@@ -135,8 +135,8 @@ async fn read_back(
 ) -> Result<usize, Status> {
     let mut start = history.first();
     loop {
-        let told = history.follow(client, start, Some(current));
-        match tokio::time::timeout(WATCH_LIMIT, told).await {
+        let watch = history.follow(client, start, Some(current));
+        match tokio::time::timeout(WATCH_LIMIT, watch).await {
             Err(_) => {
                 let last = history.last();
                 wrong.push(format!(
@@ -169,7 +169,7 @@ async fn sample(client: &mut Client, revision: i64) -> Result<HashSample, Status
     })
 }
 
-/// Compares the current keys with those that the recorded changes result in.
+/// Compares the server's current keys with the keys in the model.
 fn newest_state(kvs: &[KeyValue], model: &Model, wrong: &mut Vec<String>) {
     let found = kvs.iter().map(|kv| {
         let row = Row {
@@ -223,18 +223,18 @@ async fn leases(
             id: *id,
             keys: true,
         };
-        let told = client.lease.lease_time_to_live(request).await?.into_inner();
-        let keys = told.keys.iter();
+        let response = client.lease.lease_time_to_live(request).await?.into_inner();
+        let keys = response.keys.iter();
         let mut keys: Vec<String> = keys
             .map(|key| String::from_utf8_lossy(key).into_owned())
             .collect();
         // The reference returns the keys in random order.
         keys.sort_unstable();
-        let sound = told.granted_ttl == lease.ttl && told.ttl <= lease.ttl;
-        let ended = told.ttl < 0 && !lease.sure;
-        if !ended && (!sound || keys != model.keys_of(*id)) {
+        let is_valid = response.granted_ttl == lease.ttl && response.ttl <= lease.ttl;
+        let ended = response.ttl < 0 && !lease.sure;
+        if !ended && (!is_valid || keys != model.keys_of(*id)) {
             wrong.push(format!(
-                "lease {id} {lease:?}: expected keys {:?}, found {told:?}",
+                "lease {id} {lease:?}: expected keys {:?}, found {response:?}",
                 model.keys_of(*id)
             ));
         }

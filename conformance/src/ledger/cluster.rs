@@ -10,11 +10,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// Limit for the acknowledgements of a round, on a busy machine.
+/// Time limit for a round to collect enough acknowledgements, allowing for a busy machine.
 const LOAD_LIMIT: Duration = Duration::from_secs(90);
 /// Number of writes that must be acknowledged while some members are down.
 const GOES_ON: usize = 150;
-/// Limit until a restarted member accepts a write.
+/// Time limit for a restarted member to accept a write.
 const PART_LIMIT: Duration = Duration::from_secs(60);
 
 /// A fault that interrupts the load.
@@ -33,7 +33,7 @@ impl Rounds {
     ///
     /// # Panics
     /// When too few writes are acknowledged.
-    pub async fn load_and_kill<F>(&mut self, cluster: &mut Cluster, blow: MemberFault<'_, F>)
+    pub async fn load_and_kill<F>(&mut self, cluster: &mut Cluster, fault: MemberFault<'_, F>)
     where
         F: FnOnce(&mut Cluster),
     {
@@ -42,8 +42,8 @@ impl Rounds {
         self.configure_values(cluster.surroundings());
         let stop = Arc::new(AtomicBool::new(false));
         // A member that is not affected provides the history.
-        let told_by = (0..cluster.size()).find(|nth| !blow.members.contains(nth));
-        let follow = tokio::spawn(self.follow(&clients[told_by.unwrap_or(0)]));
+        let unaffected = (0..cluster.size()).find(|nth| !fault.members.contains(nth));
+        let follow = tokio::spawn(self.follow(&clients[unaffected.unwrap_or(0)]));
         let workers: Vec<_> = (0..CLIENTS)
             .map(|number| {
                 let own = usize::try_from(number).expect("workers are few");
@@ -53,8 +53,8 @@ impl Rounds {
             .collect();
         let enough = ledger.acked() + self.draw(200..800);
         answers(&ledger, enough).await;
-        (blow.crash)(cluster);
-        if blow.has_quorum {
+        (fault.crash)(cluster);
+        if fault.has_quorum {
             answers(&ledger, ledger.acked() + GOES_ON).await;
         }
         stop.store(true, Ordering::Relaxed);
@@ -66,8 +66,8 @@ impl Rounds {
         self.next();
     }
 
-    /// Checks a recovered cluster: all data through one member, and whether the other members are
-    /// equal.
+    /// Checks a recovered cluster. Verifies all data through one member, and checks that the other
+    /// members have the same revision and hash.
     ///
     /// # Errors
     /// With all violations found.
@@ -81,7 +81,7 @@ impl Rounds {
         for nth in cluster.running() {
             let value = format!("{}-part-{nth}", self.number());
             let mut tries = 0;
-            wait::until_async("a member that takes part", PART_LIMIT, || {
+            wait::until_async("the member accepts a write", PART_LIMIT, || {
                 tries += 1;
                 let (value, ledger) = (format!("{value}-{tries}"), Arc::clone(&ledger));
                 let mut client = cluster.client(nth);
@@ -98,7 +98,7 @@ impl Rounds {
 }
 
 async fn answers(ledger: &super::Ledger, enough: usize) {
-    wait::until_async("enough answers", LOAD_LIMIT, || async {
+    wait::until_async("enough writes are acknowledged", LOAD_LIMIT, || async {
         (ledger.acked() >= enough).then_some(())
     })
     .await;

@@ -5,7 +5,8 @@ use crate::target::Target;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Limit for the recovery, on a busy machine. The store checks for free space every five seconds.
+/// Time limit for the recovery, allowing for a busy machine. The store checks for free space every
+/// five seconds.
 pub const RESUME_LIMIT: Duration = Duration::from_secs(120);
 
 /// Waits until the server acknowledges puts again.
@@ -31,5 +32,5 @@ pub async fn wait_until_writable(target: &mut Target, ledger: &Arc<Ledger>) -> O
         }
         assert!(Instant::now() < until, "still refused: {status}");
     }
-    unreachable!("the time is over long before the tries are")
+    unreachable!("the deadline passes long before the counter overflows")
 }

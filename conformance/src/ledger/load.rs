@@ -16,7 +16,7 @@ use tonic::{Code, Status};
 
 /// Number of concurrent clients.
 pub const CLIENTS: u64 = 8;
-/// Number of keys. It is small, so that clients write the same ones.
+/// Number of keys. It is small, so that clients often write the same keys.
 const KEYS: u32 = 40;
 /// The shortest TTL that servers grant with default settings.
 const SHORT_TTL: i64 = 2;
@@ -123,7 +123,7 @@ impl Worker {
         }
     }
 
-    /// Starts the operation that the crash interrupts. It rarely completes.
+    /// Starts the operation that the crash is meant to interrupt. The operation rarely completes.
     pub async fn upkeep(mut self, moment: ConcurrentOperation) {
         match moment {
             ConcurrentOperation::LoadOnly => {}

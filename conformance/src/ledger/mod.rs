@@ -99,7 +99,7 @@ pub struct HashSample {
     pub hash: u32,
 }
 
-/// The operations since the last check, and data that several checks need.
+/// The operations since the last check, and data that is kept from one check to the next.
 pub struct Ledger {
     /// Generates the values that the load writes.
     pub values: Values,

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use sternpost_proto::mvccpb::Event;
 
-/// TTL in seconds from which on a lease outlives the run. Leases with a shorter TTL are expected to
-/// expire.
+/// A lease with at least this TTL, in seconds, outlives the run. Leases with a shorter TTL are
+/// expected to expire.
 pub const LONG_TTL: i64 = 10_000;
 
 /// The known state of a lease.
@@ -18,7 +18,8 @@ pub const LONG_TTL: i64 = 10_000;
 pub struct Lease {
     /// The granted TTL in seconds.
     pub ttl: i64,
-    /// The time at which the last acknowledged renewal was sent, or else the grant.
+    /// When the last acknowledged renewal was sent, or when the grant was sent if there was no
+    /// renewal.
     pub renewed: Instant,
     /// Whether the lease must exist. Otherwise it may have expired or been revoked.
     pub sure: bool,
@@ -46,8 +47,8 @@ pub struct ReplayStats {
     pub expired: usize,
 }
 
-/// A revision that no operation was acknowledged for, and the operations without a response that
-/// can have created it.
+/// A revision that no acknowledged write accounts for. `makers` holds the unanswered operations
+/// that may have created it.
 struct Orphan<'a> {
     revision: i64,
     changes: &'a Changes,
@@ -66,7 +67,8 @@ impl Model {
         }
     }
 
-    /// Updates the leases with those that exist on the server.
+    /// Removes the leases that no longer exist on the server. The remaining long leases must exist
+    /// from now on.
     pub fn settle_leases(&mut self, there: &BTreeSet<i64>) {
         self.leases.retain(|id, _| there.contains(id));
         for lease in self.leases.values_mut() {
@@ -78,7 +80,7 @@ impl Model {
     pub fn replay(
         &mut self,
         entries: &[Entry],
-        told: &BTreeMap<i64, (Changes, Instant)>,
+        history: &BTreeMap<i64, (Changes, Instant)>,
         to: i64,
         wrong: &mut Vec<String>,
     ) -> ReplayStats {
@@ -88,7 +90,7 @@ impl Model {
         let mut orphans = Vec::new();
         self.without_effect(&by_revision, self.revision, entries, wrong);
         for revision in self.revision + 1..=to {
-            let Some((changes, at)) = told.get(&revision) else {
+            let Some((changes, at)) = history.get(&revision) else {
                 wrong.push(format!(
                     "revision {revision} is missing from the watch events"
                 ));
@@ -122,7 +124,8 @@ impl Model {
         found
     }
 
-    /// Acknowledged writes by the revision in their response, and by whether they created it.
+    /// Groups the acknowledged writes by the revision in their response, and by whether they
+    /// created that revision.
     fn promised(
         &self,
         entries: &[Entry],
@@ -209,7 +212,8 @@ impl Model {
             .collect()
     }
 
-    /// The lease that has ended, if the changes delete exactly its keys, in their order.
+    /// Returns the lease whose end would explain these changes: they delete exactly the lease's
+    /// keys, in key order.
     fn ended_lease(&self, made: &[Change]) -> Option<i64> {
         let lease = self.rows.get(&made.first()?.0)?.lease;
         let its_keys = self.keys_of(lease).into_iter().map(|key| (key, None));
@@ -293,8 +297,9 @@ impl Model {
                 _ => {}
             }
         }
-        // No key can be attached after the end of a lease, so the last revision that deletes
-        // exactly its keys is that end. In an earlier one, a client deleted the same keys.
+        // No key can be attached after the end of a lease, so the lease ended in the last revision
+        // that deletes exactly its keys. Any earlier revision of that kind comes from a client that
+        // deleted the keys.
         let lasts = orphans
             .iter()
             .filter_map(|orphan| Some((orphan.lease?, orphan.revision)));

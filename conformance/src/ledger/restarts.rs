@@ -4,10 +4,11 @@ use crate::usage::cpu_secs;
 use std::fmt;
 use std::time::Duration;
 
-/// Default limit, which allows for a busy machine. `STERNPOST_RESTART_MS` sets a stricter one.
+/// Default time limit for a restart, which allows for a busy machine. `STERNPOST_RESTART_MS` sets a
+/// stricter one.
 const LIMIT_MS: u64 = 20_000;
 
-/// Durations from exec to healthy.
+/// How long each restart took, from exec until the server was healthy.
 #[derive(Default)]
 pub struct Restarts {
     took: Vec<Duration>,
@@ -56,7 +57,7 @@ pub fn number(variable: &str, default: u64) -> u64 {
     match std::env::var(variable) {
         Ok(text) => text
             .parse()
-            .unwrap_or_else(|_| panic!("{variable} is a number")),
+            .unwrap_or_else(|_| panic!("{variable} must be a number")),
         Err(_) => default,
     }
 }

@@ -16,17 +16,17 @@ use std::time::{Duration, Instant};
 use sternpost_proto::etcdserverpb as pb;
 use tempfile::TempDir;
 
-/// Limit for the acknowledgements of a round, on a busy machine.
+/// Time limit for a round to collect enough acknowledgements, allowing for a busy machine.
 const LOAD_LIMIT: Duration = Duration::from_secs(60);
 /// Minimum length of long rounds, in which leases expire.
 const LONG_ROUND: Duration = Duration::from_secs(4);
 /// One in this many rounds is a long one.
 const LONG_ROUNDS: u32 = 8;
-/// Limit for the expiry of leases with a TTL of two seconds, on a busy machine.
+/// Time limit for leases with a TTL of two seconds to expire, allowing for a busy machine.
 const EXPIRY_LIMIT: Duration = Duration::from_secs(60);
-/// Limit for the delay between the start of the operation to interrupt and the crash.
+/// Maximum delay between starting a defragmentation or compaction and crashing the server.
 const UNDER_WAY: Duration = Duration::from_millis(30);
-/// Approximate duration of a start. The server is killed at a random moment of it.
+/// Approximate startup time. `kill_starts` kills the server at a random moment within this time.
 const STARTING: Duration = Duration::from_millis(300);
 
 /// A sequence of rounds on one server or cluster.
@@ -34,7 +34,7 @@ pub struct Rounds {
     ledger: Arc<Ledger>,
     history: History,
     model: Model,
-    /// Leases that existed at the last check, until the next round begins.
+    /// Leases that existed at the last check. The workers of the next round take them over.
     leases: Vec<i64>,
     rng: StdRng,
     seed: u64,
@@ -73,7 +73,7 @@ impl Rounds {
     }
 
     /// Puts load on the server. Calls `crash` after a random number of acknowledgements, while
-    /// another operation may be running, and returns when all clients have noticed.
+    /// another operation may be running, and returns when all clients have noticed the crash.
     ///
     /// # Panics
     /// When too few operations are acknowledged.
@@ -99,7 +99,7 @@ impl Rounds {
             .map(|number| tokio::spawn(self.worker(&client, number).run()))
             .collect();
         self.leases.clear();
-        wait::until_async("enough answers", LOAD_LIMIT, || async {
+        wait::until_async("enough writes are acknowledged", LOAD_LIMIT, || async {
             let over = workers.iter().all(tokio::task::JoinHandle::is_finished);
             let done = self.ledger.acked() >= enough && Instant::now() >= until;
             (over || done).then_some(())
@@ -229,7 +229,8 @@ impl Rounds {
         self.rng.random_ratio(1, n)
     }
 
-    /// A random part of a duration. The crash must not wait for an event.
+    /// A random fraction of `span`. Crashes are timed at random, not triggered by an event, so that
+    /// they can hit any step.
     fn moment_in(&mut self, span: Duration) -> Duration {
         span.mul_f64(self.rng.random_range(0.0..1.0))
     }

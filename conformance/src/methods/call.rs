@@ -46,8 +46,8 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// Calls a method with a message in JSON. Returns `OK` or the code and message of the error,
-    /// whichever the first response shows.
+    /// Calls a method with a message in JSON. Returns `OK`, or the code and message of the error.
+    /// Only the first response is considered.
     pub async fn call(&self, way: CallVariant, method: &Method, text: &Value) -> String {
         let outcome = match way {
             CallVariant::Plain => self.grpc(method, text, false).await,
@@ -71,7 +71,8 @@ impl Caller {
         }
         let mut request = Request::new(tokio_stream::once(message));
         if let Some((key, value)) = &self.auth_header {
-            let value = AsciiMetadataValue::try_from(value.as_str()).expect("proofs are ASCII");
+            let value =
+                AsciiMetadataValue::try_from(value.as_str()).expect("the auth header is ASCII");
             request.metadata_mut().insert(*key, value);
         }
         let path = format!("/{}/{}", method.service, method.name);
@@ -91,23 +92,23 @@ impl Caller {
     }
 
     async fn gateway(&self, method: &Method, text: &Value) -> String {
-        let Some(page) = method.gateway_path.clone() else {
+        let Some(url_path) = method.gateway_path.clone() else {
             return "no page".to_owned();
         };
         let body = message::for_gateway(&method.request, text).to_string();
-        // Every HTTP client sends this header. etcd recognizes calls from its gateway by it;
-        // without the header, etcd takes the common name in the gateway's own certificate for the
-        // user's name.
+        // Every HTTP client sends this header, and etcd uses it to recognize calls from its
+        // gateway. Without the header, etcd treats the common name in the gateway's own certificate
+        // as the user name.
         let accept = ("Accept", "*/*");
         let caller = self.clone();
         let answer = tokio::task::spawn_blocking(move || {
-            let proof = caller.auth_header.as_ref();
-            let proof = proof.map(|(_, value)| ("Authorization", value.as_str()));
-            let headers: Vec<_> = std::iter::once(accept).chain(proof).collect();
+            let authorization = caller.auth_header.as_ref();
+            let authorization = authorization.map(|(_, value)| ("Authorization", value.as_str()));
+            let headers: Vec<_> = std::iter::once(accept).chain(authorization).collect();
             let request = http::Request {
                 host: &caller.endpoint,
                 method: "POST",
-                path: &page,
+                path: &url_path,
                 headers: &headers,
                 body: &body,
             };

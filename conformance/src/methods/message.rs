@@ -1,5 +1,5 @@
-//! Converts messages from JSON with plain text for `bytes` fields, which is easier to read than the
-//! gateway's base64.
+//! Converts test messages from JSON to protobuf or to the gateway's JSON. The input has plain text
+//! in `bytes` fields, which is easier to read than the gateway's base64.
 
 use super::DESCRIPTORS;
 use base64::Engine as _;
@@ -105,7 +105,7 @@ mod tests {
     use sternpost_proto::etcdserverpb as pb;
 
     #[test]
-    fn text_becomes_a_message() {
+    fn json_is_converted_to_protobuf_and_gateway_json() {
         let text =
             json!({"success": [{"request_put": {"key": "k", "lease": -1, "prev_kv": true}}]});
         let bytes = encode("etcdserverpb.TxnRequest", &text);

@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn methods_are_those_of_the_contract() {
+    fn methods_match_the_rpc_table() {
         let all = all();
         assert_eq!(all.len(), TABLE.lines().count() - 1);
         let range = &all[0];

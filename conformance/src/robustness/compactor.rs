@@ -15,18 +15,20 @@ use tokio::time::Instant;
 
 /// Pause between two compactions.
 const PAUSE_MS: std::ops::Range<u64> = 100..200;
-/// Time limit of a request, as for the workers.
+/// Time limit of a request. The workers use the same limit.
 const PATIENCE: Duration = Duration::from_millis(600);
-/// Maximum distance below the last compaction when an already compacted revision is requested.
+/// A request for an already compacted revision goes at most this far below the last compaction.
 const AGAIN: i64 = 20;
-/// Distance of a future revision from the newest. No run gets that far, so that even a delayed
-/// request is rejected and can't compact revisions that no watcher has received.
+/// How far beyond the current revision a compaction of a future revision points. No run gets that
+/// far, so even a delayed request is rejected. Otherwise it could compact revisions before any
+/// watcher has received them.
 const FUTURE: i64 = 1_000_000;
-/// Time limit for the last compaction, also on a very busy machine.
+/// Time limit for the last compaction, allowing for a very busy machine.
 const LAST_LIMIT: Duration = Duration::from_secs(60);
 /// Interval between two checks whether the watchers have received enough for the last compaction.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// Part of its random seed. The numbers of the workers are smaller, so that their seeds differ.
+/// The compactor's client number, which is mixed into its random seed. Workers have smaller
+/// numbers, so no worker gets the same seed.
 const NUMBER: u64 = u32::MAX as u64;
 
 /// The client that compacts.
@@ -78,8 +80,8 @@ impl Compactor {
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }
-        let told = self.record.told_together();
-        let revision = self.rng.random_range(highest + 1..=told);
+        let received = self.record.told_together();
+        let revision = self.rng.random_range(highest + 1..=received);
         // If a request without a response was executed, the next one is rejected as already
         // compacted.
         let mut outcome = Outcome::Open;
@@ -99,15 +101,15 @@ impl Compactor {
 
     /// The next revision to request, or `None` if there is no suitable one yet.
     fn draw(&mut self) -> Option<i64> {
-        let told = self.record.told_together();
+        let received = self.record.told_together();
         let highest = self.highest;
         match self.rng.random_range(0..100) {
-            0..75 if told > highest => Some(self.rng.random_range(highest + 1..=told)),
+            0..75 if received > highest => Some(self.rng.random_range(highest + 1..=received)),
             75..90 if highest > 0 => {
                 let behind = self.rng.random_range(0..AGAIN);
                 Some((highest - behind).max(1))
             }
-            90.. => Some(told + FUTURE),
+            90.. => Some(received + FUTURE),
             _ => None,
         }
     }

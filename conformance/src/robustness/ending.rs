@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use sternpost_proto::etcdserverpb as pb;
 
-/// Time limit of a request, also on a very busy machine.
+/// Time limit of a request, allowing for a very busy machine.
 const ANSWER_LIMIT: Duration = Duration::from_secs(60);
 /// Time limit for a watch of all remaining events.
 const WHOLE_LIMIT: Duration = Duration::from_secs(60);
@@ -66,9 +66,9 @@ impl Ending {
         let mut wrong = Vec::new();
         // etcd returns -1 if nothing was compacted.
         if self.digest.compacted.max(0) != self.compacted.unwrap_or(0) {
-            let (all, told) = (self.digest.compacted, self.compacted);
+            let (all, last) = (self.digest.compacted, self.compacted);
             wrong.push(format!(
-                "the members have compact revision {all}, but the last compaction was at {told:?}"
+                "the members have compact revision {all}, but the last compaction was at {last:?}"
             ));
         }
         for nth in 0..cluster.size() {
@@ -94,22 +94,22 @@ impl Ending {
         let who = format!("final watch of {}", cluster.member(nth).name());
         let wish = Wish::everything(self.first());
         let enough = |watch: &Watch| watch.due() > end;
-        let told = watching::watch(cluster.client(nth), &who, &wish, record, enough);
-        let Ok(number) = tokio::time::timeout(WHOLE_LIMIT, told).await else {
+        let watched = watching::watch(cluster.client(nth), &who, &wish, record, enough);
+        let Ok(number) = tokio::time::timeout(WHOLE_LIMIT, watched).await else {
             return Some(format!("{who}: events are missing after the time limit"));
         };
         let due = record.watches()[number].due();
         (due <= end).then(|| format!("{who}: revision {due} is missing, the newest is {end}"))
     }
 
-    /// The revisions from the compact revision on must be readable.
+    /// The compact revision and all later revisions must be readable.
     async fn left(&self, cluster: &Cluster, nth: usize, record: &Arc<Record>) -> Vec<String> {
         let revisions = self.first()..=self.digest.revision;
         let step = (revisions.clone().count() / READS).max(1);
         let mut wrong = Vec::new();
         for revision in revisions.step_by(step) {
-            let told = read(cluster, nth, revision, true, record).await;
-            if let Some(refusal) = told.refusal {
+            let response = read(cluster, nth, revision, true, record).await;
+            if let Some(refusal) = response.refusal {
                 let name = cluster.member(nth).name();
                 wrong.push(format!(
                     "{name} rejects a read of revision {revision}, which is not compacted: {refusal:?}"
@@ -130,11 +130,11 @@ async fn gone(
     let mut wrong = Vec::new();
     for revision in revisions {
         for local in [true, false] {
-            let told = read(cluster, nth, revision, local, record).await;
-            if told.refusal != Some(Refusal::Compacted) {
+            let response = read(cluster, nth, revision, local, record).await;
+            if response.refusal != Some(Refusal::Compacted) {
                 let name = cluster.member(nth).name();
                 wrong.push(format!(
-                    "{name} reads revision {revision}, which is compacted: {told:?}"
+                    "{name} reads revision {revision}, which is compacted: {response:?}"
                 ));
             }
         }
@@ -149,12 +149,12 @@ async fn behind(cluster: &Cluster, nth: usize, compacted: i64, record: &Record) 
         cluster.member(nth).name()
     );
     let wish = Wish::everything(compacted - 1);
-    let told = |watch: &Watch| watch.events().next().is_some();
+    let has_events = |watch: &Watch| watch.events().next().is_some();
     let number = wait::until_async("a cancelled watch", ANSWER_LIMIT, || async {
         let client = cluster.client(nth);
-        let number = watching::watch(client, &who, &wish, record, told).await;
+        let number = watching::watch(client, &who, &wish, record, has_events).await;
         let watch = &record.watches()[number];
-        (watch.behind.is_some() || told(watch)).then_some(number)
+        (watch.behind.is_some() || has_events(watch)).then_some(number)
     })
     .await;
     let behind = record.watches()[number].behind;
@@ -173,8 +173,8 @@ async fn read(
     let client = cluster.client(nth);
     wait::until_async("a read of the past", ANSWER_LIMIT, || async {
         let mut worker = Worker::new(client.clone(), nth, 0, Arc::clone(record));
-        let told = worker.ask(Ask::Past(revision), local).await;
-        told.known.then_some(told)
+        let response = worker.ask(Ask::Past(revision), local).await;
+        response.known.then_some(response)
     })
     .await
 }

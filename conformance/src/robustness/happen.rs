@@ -89,8 +89,9 @@ async fn move_leader(cluster: &Cluster, lasts: Duration) {
     }
 }
 
-/// Deletes a follower's data and replaces the member. Restarted with its old flags, the empty
-/// member must exit: it has lost its votes and the entries that it acknowledged.
+/// Deletes a follower's data and replaces the member. First restarts the empty member with its old
+/// flags and checks that it exits, because it has lost its votes and the entries that it
+/// acknowledged.
 async fn replace(cluster: &mut Cluster, nth: usize) {
     let id = cluster.id(nth).await;
     cluster.kill(nth);

@@ -19,7 +19,8 @@
 //! * [`operation`] and [`watch`]: the requests and responses that are recorded;
 //! * [`record`]: the record that all clients write to;
 //! * [`ending`]: requests to every member after the traffic, whose responses are known in advance;
-//! * [`fault`]: the kinds of faults; [`happen`] injects them, [`stuck`] those of the leader's disk;
+//! * [`fault`]: the kinds of faults; [`happen`] injects them, and calls [`stuck`] for faults of the
+//!   leader's disk;
 //! * [`story`]: all changes by revision, merged from the events that the watchers received;
 //! * [`linearizable`]: checks the recorded operations with Porcupine;
 //! * [`checks`]: one file for each guarantee about watches, reads, compactions and durability.

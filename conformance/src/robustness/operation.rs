@@ -60,7 +60,7 @@ pub enum Refusal {
     Compacted,
     /// The revision is in the future.
     Future,
-    /// An error that etcd doesn't return for this.
+    /// An error that etcd never returns for an unavailable revision.
     Unknown(String),
 }
 
@@ -157,7 +157,8 @@ pub struct Operation {
 /// The input of the linearizability checker, as JSON.
 #[derive(Serialize)]
 pub struct Recorded<'a> {
-    /// All operations except serializable reads, reads of past revisions, and rejected requests.
+    /// All operations except lease grants, serializable reads, reads of past revisions, and
+    /// rejected requests.
     pub operations: Vec<&'a Operation>,
     /// Every value that was written, with its revision.
     pub persisted: BTreeMap<&'a str, i64>,

@@ -12,7 +12,7 @@ use sternpost_proto::etcdserverpb as pb;
 
 /// The requests and responses of all clients, and the state that the clients share.
 pub struct Record {
-    /// Recorded times are relative to this one.
+    /// The start of the run. Recorded times are relative to it.
     begun: Instant,
     clients: AtomicU32,
     newest: AtomicI64,

@@ -24,7 +24,8 @@ pub fn nothing_happened(ask: &Ask, status: &Status) -> bool {
         || code == Code::FailedPrecondition
 }
 
-/// The reason for rejecting a revision, if the error is one of the kinds that can mean this.
+/// Why the server rejected the requested revision. Returns `None` for error codes that can't mean a
+/// rejected revision.
 pub fn refusal(status: &Status) -> Option<Refusal> {
     match (status.code(), status.message()) {
         (Code::OutOfRange, COMPACTED) => Some(Refusal::Compacted),
@@ -131,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_etcd_s_words_are_a_reason_to_refuse_a_revision() {
+    fn only_exact_etcd_errors_count_as_compacted_or_future() {
         let compacted = Status::out_of_range(COMPACTED);
         assert_eq!(refusal(&compacted), Some(Refusal::Compacted));
         let future = Status::out_of_range(FUTURE);

@@ -34,11 +34,12 @@ pub const MEMBERS: usize = 3;
 const CLIENTS: usize = 3;
 /// Operations that must be answered before the first fault, and after the last one.
 const AT_WORK: usize = 100;
-/// Time limit for [`AT_WORK`] operations, also on a very busy machine.
+/// Time limit for [`AT_WORK`] operations, allowing for a very busy machine.
 const WORK_LIMIT: Duration = Duration::from_secs(60);
 /// Pause between two faults.
 const REST_MS: std::ops::Range<u64> = 200..600;
-/// One run in this many has no compactions. Its members need long histories when they return.
+/// One run in this many has no compactions. In such a run, the members have to handle a long
+/// history when they come back after a fault.
 const ALL_KEPT_RATIO: u32 = 4;
 
 /// The settings of a run.
@@ -66,9 +67,9 @@ pub struct Seen {
     pub answered: usize,
     /// Operations without a response. Their outcome is unknown.
     pub open: usize,
-    /// Reads of past revisions that succeeded, and that were rejected.
+    /// The numbers of successful and of rejected reads of past revisions.
     pub past: (usize, usize),
-    /// Compactions that succeeded, and that were rejected.
+    /// The numbers of successful and of rejected compactions.
     pub compactions: (usize, usize),
     /// Number of watches.
     pub watches: usize,
@@ -103,11 +104,11 @@ pub fn draw(kinds: &[Fault], count: usize, seed: u64) -> Vec<Fault> {
 ///
 /// # Panics
 /// When a member does not recover, or the cluster no longer answers.
-pub async fn run(course: &Course<'_>, seed: u64) -> Result<Seen, Vec<String>> {
+pub async fn run(settings: &Course<'_>, seed: u64) -> Result<Seen, Vec<String>> {
     let mut rng = StdRng::seed_from_u64(seed);
-    let mut cluster = plan(course, &mut rng).start();
+    let mut cluster = plan(settings, &mut rng).start();
     let record = Arc::new(Record::default());
-    let any_length = course.environment.has(Condition::AnyLength);
+    let any_length = settings.environment.has(Condition::AnyLength);
     record.values.set_any_length(any_length);
     let mut watchers = watchers(&cluster, seed, &record);
     let mut workers = JoinSet::new();
@@ -121,8 +122,8 @@ pub async fn run(course: &Course<'_>, seed: u64) -> Result<Seen, Vec<String>> {
         tokio::spawn(Compactor::new(clients, seed, Arc::clone(&record)).run())
     });
     at_work(&record).await;
-    for fault in &course.faults {
-        happen::happen(*fault, &mut cluster, course.disk, &mut rng).await;
+    for fault in &settings.faults {
+        happen::happen(*fault, &mut cluster, settings.disk, &mut rng).await;
         let rest = rng.random_range(REST_MS);
         tokio::time::sleep(Duration::from_millis(rest)).await;
     }
@@ -158,11 +159,11 @@ pub async fn run(course: &Course<'_>, seed: u64) -> Result<Seen, Vec<String>> {
         Err(why) => wrong.push(format!("the last compaction: {why}")),
     }
     watchers.shutdown().await;
-    judge(course, &record, wrong)
+    judge(settings, &record, wrong)
 }
 
 fn judge(
-    course: &Course<'_>,
+    settings: &Course<'_>,
     record: &Record,
     mut wrong: Vec<String>,
 ) -> Result<Seen, Vec<String>> {
@@ -182,14 +183,14 @@ fn judge(
     };
     wrong.extend(history.check());
     let mut seen = seen(&history);
-    match linearizable::check(course.checker, &operations, &story, course.dir) {
+    match linearizable::check(settings.checker, &operations, &story, settings.dir) {
         Ok(verdict) => seen.verdict = verdict,
         Err(verdict) => wrong.push(verdict),
     }
     if wrong.is_empty() {
         return Ok(seen);
     }
-    write_down(&history, course.dir);
+    write_down(&history, settings.dir);
     Err(wrong)
 }
 
@@ -238,17 +239,18 @@ fn seen(history: &History<'_>) -> Seen {
 
 /// Draws the raft settings: short logs, so that members that fall behind need a snapshot, and
 /// different election timeouts.
-fn plan(course: &Course<'_>, rng: &mut StdRng) -> Plan {
+fn plan(settings: &Course<'_>, rng: &mut StdRng) -> Plan {
     let times = [(100, 1000), (50, 500), (30, 300)];
     let (heartbeat, election) = times[rng.random_range(0..times.len())];
     let entries = [50, 200, 10_000][rng.random_range(0..3)];
     // By default, etcd rejects membership changes until the members have been connected for a
-    // while. Only this condition tests that; other runs replace members without the delay.
-    let strict = course.environment.has(Condition::EarlyChanges);
-    Plan::new(course.kind, MEMBERS)
-        .on(&course.addresses)
-        .inside(course.environment)
-        .environment(course.disk.environment())
+    // while. Only runs with `EarlyChanges` keep that check. Other runs replace members without the
+    // delay.
+    let strict = settings.environment.has(Condition::EarlyChanges);
+    Plan::new(settings.kind, MEMBERS)
+        .on(&settings.addresses)
+        .inside(settings.environment)
+        .environment(settings.disk.environment())
         .flag(&format!("--heartbeat-interval={heartbeat}"))
         .flag(&format!("--election-timeout={election}"))
         .flag(&format!("--snapshot-count={entries}"))
@@ -256,8 +258,9 @@ fn plan(course: &Course<'_>, rng: &mut StdRng) -> Plan {
         .flag(&format!("--strict-reconfig-check={strict}"))
 }
 
-/// Starts four watches on each member: all events from the first revision on, new events of one
-/// key, deletions only, and repeatedly all events since a recent revision.
+/// Starts four watchers on each member. The first gets all events since revision 1, the second new
+/// events of one key, and the third only deletions. The fourth repeatedly watches all keys from a
+/// recent revision.
 fn watchers(cluster: &Cluster, seed: u64, record: &Arc<Record>) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     for nth in 0..cluster.size() {

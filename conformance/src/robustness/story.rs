@@ -74,7 +74,8 @@ impl Story {
         .collect()
     }
 
-    /// The revisions that only delete, each with the lease whose end may explain it.
+    /// The revisions that only delete, each with the lease whose revocation or expiry may have
+    /// caused it.
     #[must_use]
     pub fn deletions(&self) -> Vec<Deletion> {
         let mut keys = Keys::new();

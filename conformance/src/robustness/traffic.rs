@@ -20,11 +20,13 @@ const PATIENCE: Duration = Duration::from_millis(600);
 const PAUSE_MS: u64 = 25;
 /// Time to live of a lease in seconds. It is longer than a run, so that no lease expires.
 const TTL: i64 = 600;
-/// Maximum distance of a past revision from the newest. Some of these revisions are compacted.
+/// A read of a past revision goes at most this far back from the newest revision. Some of the
+/// revisions in that range are compacted.
 const PAST: i64 = 100;
-/// One read of a past revision in this many asks for a future one instead.
+/// One in this many reads of a past revision asks for a future revision instead.
 const FUTURE_RATIO: u32 = 8;
-/// Maximum distance of a future revision. Some exist by the time the request is executed.
+/// A read of a future revision points at most this far beyond the newest revision. Some of those
+/// revisions exist by the time the request is executed.
 const FUTURE: i64 = 10;
 
 /// A client that reads and writes.
@@ -194,15 +196,15 @@ impl Worker {
         (newest - self.rng.random_range(0..PAST)).max(1)
     }
 
-    fn learn(&mut self, ask: &Ask, told: &Told) {
-        self.record.tell(told.revision);
-        if let (Ask::Grant(lease), true) = (ask, told.known) {
+    fn learn(&mut self, ask: &Ask, response: &Told) {
+        self.record.tell(response.revision);
+        if let (Ask::Grant(lease), true) = (ask, response.known) {
             self.lease = *lease;
         }
         if ask.past().is_some() {
             return;
         }
-        for row in &told.rows {
+        for row in &response.rows {
             if let Some(nth) = row
                 .key
                 .strip_prefix(PREFIX)

@@ -70,9 +70,9 @@ pub struct Watch {
     pub who: String,
     /// The options.
     pub wish: Wish,
-    /// The revision in the response to its creation, or 0 without one.
+    /// The header revision of the `created` response, or 0 if that response never arrived.
     pub created: i64,
-    /// The later responses.
+    /// The responses after the `created` response.
     pub responses: Vec<Response>,
     /// Set if a compaction cancelled the watch.
     pub behind: Option<Behind>,
@@ -96,14 +96,14 @@ impl Watch {
     /// The newest revision received, in an event or in a progress notification.
     #[must_use]
     pub fn last(&self) -> i64 {
-        let told = self
+        let revisions = self
             .responses
             .iter()
             .map(|response| match response.events.last() {
                 Some(event) => revision(event),
                 None => response.revision,
             });
-        told.max().unwrap_or(0)
+        revisions.max().unwrap_or(0)
     }
 
     /// The first revision whose events may be missing: the one after the last event. Progress
@@ -163,7 +163,7 @@ mod tests {
     use sternpost_proto::mvccpb::KeyValue;
 
     #[test]
-    fn a_client_goes_on_behind_what_it_was_told_or_with_what_is_left() {
+    fn watch_resumes_after_the_last_event_or_at_the_compact_revision() {
         let mut watch = Watch::default();
         assert_eq!(
             watch.next(),
@@ -191,12 +191,12 @@ mod tests {
             kv: Some(kv),
             ..Default::default()
         };
-        let told = pb::WatchResponse {
+        let response = pb::WatchResponse {
             header: header(9),
             events: vec![event],
             ..Default::default()
         };
-        watch.take_in(told, 2);
+        watch.take_in(response, 2);
         assert_eq!(watch.next(), 10);
         let notice = pb::WatchResponse {
             header: header(11),

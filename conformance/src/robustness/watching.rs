@@ -21,9 +21,10 @@ const PROGRESS_EVERY: Duration = Duration::from_millis(150);
 const SILENCE: Duration = Duration::from_secs(2);
 /// Pause before a watch is created again, in case the member rejects it at once.
 const BREATH: Duration = Duration::from_millis(50);
-/// Pause between two watches of the past.
+/// Pause between two watches that start at a past revision.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// Maximum distance of the start revision from the newest. Some of these revisions are compacted.
+/// A watch of past events starts at most this far back from the newest revision. Some of the
+/// revisions in that range are compacted.
 const BACK: i64 = 100;
 /// Capacity of the request queue of a stream.
 const REQUESTS: usize = 4;

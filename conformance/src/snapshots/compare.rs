@@ -9,7 +9,8 @@ use sternpost_proto::etcdserverpb as pb;
 const SAMPLES: i64 = 20;
 /// Number of keys in a response.
 const PAGE: i64 = 10_000;
-/// Above this number of keys, only some of the revisions have all keys compared.
+/// If the store has more keys than this, the keys are compared at only some of the sampled
+/// revisions.
 const MANY: i64 = 100_000;
 
 /// Compares keys, hashes and events from the last compaction up to the newest revision of `copy`,
@@ -27,14 +28,15 @@ pub async fn check_history(one: &mut Client, copy: &mut Client) -> i64 {
     for sample in 0..=SAMPLES {
         let revision = first + (last - first) * sample / SAMPLES;
         let (mine, copied) = (hash(one, revision).await, hash(copy, revision).await);
-        let told =
+        let fields =
             |hash: &pb::HashKvResponse| (hash.hash, hash.hash_revision, hash.compact_revision);
-        assert_eq!(told(&mine), told(&copied), "HashKV at {revision}");
+        assert_eq!(fields(&mine), fields(&copied), "HashKV at {revision}");
         if sample % step == 0 {
             check_keys(one, copy, revision).await;
         }
     }
-    // The history reports a revision that the second server returns with other changes.
+    // `History` records the events of the first server, and reports every revision for which the
+    // second server returns different events.
     let history = History::default();
     for client in [one, copy] {
         let wrong = history.follow(client, first, Some(last)).await;
@@ -102,11 +104,11 @@ async fn leases(client: &mut Client) -> BTreeMap<i64, (i64, Vec<Vec<u8>>)> {
             id: lease.id,
             keys: true,
         };
-        let told = client.lease.lease_time_to_live(request).await;
-        let told = told.expect("a lease").into_inner();
-        let mut keys: Vec<Vec<u8>> = told.keys.iter().map(|key| key.to_vec()).collect();
+        let response = client.lease.lease_time_to_live(request).await;
+        let response = response.expect("a lease").into_inner();
+        let mut keys: Vec<Vec<u8>> = response.keys.iter().map(|key| key.to_vec()).collect();
         keys.sort_unstable();
-        found.insert(lease.id, (told.granted_ttl, keys));
+        found.insert(lease.id, (response.granted_ttl, keys));
     }
     found
 }

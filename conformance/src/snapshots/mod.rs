@@ -1,4 +1,4 @@
-//! Transfers snapshots between servers of either kind.
+//! Transfers snapshots between Sternpost and etcd servers, in any combination.
 //!
 //! * [`work`]: writes data of every kind that a snapshot has to contain;
 //! * [`compare`]: checks whether two servers have the same data.
@@ -71,9 +71,9 @@ pub fn run_with(program: &Path, words: &[&str], variables: &[(&str, String)]) ->
 /// When the command fails.
 #[must_use]
 pub fn answer(kind: Kind, words: &[&str]) -> String {
-    let said = tool(kind, words);
-    assert_eq!(said.code, 0, "{words:?}: {}", said.errors);
-    said.answer
+    let output = tool(kind, words);
+    assert_eq!(output.code, 0, "{words:?}: {}", output.errors);
+    output.answer
 }
 
 /// Saves a snapshot with the unmodified etcdctl.
@@ -83,8 +83,8 @@ pub fn answer(kind: Kind, words: &[&str]) -> String {
 pub fn save(endpoint: &str, file: &Path) {
     let file = file.display().to_string();
     let words = ["--endpoints", endpoint, "snapshot", "save", &file];
-    let said = run(&binaries::etcdctl(), &words);
-    assert_eq!(said.code, 0, "{}", said.errors);
+    let output = run(&binaries::etcdctl(), &words);
+    assert_eq!(output.code, 0, "{}", output.errors);
 }
 
 /// Restores a snapshot into the data directories of members that have not been started. Uses the

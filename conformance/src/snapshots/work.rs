@@ -13,7 +13,7 @@ const KEYS: u32 = 40;
 /// One in this many operations is a compaction.
 const COMPACTS: u32 = 80;
 
-/// Executes this many operations. The last ones follow the last compaction, so that the snapshot
+/// Executes this many operations. The final operations include no compaction, so that the snapshot
 /// has a history.
 ///
 /// # Panics

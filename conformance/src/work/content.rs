@@ -93,13 +93,13 @@ fn object(number: u64, bytes: usize, rng: &mut StdRng) -> String {
         rng.random_range(1..50)
     );
     let tail = "\"}}";
-    let room = bytes.saturating_sub(tail.len());
-    while text.len() < room {
+    let body_bytes = bytes.saturating_sub(tail.len());
+    while text.len() < body_bytes {
         let word = WORDS[rng.random_range(0..WORDS.len())];
         let _ = write!(text, "{word}-{} ", rng.random_range(0..100));
     }
     let least = text.find("note").expect("it was written above") + "note\":\"".len();
-    text.truncate(room.max(least));
+    text.truncate(body_bytes.max(least));
     text + tail
 }
 
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_of_the_size_and_the_same_again() {
+    fn values_have_the_requested_size_and_are_deterministic() {
         for (kind, bytes) in [(Kind::Random, 256), (Kind::Json, 256), (Kind::Json, 2048)] {
             let content = Content {
                 kind,

@@ -1,6 +1,6 @@
 //! Clients that request large amounts of data: a long response that is never read, and a
-//! transaction with as many operations as possible. It also has the short requests of other
-//! clients, which must not suffer.
+//! transaction with as many operations as possible. The module also has the small requests of other
+//! clients, which the large requests must not slow down.
 
 use super::raw::RawGrpcClient;
 use crate::target::Target;
@@ -87,7 +87,7 @@ fn nest(widths: &[usize], keys: &mut impl Iterator<Item = Vec<u8>>) -> pb::TxnRe
         let request = match widths {
             [_, inner @ ..] if !inner.is_empty() => Request::RequestTxn(nest(inner, keys)),
             _ => Request::RequestDeleteRange(pb::DeleteRangeRequest {
-                key: keys.next().expect("there is no last number").into(),
+                key: keys.next().expect("the key iterator is infinite").into(),
                 ..Default::default()
             }),
         };

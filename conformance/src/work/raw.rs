@@ -10,7 +10,7 @@ use sternpost_proto::etcdserverpb as pb;
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
 
-/// A connection for such calls.
+/// A connection for gRPC calls whose responses are not decoded.
 pub struct RawGrpcClient {
     wire: Wire,
     endpoint: String,

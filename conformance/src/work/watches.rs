@@ -14,7 +14,7 @@ use tonic::Streaming;
 const OPENING: usize = 200;
 /// Number of concurrent puts.
 const PUTTING: usize = 50;
-/// Limit for the responses to all watches.
+/// Time limit for creating all watches, and for receiving all their events.
 const LIMIT: Duration = Duration::from_secs(120);
 
 /// The distribution of watches over streams.
@@ -69,7 +69,7 @@ impl Watches {
         put_all(target, self.count).await;
         let seen = tokio::time::timeout(LIMIT, events(&mut self.streams, self.count)).await;
         let seen = seen.expect("all events come in time");
-        assert_eq!(seen, self.count, "a key each");
+        assert_eq!(seen, self.count, "every watch receives its key");
     }
 }
 

@@ -9,7 +9,7 @@ use std::os::fd::{AsRawFd, FromRawFd, RawFd};
 /// `_IOW('T', 202, int)`.
 const TUNSETIFF: libc::c_ulong = 0x4004_54ca;
 const NAME: &str = "switch0";
-/// Packet size. Large packets need less CPU, and losing one still affects TCP.
+/// Packet size. Large packets need less CPU, and packet loss still has an effect on TCP.
 const MTU: c_int = 9000;
 /// Buffer size for a packet.
 pub const PACKET_MAX: usize = 9216;
@@ -89,7 +89,7 @@ impl Device {
 /// that only has a loopback device.
 ///
 /// # Errors
-/// When network namespaces are not available: they take root and Linux.
+/// When network namespaces are not available. They require root and Linux.
 pub fn isolate_thread() -> Result<(), String> {
     leave()?;
     set_up(socket(libc::AF_INET)?.as_raw_fd(), "lo")
@@ -99,13 +99,13 @@ fn leave() -> Result<(), String> {
     // SAFETY: the call only changes the network namespace of this thread.
     match unsafe { libc::unshare(libc::CLONE_NEWNET) } {
         0 => Ok(()),
-        _ => Err(last("a network namespace can't be made")),
+        _ => Err(last("cannot create a network namespace")),
     }
 }
 
 /// The network namespace of the calling thread.
 pub fn namespace() -> Result<File, String> {
-    File::open("/proc/thread-self/ns/net").map_err(|error| format!("its namespace: {error}"))
+    File::open("/proc/thread-self/ns/net").map_err(|error| format!("network namespace: {error}"))
 }
 
 /// Enables the TUN device and the loopback device, and assigns their addresses.
@@ -129,8 +129,8 @@ fn configure(protocol: Protocol, number: u8) -> Result<(), String> {
             set(NAME, libc::SIOCSIFNETMASK, mask)
         }
         Protocol::Ipv6 => {
-            // Enabling the loopback device assigned an IPv4 address to it. The unspecified address
-            // removes it.
+            // Enabling the loopback device assigned an IPv4 address to it. Assigning `0.0.0.0`
+            // removes that address.
             set("lo", libc::SIOCSIFADDR, Ipv4Addr::UNSPECIFIED)?;
             set_ipv6(socket, ipv6(number))
         }
@@ -141,7 +141,7 @@ fn set_up(socket: RawFd, name: &str) -> Result<(), String> {
     let mut up = request(name);
     let flags = libc::IFF_UP | libc::IFF_RUNNING;
     up.ifr_ifru.ifru_flags = libc::c_short::try_from(flags).expect("flags are 16 bits");
-    control(socket, libc::SIOCSIFFLAGS, &mut up, "setting it up")
+    control(socket, libc::SIOCSIFFLAGS, &mut up, "enabling the device")
 }
 
 fn socket(family: c_int) -> Result<File, String> {
@@ -157,7 +157,7 @@ fn socket(family: c_int) -> Result<File, String> {
 
 fn set_ipv6(any: RawFd, address: Ipv6Addr) -> Result<(), String> {
     let mut index = request(NAME);
-    control(any, libc::SIOCGIFINDEX, &mut index, "the device's number")?;
+    control(any, libc::SIOCGIFINDEX, &mut index, "the interface index")?;
     let request = libc::in6_ifreq {
         ifr6_addr: libc::in6_addr {
             s6_addr: address.octets(),
@@ -186,7 +186,7 @@ fn request(name: &str) -> libc::ifreq {
 
 fn socket_address(address: Ipv4Addr) -> libc::sockaddr {
     let mut plain = libc::sockaddr {
-        sa_family: libc::sa_family_t::try_from(libc::AF_INET).expect("it is small"),
+        sa_family: libc::sa_family_t::try_from(libc::AF_INET).expect("AF_INET fits the field"),
         sa_data: [0; 14],
     };
     // The port takes two bytes, the address follows.

@@ -38,18 +38,19 @@ impl DnsServer {
     /// only this server. Call this on an isolated host ([`super::isolate_thread`]).
     ///
     /// # Errors
-    /// When the mount fails: it takes root.
+    /// When the mount fails. Mounting requires root.
     ///
     /// # Panics
     /// When the temporary directory can't be written.
     pub fn serve(table: Vec<(&'static str, Record)>) -> Result<Self, String> {
         let dir = tempfile::tempdir().expect("the temporary directory is writable");
         let file = dir.path().join("resolv.conf");
-        std::fs::write(&file, "nameserver 127.0.0.1\n").expect("it is ours");
+        std::fs::write(&file, "nameserver 127.0.0.1\n")
+            .expect("the temporary directory is writable");
         put_over(&file, Path::new(RESOLVER))?;
         let socket = UdpSocket::bind("127.0.0.1:53").map_err(|error| error.to_string())?;
         let timeout = socket.set_read_timeout(Some(LOOK_EVERY));
-        timeout.expect("it is not zero");
+        timeout.expect("the timeout is not zero");
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
         let server = std::thread::spawn(move || {
@@ -82,7 +83,8 @@ impl Drop for DnsServer {
 /// Mounts `file` over `place` in a new mount namespace. Only this thread and the processes that it
 /// starts see the change.
 fn put_over(file: &Path, place: &Path) -> Result<(), String> {
-    let text = |path: &Path| CString::new(path.as_os_str().as_bytes()).expect("it has no zeros");
+    let text =
+        |path: &Path| CString::new(path.as_os_str().as_bytes()).expect("a path has no NUL byte");
     let (from, to, root) = (text(file), text(place), text(Path::new("/")));
     let private = libc::MS_REC | libc::MS_PRIVATE;
     let none = std::ptr::null();

@@ -2,8 +2,8 @@
 //!
 //! Every host is a network namespace with a TUN device. A thread acts as the switch between the
 //! devices: it reads each packet and forwards, delays or drops it according to the rule for the
-//! link. TCP is the kernel's own. The test itself runs on a host, too, so that its clients can be
-//! cut off like any member:
+//! link. The hosts use the kernel's TCP stack. The test itself runs on a host, too, so that its
+//! clients can be cut off like any member:
 //!
 //! ```text
 //! Network::run(Protocol::Ipv4, 3, seed, |network| {
@@ -50,7 +50,7 @@ impl Network {
     /// thread, and the threads that it starts, run on the clients' host.
     ///
     /// # Errors
-    /// When network namespaces or TUN devices are not available: they take root and Linux.
+    /// When network namespaces or TUN devices are not available. They require root and Linux.
     ///
     /// # Panics
     /// When the scenario panics.
@@ -87,7 +87,7 @@ impl Network {
             let made = std::thread::spawn(move || {
                 Ok::<_, String>((Device::create(protocol, number)?, device::namespace()?))
             });
-            let (device, namespace) = made.join().map_err(|_| "a host can't be made")??;
+            let (device, namespace) = made.join().map_err(|_| "cannot create a host")??;
             devices.push(device);
             hosts.push(Host { number, namespace });
         }

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// Expiry years of valid and of expired certificates.
 const GOOD_UNTIL: i32 = 2090;
 const EXPIRED_SINCE: i32 = 2020;
-/// The year from which on all certificates are valid.
+/// The year in which the validity period of every certificate begins.
 const SINCE: i32 = 2000;
 
 /// The type of a key.
@@ -194,7 +194,10 @@ impl Authority {
     pub fn issue(&self, subject: &Subject) -> Issued {
         let key = subject.key.generate();
         let params = subject.params();
-        let serial = params.serial_number.clone().expect("each has a number");
+        let serial = params
+            .serial_number
+            .clone()
+            .expect("every certificate has a serial number");
         let certificate = params.signed_by(&key, &self.issuer);
         let key = key.serialize_pem();
         secrets::note(&key);

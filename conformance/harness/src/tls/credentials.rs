@@ -88,7 +88,7 @@ impl Credentials {
                 let key = PrivateKeyDer::from_pem_slice(own.key.as_bytes());
                 let key = key.expect("a key is PEM");
                 let config = config.with_client_auth_cert(vec![certificate(&own.certificate)], key);
-                config.expect("the key is the certificate's")
+                config.expect("the key matches the certificate")
             }
             None => config.with_no_client_auth(),
         })
@@ -134,7 +134,7 @@ impl Credentials {
     pub fn log_in(&self, token: &str) {
         secrets::note(token);
         let token = HeaderValue::from_str(token).expect("tokens are ASCII");
-        self.token.set(token).expect("there is one login");
+        self.token.set(token).expect("the token is set only once");
     }
 
     /// The authentication token, if there is one.
@@ -230,7 +230,7 @@ pub fn certified(chain: &str, key: &str) -> CertifiedKey {
 fn builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
     let config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
     let config = config.with_safe_default_protocol_versions();
-    config.expect("the provider has ciphers for both")
+    config.expect("the provider supports TLS 1.2 and 1.3")
 }
 
 /// The name that the server's certificate must contain.

@@ -1,4 +1,5 @@
-//! A directory with the certificates of an authority, and the server flags that name these files.
+//! A directory with the certificates of an authority, and the server flags that refer to these
+//! files.
 
 use super::authority::{Authority, Issued, Key, Subject};
 use super::credentials::Credentials;

@@ -11,11 +11,12 @@ use std::collections::HashMap;
 use std::io::BufRead;
 use std::sync::{LazyLock, RwLock};
 
-/// Number of bytes that the search looks up in the hash table of secrets.
+/// Length of the prefix by which the hash table of secrets is indexed.
 const START: usize = 8;
-/// Minimum length of a part. Shorter ones could match by chance.
+/// Minimum length of a searched part of a secret. Shorter parts could match by chance.
 const PIECE_MIN: usize = 12;
-/// Maximum length of a part. Parsers may quote only the beginning of a line.
+/// Parts are truncated to this length, because a parser's error message may quote only the
+/// beginning of a line.
 const PIECE_MAX: usize = 24;
 
 /// All encodings of all parts, by their first bytes.
@@ -29,11 +30,14 @@ static NOTED: LazyLock<RwLock<Forms>> = LazyLock::new(|| {
 /// Registers a private key (PEM), token or password that no server may log.
 ///
 /// # Panics
-/// Never: no holder of the list panics.
+/// Never: no thread panics while it holds the lock.
 pub fn note(secret: &str) {
     let mut noted = NOTED.write().expect("no holder panics");
     for form in pieces(secret).flat_map(forms) {
-        let start = *form.as_bytes().first_chunk().expect("a piece is longer");
+        let start = *form
+            .as_bytes()
+            .first_chunk()
+            .expect("a piece has at least START bytes");
         let others = noted.entry(start).or_default();
         if !others.contains(&form) {
             others.push(form);
@@ -115,8 +119,8 @@ mod tests {
             for shown in [secret, &whole, &whole.replace(',', "")] {
                 let log = format!("all is well\nerror: {shown}\n");
                 // The first line of the key starts a new line in the log.
-                let told = |before: String| before.is_empty() || before.starts_with("error");
-                assert!(found(&log).is_some_and(told), "{log}");
+                let is_expected = |before: String| before.is_empty() || before.starts_with("error");
+                assert!(found(&log).is_some_and(is_expected), "{log}");
             }
         }
         assert_eq!(found("nothing\neyJhbGciOiJIUzI1NiJ9\n"), None);

@@ -17,7 +17,7 @@ const CONTROL_BYTES: usize = 4096;
 const RULE_AT: usize = 4;
 const RULE_BYTES: usize = 1024;
 const HITS_AT: usize = RULE_AT + RULE_BYTES;
-/// Limit until the load reaches a fault, on a busy machine.
+/// Time limit for the server to hit an active fault, allowing for a busy machine.
 const HIT_LIMIT: Duration = Duration::from_secs(60);
 
 /// An effect on system calls.
@@ -55,8 +55,9 @@ impl Faults {
         Self::found_by("STERNPOST_FAULTS")
     }
 
-    /// The same, with its control file named by this environment variable. A server can have
-    /// several, each with a rule in force.
+    /// Like `new`, but the server reads the path of the control file from this environment
+    /// variable. With different variables, one server can load several instances, each with its own
+    /// active rule.
     ///
     /// # Panics
     /// When there is no C compiler.
@@ -76,7 +77,7 @@ impl Faults {
             .open(dir.path().join("control"))
             .expect("the temporary directory is writable");
         file.set_len(CONTROL_BYTES as u64)
-            .expect("a page can be had");
+            .expect("the control file can be resized");
         // SAFETY: this is a new mapping of a file of that size. It doesn't need the descriptor, and
         // `drop` removes it.
         let control = unsafe {
@@ -148,15 +149,15 @@ impl Faults {
     /// # Panics
     /// When that doesn't happen before the limit.
     pub async fn wait_hits(&self, count: u32) {
-        wait::until_async("the fault was met", HIT_LIMIT, || async {
+        wait::until_async("the server hits the fault", HIT_LIMIT, || async {
             (self.hits() >= count).then_some(())
         })
         .await;
     }
 
     fn word(&self, at: usize) -> &AtomicU32 {
-        // SAFETY: the word is inside the mapping and aligned to four bytes, and the other side uses
-        // atomics, too.
+        // SAFETY: the word is inside the mapping and aligned to four bytes, and the library in the
+        // server accesses it atomically, too.
         unsafe { AtomicU32::from_ptr(self.control.add(at).cast()) }
     }
 }
@@ -176,7 +177,7 @@ unsafe impl Sync for Faults {}
 
 impl Drop for Faults {
     fn drop(&mut self) {
-        // SAFETY: the mapping was created in `new`, and no reference into it remains.
+        // SAFETY: the mapping was created in `found_by`, and no reference into it remains.
         unsafe { libc::munmap(self.control.cast(), CONTROL_BYTES) };
     }
 }

@@ -30,7 +30,7 @@ impl Disk {
     /// Creates and mounts a disk.
     ///
     /// # Errors
-    /// When loop devices can't be mounted: it takes root.
+    /// When loop devices can't be mounted. Mounting requires root.
     pub fn create() -> Result<Self, String> {
         Self::create_in(&std::env::temp_dir())
     }
@@ -58,7 +58,7 @@ impl Disk {
     }
 
     /// Limits write requests to a single page until the next mount. Linux' loop device reports a
-    /// longer write as successful even if the file had space only for its beginning.
+    /// longer write as successful even if the backing file had space for only the first part of it.
     ///
     /// # Panics
     /// When the device can't be found.
@@ -90,7 +90,7 @@ impl Disk {
     /// # Panics
     /// When the disk can't be unmounted or mounted.
     pub fn power_on(&self) {
-        run("umount", &[&text(&self.mount_point())]).expect("nobody uses the disk any more");
+        run("umount", &[&text(&self.mount_point())]).expect("no process uses the disk");
         // The unmount has discarded data that the disk couldn't store.
         self.mount().expect("the journal can be replayed");
     }

@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_is_as_slow_as_it_was_told() {
+    fn writes_are_limited_to_the_configured_rate() {
         let disk = SlowDisk::of(8 << 20);
         assert!(write(&disk, 4) >= Duration::from_millis(500));
         // This exceeds the cache, so that the write itself is delayed.

@@ -1,4 +1,4 @@
-//! Small file systems in memory, which can be filled. They take root.
+//! Small file systems in memory, which can be filled. Mounting them requires root.
 
 use crate::volume::power::{run, text};
 use std::fs::{self, File};
@@ -15,7 +15,7 @@ impl Space {
     /// Mounts a file system of this size.
     ///
     /// # Errors
-    /// When the mount fails: it takes root.
+    /// When the mount fails. Mounting requires root.
     pub fn create(bytes: u64) -> Result<Self, String> {
         Self::create_in(&std::env::temp_dir(), bytes)
     }
@@ -50,7 +50,7 @@ impl Space {
         for piece in [1 << 20, 4 << 10] {
             let zeros = vec![0; piece];
             while let Ok(written) = ballast.write(&zeros) {
-                assert!(written > 0, "a write of nothing");
+                assert!(written > 0, "a write stored no bytes");
             }
         }
     }
@@ -60,7 +60,7 @@ impl Space {
     /// # Panics
     /// When the file system was not filled.
     pub fn release(&self) {
-        fs::remove_file(self.ballast()).expect("it was filled");
+        fs::remove_file(self.ballast()).expect("`fill` was called before");
     }
 
     fn ballast(&self) -> PathBuf {

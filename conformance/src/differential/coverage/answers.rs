@@ -1,5 +1,5 @@
-//! Response classes for the coverage report, because a request that only ever gets empty responses
-//! tests little.
+//! Response classes for the coverage report. Responses are counted too, because a request that
+//! always gets an empty response tests very little.
 
 use super::tally::{Class, Now, Tally};
 use crate::differential::op::{Op, Reply};
@@ -8,7 +8,7 @@ use sternpost_proto::mvccpb::{Event, KeyValue};
 
 use pb::response_op::Response;
 
-/// Classes of responses don't depend on the current revision.
+/// A dummy store state, because response classes don't depend on the current revision.
 const NO_MATTER: Now = Now {
     revision: 0,
     compacted: 0,

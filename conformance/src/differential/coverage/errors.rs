@@ -1,10 +1,10 @@
-//! Every message of etcd's error table: either operations must provoke it, or there is a reason why
-//! they can't.
+//! Coverage of etcd's error table. Each message must either be triggered by some operation, or be
+//! listed with the reason why no operation can trigger it.
 
 use super::tally::Tally;
 use crate::differential::op::Reply;
 
-/// Errors that a single member without authentication can return. A long run must provoke all of
+/// Errors that a single member without authentication can return. A long run must trigger all of
 /// them.
 const REACHED: [&str; 28] = [
     "InvalidArgument: etcdserver: key is not provided",
@@ -67,7 +67,7 @@ const CLOCK: &str = "depends on when the client cancels, not on the request";
 const NEVER: &str = "etcd itself never sends it";
 const ELECTION: &str = "tested with Lock and Election: tests/gateway.rs";
 
-/// The remaining messages of the table, each with the reason why no operation provokes it.
+/// The remaining messages of the table, each with the reason why no operation triggers it.
 pub const NOT_REACHED: &[(&str, &str)] = &[
     ("etcdserver: watch canceled", CLOCK),
     ("etcdserver: member ID already exist", MEMBERS),
@@ -153,23 +153,23 @@ pub const NOT_REACHED: &[(&str, &str)] = &[
 
 /// Registers the errors that must occur.
 pub fn list(tally: &mut Tally) {
-    tally.list_names("refusals", REACHED.iter().map(|text| (*text).to_owned()));
+    tally.list_names("errors", REACHED.iter().map(|text| (*text).to_owned()));
 }
 
 /// Registers the errors that must occur with authentication.
 pub fn list_of_users(tally: &mut Tally) {
     let texts = REACHED_BY_USERS.iter().map(|text| (*text).to_owned());
-    tally.list_names("refusals of users", texts);
+    tally.list_names("errors with authentication", texts);
 }
 
 /// Counts an error.
 pub fn count(tally: &mut Tally, text: &str) {
     if let Some(place) = REACHED.iter().position(|listed| text.starts_with(listed)) {
-        tally.hit("refusals", place);
+        tally.hit("errors", place);
     }
     let mut of_users = REACHED_BY_USERS.iter();
     if let Some(place) = of_users.position(|listed| text.starts_with(listed)) {
-        tally.hit("refusals of users", place);
+        tally.hit("errors with authentication", place);
     }
 }
 
@@ -195,7 +195,7 @@ mod tests {
 
     /// Every message of the table is in exactly one of the lists.
     #[test]
-    fn every_text_is_reached_or_has_its_reason() {
+    fn every_error_is_listed_as_reached_or_not_reached() {
         let table = std::fs::read_to_string("../server/testdata/errors.tsv")
             .expect("the table is part of the workspace");
         for line in table.lines().skip(1) {

@@ -99,14 +99,14 @@ const DOWNGRADE: &[Class<pb::DowngradeRequest>] = &[
     ("version: another", |r, _| r.version.starts_with("3.5")),
 ];
 
-/// Requests without fields, of which only the number is counted.
+/// Requests without fields. They have no classes and are only counted.
 const EMPTY: [&str; 6] = [
     "StatusRequest",
     "DefragmentRequest",
     "LeaseLeasesRequest",
     "HashRequest",
     "AuthStatusRequest",
-    "a move of the leader to itself",
+    "MoveLeader to the current leader",
 ];
 
 const METADATA: [&str; 5] = [

@@ -148,8 +148,8 @@ mod tests {
         ("MemberRemove", "one member"),
         ("MemberUpdate", "one member"),
         ("MemberPromote", "one member"),
-        ("Snapshot", "tests/snapshots.rs compares what comes of it"),
-        ("DowngradeVersionTest", "between tests of etcd only"),
+        ("Snapshot", "tests/snapshots.rs compares the restored data"),
+        ("DowngradeVersionTest", "used only by etcd's own tests"),
     ];
     /// Messages that clients don't send, and wrappers whose contents are registered separately.
     const FRAMES: [&str; 2] = ["LeaseCheckpointRequest", "WatchRequest"];

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-/// The state of the store at the time of a request, which separates past revisions from future
-/// ones.
+/// The state of the store at the time of a request. It decides whether a requested revision counts
+/// as past or future.
 #[derive(Clone, Copy, Debug)]
 pub struct Now {
     /// The newest revision.
@@ -12,7 +12,7 @@ pub struct Now {
     pub compacted: i64,
 }
 
-/// A class of values of a message: a name that begins with the field's, and a predicate.
+/// A class of values of a message: a label that begins with the field name, and a predicate.
 pub type Class<T> = (&'static str, fn(&T, Now) -> bool);
 
 /// Counts by message and class.
@@ -47,7 +47,7 @@ impl Tally {
     /// Counts a name by its index.
     pub fn hit(&mut self, message: &'static str, place: usize) {
         let listed = self.messages.get_mut(message);
-        listed.expect("what is counted is listed")[place].1 += 1;
+        listed.expect("the message was registered")[place].1 += 1;
     }
 
     /// Adds the counts of another tally with the same classes.

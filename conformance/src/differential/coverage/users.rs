@@ -66,7 +66,7 @@ const REVOKE_PERMISSION: &[Class<pb::AuthRoleRevokePermissionRequest>] = &[
     ("range_end: set", |r, _| !r.range_end.is_empty()),
 ];
 
-/// Requests that contain only names of users or roles: each name empty and set.
+/// Requests that contain only names of users or roles. Each name has two classes: empty and set.
 const NAMES: [(&str, &[&str]); 7] = [
     ("AuthUserGetRequest", &["name: empty", "name: set"]),
     ("AuthUserDeleteRequest", &["name: empty", "name: set"]),
@@ -114,7 +114,7 @@ pub fn list(tally: &mut Tally) {
     }
     let others = OTHERS.iter().map(|name| (*name).to_owned());
     tally.list_names("users and roles", others);
-    tally.list_names("who asks", WHO.iter().map(|name| (*name).to_owned()));
+    tally.list_names("callers", WHO.iter().map(|name| (*name).to_owned()));
 }
 
 /// Counts a request about users or roles.
@@ -176,11 +176,11 @@ pub fn count(tally: &mut Tally, op: &Op, reply: &Reply, now: Now) {
             );
         }
     }
-    if let Reply::Users(told) = reply {
-        if told.permissions.len() > 1 {
+    if let Reply::Users(response) = reply {
+        if response.permissions.len() > 1 {
             tally.hit("users and roles", 4);
         }
-        if matches!(ask, AuthRequest::UserGet(_)) && !told.names.is_empty() {
+        if matches!(ask, AuthRequest::UserGet(_)) && !response.names.is_empty() {
             tally.hit("users and roles", 5);
         }
     }
@@ -195,7 +195,7 @@ pub fn count_who(tally: &mut Tally, who: &CallerIdentity, reply: &Reply) {
         (CallerIdentity::Token(_), true) => 3,
         _ => 4,
     };
-    tally.hit("who asks", place);
+    tally.hit("callers", place);
 }
 
 fn names(tally: &mut Tally, message: &'static str, names: &[&String]) {

@@ -79,7 +79,7 @@ const CANCEL: &[Class<i64>] = &[
 const STREAM: [&str; 4] = [
     "progress_request: set",
     "several watches on one stream",
-    "a stream of its own",
+    "a single watch on a separate stream",
     "a revision larger than a message",
 ];
 

@@ -1,4 +1,4 @@
-//! Users, roles and permissions of a run, as the responses so far imply them.
+//! Users, roles and permissions of a run, derived from the responses so far.
 
 use crate::differential::users::AuthRequest;
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ pub struct AuthState {
     pub certified: bool,
     /// Whether authentication is on.
     pub enabled: bool,
-    /// The number of operations generated when authentication was disabled.
+    /// How many operations had been generated when authentication was last disabled.
     pub off_since: usize,
     /// The current password of each user.
     pub passwords: BTreeMap<String, String>,
@@ -22,7 +22,7 @@ pub struct AuthState {
 
 impl AuthState {
     /// Records a request that both servers have accepted. Returns true if the request enabled
-    /// authentication, because all users need new tokens then.
+    /// authentication, in which case all users need new tokens.
     pub fn learn(&mut self, ask: &AuthRequest, drawn: usize) -> bool {
         match ask {
             AuthRequest::Enable if !self.enabled => {

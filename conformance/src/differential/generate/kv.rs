@@ -83,7 +83,7 @@ impl Generator {
         }
     }
 
-    /// A bound of a revision filter, which is usually off.
+    /// Draws a bound for a revision filter. It is usually 0, which disables the filter.
     fn bound(&mut self) -> i64 {
         match self.rng.random_range(0..100) {
             0..92 => 0,

@@ -1,8 +1,8 @@
 //! Generates random operations from a seed.
 //!
-//! The generator follows the responses ([`Generator::observe`]) and uses the revisions, leases and
+//! The generator reads the responses ([`Generator::observe`]) and uses the revisions, leases and
 //! watches in them, so that most operations refer to existing data. The sequence depends only on
-//! the seed and the responses: the same seed against the same behaviour repeats it.
+//! the seed and the responses: if the servers respond the same way, the same seed reproduces it.
 
 mod auth_state;
 mod kv;
@@ -45,8 +45,9 @@ pub struct Generator {
     cached_hashes: BTreeSet<i64>,
     /// Revisions in which one transaction may have deleted a key and written it again. After a
     /// compaction at such a revision, the reference drops the new value and panics later ("range
-    /// failed to find revision pair"). Its hash of the revision lacks the key. Sternpost doesn't
-    /// imitate this, so the generator neither compacts nor hashes at these revisions.
+    /// failed to find revision pair"). The reference's hash of that revision also omits the key.
+    /// Sternpost doesn't imitate this, so the generator neither compacts nor hashes at these
+    /// revisions.
     deleted_and_rewritten: BTreeSet<i64>,
     /// The revision of the last delete.
     last_delete: i64,
@@ -59,7 +60,7 @@ pub struct Generator {
 }
 
 impl Generator {
-    /// The sequence of this seed.
+    /// Creates a generator for this seed.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self {
@@ -121,7 +122,7 @@ impl Generator {
     }
 
     /// The last operations of the sequence. Call this once [`Generator::next_queued`] returns
-    /// `None`, because the revisions to hash depend on all compactions before.
+    /// `None`, because the revisions to hash depend on all earlier compactions.
     pub fn finish(&mut self) -> Vec<Op> {
         self.hashes();
         self.queue.push_back(Op::Settle);
@@ -178,8 +179,8 @@ impl Generator {
         self.rng.random_ratio(1, n)
     }
 
-    /// Usually a key from a small set, so that operations meet the same keys; sometimes one with
-    /// bytes at the limits.
+    /// Usually a key from a small set, so that operations hit the same keys. Sometimes a key with
+    /// the extreme bytes `0x00` or `0xff`.
     fn key(&mut self) -> Bytes {
         const ODD: [&[u8]; 7] = [
             b"\0",
@@ -250,7 +251,7 @@ impl Generator {
         }
     }
 
-    /// No lease, an existing one, or one that does not exist.
+    /// Draws the lease ID for a put: none, an existing lease, or a lease that does not exist.
     fn lease_for_put(&mut self) -> i64 {
         match self.rng.random_range(0..100) {
             0..75 => 0,

@@ -11,7 +11,7 @@ use pb::request_op::Request;
 
 /// The default of `--max-txn-ops` on both servers.
 const OPS_MAX: usize = 128;
-/// Limit of nesting. Deeper transactions take no other code path.
+/// Limit of nesting. Deeper transactions would exercise no additional code.
 const DEPTH_MAX: usize = 3;
 
 impl Generator {

@@ -8,8 +8,8 @@ use sternpost_proto::etcdserverpb as pb;
 
 use pb::alarm_request::AlarmAction;
 
-/// Member ids for alarms. An alarm of an unknown member has the same effect as one of the server
-/// itself, and its id is the same on both servers.
+/// Member ids for alarms. An alarm for an unknown member has the same effect as an alarm for the
+/// server itself. Unlike the servers' own ids, these ids are the same on both servers.
 const SOMEBODY: [u64; 3] = [7, 0, u64::MAX];
 /// Target versions for a downgrade from 3.7. Only the first two are valid.
 const VERSIONS: [&str; 6] = ["3.6", "3.6.0", "3.5.0", "x.y", "", "3.7.0"];
@@ -18,8 +18,8 @@ impl Generator {
     /// Queues HashKV requests for the newest revision, for some past ones, and for revisions that
     /// must be rejected.
     ///
-    /// The reference's hash can include revisions that a running compaction has yet to delete. If
-    /// the last compaction didn't wait for its end (`physical`), another one that does comes first.
+    /// The reference's hash can include revisions that a running compaction has yet to delete. So
+    /// if the last compaction was not `physical`, a physical compaction is queued first.
     pub(super) fn hashes(&mut self) {
         self.queue.push_back(Op::Settle);
         let mut compacted = self.compacted;

@@ -2,8 +2,8 @@
 //! request.
 //!
 //! Requests that must succeed for the run to continue are sent as root. If root has a certificate,
-//! authentication is sometimes disabled and enabled again; without a certificate, root's token
-//! would become invalid.
+//! authentication is sometimes disabled and enabled again. Runs without certificates skip this,
+//! because it would invalidate root's token.
 
 use super::Generator;
 use super::auth_state::AuthState;
@@ -21,15 +21,15 @@ const ROLES: [&str; 4] = ["r0", "r1", "r2", "r3"];
 const PASSWORDS: [&str; 3] = ["one", "two", ""];
 /// Number of operations after which disabled authentication is enabled again.
 const OFF_FOR: usize = 60;
-/// Limit of permissions for each role. Go's sort keeps permissions with equal keys in their order
-/// only up to this number, and a later grant changes the first of them.
+/// Limit of permissions for each role. Go's sort is stable only up to this number of elements. The
+/// order of permissions with equal keys matters, because a later grant changes the first of them.
 const PERMISSIONS_MAX: usize = 12;
 /// One in this many operations is about users.
 const SHARE: u32 = 4;
 
 impl Generator {
-    /// The sequence of this seed with authentication. If `certified` is set, some users have
-    /// certificates, and the run's own connection uses root's.
+    /// Creates a generator for this seed that also tests authentication. If `certified` is set,
+    /// some users have certificates, and the run's own connection uses root's.
     #[must_use]
     pub fn with_users(seed: u64, certified: bool) -> Self {
         let mut generator = Self::new(seed);
@@ -92,8 +92,9 @@ impl Generator {
         self.one_in(SHARE).then(|| self.ask())
     }
 
-    /// Queues the steps that enabling authentication requires, whichever users exist, and an
-    /// attempt to enable it after each step. All attempts before the last step must be rejected.
+    /// Queues the steps that prepare for enabling authentication: delete root, add root, and grant
+    /// it the root role. Each step is followed by an attempt to enable authentication. All attempts
+    /// before the last step must be rejected.
     fn turn_on(&mut self) {
         let root = pb::AuthUserDeleteRequest {
             name: ROOT.to_owned(),
@@ -189,8 +190,8 @@ impl Generator {
         })
     }
 
-    /// A `hashedPassword`, which clients shouldn't set: usually empty, otherwise base64 that is no
-    /// hash, or invalid base64.
+    /// A `hashedPassword`, which clients shouldn't set: usually empty, otherwise valid base64 that
+    /// is not a hash, or invalid base64.
     fn hash(&mut self) -> String {
         match self.rng.random_range(0..10) {
             0 => "AAAA".to_owned(),

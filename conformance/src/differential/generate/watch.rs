@@ -9,7 +9,7 @@ use sternpost_proto::etcdserverpb as pb;
 
 /// Limit of active watches on all long-lived streams.
 const WATCHES_MAX: usize = 14;
-/// Id of the watches that are canceled again before another one can use it.
+/// Id for short-lived watches. Each is canceled before the next one reuses the id.
 const SHORT_WATCH: i64 = 7777;
 
 impl Generator {
@@ -78,8 +78,8 @@ impl Generator {
         Op::Settle
     }
 
-    /// Waits for all events before a progress request, because a progress response only follows the
-    /// events that it covers.
+    /// Waits for all events before a progress request, because the server sends a progress response
+    /// only after all the events that it covers.
     pub(super) fn watch_progress(&mut self) -> Op {
         let stream = self.rng.random_range(0..FUTURE_STREAM);
         self.queue.push_back(Op::WatchProgress(stream));

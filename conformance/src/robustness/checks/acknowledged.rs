@@ -1,5 +1,5 @@
 //! The newest revision that any client had received at a given time. Linearizable operations that
-//! begin later must include it.
+//! begin later must see at least that revision.
 
 use super::super::operation::Operation;
 use super::super::watch::Watch;

@@ -4,8 +4,8 @@
 use super::super::watch::Watch;
 use super::compactions::Compactions;
 
-/// Finds watches that were cancelled although no event is missing, or with a wrong compact
-/// revision.
+/// Reports a watch that was cancelled although all the events it needs remain, or whose
+/// cancellation names a wrong compact revision.
 #[must_use]
 pub fn check(watch: &Watch, compactions: &Compactions<'_>) -> Vec<String> {
     let Some(behind) = watch.behind else {

@@ -5,38 +5,38 @@ use super::super::story::Story;
 use super::super::watch::Watch;
 use crate::history::event::revision;
 
-/// Finds notifications that precede events of their revision or of earlier ones, or that go back to
-/// an earlier revision.
+/// Finds progress notifications that arrive before an event they cover, or that have a lower
+/// revision than an earlier notification.
 #[must_use]
 pub fn check(watch: &Watch, story: &Story) -> Vec<String> {
     let mut wrong = Vec::new();
-    let (mut told, mut noticed) = (0, 0);
+    let (mut received, mut notified) = (0, 0);
     let last = watch.first() - 1;
     for response in &watch.responses {
         if let Some(event) = response.events.first() {
-            if revision(event) <= noticed {
+            if revision(event) <= notified {
                 let at = revision(event);
                 wrong.push(format!(
-                    "{}: event of revision {at} after the notification for {noticed}",
+                    "{}: event of revision {at} after the notification for {notified}",
                     watch.who
                 ));
             }
-            told += response.events.len();
+            received += response.events.len();
             continue;
         }
-        if response.revision < noticed {
+        if response.revision < notified {
             let at = response.revision;
             wrong.push(format!(
-                "{}: notification for revision {at} after that for {noticed}",
+                "{}: notification for revision {at} after that for {notified}",
                 watch.who
             ));
         }
-        noticed = noticed.max(response.revision);
+        notified = notified.max(response.revision);
         let due = story.between(last + 1, response.revision);
         let due = due.filter(|event| watch.wish.wants(event)).count();
-        if due > told {
+        if due > received {
             wrong.push(format!(
-                "{}: notification for revision {noticed} after only {told} of {due} events",
+                "{}: notification for revision {notified} after only {received} of {due} events",
                 watch.who
             ));
         }

@@ -1,5 +1,5 @@
-//! A compaction succeeds only above all earlier compactions, and not above the newest revision.
-//! Other requests fail with etcd's error for the reason.
+//! A compaction succeeds only above all earlier compactions, and not above the newest revision. Any
+//! other request must fail with the matching etcd error.
 
 use super::super::operation::Refusal;
 use super::super::operation::{Compaction, Outcome};

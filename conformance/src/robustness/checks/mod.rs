@@ -1,6 +1,6 @@
 //! The guarantees that clients rely on, one file each. Every check gets the recorded history and
-//! returns a description of each violation. `tests.rs` tests the checks with histories written by
-//! hand.
+//! returns a description of each violation. `tests.rs` tests the checks with small example
+//! histories.
 
 pub mod acknowledged;
 pub mod atomic;
@@ -47,9 +47,9 @@ impl History<'_> {
     #[must_use]
     pub fn check(&self) -> Vec<String> {
         let mut wrong = Vec::new();
-        let mut add = |promise: &str, found: Vec<String>| {
+        let mut add = |guarantee: &str, found: Vec<String>| {
             let found = found.into_iter().take(REPORTS_MAX);
-            wrong.extend(found.map(|what| format!("{promise}: {what}")));
+            wrong.extend(found.map(|what| format!("{guarantee}: {what}")));
         };
         let (story, operations) = (self.story, self.operations);
         let gaps = story.gaps();

@@ -8,8 +8,8 @@ use crate::history::event::{Keys, apply, is_put, key, revision};
 use std::collections::BTreeMap;
 use sternpost_proto::mvccpb::KeyValue;
 
-/// Finds events with a wrong or missing `prev_kv`. It checks all watches at once, because the
-/// history is replayed for that.
+/// Finds events with a wrong or missing `prev_kv`. It checks all watches at once, so that the
+/// history is replayed only once.
 #[must_use]
 pub fn check(watches: &[Watch], story: &Story, compactions: &Compactions<'_>) -> Vec<String> {
     let before = all_before(story);
@@ -18,13 +18,13 @@ pub fn check(watches: &[Watch], story: &Story, compactions: &Compactions<'_>) ->
         for response in &watch.responses {
             for event in &response.events {
                 let at = revision(event);
-                let was = before.get(&(at, key(event).to_vec()));
-                let told = event.prev_kv.as_ref();
-                // A compaction at the event's revision removes the one before it.
-                let gone = told.is_none() && compactions.may_be(at, response.at);
-                if told != was && !gone {
+                let expected = before.get(&(at, key(event).to_vec()));
+                let actual = event.prev_kv.as_ref();
+                // A compaction at the event's revision removes the previous version of the key.
+                let gone = actual.is_none() && compactions.may_be(at, response.at);
+                if actual != expected && !gone {
                     let who = &watch.who;
-                    wrong.push(format!("{who}: expected prev_kv {was:?}: {event:?}"));
+                    wrong.push(format!("{who}: expected prev_kv {expected:?}: {event:?}"));
                 }
             }
         }

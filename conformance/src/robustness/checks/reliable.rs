@@ -8,26 +8,26 @@ use sternpost_proto::mvccpb::Event;
 /// Finds the first difference between the received events and the history.
 #[must_use]
 pub fn check(watch: &Watch, story: &Story) -> Vec<String> {
-    let told: Vec<Event> = watch.events().map(without_previous).collect();
-    let Some(last) = told.last().map(revision) else {
+    let received: Vec<Event> = watch.events().map(without_previous).collect();
+    let Some(last) = received.last().map(revision) else {
         return Vec::new();
     };
     let happened: Vec<&Event> = story
         .between(watch.first(), last)
         .filter(|event| watch.wish.wants(event))
         .collect();
-    let same = told
+    let same = received
         .iter()
         .zip(&happened)
-        .take_while(|(told, happened)| *told == **happened);
+        .take_while(|(received, happened)| *received == **happened);
     let at = same.count();
-    if at == told.len() && at == happened.len() {
+    if at == received.len() && at == happened.len() {
         return Vec::new();
     }
     vec![format!(
         "{}: received {:?}, expected {:?}",
         watch.who,
-        told.get(at),
+        received.get(at),
         happened.get(at)
     )]
 }

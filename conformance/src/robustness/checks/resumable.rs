@@ -7,18 +7,18 @@ use crate::history::event::revision;
 /// Finds a wrong first event.
 #[must_use]
 pub fn check(watch: &Watch, story: &Story) -> Vec<String> {
-    let Some(told) = watch.events().next() else {
+    let Some(actual) = watch.events().next() else {
         return Vec::new();
     };
     let mut due = story
         .between(watch.first(), story.last())
         .filter(|event| watch.wish.wants(event));
     let due = due.next().map(revision);
-    if due == Some(revision(told)) {
+    if due == Some(revision(actual)) {
         return Vec::new();
     }
     let (who, first) = (&watch.who, watch.first());
     vec![format!(
-        "{who}: started at {first}, the first event must be of revision {due:?}: {told:?}"
+        "{who}: started at {first}, the first event must be of revision {due:?}: {actual:?}"
     )]
 }

@@ -1,5 +1,5 @@
-//! Histories written by hand: each check finds the violation it exists for, and accepts a correct
-//! history.
+//! Tests of the checks on small example histories. Each check must detect its violation and accept
+//! a correct history.
 
 mod compacted;
 
@@ -9,7 +9,7 @@ use super::super::watch::{Response, Watch, Wish};
 use super::*;
 use sternpost_proto::mvccpb::{Event, KeyValue, event::EventType};
 
-/// The time of all responses of these watches.
+/// The time at which every watch response in these tests arrives.
 const SENT: u64 = 50;
 
 /// The history: k1=a; k2=b; k1=c and the deletion of k2 in one revision; k1=d.
@@ -64,7 +64,7 @@ fn story() -> Story {
     story
 }
 
-/// A watch of all keys with these responses. One without events is a progress notification.
+/// A watch of all keys with these responses. A response without events is a progress notification.
 fn watch(responses: Vec<(i64, Vec<Event>)>) -> Watch {
     let responses = responses.into_iter();
     Watch {
@@ -99,14 +99,14 @@ fn found_beside(watch: &Watch, compactions: &[Compaction]) -> Vec<String> {
         compactions,
     };
     let all = history.check();
-    let promises = all.iter().filter_map(|what| what.split(':').next());
-    let mut promises: Vec<String> = promises.map(str::to_owned).collect();
-    promises.dedup();
-    promises
+    let guarantees = all.iter().filter_map(|what| what.split(':').next());
+    let mut guarantees: Vec<String> = guarantees.map(str::to_owned).collect();
+    guarantees.dedup();
+    guarantees
 }
 
 #[test]
-fn a_sound_watch_passes() {
+fn correct_watch_has_no_violations() {
     let all = happened();
     let sound = watch(vec![
         (2, all[..1].to_vec()),
@@ -122,7 +122,7 @@ fn a_sound_watch_passes() {
 }
 
 #[test]
-fn a_watch_told_wrong_is_found() {
+fn wrong_watch_events_are_detected() {
     let all = happened();
     let swapped = watch(vec![(3, all[1..2].to_vec()), (2, all[..1].to_vec())]);
     assert!(found(&swapped).contains(&"ordered".to_owned()));
@@ -143,7 +143,7 @@ fn a_watch_told_wrong_is_found() {
 }
 
 #[test]
-fn a_notice_that_comes_too_early_is_found() {
+fn early_or_regressing_progress_notification_is_detected() {
     let all = happened();
     let early = watch(vec![(3, Vec::new()), (5, all.clone())]);
     assert_eq!(found(&early), ["bookmarkable"]);
@@ -154,7 +154,7 @@ fn a_notice_that_comes_too_early_is_found() {
 }
 
 #[test]
-fn a_wrong_past_is_found() {
+fn wrong_prev_kv_is_detected() {
     let mut missing = happened();
     missing[2].prev_kv = None;
     assert_eq!(found(&watch(vec![(5, missing)])), ["previous"]);
@@ -167,7 +167,7 @@ fn a_wrong_past_is_found() {
 }
 
 #[test]
-fn members_that_tell_different_stories_are_found() {
+fn conflicting_events_and_gaps_are_detected() {
     let mut story = story();
     let other = [put("k1", "x", 2, None)];
     assert_eq!(story.take_in("another", &other).len(), 1);
@@ -177,20 +177,20 @@ fn members_that_tell_different_stories_are_found() {
 }
 
 #[test]
-fn the_end_of_a_lease_is_told_from_a_deletion() {
+fn lease_end_is_distinguished_from_a_delete() {
     let leased = |key, at| {
         let mut event = put(key, "v", at, None);
         event.kv.as_mut().expect("an event has a key").lease = 7;
         event
     };
     let mut story = Story::default();
-    let told = [
+    let events = [
         leased("k1", 2),
         leased("k2", 3),
         gone("k1", 4, None),
         leased("k1", 5),
     ];
-    let _ = story.take_in("all", &told);
+    let _ = story.take_in("all", &events);
     let _ = story.take_in("all", &[gone("k1", 6, None), gone("k2", 6, None)]);
     let found = story.deletions();
     let leases: Vec<(i64, i64)> = found.iter().map(|one| (one.revision, one.lease)).collect();
@@ -198,7 +198,7 @@ fn the_end_of_a_lease_is_told_from_a_deletion() {
 }
 
 #[test]
-fn the_traffic_ends_before_the_first_write_that_is_no_client_s() {
+fn traffic_ends_at_the_first_write_not_from_a_worker() {
     let mut story = Story::default();
     let _ = story.take_in("all", &[put("k1", "x", 2, None)]);
     assert_eq!(story.traffic_end(), i64::MAX);
@@ -219,7 +219,7 @@ fn operation(ask: Ask, told: Told, local: bool) -> Operation {
     }
 }
 
-fn written(value: &str, told: Told) -> Vec<String> {
+fn written(value: &str, response: Told) -> Vec<String> {
     let ask = Ask::Write(Change {
         puts: vec![Put {
             key: "k1".into(),
@@ -228,7 +228,7 @@ fn written(value: &str, told: Told) -> Vec<String> {
         }],
         ..Change::default()
     });
-    durable::check(&[operation(ask, told, false)], &story())
+    durable::check(&[operation(ask, response, false)], &story())
 }
 
 #[test]
@@ -270,20 +270,20 @@ fn row(value: &str, modified: i64) -> Row {
 }
 
 #[test]
-fn a_local_read_of_what_never_was_is_found() {
+fn serializable_read_of_a_nonexistent_state_is_detected() {
     let read = |revision, rows| {
         let ask = Ask::Read {
             key: "k".into(),
             prefix: true,
         };
-        let told = Told {
+        let response = Told {
             known: true,
             succeeded: true,
             revision,
             rows,
             ..Told::default()
         };
-        local_reads::check(&[operation(ask, told, true)], &story()).len()
+        local_reads::check(&[operation(ask, response, true)], &story()).len()
     };
     assert_eq!(read(1, Vec::new()), 0);
     assert_eq!(read(2, vec![row("a", 2)]), 0, "old states are allowed");

@@ -1,4 +1,5 @@
-//! Histories with compactions: which responses they explain, and which remain violations.
+//! Tests on histories with compactions: which responses a compaction explains, and which are still
+//! violations.
 
 use super::super::super::operation::Outcome;
 use super::super::super::operation::Refusal;
@@ -27,8 +28,8 @@ fn refused(revision: i64, call: u64, refusal: Refusal) -> Compaction {
 }
 
 /// A watch from `start` that receives these events and is then cancelled by a compaction.
-fn ended(start: i64, told: &[Event], compacted: i64) -> Watch {
-    let mut ended = watch(vec![(5, told.to_vec())]);
+fn ended(start: i64, events: &[Event], compacted: i64) -> Watch {
+    let mut ended = watch(vec![(5, events.to_vec())]);
     ended
         .responses
         .retain(|response| !response.events.is_empty());
@@ -41,7 +42,7 @@ fn ended(start: i64, told: &[Event], compacted: i64) -> Watch {
 }
 
 #[test]
-fn a_watch_ends_behind_a_compaction_and_nowhere_else() {
+fn watch_may_be_cancelled_only_if_its_events_were_compacted() {
     let all = happened();
     let none = Vec::<String>::new();
     assert_eq!(found_beside(&ended(2, &[], 4), &[done(4, 10)]), none);
@@ -66,7 +67,7 @@ fn a_watch_ends_behind_a_compaction_and_nowhere_else() {
 }
 
 #[test]
-fn an_earlier_key_is_missing_only_where_it_was_compacted() {
+fn prev_kv_may_be_missing_only_if_it_was_compacted() {
     let mut missing = happened();
     missing[2].prev_kv = None;
     let watch = watch(vec![(5, missing)]);
@@ -104,9 +105,9 @@ fn an_earlier_key_is_missing_only_where_it_was_compacted() {
 
 /// The number of violations for a read of revision `at`, sent at time 20 and answered at 30.
 /// Revision 4 was acknowledged at time 10.
-fn past(at: i64, local: bool, told: Told, compactions: &[Compaction]) -> usize {
+fn past(at: i64, local: bool, response: Told, compactions: &[Compaction]) -> usize {
     let story = story();
-    let mut read = operation(Ask::Past(at), told, local);
+    let mut read = operation(Ask::Past(at), response, local);
     (read.call, read.back) = (20, 30);
     let mut before = operation(Ask::Grant(1), shown(4, Vec::new()), false);
     (before.call, before.back) = (9, 10);
@@ -127,7 +128,7 @@ fn shown(revision: i64, rows: Vec<Row>) -> Told {
 }
 
 #[test]
-fn a_read_of_a_past_that_never_was_is_found() {
+fn wrong_read_of_a_past_revision_is_detected() {
     for local in [true, false] {
         assert_eq!(past(1, local, shown(5, Vec::new()), &[]), 0);
         assert_eq!(past(2, local, shown(5, vec![row("a", 2)]), &[]), 0);
@@ -159,7 +160,7 @@ fn a_read_of_a_past_that_never_was_is_found() {
 }
 
 #[test]
-fn a_read_is_refused_if_its_past_is_compacted_and_only_then() {
+fn compacted_error_is_valid_only_for_compacted_revisions() {
     let compacted = Told::refused(Refusal::Compacted);
     let state = shown(5, vec![row("a", 2)]);
     for local in [true, false] {
@@ -217,7 +218,7 @@ fn a_read_is_refused_if_its_past_is_compacted_and_only_then() {
 }
 
 #[test]
-fn a_read_is_refused_if_its_revision_is_to_come_and_only_then() {
+fn future_revision_error_is_valid_only_for_future_revisions() {
     let future = Told::refused(Refusal::Future);
     assert_eq!(past(5, false, future.clone(), &[]), 0);
     assert_eq!(
@@ -233,7 +234,7 @@ fn a_read_is_refused_if_its_revision_is_to_come_and_only_then() {
 }
 
 #[test]
-fn a_write_that_is_refused_with_its_read_has_not_happened() {
+fn transaction_rejected_for_its_read_must_not_write() {
     let refused = |value: &str, past| {
         let ask = Ask::Write(Change {
             puts: vec![Put {
@@ -244,11 +245,11 @@ fn a_write_that_is_refused_with_its_read_has_not_happened() {
             past,
             ..Change::default()
         });
-        let told = Told::refused(Refusal::Compacted);
+        let response = Told::refused(Refusal::Compacted);
         let history = History {
             story: &story(),
             watches: &[],
-            operations: &[operation(ask, told, false)],
+            operations: &[operation(ask, response, false)],
             compactions: &[done(4, 0)],
         };
         history.check().len()
@@ -272,7 +273,7 @@ fn compacted(compactions: &[Compaction]) -> usize {
 }
 
 #[test]
-fn a_compaction_that_is_answered_wrongly_is_found() {
+fn wrong_compaction_response_is_detected() {
     let again = |revision, call| refused(revision, call, Refusal::Compacted);
     let future = |revision, call| refused(revision, call, Refusal::Future);
     let open = |revision, call| compaction(revision, call, Outcome::Open);
