@@ -22,7 +22,7 @@ const CONTENT: Content = Content {
     bytes: 256,
     seed: 8,
 };
-/// A window contains two uploads.
+/// Length of a measurement window. It is long enough for two uploads to the archive.
 const WINDOW_SECS: u64 = 16;
 const ROUNDS: usize = 3;
 

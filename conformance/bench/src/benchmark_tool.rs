@@ -28,7 +28,7 @@ struct Measured {
     case: &'static Workload,
     etcd: Sample,
     ours: Sample,
-    /// Those of the null server.
+    /// The medians of the null server, if the workload is also run against it.
     floor: Option<Sample>,
 }
 
@@ -68,8 +68,8 @@ pub fn section(options: &Options) -> Option<Section> {
     })
 }
 
-/// Measures both servers and the floor. They alternate, so that other load on the machine affects
-/// all of them.
+/// Measures etcd, Sternpost and the null server (the floor). The three take turns, so that other
+/// load on the machine affects all of them.
 fn measure(case: &'static Workload, rounds: usize) -> Measured {
     let mut samples = [Vec::new(), Vec::new()];
     let mut floors = Vec::new();
@@ -141,8 +141,9 @@ pub(super) fn load(endpoints: &str, arguments: &str) -> String {
     text
 }
 
-/// Reads the tool's output. It contains one summary for each kind of operation: the rates are added
-/// up, and the latencies are those of the last kind, which the workload is named after.
+/// Reads the tool's output. It contains one summary for each kind of operation. The rates of all
+/// summaries are added up. The latencies come from the last summary, which covers the operation
+/// that the workload is named after.
 pub(super) fn read(text: &str) -> Sample {
     let mut sample = Sample::default();
     for line in text.lines().map(str::trim) {
@@ -150,8 +151,8 @@ pub(super) fn read(text: &str) -> Sample {
             sample.per_sec += rate.trim().parse().unwrap_or(0.0);
         }
         if let Some(time) = line.strip_prefix("Slowest:") {
-            // The tool omits percentiles if there are too few operations: the slowest one replaces
-            // them.
+            // The tool omits percentiles if there are too few operations. The latency of the
+            // slowest operation is then used instead.
             let slowest = millis(time);
             (sample.p50, sample.p99, sample.p999) = (slowest, slowest, slowest);
         }
@@ -196,8 +197,8 @@ fn table(rows: &[Measured], rounds: usize) -> String {
     let mut text = format!(
         "Medians of {rounds} rounds, etcd and Sternpost in turn, a fresh server with default flags for each; server CPU is \
          user and system time. The benchmark tool runs on the same cores. watch-lat: latency of an event at one of 500 \
-         watchers, CPU of a put to all of them. Floor: a server that stores nothing and answers with constant bytes, a \
-         write after an fdatasync.\n\n| workload | server | {} |\n|---|---|{}\n",
+         watchers, CPU of a put to all of them. Floor: a server that stores nothing and answers with constant bytes; it answers a \
+         write only after an fdatasync.\n\n| workload | server | {} |\n|---|---|{}\n",
         heads.join(" | "),
         "---:|".repeat(heads.len())
     );
@@ -244,6 +245,9 @@ mod tests {
         let sample = read(text);
         assert!((sample.per_sec - 100.5).abs() < 1e-9);
         assert!((sample.p50 - 5.0).abs() < 1e-9 && (sample.p99 - 31.5).abs() < 1e-9);
-        assert!((sample.p999 - 92.0).abs() < 1e-9, "the slowest stands in");
+        assert!(
+            (sample.p999 - 92.0).abs() < 1e-9,
+            "p99.9 defaults to the maximum"
+        );
     }
 }

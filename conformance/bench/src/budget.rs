@@ -25,9 +25,9 @@ impl Limit {
 pub struct Check {
     /// Name of the measurement.
     what: String,
-    /// The value: a ratio to etcd's, or Sternpost's alone.
+    /// Either the ratio of Sternpost's result to etcd's, or Sternpost's absolute result.
     value: f64,
-    /// `x` for ratios.
+    /// The unit that is printed after the value; `x` for ratios.
     unit: &'static str,
     limit: Limit,
 }
@@ -39,7 +39,7 @@ impl Check {
         Self::absolute(what, ours / etcd, "x", limit)
     }
 
-    /// A value of Sternpost alone.
+    /// A limit on Sternpost's own value, without a comparison with etcd.
     #[must_use]
     pub fn absolute(what: &str, value: f64, unit: &'static str, limit: Limit) -> Self {
         Self {
@@ -66,8 +66,8 @@ impl Check {
     }
 }
 
-/// Formats a value without decimals from 100 on, with one from 10 on, two from 0.1 on, three from
-/// 0.001 on, and four below that.
+/// Formats a value. The number of decimals depends on its magnitude: none for 100 or more, one for
+/// 10 or more, two for 0.1 or more, three for 0.001 or more, and otherwise four.
 #[must_use]
 pub fn number(value: f64) -> String {
     match value.abs() {

@@ -18,7 +18,7 @@ const MISSED: u64 = 200_000;
 const KEYS: u64 = 50_000;
 /// Writes per second before and during the catch-up.
 const RATE: u64 = 2000;
-/// Length of the window before the catch-up that the latencies are compared with.
+/// Length of the window before the catch-up. Its latencies are the baseline.
 const WINDOW_SECS: u64 = 10;
 /// Time limit for the catch-up.
 const LIMIT: Duration = Duration::from_secs(600);
@@ -73,7 +73,7 @@ pub async fn section(options: &Options) -> Section {
                 side.follower_mib
             );
         }
-        // Without the flag, both servers send a snapshot.
+        // The summary shows only catch-up by snapshot, which both servers use with default flags.
         if way == "snapshot" {
             rows.push(Row {
                 name: "catch-up",
@@ -156,9 +156,9 @@ async fn measure(kind: Kind, flag: &str, options: &Options) -> Sample {
 /// status request.
 async fn wait_caught_up(cluster: &Cluster, leader: usize, follower: usize) {
     wait::until_async("the follower to catch up", LIMIT, || async {
-        let there = cluster.status(leader).await?.raft_index;
-        let here = cluster.status(follower).await?.raft_applied_index;
-        (here >= there).then_some(())
+        let committed = cluster.status(leader).await?.raft_index;
+        let applied = cluster.status(follower).await?.raft_applied_index;
+        (applied >= committed).then_some(())
     })
     .await;
 }

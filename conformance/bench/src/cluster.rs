@@ -17,11 +17,12 @@ const FILL: &str = "--conns=50 --clients=200 put --key-size=8 --sequential-keys 
 /// A workload of the benchmark tool.
 struct ClusterWorkload {
     name: &'static str,
-    /// Its description in the report, unless only the details have it.
+    /// The description in the summary table. `None` if the workload appears only in the detailed
+    /// report.
     load: Option<&'static str>,
     arguments: &'static str,
     operations: u32,
-    /// Sends requests to the followers only.
+    /// Whether requests go to the followers only.
     followers: bool,
 }
 
@@ -91,8 +92,8 @@ pub async fn section(options: &Options) -> Section {
 
 fn measure(cluster: &Cluster, leader: usize, line: &ClusterWorkload) -> Sample {
     let all = 0..cluster.size();
-    let asked = all.filter(|nth| !(line.followers && *nth == leader));
-    let endpoints: Vec<&str> = asked.map(|nth| cluster.endpoint(nth)).collect();
+    let targets = all.filter(|nth| !(line.followers && *nth == leader));
+    let endpoints: Vec<&str> = targets.map(|nth| cluster.endpoint(nth)).collect();
     let pids: Vec<u32> = (0..cluster.size())
         .map(|nth| cluster.member(nth).pid())
         .collect();

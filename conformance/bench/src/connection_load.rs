@@ -1,6 +1,6 @@
 //! Effect of expensive connections on other clients: thousands of logins and TLS handshakes, idle
-//! connections, and connections that send garbage. Password hashes and signatures cost as much CPU
-//! as many requests, and unauthenticated clients can cause them.
+//! connections, and connections that send garbage. One password hash or signature costs as much CPU
+//! as many requests, and unauthenticated clients can make the server compute both.
 
 use crate::noisy_neighbours::{Table, kinds, measure_pairs, stop_on_drop};
 use crate::options::Options;
@@ -61,8 +61,8 @@ pub async fn logins(options: &Options) -> Section {
         };
         let mut auth = target.client().await.auth;
         auth.user_add(user).await.expect("root may add users");
-        let crowd = async || stop_on_drop(BackgroundLoad::of_logins(&target).await);
-        let pairs = measure_pairs(&target, options, crowd).await;
+        let background = async || stop_on_drop(BackgroundLoad::of_logins(&target).await);
+        let pairs = measure_pairs(&target, options, background).await;
         table.add(kind, &format!("{LOGINS} logins at a time"), &pairs);
     }
     table.section("Effect of concurrent logins on other clients")
@@ -79,8 +79,8 @@ pub async fn handshakes(options: &Options) -> Section {
         let security = Security::by(&files, files.mutual([]), files.client("client"));
         let target = Plan::new(kind).secured(&security).start();
         fill_small(&target).await;
-        let crowd = async || stop_on_drop(BackgroundLoad::of_handshakes(&target));
-        let pairs = measure_pairs(&target, options, crowd).await;
+        let background = async || stop_on_drop(BackgroundLoad::of_handshakes(&target));
+        let pairs = measure_pairs(&target, options, background).await;
         table.add(
             kind,
             &format!("{HANDSHAKES},000 TLS handshakes a second"),
@@ -105,8 +105,8 @@ pub async fn idle_and_malformed(options: &Options) -> Section {
     for kind in kinds(options) {
         let target = Plan::new(kind).start();
         fill_small(&target).await;
-        let crowd = async || stop_on_drop(BackgroundLoad::of_idle_and_malformed(&target));
-        let pairs = measure_pairs(&target, options, crowd).await;
+        let background = async || stop_on_drop(BackgroundLoad::of_idle_and_malformed(&target));
+        let pairs = measure_pairs(&target, options, background).await;
         table.add(
             kind,
             &format!(
@@ -121,8 +121,8 @@ pub async fn idle_and_malformed(options: &Options) -> Section {
 
 /// Baseline: the effect of a busy core alone. Cores share caches and execution units.
 async fn measure_baseline(table: &mut Table, target: &Target, options: &Options) {
-    let nobody = async || stop_on_drop(BackgroundLoad::busy_core());
-    let pairs = measure_pairs(target, options, nobody).await;
+    let busy_core_load = async || stop_on_drop(BackgroundLoad::busy_core());
+    let pairs = measure_pairs(target, options, busy_core_load).await;
     table.show(target.kind(), "a busy core without requests", &pairs);
 }
 
@@ -137,9 +137,9 @@ struct BackgroundLoad {
 impl BackgroundLoad {
     fn new(what: &'static str) -> Self {
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
-        // The measured clients run on this machine, too: the load gets the CPU time that they
-        // leave.
-        let give_way = || {
+        // The measured clients run on this machine, too. The background load therefore gets only
+        // the CPU time that they don't use.
+        let lower_priority = || {
             let priority = libc::sched_param { sched_priority: 0 };
             // SAFETY: it only reads `priority`; 0 means this thread alone.
             unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &raw const priority) };
@@ -147,7 +147,7 @@ impl BackgroundLoad {
         let runtime = runtime
             .worker_threads(1)
             .enable_all()
-            .on_thread_start(give_way);
+            .on_thread_start(lower_priority);
         Self {
             runtime: Some(runtime.build().expect("a runtime starts")),
             what,
@@ -157,14 +157,17 @@ impl BackgroundLoad {
     }
 
     fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
-        self.runtime.as_ref().expect("it goes on").spawn(work);
+        self.runtime
+            .as_ref()
+            .expect("the runtime is running")
+            .spawn(work);
     }
 
     /// Keeps a core busy and sends nothing.
     fn busy_core() -> Self {
-        let crowd = Self::new("loops");
-        let done = crowd.done.clone();
-        crowd.spawn(async move {
+        let background = Self::new("loops");
+        let done = background.done.clone();
+        background.spawn(async move {
             loop {
                 for _ in 0..1000 {
                     done.fetch_add(1, Ordering::Relaxed);
@@ -172,17 +175,17 @@ impl BackgroundLoad {
                 tokio::task::yield_now().await;
             }
         });
-        crowd
+        background
     }
 
     async fn of_logins(target: &Target) -> Self {
-        let crowd = Self::new("logins");
+        let background = Self::new("logins");
         let credentials = target.credentials().without_token();
         for _ in 0..CONNECTIONS {
             let client = Client::connect_with(target.endpoint(), &credentials).await;
             for _ in 0..LOGINS / CONNECTIONS {
-                let (mut auth, done) = (client.auth.clone(), crowd.done.clone());
-                crowd.spawn(async move {
+                let (mut auth, done) = (client.auth.clone(), background.done.clone());
+                background.spawn(async move {
                     let login = pb::AuthenticateRequest {
                         name: NAME.to_owned(),
                         password: NAME.to_owned(),
@@ -196,14 +199,14 @@ impl BackgroundLoad {
                 });
             }
         }
-        crowd
+        background
     }
 
     fn of_handshakes(target: &Target) -> Self {
-        let crowd = Self::new("handshakes");
+        let background = Self::new("handshakes");
         let (endpoint, credentials) = (target.endpoint().to_owned(), target.credentials().clone());
-        let done = crowd.done.clone();
-        crowd.spawn(async move {
+        let done = background.done.clone();
+        background.spawn(async move {
             let mut clock = tokio::time::interval(Duration::from_millis(1));
             loop {
                 clock.tick().await;
@@ -218,43 +221,46 @@ impl BackgroundLoad {
                 }
             }
         });
-        crowd
+        background
     }
 
     fn of_idle_and_malformed(target: &Target) -> Self {
-        let crowd = Self::new("connections with garbage");
+        let background = Self::new("connections with garbage");
         let endpoint = target.endpoint();
         let greet = |_| {
-            let mut connection = Http2Connection::connect(endpoint, &[]).expect("there is room");
+            let mut connection =
+                Http2Connection::connect(endpoint, &[]).expect("the connection is accepted");
             // The connection stays idle once it has received the server's settings.
             let greeted = connection.read_until(SETTINGS);
-            greeted.map(|_| connection).expect("the server greets, too")
+            greeted
+                .map(|_| connection)
+                .expect("the server sends its settings")
         };
         let silent: Vec<Http2Connection> = (0..IDLE_CONNECTIONS).map(greet).collect();
-        crowd.spawn(async move {
+        background.spawn(async move {
             let _silent = silent;
             std::future::pending().await
         });
         for seed in 0..GARBAGE_CONNECTIONS {
-            let (endpoint, done) = (endpoint.to_owned(), crowd.done.clone());
-            crowd.spawn(async move {
+            let (endpoint, done) = (endpoint.to_owned(), background.done.clone());
+            background.spawn(async move {
                 let mut rng = StdRng::seed_from_u64(seed as u64);
                 tokio::time::sleep(RECONNECT_INTERVAL.mul_f64(rng.random())).await;
                 let mut clock = tokio::time::interval(RECONNECT_INTERVAL);
                 loop {
                     clock.tick().await;
-                    let mut nonsense = [0; GARBAGE_BYTES];
-                    rng.fill_bytes(&mut nonsense);
+                    let mut garbage = [0; GARBAGE_BYTES];
+                    rng.fill_bytes(&mut garbage);
                     let connection = TcpStream::connect(&endpoint).await;
-                    let mut connection = connection.expect("there is room");
+                    let mut connection = connection.expect("the connection is accepted");
                     // The server may close the connection before it has read everything.
-                    let _ = connection.write_all(&nonsense).await;
+                    let _ = connection.write_all(&garbage).await;
                     let _ = tokio::io::copy(&mut connection, &mut tokio::io::sink()).await;
                     done.fetch_add(1, Ordering::Relaxed);
                 }
             });
         }
-        crowd
+        background
     }
 }
 

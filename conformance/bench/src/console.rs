@@ -1,4 +1,5 @@
-//! The console and the background count of usage, in a store with ten million keys.
+//! Measures the console, and the background scan that counts usage per prefix, in a store with ten
+//! million keys.
 
 use crate::budget::{Check, Limit};
 use crate::load;
@@ -15,7 +16,8 @@ use sternpost_proto::sternpostpb::{BrowseRequest, UsageRequest, inspect_client::
 
 const KEYS: u64 = 10_000_000;
 const KEYS_PER_TXN: u64 = 125;
-/// A flat prefix, one with 10,000 folders, and parts of both.
+/// Prefixes to browse: the root, a flat prefix, a prefix with 10,000 folders, and a subset of each
+/// of the last two.
 const PREFIXES: [&str; 6] = ["", "/", "/flat/", "/flat/004", "/tree/", "/tree/7777/"];
 const RATE: u64 = 1000;
 const WINDOW_SECS: u64 = 5;
@@ -121,7 +123,8 @@ async fn fill(target: &Target, keys: u64) {
     load::settle(target).await;
 }
 
-/// The time of the slowest first page in milliseconds, and of a full count in seconds.
+/// Browses the first page of each prefix, then recounts all keys. Returns the time for the slowest
+/// page in milliseconds, and the time for the count in seconds.
 async fn read(target: &Target, keys: u64) -> (f64, f64) {
     let mut inspect = InspectClient::new(target.client().await.wire);
     let mut slowest = Duration::ZERO;

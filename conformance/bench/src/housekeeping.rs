@@ -123,7 +123,8 @@ pub async fn section(options: &Options) -> Option<Section> {
         return None;
     }
     let alternations = options.rounds.unwrap_or(ALTERNATIONS);
-    // Skipped on etcd, which buffers every response several times: 20 of them need too much memory.
+    // The concurrent lists are skipped on etcd. It holds several copies of each response, so 20
+    // responses would need too much memory.
     let etcd = if options.reference {
         let works = works
             .iter()
@@ -142,18 +143,18 @@ async fn measure(
     works: Vec<MaintenanceOperation>,
     alternations: usize,
 ) -> Figures {
-    let beside = MaintenanceRun::start(kind, options).await;
+    let run = MaintenanceRun::start(kind, options).await;
     let mut figures = Vec::new();
     for work in works {
         let mut pairs = Vec::new();
         for _ in 0..alternations {
-            let pair = beside.measure_pair(work).await;
+            let pair = run.measure_pair(work).await;
             println!("{}: {work:?}: {pair:.1?}", kind.name());
             pairs.push(pair);
         }
         figures.push((work, pairs));
     }
-    let _all_answered = beside.paced.finish().await;
+    let _all_answered = run.paced.finish().await;
     figures
 }
 
@@ -302,7 +303,7 @@ impl List {
     fn read_all(self) -> u64 {
         // SAFETY: it takes and returns numbers; 0 means this thread.
         let done = unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, LISTING_NICE) };
-        assert_eq!(done, 0, "a thread may always be nicer");
+        assert_eq!(done, 0, "a thread can lower its own priority");
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
@@ -313,7 +314,7 @@ impl List {
             while let Ok(bytes) = tokio::time::timeout_at(self.end, raw.range(&self.request)).await
             {
                 let bytes = bytes.expect("a list is answered");
-                assert!(bytes > self.least, "a list of {bytes} bytes is not whole");
+                assert!(bytes > self.least, "a list of {bytes} bytes is incomplete");
                 times += 1;
             }
             times
@@ -344,6 +345,6 @@ async fn once(work: MaintenanceOperation, client: &mut Client) {
                 .hash_kv(pb::HashKvRequest { revision: 0 });
             answer.await.expect("it hashes");
         }
-        MaintenanceOperation::Lists => unreachable!("lists are many at once"),
+        MaintenanceOperation::Lists => unreachable!("lists run concurrently, see `lists`"),
     }
 }

@@ -24,8 +24,9 @@ use tokio::task::JoinSet;
 /// Objects of 3.6 kB on average.
 const OBJECTS: u64 = 5_500_000;
 const RATE: u64 = 2000;
-/// The window has two compactions, after five and ten elevenths of it. Like the API server, each
-/// compacts up to the revision at the previous one, so only the second removes a full interval.
+/// Length of the measurement window. Compactions run at 5/11 and 10/11 of the window. As in the API
+/// server, each compacts up to the revision that was current one interval earlier, so only the
+/// second compaction removes a full interval of history.
 const WINDOW_SECS: u64 = 660;
 const QUOTA_FLAG: &str = "--quota-backend-bytes=68719476736";
 /// The time limit for etcd's restart, which reads the whole store.
@@ -189,8 +190,13 @@ async fn run_traffic(target: &Target, options: &Options, figures: &mut Figures) 
     tasks.shutdown().await;
     figures.cpu_us = (usage::cpu_secs(target.pid()) - cpu) * 1e6 / sent as f64;
     figures.memory_mib = sampler.take_peak_mib();
-    [figures.event_p99, figures.page_p99, figures.stream_p99] = [events, pages, streams]
-        .map(|latencies| latencies.lock().expect("it is free").quantile_ms(0.99));
+    [figures.event_p99, figures.page_p99, figures.stream_p99] =
+        [events, pages, streams].map(|latencies| {
+            latencies
+                .lock()
+                .expect("no holder panics")
+                .quantile_ms(0.99)
+        });
 }
 
 async fn compact(mut client: Client, every: Duration) {

@@ -24,9 +24,9 @@ const SMALL_BYTES: usize = 100;
 /// Length of a window.
 const SECS: u64 = 8;
 const ROUNDS: usize = 3;
-/// Pause before each server: cloud disks are slower for some seconds after heavy writes.
+/// Pause before each server is started: cloud disks are slower for some seconds after heavy writes.
 const SETTLE: Duration = Duration::from_secs(15);
-/// Pause at the start of each load, before its window.
+/// Delay between the start of a load and the start of its measurement window.
 const REST: Duration = Duration::from_secs(2);
 
 /// A value size to measure.
@@ -88,7 +88,7 @@ struct Round {
     mib_per_sec: f64,
     cpu_ms_per_mib: f64,
     rss_peak: f64,
-    /// Latencies of puts and gets: without a load, during a steady one, and during the maximum
+    /// Latencies of puts and gets: without a load, during the steady load, and during the maximum
     /// load.
     small: [[SmallCallLatencies; 2]; 3],
 }
@@ -126,7 +126,7 @@ impl Size {
         Section {
             title: self.title.to_owned(),
             text,
-            // Small values are measured for comparison only.
+            // The 1 KiB values are measured only for comparison, so they get no row in the summary.
             rows: if self.name == SIZES[0].name {
                 Vec::new()
             } else {
@@ -168,14 +168,16 @@ impl Size {
                 Limit::AtLeast(1.0),
             );
         }
-        for (load, beside) in [(STEADY, "a steady load"), (FULL, "a full load")] {
+        for (load, background) in [(STEADY, "a steady load"), (FULL, "a full load")] {
             for (call, what) in CALLS.into_iter().enumerate() {
                 let p99 = |r: &Round| r.small[load][call].p99;
                 let alone = middle(ours, |r| p99(r) / r.small[QUIET][call].p99);
-                let text = format!("p99 of small {what} during {beside}, compared with no load");
+                let text =
+                    format!("p99 of small {what} during {background}, compared with no load");
                 check(&text, alone, Limit::AtMost(1.5));
                 if !etcd.is_empty() {
-                    let text = format!("p99 of small {what} during {beside}, compared with etcd");
+                    let text =
+                        format!("p99 of small {what} during {background}, compared with etcd");
                     check(
                         &text,
                         middle(ours, p99) / middle(etcd, p99),

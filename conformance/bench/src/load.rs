@@ -162,18 +162,18 @@ pub async fn settle(target: &Target) {
     const QUIET_LOOKS: u32 = 3;
     const LIMIT: Duration = Duration::from_secs(120);
     let start = Instant::now();
-    let look = || {
+    let sample = || {
         (
             usage::cpu_secs(target.pid()),
             usage::disk_mib(target.data_dir()),
         )
     };
-    let (mut last, mut quiet) = (look(), 0);
+    let (mut last, mut quiet) = (sample(), 0);
     while quiet < QUIET_LOOKS && start.elapsed() < LIMIT {
         tokio::time::sleep(LOOK_EVERY).await;
-        let now = look();
-        let still = now.0 - last.0 < 0.05 && (now.1 - last.1).abs() < 1.0;
-        quiet = if still { quiet + 1 } else { 0 };
+        let now = sample();
+        let is_idle = now.0 - last.0 < 0.05 && (now.1 - last.1).abs() < 1.0;
+        quiet = if is_idle { quiet + 1 } else { 0 };
         last = now;
     }
 }

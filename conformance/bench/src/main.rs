@@ -10,9 +10,9 @@
 //! `archive`, `console`, `large-cluster`.
 //! `--keys`, `--secs`, `--rate` and `--rounds` change the size of a run, `--ours` skips etcd.
 //!
-//! As soon as a section is measured, its details are printed and appended to the file after
-//! `--details`, and its rows replace their predecessors in the table of the page after `--out`.
-//! Missed limits are listed at the end. With `--assert` the exit code is then 1.
+//! As soon as a section is measured, its detailed report is printed and appended to the `--details`
+//! file. Its summary rows replace the section's old rows in the table of the `--out` page. Missed
+//! limits are listed at the end. With `--assert` the exit code is then 1.
 
 mod archive;
 mod benchmark_tool;
@@ -115,7 +115,7 @@ fn main() -> ExitCode {
 /// The results so far.
 struct Run<'a> {
     options: &'a Options,
-    /// The machine, the versions and the size.
+    /// Describes the machine, the server versions and the options that set the size of the run.
     description: String,
     details: Option<File>,
     /// Descriptions of the missed limits.
@@ -149,8 +149,8 @@ impl Run<'_> {
         self.section(name, || runtime.block_on(measure()));
     }
 
-    /// Runs a section. A panic is recorded and the next section runs, because a full run takes
-    /// long.
+    /// Runs a section. If it panics, the failure is recorded and the next section still runs,
+    /// because repeating a full run takes a long time.
     fn section(&mut self, name: &'static str, measure: impl FnOnce() -> Option<Section>) {
         match std::panic::catch_unwind(AssertUnwindSafe(measure)) {
             Ok(Some(section)) => {

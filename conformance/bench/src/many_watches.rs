@@ -1,5 +1,5 @@
-//! Time and memory for ten thousand watches: on one stream, and on as many streams of one
-//! connection.
+//! Time and memory for ten thousand watches: first all on one stream, then each on a separate
+//! stream of one connection.
 
 use crate::budget::{Check, Limit, number};
 use crate::load;
@@ -22,7 +22,7 @@ struct Figures {
     kib_each_after: f64,
 }
 
-/// Measures both servers with both distributions of the watches.
+/// Measures both servers with one shared stream and with one stream per watch.
 pub async fn section(options: &Options) -> Section {
     let watches = options.keys.unwrap_or(WATCHES);
     let mut text = format!(
@@ -78,7 +78,8 @@ pub async fn section(options: &Options) -> Section {
 
 async fn measure(kind: Kind, spread: Spread, watches: u64) -> Figures {
     let target = Plan::new(kind).start();
-    // Warm-up on another connection: the first requests allocate memory that stays.
+    // Warm-up on another connection: the first requests allocate memory that the server never
+    // frees.
     put_all(&target, watches).await;
     load::settle(&target).await;
     let before = usage::rss_mib(target.pid());

@@ -1,5 +1,5 @@
-//! Effect on other clients of a client that does not read a long response, and of a transaction
-//! with the maximum number of operations.
+//! Measures how two noisy neighbours affect other clients: a client that does not read a long
+//! response, and a transaction with the maximum number of operations.
 
 use crate::budget::{Check, Limit, number};
 use crate::open_loop::{Calls, OpenLoopLoad};
@@ -23,7 +23,7 @@ const ALTERNATIONS: usize = 3;
 /// Pause before each window, and between the first calls and the window.
 const REST: Duration = Duration::from_secs(1);
 
-/// A call of the other clients.
+/// A kind of request that the measured clients send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Call {
     Get,
@@ -107,21 +107,22 @@ pub fn kinds(options: &Options) -> impl Iterator<Item = Kind> + use<> {
 pub struct Table {
     name: &'static str,
     text: String,
-    /// Measurements of etcd: the work, then p99 of puts and peak memory.
+    /// etcd's results for each kind of background work: its name, the p99 of puts and the peak
+    /// memory.
     reference: Vec<(String, [f64; 2])>,
     rows: Vec<Row>,
     checks: Vec<Check>,
 }
 
 impl Table {
-    /// An empty table for the section `name`; `around` describes the circumstances in its
-    /// introduction.
+    /// An empty table for the section `name`. `setup` describes the server's setup in the text
+    /// above the table.
     #[must_use]
-    pub fn new(name: &'static str, options: &Options, around: &str) -> Self {
+    pub fn new(name: &'static str, options: &Options, setup: &str) -> Self {
         let rate = options.rate.unwrap_or(RATE);
         let text = format!(
             "{rate} gets, {rate} lists of {LISTED} keys and {rate} puts a second from open-loop clocks, latency from the time a \
-             request is due, {around}. Medians of pairs of windows, one with the background work and one without.\n\n\
+             request is due, {setup}. Medians of pairs of windows, one with the background work and one without.\n\n\
              | work | server | call | p50 ms | p99 ms | longest | p50 without | p99 without | longest without | RSS peak, MiB |\n\
              |---|---|---|---:|---:|---:|---:|---:|---:|---:|\n"
         );
@@ -151,7 +152,8 @@ impl Table {
         }
     }
 
-    /// Adds a row with the puts to the report. Sternpost is measured after etcd.
+    /// Adds a summary row for the puts. etcd is measured first, so its results are saved until
+    /// Sternpost's are known.
     fn summarize(&mut self, kind: Kind, work: &str, pairs: &[Pair]) {
         let middle = |of: fn(&Pair) -> f64| median(&pairs.iter().map(of).collect::<Vec<_>>());
         let figures = [
@@ -219,10 +221,10 @@ pub async fn measure_pairs(
     for _ in 0..options.rounds.unwrap_or(ALTERNATIONS) {
         tokio::time::sleep(REST).await;
         let _before = sampler.take_peak_mib();
-        let begun = begin().await;
+        let stop = begin().await;
         let busy = measure_calls(target, rate, window).await;
         let rss_peak = sampler.take_peak_mib();
-        begun.await;
+        stop.await;
         tokio::time::sleep(REST).await;
         let quiet = measure_calls(target, rate, window).await;
         pairs.push(Pair {

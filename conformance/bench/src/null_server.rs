@@ -1,8 +1,9 @@
-//! The floor of a workload: a server that stores nothing and answers each method with the same
-//! bytes. It costs what sockets, HTTP/2 and, for writes, the disk cost.
+//! A server that stores nothing and answers each method with constant bytes. It pays only for
+//! sockets, HTTP/2 and, for writes, the disk. Its cost is therefore the lower bound (the floor) for
+//! a workload.
 //!
 //! The benchmark starts it as a separate process: `bench null-server [FILE]`. With a file, it
-//! answers a write after an fdatasync of this file, which all writes that wait have in common.
+//! answers a write only after an fdatasync of that file. All pending writes share one fdatasync.
 
 use bytes::{Bytes, BytesMut};
 use h2::{
@@ -128,7 +129,7 @@ async fn connection(socket: TcpStream, disk: Option<Disk>) -> Result<(), h2::Err
     Ok(())
 }
 
-/// Answers every message of a stream, and the only message of other methods.
+/// Sends one response per message on a keep-alive stream, and a single response for other methods.
 async fn answer(
     request: Request<RecvStream>,
     mut response: SendResponse<Bytes>,
@@ -203,13 +204,13 @@ fn message(method: &str) -> Bytes {
 
 fn framed(message: &impl Message) -> Bytes {
     let mut frame = BytesMut::zeroed(5);
-    message.encode(&mut frame).expect("it grows");
+    message.encode(&mut frame).expect("the buffer grows");
     let length = u32::try_from(frame.len() - 5).expect("it is short");
     frame[1..5].copy_from_slice(&length.to_be_bytes());
     frame.freeze()
 }
 
-/// A thread that writes and syncs a file for all writes that wait.
+/// A thread that writes all pending records to a file and syncs them together (group commit).
 #[derive(Clone)]
 struct Disk(Sender<oneshot::Sender<()>>);
 

@@ -108,7 +108,7 @@ async fn write_all(
         let answer = client.kv.txn(request).await;
         latencies.push(sent.elapsed());
         let answer = answer.expect("the server accepts it").into_inner();
-        assert!(answer.succeeded, "nobody else writes this object");
+        assert!(answer.succeeded, "each object has only one writer");
         *revision = answer.header.expect("it has a header").revision;
     }
     (revisions, latencies)

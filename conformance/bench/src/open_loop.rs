@@ -25,7 +25,8 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(120);
 pub enum Calls {
     /// Creates the put with a given number.
     Puts(Make),
-    /// Creates the range with a given number, and the number of keys that each must return.
+    /// A function that creates the range request with a given number, and the key count that every
+    /// response must report.
     Ranges(Arc<dyn Fn(u64) -> pb::RangeRequest + Send + Sync>, i64),
 }
 
@@ -83,7 +84,7 @@ impl OpenLoopLoad {
         let sender = Arc::clone(&shared);
         let thread = std::thread::spawn(move || {
             let mut number = 0;
-            // A thread, because the runtime's timers have a resolution of a millisecond.
+            // Calls are paced by a thread, because tokio's timers have only millisecond resolution.
             while !sender.stop.load(Ordering::Relaxed) {
                 let due = due(start, rate, number);
                 std::thread::sleep(due.saturating_duration_since(Instant::now()));
@@ -178,7 +179,7 @@ impl Drop for OpenLoopLoad {
 
 /// When the call with this number is due.
 pub fn due(start: Instant, rate: u64, number: u64) -> Instant {
-    // Rounded down, so that `number_at` returns this number for this time.
+    // Round down, so that `number_at` maps the result back to `number`.
     let nanos = u128::from(number) * 1_000_000_000 / u128::from(rate);
     start + Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
 }

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-/// The size of a run. The limits apply to the defaults.
+/// The options of a run. The performance limits are meant for the default sizes.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Names of workloads and sections to run; `None` selects all.
@@ -15,11 +15,11 @@ pub struct Options {
     pub secs: Option<u64>,
     /// Puts per second during other work, instead of the section's default.
     pub rate: Option<u64>,
-    /// Whether sections that only use etcd for comparison measure it.
+    /// Whether to measure etcd in the sections that can run without it. `--ours` turns this off.
     pub reference: bool,
     /// Whether the run fails if a limit is missed.
     pub assert: bool,
-    /// The Markdown page whose table is renewed.
+    /// The Markdown page whose table is updated.
     pub out: Option<PathBuf>,
     /// The file for the details of all sections.
     pub details: Option<PathBuf>,
@@ -83,7 +83,7 @@ impl Options {
         only.is_none_or(|names| names.iter().any(|wanted| wanted == name))
     }
 
-    /// The options that change the size of the run, each after a comma.
+    /// Formats the options that change the size of the run, such as `, --rounds 5, --keys 9`.
     #[must_use]
     pub fn sizes(&self) -> String {
         let sizes = [
@@ -110,14 +110,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_unknown_is_refused() {
+    fn valid_options_are_parsed_and_invalid_ones_rejected() {
         let line = "--only put-1,lease --rounds 5 --keys 9 --ours --assert --details file";
-        let options = read(line).expect("all of it is known");
+        let options = read(line).expect("all options are valid");
         assert!(options.wants("lease") && !options.wants("put-1000"));
         assert_eq!((options.rounds, options.reference), (Some(5), false));
         assert!(options.assert && options.details.is_some());
         assert_eq!(options.sizes(), ", --rounds 5, --keys 9");
-        assert!(read("").expect("nothing is asked").wants("anything"));
+        assert!(read("").expect("no option is required").wants("anything"));
         for line in ["--only", "--rounds x", "--fast 1"] {
             assert!(read(line).is_err(), "{line}");
         }

@@ -13,8 +13,8 @@ const CLIENTS: usize = 100;
 /// Sternpost is filled with at most this many times the number of puts that etcd accepted.
 const ENOUGH: u64 = 2;
 
-/// Puts that are repeated until one is rejected: description, value size, number of keys (`None`:
-/// each put creates a key).
+/// The data sets. Each is written until a put is rejected. Fields: description, value size, number
+/// of keys (`None`: each put creates a key).
 const FILLS: [(&str, usize, Option<u64>); 3] = [
     ("new keys, values of 256 bytes", 256, None),
     ("new keys, values of 16 bytes", 16, None),
@@ -25,7 +25,7 @@ const FILLS: [(&str, usize, Option<u64>); 3] = [
     ),
 ];
 
-/// Fills both servers.
+/// Fills both servers up to the quota and compares how many puts they accept.
 pub async fn section(options: &Options) -> Section {
     let quota_mib = options.keys.unwrap_or(QUOTA_MIB);
     let mut text = format!(
@@ -55,7 +55,7 @@ pub async fn section(options: &Options) -> Section {
             number(ours.1),
             number(ratio)
         );
-        // The other fills are only in the details.
+        // The summary shows only the first data set. The rest appear only in the detailed report.
         if rows.is_empty() {
             rows.push(Row {
                 name: "quota",

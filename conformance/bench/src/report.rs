@@ -34,7 +34,7 @@ impl Section {
 /// A row of the table. Its cells are made by [`compare`], or empty.
 #[derive(Clone, Debug, Default)]
 pub struct Row {
-    /// The name for `--only`. All rows of a name are renewed together.
+    /// The name for `--only`. All rows with the same name are replaced together.
     pub name: &'static str,
     /// A short description of the load.
     pub load: String,
@@ -73,7 +73,8 @@ pub fn compare(etcd: f64, ours: f64, unit: &str) -> String {
     format!("{} → {}{unit} ({ratio}x)", number(etcd), number(ours))
 }
 
-/// Replaces the rows of the same names in a file. `run` describes the machine and the versions.
+/// Writes `rows` into the table in `file`, replacing existing rows that have the same names. `run`
+/// describes the machine and the versions.
 ///
 /// # Panics
 /// When the file cannot be written.
@@ -82,7 +83,7 @@ pub fn write(file: &Path, rows: &[Row], run: &str) {
     fs::write(file, renewed(&page, rows, run)).expect("--out can be written");
 }
 
-/// All rows of a name, and the run that measured them.
+/// All rows with the same name, and the run that measured them.
 struct Entry {
     name: String,
     run: String,
@@ -104,7 +105,8 @@ fn renewed(page: &str, rows: &[Row], run: &str) -> String {
     format!("{before}{begin}\n{}{end}{after}", render(&entries))
 }
 
-/// The page before, between and after the marks. A page without marks gets them at its end.
+/// Splits the page into the text before, between and after `MARKS`. If the page has no marks, the
+/// table goes at its end.
 fn parts(page: &str) -> (String, &str, &str) {
     let (begin, end) = MARKS;
     let marked = page.split_once(begin).and_then(|(before, rest)| {
@@ -117,7 +119,7 @@ fn parts(page: &str) -> (String, &str, &str) {
     })
 }
 
-/// Adds a row behind the others of its name, which then all belong to `run`.
+/// Appends a row to the entry `name`, and attributes the whole entry to `run`.
 fn add(entries: &mut Vec<Entry>, name: &str, run: &str, row: String) {
     if let Some(entry) = entries.iter_mut().find(|entry| entry.name == name) {
         run.clone_into(&mut entry.run);
@@ -183,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_section_renews_its_own_rows_only() {
+    fn a_section_replaces_only_its_own_rows() {
         let old = [row("put", "1"), row("load", "2"), row("load", "3")];
         let page = renewed("", &old, "Monday");
         let page = renewed(&page, &[row("quota", "4")], "Tuesday");
@@ -203,9 +205,10 @@ mod tests {
         assert!(new.ends_with("| `put` | | 1 | | | |\n<!-- bench: end -->\n\nbottom\n"));
     }
 
-    /// Otherwise the next run would lose or change rows of sections that it does not measure.
+    /// If the page had a different format, the next run would lose or change rows of sections that
+    /// it does not measure.
     #[test]
-    fn the_page_in_the_docs_is_written_as_the_benchmark_writes_it() {
+    fn docs_page_has_the_generated_format() {
         let page = include_str!("../../../docs/benchmarks.md");
         assert_eq!(renewed(page, &[], "Monday"), page);
     }

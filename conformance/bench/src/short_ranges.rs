@@ -32,11 +32,11 @@ const ROUNDS: usize = 3;
 /// Pause after loading.
 const REST: Duration = Duration::from_secs(1);
 
-/// The measurements. All times are in milliseconds.
+/// The names of the measurements. All times are in milliseconds.
 const ROWS: [&str; 5] = [
     "100 small keys between values of 1 MiB",
     "the first 10 of them",
-    "their number alone",
+    "only their count",
     "100 small keys among 40,000 deleted ones",
     "gets of other clients meanwhile",
 ];
@@ -55,7 +55,7 @@ pub async fn section(options: &Options) -> Section {
         ours.push(measure(Kind::Sternpost, options).await);
     }
     let mut text = format!(
-        "{LISTED} keys with {SMALL_BYTES} bytes each; {NEIGHBOURS} values of a mebibyte before them and as many behind. Then {DELETED} keys among \
+        "{LISTED} keys with {SMALL_BYTES} bytes each; {NEIGHBOURS} values of a mebibyte before them and as many after them. Then {DELETED} keys among \
          them are put and deleted, and nothing is compacted. {LISTS} lists one after the other; medians of {rounds} rounds, servers in \
          turn.\n\n| | etcd p50, ms | p99 | Sternpost p50, ms | p99 |\n|---|---:|---:|---:|---:|\n"
     );
@@ -77,7 +77,8 @@ pub async fn section(options: &Options) -> Section {
             number(own),
             number(own_p99)
         );
-        // The other ranges are only in the details.
+        // The summary shows only the first measurement. The rest appear only in the detailed
+        // report.
         if row == 0 {
             rows.push(Row {
                 name: "small-lists",
@@ -186,7 +187,7 @@ async fn delete(client: &mut Client) {
     assert_eq!(u64::try_from(deleted), Ok(DELETED));
 }
 
-/// Median and 99th percentile of repeated ranges. Their count must be exact.
+/// Median and 99th percentile of repeated ranges. Each response must report the exact key count.
 async fn lists(client: &mut Client, request: &pb::RangeRequest) -> (f64, f64) {
     let mut latencies = Latencies::default();
     for _ in 0..LISTS {

@@ -1,4 +1,4 @@
-//! A watcher stops reading for a minute while events continue: memory that the server needs,
+//! A watcher stops reading for a minute while events continue. Measures the server's memory, the
 //! latency of other watchers, and whether the slow watcher receives every event after it resumes.
 
 use crate::budget::{Check, Limit, number};
@@ -28,7 +28,8 @@ const SECS: u64 = 60;
 const OTHERS: usize = 8;
 /// The watcher has caught up when its last event was due at most this long ago.
 const CAUGHT_UP: Duration = Duration::from_millis(200);
-/// Time limit for the catch-up. If it is exceeded, the watcher gets the rest after the last put.
+/// Time limit for the catch-up. If it is exceeded, the watcher reads the remaining events after the
+/// puts have stopped.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(180);
 
 /// Names of the phases. The latencies of the other watchers are recorded for each phase.
@@ -171,7 +172,7 @@ async fn measure(secs: u64, rate: u64) -> Figures {
     figures
 }
 
-/// Checks that every stream receives the last event, and none more than once.
+/// Checks that every stream receives the last event, and that no event arrives twice.
 async fn end(
     target: &Target,
     mut slow: OrderedWatch,

@@ -44,7 +44,7 @@ struct Sample {
 pub async fn section(options: &Options) -> Section {
     let keys = options.keys.unwrap_or(KEYS);
     let mut text = format!(
-        "{keys} keys with random values of {VALUE_BYTES} bytes; a snapshot is read during {} puts a second, then follow \
+        "{keys} keys with random values of {VALUE_BYTES} bytes; a snapshot is read during {} puts a second, followed by \
          as many seconds without one. Medians of {} rounds.\n\n\
          | server | MiB | s | MiB/s | p99 ms | longest put, ms | p99 without | longest without | memory, MiB more |\n\
          |---|---:|---:|---:|---:|---:|---:|---:|---:|\n",
@@ -150,7 +150,7 @@ async fn round(target: &Target, paced: &OpenLoopLoad) -> Sample {
     let sampler = Sampler::start(target.pid());
     let (begun, endpoint) = (Instant::now(), target.endpoint().to_owned());
     let saved = tokio::task::spawn_blocking(move || save(&endpoint)).await;
-    let bytes = saved.expect("a snapshot comes to its end");
+    let bytes = saved.expect("the snapshot completes");
     let took = begun.elapsed();
     let mut busy = paced.window(begun, begun + took).await;
     let peak = sampler.take_peak_mib();
@@ -175,7 +175,7 @@ async fn round(target: &Target, paced: &OpenLoopLoad) -> Sample {
 fn save(endpoint: &str) -> u64 {
     // SAFETY: it takes and returns numbers; 0 means this thread.
     let done = unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, SAVING_NICE) };
-    assert_eq!(done, 0, "a thread may always be nicer");
+    assert_eq!(done, 0, "a thread can lower its own priority");
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -184,7 +184,7 @@ fn save(endpoint: &str) -> u64 {
         let mut client = Client::connect(endpoint).await;
         let stream = client.maintenance.snapshot(pb::SnapshotRequest {}).await;
         let (mut parts, mut bytes) = (stream.expect("a stream").into_inner(), 0);
-        while let Some(part) = parts.message().await.expect("it goes on") {
+        while let Some(part) = parts.message().await.expect("the stream stays open") {
             bytes += part.blob.len() as u64;
         }
         bytes

@@ -54,7 +54,7 @@ impl Latencies {
 /// Reads one value of a result, for a row or a column of a table.
 pub type ReadValue<T> = fn(&T) -> f64;
 
-/// The median. Of an even count, the larger of the two middle values.
+/// The median. For an even number of values, it is the larger of the two middle values.
 ///
 /// # Panics
 /// When `numbers` is empty.

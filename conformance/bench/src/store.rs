@@ -157,7 +157,7 @@ impl Store {
                 both(|f| f.disk, " MiB")
             ),
         };
-        // For the other data sets, the rest is only in the details.
+        // Only the first data set gets summary rows for pagination and restart.
         if self.name != STORES[0].name {
             return vec![load];
         }
@@ -210,7 +210,7 @@ fn of_load(loaded: &mut LoadResult) -> Figures {
     }
 }
 
-/// Requests pages that start at random keys. Their count must be exact.
+/// Requests pages that start at random keys. Each response must report the exact key count.
 async fn pages(
     target: &Target,
     client: &mut Client,
@@ -220,7 +220,7 @@ async fn pages(
 ) {
     let mut rng = StdRng::seed_from_u64(2);
     let mut latencies = Latencies::default();
-    // The first page is not measured. It shows how many pages are affordable.
+    // The first page is not measured. Its duration decides how many pages are requested.
     let slow = page(client, content, keys, 0).await > 0.05;
     let pages = PAGES[usize::from(!slow)];
     let before = usage::cpu_secs(target.pid());

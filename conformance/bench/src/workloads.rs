@@ -47,26 +47,27 @@ pub struct Workload {
     pub name: &'static str,
     /// Its description in the report.
     pub load: &'static str,
-    /// Arguments of a preceding run that is not measured. It writes the keys to read.
+    /// Arguments of a preceding run that is not measured. It writes the keys that the workload
+    /// reads.
     pub before: Option<&'static str>,
     /// Arguments after the endpoint.
     pub arguments: &'static str,
-    /// Number of operations, for the server's CPU time per operation.
+    /// Number of operations. The server's CPU time is divided by it.
     pub operations: u32,
-    /// The tool limits the rate, so the measured rate is not reported.
+    /// Whether the tool sends at a fixed rate. If so, throughput is not reported.
     pub paced: bool,
-    /// The null server's work for a request, if it is measured for comparison.
+    /// How the null server handles requests, or `None` if the workload is not run against it.
     pub floor: Option<Floor>,
     /// Limits for the ratios to etcd's values.
     limits: &'static [RatioLimit],
 }
 
-/// The work of the null server for a request.
+/// How the null server handles a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Floor {
-    /// It answers.
+    /// The null server responds immediately.
     Answer,
-    /// It answers after an fdatasync.
+    /// The null server calls fdatasync before it responds.
     Sync,
 }
 

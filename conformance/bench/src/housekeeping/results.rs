@@ -27,7 +27,7 @@ pub(super) fn section(
             detail(&mut text, server, *work, pairs);
         }
     }
-    // The other operations are only in the details.
+    // The summary shows these three operations. The rest appear only in the detailed report.
     let summarized = ours.iter().filter(|(work, _)| {
         use MaintenanceOperation::{Defragment, HashKv, Lists};
         matches!(work, Defragment | HashKv | Lists)
@@ -42,7 +42,7 @@ pub(super) fn section(
     }
 }
 
-/// The pairs of an operation. They are empty if it was not measured.
+/// The pairs of windows measured for an operation. Empty if the operation was not measured.
 fn pairs_of(figures: &Figures, work: MaintenanceOperation) -> &[Pair] {
     let found = figures.iter().find(|(other, _)| *other == work);
     found.map_or(&[], |(_, pairs)| pairs)
@@ -101,8 +101,8 @@ fn middle(pairs: &[Pair], of: fn(&Pair) -> f64) -> f64 {
 fn checks(etcd: &Figures, ours: &Figures) -> Vec<Check> {
     let mut checks = Vec::new();
     for (work, pairs) in ours {
-        // Each window is compared with the one next to it, because the speed of a disk varies over
-        // minutes.
+        // Each busy window is compared with the quiet window that follows it, because the speed of
+        // a disk varies over minutes.
         let mut compared = |what: &str, of: fn(&Window) -> f64| {
             let ratio = |pair: &Pair| of(&pair.busy) / of(&pair.quiet);
             checks.push(Check::absolute(

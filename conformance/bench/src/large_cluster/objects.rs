@@ -1,12 +1,12 @@
 //! The objects of a large Kubernetes cluster, and the order in which they change.
 //!
-//! Shares and sizes are assumptions for 5,000 nodes. Each node renews its lease every ten seconds,
-//! which is a quarter of 2,000 changes a second.
+//! The proportions and sizes of the objects are estimates for a cluster of 5,000 nodes. Each node
+//! renews its lease every ten seconds, which accounts for a quarter of the 2,000 changes a second.
 
 use sternpost_conformance::work::content::{Content, Kind};
 use sternpost_proto::etcdserverpb as pb;
 
-/// Each namespace has a watch of its pods.
+/// Number of namespaces. The pods of each namespace have one watch.
 pub const NAMESPACES: u64 = 5000;
 
 /// A kind of object.
@@ -16,7 +16,7 @@ pub struct Resource {
     objects: u64,
     /// Its share of the changes, in hundredths.
     changes: u64,
-    /// The sizes of its objects, which repeat.
+    /// Object sizes in bytes. The objects cycle through this list.
     sizes: &'static [usize],
 }
 
@@ -47,7 +47,7 @@ const LEASES: Resource = Resource {
 pub const RESOURCES: [&Resource; 4] = [&PODS, &CONFIG_MAPS, &EVENTS, &LEASES];
 
 impl Resource {
-    /// The number of its objects in a cluster with this many.
+    /// The number of objects of this kind in a cluster with `all` objects in total.
     pub fn count(&self, all: u64) -> u64 {
         (all * self.objects / 1000).max(NAMESPACES)
     }
@@ -63,7 +63,8 @@ impl Resource {
         }
     }
 
-    /// Writes an object. Its value begins with `change`, from which a watcher knows when it was due.
+    /// Builds the put for an object. The value begins with the number `change`, from which a
+    /// watcher computes when the put was due.
     pub fn put(&self, object: u64, change: u64) -> pb::PutRequest {
         let (namespace, nth) = (object % NAMESPACES, object / NAMESPACES);
         let content = Content {
@@ -82,7 +83,7 @@ impl Resource {
     }
 }
 
-/// The change with this number, of a random object.
+/// Builds change number `number`: a put to a pseudo-random object.
 pub fn change(all: u64, number: u64) -> pb::PutRequest {
     let random = number.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 16;
     let mut below = 0;

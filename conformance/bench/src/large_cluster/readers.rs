@@ -15,10 +15,10 @@ const PAGE_KEYS: i64 = 500;
 /// The pauses between two pages, and between two streams.
 const PAGE_PAUSE: Duration = Duration::from_millis(500);
 const STREAM_PAUSE: Duration = Duration::from_secs(2);
-/// The namespaces whose config maps a stream returns.
+/// Number of namespaces whose config maps one stream returns.
 const STREAM_NAMESPACES: u64 = 50;
 
-/// Latencies that a task adds to.
+/// Latencies that a reader task records and the benchmark reads at the end.
 pub type Recorded = Arc<Mutex<Latencies>>;
 
 fn record(latencies: &Recorded, since: Instant) {
@@ -45,8 +45,8 @@ pub async fn watch(client: Client) -> Streaming<pb::WatchResponse> {
     let answers = watch.watch(tokio_stream::iter(requests)).await;
     let mut answers = answers.expect("a stream is opened").into_inner();
     for _ in 0..count {
-        let answer = answers.message().await.expect("the stream lives");
-        assert!(answer.expect("an answer to each").created);
+        let answer = answers.message().await.expect("the stream stays open");
+        assert!(answer.expect("a response to each request").created);
     }
     answers
 }
@@ -57,7 +57,7 @@ pub async fn receive(
     due: impl Fn(u64) -> Instant,
     latencies: Recorded,
 ) {
-    while let Some(answer) = answers.message().await.expect("the stream lives") {
+    while let Some(answer) = answers.message().await.expect("the stream stays open") {
         assert!(!answer.canceled, "{}", answer.cancel_reason);
         for event in answer.events {
             let value = event.kv.expect("an event has a key").value;
@@ -97,7 +97,12 @@ pub async fn list_streams(client: Client, latencies: Recorded) {
         let sent = Instant::now();
         let parts = kv.range_stream(request).await;
         let mut parts = parts.expect("a stream is opened").into_inner();
-        while parts.message().await.expect("it is whole").is_some() {}
+        while parts
+            .message()
+            .await
+            .expect("the stream ends cleanly")
+            .is_some()
+        {}
         record(&latencies, sent);
         sleep(STREAM_PAUSE).await;
     }

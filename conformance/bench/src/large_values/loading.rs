@@ -13,7 +13,7 @@ use sternpost_proto::etcdserverpb as pb;
 
 /// Number of loading clients. Each has its own connection and sends one put at a time.
 pub(super) const LOADERS: usize = 8;
-/// Values are slices of this many random bytes, so that creating them costs nothing.
+/// Size of a pool of random bytes. Values are slices of the pool, so creating them costs nothing.
 const POOL_BYTES: usize = 16 << 20;
 
 /// Niceness of the loading thread. It stands for clients on other machines, so it must not take CPU
@@ -53,7 +53,7 @@ impl Loading {
                 let now = libc::getpriority(libc::PRIO_PROCESS, 0);
                 libc::setpriority(libc::PRIO_PROCESS, 0, now + LOADING_NICE)
             };
-            assert_eq!(done, 0, "a thread may always be nicer");
+            assert_eq!(done, 0, "a thread can lower its own priority");
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .build()
@@ -63,7 +63,7 @@ impl Loading {
         Self { shared, thread }
     }
 
-    /// MiB of values in puts that have been answered.
+    /// Total size of the values of all acknowledged puts, in MiB.
     #[allow(clippy::cast_precision_loss)]
     pub(super) fn mib(&self) -> f64 {
         self.shared.bytes.load(Ordering::Relaxed) as f64 / f64::from(1 << 20)
