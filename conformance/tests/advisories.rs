@@ -65,8 +65,8 @@ async fn ghsa_rfx7_8w68_q57q_nested_transactions_are_checked() {
     }
 }
 
-/// A put in a transaction needs the same permissions as a plain put: to read the key if it returns
-/// the previous value, and to write the other keys of its lease.
+/// A put in a transaction needs the same permissions as a plain put. With `prev_kv` it needs read
+/// permission for the key. With a lease it needs write permission for the lease's other keys.
 #[tokio::test]
 async fn cve_2026_44283_puts_in_transactions_need_all_their_rights() {
     let realm = AuthServer::create(plan().start()).await;
@@ -155,7 +155,7 @@ async fn cve_2023_32082_a_lease_tells_no_foreign_keys() {
 
 /// Neither the log nor any HTTP page contains a password or a token.
 #[tokio::test]
-async fn cve_2021_28235_nobody_reads_passwords_or_tokens() {
+async fn cve_2021_28235_logs_and_pages_contain_no_passwords_or_tokens() {
     const CANARIES: [&str; 3] = ["canary-first", "canary-second", "canary-wrong"];
     let target = plan().flag("--log-level=debug").start();
     let realm = AuthServer::create(target).await;
@@ -176,14 +176,14 @@ async fn cve_2021_28235_nobody_reads_passwords_or_tokens() {
     root.user_change_password(change)
         .await
         .expect("root may change it");
-    let anybody = realm.anonymous();
-    log_in(anybody, "bird", CANARIES[2])
+    let anonymous = realm.anonymous();
+    log_in(anonymous, "bird", CANARIES[2])
         .await
         .expect_err("a wrong password");
-    let token = log_in(anybody, "bird", CANARIES[1])
+    let token = log_in(anonymous, "bird", CANARIES[1])
         .await
         .expect("the right one");
-    let bird = anybody.with_token(&token);
+    let bird = anonymous.with_token(&token);
     bird.kv
         .clone()
         .range(pb::RangeRequest::default())
@@ -198,7 +198,7 @@ async fn cve_2021_28235_nobody_reads_passwords_or_tokens() {
     ];
     let mut texts: Vec<String> = pages.map(|page| realm.target.get(page).body).into();
     texts.push(realm.target.log_text());
-    assert!(texts[5].contains("\"debug\""), "the log has everything");
+    assert!(texts[5].contains("\"debug\""), "debug logging is on");
     for secret in CANARIES
         .into_iter()
         .chain([token.as_str(), realm.token("root")])
@@ -272,8 +272,8 @@ fn look(path: &Path, each: &mut impl FnMut(&Path, u32)) {
     }
 }
 
-/// If a role is revoked while writes are in flight, all writes that follow it in the log are
-/// rejected.
+/// If a role is revoked while writes are in flight, all writes that follow the revocation in the
+/// raft log are rejected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rights_are_checked_once_more_when_a_write_is_applied() {
     const ROUNDS: usize = 20;
@@ -350,10 +350,12 @@ async fn etcd_issue_14571_members_agree_about_users() {
     let away = (leader + 1) % 3;
     cluster.stop(away);
     let client = cluster.client(leader);
-    auth::set_up(&client).await.expect("nobody is refused yet");
+    auth::set_up(&client).await.expect("auth is still disabled");
     let root = client.with_token(&log_in(&client, "root", "root").await.expect("it is there"));
     for _ in 0..20 {
-        auth::restore(&root).await.expect("root may do all");
+        auth::restore(&root)
+            .await
+            .expect("root has all permissions");
     }
     cluster.start(away);
     let restarted = (leader + 2) % 3;

@@ -23,12 +23,15 @@ const OUTCOMES_MIN: usize = 20;
 
 /// Plain connections with etcd's simple tokens.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn everybody_gets_what_etcd_gives_them_by_token() {
-    let found = async |kind| {
+async fn token_callers_get_the_same_results_as_on_etcd() {
+    let start_server = async |kind| {
         let plan = Plan::new(kind).without_fsync().flag("--bcrypt-cost=4");
         AuthServer::create(plan.start()).await
     };
-    let realms = [found(Kind::Etcd).await, found(Kind::Sternpost).await];
+    let realms = [
+        start_server(Kind::Etcd).await,
+        start_server(Kind::Sternpost).await,
+    ];
     let ways = [CallVariant::Plain, CallVariant::Gzip, CallVariant::Gateway];
     compare(realms, &ways, async |realm: &AuthServer| {
         let plain = Credentials::default();
@@ -55,23 +58,26 @@ async fn everybody_gets_what_etcd_gives_them_by_token() {
 
 /// Mutual TLS with identities from certificate names and from JWTs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn everybody_gets_what_etcd_gives_them_by_certificate() {
+async fn certificate_callers_get_the_same_results_as_on_etcd() {
     let files = Arc::new(Pki::new());
     let mut flags = files.mutual([]);
     flags.extend([files.tokens("1h"), "--bcrypt-cost=4".to_owned()]);
     let security = Security::by(&files, flags, files.client("nobody"));
-    let found = async |kind| {
+    let start_server = async |kind| {
         let plan = Plan::new(kind).without_fsync().secured(&security);
         AuthServer::create(plan.start()).await
     };
-    let realms = [found(Kind::Etcd).await, found(Kind::Sternpost).await];
+    let realms = [
+        start_server(Kind::Etcd).await,
+        start_server(Kind::Sternpost).await,
+    ];
     let ways = [CallVariant::Plain, CallVariant::Gateway];
     compare(realms, &ways, async |realm: &AuthServer| {
-        let nobody = files.client("nobody");
+        let unknown_user = files.client("nobody");
         let (root, nameless) = (files.client("root"), files.client(""));
         let mut callers = vec![
             realm
-                .caller("a stranger's certificate", &nobody, None)
+                .caller("a stranger's certificate", &unknown_user, None)
                 .await,
             realm
                 .caller("a certificate without a name", &nameless, None)
@@ -98,7 +104,7 @@ async fn everybody_gets_what_etcd_gives_them_by_certificate() {
     .await;
 }
 
-/// Invalid tokens that name root as the user. Those with wrong claims have a valid signature.
+/// Invalid tokens that name root as the user. The tokens with wrong claims have a valid signature.
 fn forged(files: &Pki, token: &str) -> Vec<(&'static str, String)> {
     let good = jwt::claims(token);
     let with = |field: &str, value| {
@@ -143,8 +149,8 @@ fn proof(token: &str) -> Option<(&'static str, String)> {
     Some(("token", token.to_owned()))
 }
 
-/// Sends every request to both servers and compares the results. `callers` is called again whenever
-/// the tokens have become invalid, which disabling authentication causes.
+/// Sends every request to both servers and compares the results. Disabling authentication
+/// invalidates the tokens, so `callers` is called again each time that happens.
 async fn compare(
     mut realms: [AuthServer; 2],
     ways: &[CallVariant],
@@ -153,7 +159,7 @@ async fn compare(
     let [etcd, ours] = &realms;
     ours.target.wait_versions_of(&etcd.target);
     let tables = [table(etcd).await, table(ours).await];
-    let mut everybody = [callers(etcd).await, callers(ours).await];
+    let mut all_callers = [callers(etcd).await, callers(ours).await];
     let (mut outcomes, mut differences) = (BTreeMap::<String, usize>::new(), Vec::new());
     let trace = std::env::var_os("STERNPOST_TRACE").is_some();
     for way in ways {
@@ -162,8 +168,8 @@ async fn compare(
                 let restored = restore(&realm.client("root")).await;
                 restored.unwrap_or_else(|status| panic!("{}: {status}", realm.target.name()));
             }
-            for who in 0..everybody[0].len() {
-                let [etcd, ours] = [0, 1].map(|side| (&everybody[side][who], &tables[side][nth]));
+            for who in 0..all_callers[0].len() {
+                let [etcd, ours] = [0, 1].map(|side| (&all_callers[side][who], &tables[side][nth]));
                 let call = async |(caller, row): (&Caller, &Row)| {
                     caller.call(*way, &row.method, &row.text).await
                 };
@@ -180,7 +186,7 @@ async fn compare(
                 if is_off && (expected == "OK" || expected.starts_with("200")) {
                     for side in 0..2 {
                         realms[side].enable().await;
-                        everybody[side] = callers(&realms[side]).await;
+                        all_callers[side] = callers(&realms[side]).await;
                     }
                 }
             }
@@ -198,7 +204,8 @@ async fn compare(
     );
 }
 
-/// All requests for plain gRPC calls, and the first one of each method for the other kinds.
+/// The indexes of the requests to send: all for plain gRPC, and only the first request of each
+/// method for gzip and the gateway.
 fn rows(way: CallVariant, table: &[Row]) -> Vec<usize> {
     let is_first = |nth: usize| {
         let mut before = table[..nth].iter();

@@ -32,7 +32,7 @@ async fn hash(target: &Target) -> pb::HashKvResponse {
     }
 }
 
-/// Two backups of each server, restored, listed and deleted.
+/// Saves two backups of a server, then lists, restores, verifies and prunes them.
 async fn save_and_restore(tool: &BackupTool, url: &str, kind: Kind) {
     let target = Plan::new(kind).without_fsync().start();
     for number in 0..KEYS {
@@ -84,7 +84,7 @@ async fn backups_in_a_directory() {
     assert_eq!(mode.mode() & 0o077, 0, "other users may read the backup");
     restore_with_etcdutl(&file);
 
-    // A damaged backup is neither confirmed nor restored.
+    // Both `verify` and `restore` reject a damaged backup.
     let mut bytes = std::fs::read(&file).expect("it is a file");
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;

@@ -14,11 +14,11 @@ use tempfile::TempDir;
 const TEN_YEARS_SECS: i64 = 10 * 365 * 24 * 3600;
 const LONG_SECS: i64 = 3600;
 const SHORT_SECS: i64 = 3;
-/// Time limit for an expiry. It normally takes half a second; the rest is for a busy machine.
+/// Time limit for an expiry. The delay is normally half a second; the margin is for a busy machine.
 const LATE: Duration = Duration::from_secs(30);
 
 #[tokio::test]
-async fn leases_end_by_the_time_that_has_passed() {
+async fn lease_expiry_ignores_wall_clock_jumps() {
     let clock = Clock::new();
     let server = Plan::new(Kind::Sternpost)
         .under(&clock.environment())
@@ -130,7 +130,7 @@ impl Clock {
         ]
     }
 
-    /// Sets the difference to the real time, in seconds.
+    /// Sets the offset from the real time, in seconds.
     fn turn(&self, seconds: i64) {
         let next = self.dir.path().join("next");
         fs::write(&next, seconds.to_string()).expect("the temporary directory is writable");

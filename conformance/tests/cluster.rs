@@ -18,10 +18,11 @@ use tonic::{Request, Status, Streaming};
 
 /// Seed of the first test's environment. The following tests use the next seeds.
 const SEED: u64 = 21;
-/// Number of leader kills by default, and from which number on the times are compared with etcd.
+/// The default number of leader kills, and the minimum number at which failover times are compared
+/// with etcd's.
 const FAILOVERS: u64 = 3;
 const FAILOVERS_LONG: u64 = 20;
-/// Difference that scheduling alone may cause.
+/// How much slower than etcd a failover may be, to allow for scheduling noise.
 const MARGIN: Duration = Duration::from_millis(100);
 /// Client timeout. A member without a quorum rejects writes after five seconds and two election
 /// timeouts, but doesn't reject reads.
@@ -31,13 +32,13 @@ const REFUSED_WITHIN: Duration = Duration::from_secs(15);
 const HEALED_WITHIN: Duration = Duration::from_secs(30);
 /// etcd accepts membership changes once all members have been connected for this long.
 const STEADY_AFTER: Duration = Duration::from_secs(5);
-/// Number of keys that a new learner has to receive, and the time limit until it votes.
+/// Number of keys that a new learner has to receive, and the time limit for its promotion.
 const LEARNER_KEYS: u64 = 20_000;
 const VOTES_WITHIN: Duration = Duration::from_secs(300);
 
 /// Kills the leaders of both servers in turn, `STERNPOST_FAILOVERS` times each.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dead_leader_is_replaced_as_soon_as_the_references() {
+async fn failover_is_as_fast_as_etcds() {
     let rounds = number("STERNPOST_FAILOVERS", FAILOVERS);
     let environment = environment(0);
     let start = |kind| Plan::new(kind, 3).inside(&environment).start();
@@ -60,9 +61,10 @@ async fn a_dead_leader_is_replaced_as_soon_as_the_references() {
 /// A member without a quorum returns the same errors as etcd, still serves serializable reads, and
 /// recovers without intervention when the other members return.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_quorum_it_answers_as_the_reference() {
-    let mut unlike = Vec::new();
-    // With other readers, a linearizable read on etcd waits for the previous one to time out first.
+async fn responses_without_a_quorum_match_etcd() {
+    let mut differences = Vec::new();
+    // Run without background readers: on etcd, a linearizable read would first wait for their
+    // pending read to time out.
     let environment = environment(1).without(Condition::NeverReads);
     let environment = environment.without(Condition::ListsAll);
     for leads in [true, false] {
@@ -74,9 +76,10 @@ async fn without_a_quorum_it_answers_as_the_reference() {
         );
         let pairs = ours.into_iter().zip(etcd);
         let pairs = pairs.filter(|(ours, etcd)| ours != etcd);
-        unlike.extend(pairs.map(|(ours, etcd)| format!("it led: {leads}: {ours}; etcd: {etcd}")));
+        differences
+            .extend(pairs.map(|(ours, etcd)| format!("leader={leads}: {ours}; etcd: {etcd}")));
     }
-    assert!(unlike.is_empty(), "{}", unlike.join("\n"));
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
 /// Kills all members but one, and returns its response to each kind of request.
@@ -91,14 +94,15 @@ async fn responses_without_quorum(cluster: &mut Cluster, leads: bool) -> Vec<Str
         cluster.kill(nth);
     }
     let client = cluster.client(left);
-    // Before it notices, the member treats the others as slow, and its responses differ.
+    // Until the member notices that it has no leader, it treats its peers as slow and returns
+    // different errors.
     wait::until_async("the member reports no leader", HEALED_WITHIN, || async {
         let status = cluster.status(left).await?;
         (status.leader == 0).then_some(())
     })
     .await;
-    let mut told = refusals(client.clone()).await;
-    told.push(format!(
+    let mut outcome = refusals(client.clone()).await;
+    outcome.push(format!(
         "a stream that requires a leader: {}",
         close_reason(stream).await
     ));
@@ -109,7 +113,7 @@ async fn responses_without_quorum(cluster: &mut Cluster, leads: bool) -> Vec<Str
     };
     let local = client.kv.clone().range(local).await;
     let local = local.expect("it needs no quorum").into_inner();
-    told.push(format!("a serializable read: {:?}", local.kvs[0].value));
+    outcome.push(format!("a serializable read: {:?}", local.kvs[0].value));
     for nth in (0..3).filter(|nth| *nth != left) {
         cluster.spawn(nth);
     }
@@ -119,7 +123,7 @@ async fn responses_without_quorum(cluster: &mut Cluster, leads: bool) -> Vec<Str
     .await;
     cluster.wait_healthy_all();
     cluster.wait_equal().await;
-    told
+    outcome
 }
 
 /// A watch that the server must close when there is no leader.
@@ -142,13 +146,13 @@ async fn watch_while_led(client: &Client) -> Streaming<pb::WatchResponse> {
     answers
 }
 
-/// How the server closes a stream.
+/// Waits for the server to close a stream, and describes how the stream ended.
 async fn close_reason(mut stream: Streaming<pb::WatchResponse>) -> String {
     let end = async {
         loop {
             match stream.message().await {
                 Ok(Some(_)) => {}
-                Ok(None) => return "without a word".to_owned(),
+                Ok(None) => return "without an error".to_owned(),
                 Err(status) => return format!("{:?} {}", status.code(), status.message()),
             }
         }
@@ -233,9 +237,9 @@ async fn a_member_without_its_data_is_refused_until_it_is_added_again() {
         cluster.spawn(lost);
         let (status, last) = cluster.wait_end(lost);
         assert!(!status.success(), "{kind:?}: {status}: {last}");
-        let said = cluster.member(lost).log_text();
+        let log = cluster.member(lost).log_text();
         assert!(
-            said.contains("has already been bootstrapped"),
+            log.contains("has already been bootstrapped"),
             "{kind:?}: {last}"
         );
         cluster.replace(lost, id).await;
@@ -246,8 +250,8 @@ async fn a_member_without_its_data_is_refused_until_it_is_added_again() {
     }
 }
 
-/// Deletes a member's data like an operator who has log and state on separate volumes: these still
-/// contain `lost+found` and other files.
+/// Deletes a member's data as an operator would if the log and the state are on separate volumes.
+/// The volumes still contain `lost+found` and other files.
 fn wipe(cluster: &mut Cluster, nth: usize) {
     cluster.kill(nth);
     cluster.empty(nth);
@@ -259,17 +263,18 @@ fn wipe(cluster: &mut Cluster, nth: usize) {
     }
 }
 
-/// The member exits and reports that it has run before.
+/// Asserts that the member exits with the error that it has already been bootstrapped.
 fn is_refused(cluster: &mut Cluster, nth: usize) {
     let (status, last) = cluster.wait_end(nth);
     assert!(!status.success(), "{status}: {last}");
     assert!(last.contains("has already been bootstrapped"), "{last}");
 }
 
-/// The volumes of the lost member are not quite empty. This must not look like existing data,
-/// because a member that has forgotten its votes could help to lose an acknowledged write.
+/// The wiped volumes of a member still contain stray files. The member must not mistake them for
+/// existing data: it has forgotten its votes, so letting it rejoin could lose an acknowledged
+/// write.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wiped_volume_is_a_member_without_its_data() {
+async fn a_wiped_volume_with_stray_files_counts_as_empty() {
     let mut cluster = Plan::new(Kind::Sternpost, 3).start();
     let lost = (cluster.wait_leader().await + 1) % 3;
     wipe(&mut cluster, lost);
@@ -280,12 +285,12 @@ async fn a_wiped_volume_is_a_member_without_its_data() {
     is_refused(&mut cluster, lost);
 }
 
-/// One member is stopped while the two others acknowledge a write. Then one of these is killed, and
-/// the data of the other is deleted. It starts, because no running member can tell it that it has
-/// run before. The stopped member and the empty one would form a quorum without the write, so the
-/// empty one must not vote.
+/// One member is stopped while the two others acknowledge a write. Then one of those two is killed,
+/// and the other is wiped. The wiped member can start, because no peer is running that could report
+/// its earlier bootstrap. Together with the stopped member it would form a quorum that lacks the
+/// write, so the wiped member must not vote.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_voter_that_was_wiped_while_nobody_looked_gives_no_vote() {
+async fn a_voter_wiped_while_its_peers_are_down_does_not_vote() {
     let mut cluster = Plan::new(Kind::Sternpost, 3).start();
     let leader = cluster.wait_leader().await;
     let (away, wiped) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -313,7 +318,7 @@ async fn a_voter_that_was_wiped_while_nobody_looked_gives_no_vote() {
     });
     cluster.spawn(away);
     is_refused(&mut cluster, wiped);
-    // A restart doesn't help either, now that another member can answer.
+    // The wiped member is also refused after a restart, now that a peer is running.
     cluster.spawn(wiped);
     is_refused(&mut cluster, wiped);
     cluster.start(leader);
@@ -336,7 +341,7 @@ fn limited<T>(message: T) -> Request<T> {
 /// A learner is promoted automatically once it has caught up. The store has
 /// `STERNPOST_LEARNER_KEYS` keys of 1 KiB, by default 20,000, which is more than the log keeps.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_learner_gets_its_vote_with_no_hand_on_it() {
+async fn a_learner_is_promoted_automatically() {
     let keys = number("STERNPOST_LEARNER_KEYS", LEARNER_KEYS);
     let plan = Plan::new(Kind::Sternpost, 1).flag("--sternpost-promote-learners");
     let plan = plan.flag("--quota-backend-bytes=17179869184");
@@ -347,15 +352,22 @@ async fn a_learner_gets_its_vote_with_no_hand_on_it() {
         peer_ur_ls: vec![cluster.urls(1).0],
         is_learner: true,
     };
-    let added = client.member_add(add).await.expect("there is room for one");
-    let id = added.into_inner().member.expect("it is told").id;
+    let added = client
+        .member_add(add)
+        .await
+        .expect("one learner is allowed");
+    let id = added
+        .into_inner()
+        .member
+        .expect("the response has the member")
+        .id;
     let learner = cluster.join().await;
     cluster.spawn(learner);
     let begun = Instant::now();
-    let told = client.member_promote(pb::MemberPromoteRequest { id }).await;
+    let outcome = client.member_promote(pb::MemberPromoteRequest { id }).await;
     println!(
         "immediate promotion: {:?}",
-        told.map_err(|status| status.message().to_owned())
+        outcome.map_err(|status| status.message().to_owned())
     );
     wait::until_async("the promotion", VOTES_WITHIN, || {
         let mut client = client.clone();
@@ -374,9 +386,10 @@ async fn a_learner_gets_its_vote_with_no_hand_on_it() {
     cluster.wait_equal().await;
 }
 
-/// Scripts wait as long as etcd requires members to be connected, then change the membership once.
-/// This must work after a cluster start and after the restart of a member. If the leader relied on
-/// its regular probes, which are up to two seconds old, it would refuse the change.
+/// etcd accepts a membership change once all members have been connected for five seconds. Scripts
+/// therefore wait that long and don't retry. The change must succeed after a cluster start and
+/// after the restart of a member. If the leader relied on its regular probes, which are up to two
+/// seconds old, it would refuse the change.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_change_five_seconds_after_a_start() {
     for kind in [Kind::Sternpost, Kind::Etcd] {
@@ -389,10 +402,20 @@ async fn members_change_five_seconds_after_a_start() {
             peer_ur_ls: vec!["http://127.0.0.1:1".to_owned()],
             is_learner: true,
         };
-        let added = client.member_add(learner).await.expect("all are steady");
-        let id = added.into_inner().member.expect("it is told").id;
+        let added = client
+            .member_add(learner)
+            .await
+            .expect("all members are connected");
+        let id = added
+            .into_inner()
+            .member
+            .expect("the response has the member")
+            .id;
         let removal = pb::MemberRemoveRequest { id };
-        client.member_remove(removal).await.expect("a learner goes");
+        client
+            .member_remove(removal)
+            .await
+            .expect("a learner can be removed");
 
         let id = cluster.id(follower).await;
         cluster.kill(follower);
@@ -400,7 +423,8 @@ async fn members_change_five_seconds_after_a_start() {
         tokio::time::sleep(STEADY_AFTER).await;
         let removal = pb::MemberRemoveRequest { id };
         let removed = client.member_remove(removal).await;
-        removed.unwrap_or_else(|status| panic!("{kind:?}: all are steady again: {status}"));
+        removed
+            .unwrap_or_else(|status| panic!("{kind:?}: all members are connected again: {status}"));
         let again = pb::MemberAddRequest {
             peer_ur_ls: vec![cluster.urls(follower).0],
             is_learner: false,
@@ -409,10 +433,10 @@ async fn members_change_five_seconds_after_a_start() {
     }
 }
 
-/// Other suites rely on this: the simulated network can block single directions of links, and the
-/// cluster replaces a leader whose messages are lost.
+/// Other suites rely on the simulated network to block one direction of a link. This test drops the
+/// leader's outgoing messages, and the cluster must elect another leader.
 #[test]
-fn a_leader_that_nobody_hears_is_replaced() {
+fn a_leader_whose_messages_are_dropped_is_replaced() {
     let environment = environment(4);
     let tested = Network::run(environment.protocol(), 3, 1, |network| {
         let plan = Plan::new(Kind::Sternpost, 3).without_fsync();

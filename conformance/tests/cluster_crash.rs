@@ -80,12 +80,12 @@ async fn some_are_killed(size: usize, count: usize, test: u64) {
             members.insert(0, leader);
         }
         members.truncate(count);
-        let blow = MemberFault {
+        let fault = MemberFault {
             members: &members,
             crash: |cluster: &mut Cluster| members.iter().for_each(|nth| cluster.kill(*nth)),
             has_quorum: true,
         };
-        run.load_and_kill(&mut cluster, blow).await;
+        run.load_and_kill(&mut cluster, fault).await;
         for nth in &members {
             cluster.start(*nth);
         }
@@ -105,12 +105,12 @@ async fn all_at_once(
     round: u64,
     crash: impl FnOnce(&mut Cluster),
 ) {
-    let blow = MemberFault {
+    let fault = MemberFault {
         members: &[],
         crash,
         has_quorum: false,
     };
-    run.load_and_kill(cluster, blow).await;
+    run.load_and_kill(cluster, fault).await;
     let mut order: Vec<usize> = (0..cluster.size()).collect();
     order.shuffle(&mut StdRng::seed_from_u64(SEED ^ round));
     for nth in &order {

@@ -1,6 +1,6 @@
-//! Compares the metrics of cluster members with etcd: network metrics while a member is away,
-//! returns and receives a snapshot, and request metrics of the member that serves the client and of
-//! another one.
+//! Compares the metrics of cluster members with etcd's. Network metrics are compared after a member
+//! was down and has received a snapshot. Request metrics are compared on the member that serves the
+//! client, and on a second member.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use sternpost_proto::etcdserverpb::{
 /// More entries than the log keeps for a stopped member. With 5,000 entries missing, etcd retries
 /// publishing its attributes without a pause and may need more than a minute to catch up.
 const KEYS: u64 = 4000;
-/// Time limit for applying them on a busy machine.
+/// Time limit for applying these entries on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Prefix of the metrics about other members.
 const OTHERS: &str = "etcd_network_";
@@ -41,7 +41,7 @@ const APPLIED: [&str; 11] = [
     "etcd_debugging_lease_revoked_total",
     "etcd_server_apply_duration_seconds",
 ];
-/// Metrics that only the member updates which receives the request.
+/// Metrics that are updated only on the member that receives the request.
 const ASKED: [&str; 8] = [
     "etcd_server_request_duration_seconds",
     "etcd_server_range_duration_seconds",
@@ -72,7 +72,8 @@ async fn the_same_requests_make_the_same_counts_on_every_member() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// How much requests to one member increase its metrics, and those of another member.
+/// Sends requests to the leader. Returns how much the metrics increased on the leader and on a
+/// follower.
 async fn counted(kind: Kind) -> [BTreeMap<String, f64>; 2] {
     let cluster = Plan::new(kind, 3).without_fsync().start();
     let asked = cluster.wait_leader().await;
@@ -82,14 +83,14 @@ async fn counted(kind: Kind) -> [BTreeMap<String, f64>; 2] {
         (known(asked) && known(another)).then_some(())
     });
     let names = [&APPLIED[..], &ASKED[..]].concat();
-    let look = |nth| metrics::samples(&page(&cluster, nth), &names);
-    let before = [asked, another].map(look);
+    let sample = |nth| metrics::samples(&page(&cluster, nth), &names);
+    let before = [asked, another].map(sample);
     let last = requests(&mut cluster.client(asked)).await;
     let revision = format!("etcd_debugging_mvcc_current_revision {last}");
     wait::until("another member has applied it all", PATIENCE, || {
         counts(&cluster, another, &revision).then_some(())
     });
-    let mut after = [asked, another].map(look);
+    let mut after = [asked, another].map(sample);
     for (after, before) in after.iter_mut().zip(before) {
         for (series, count) in after.iter_mut() {
             *count -= before.get(series).copied().unwrap_or_default();
@@ -172,7 +173,7 @@ fn txn(operations: impl IntoIterator<Item = Request>) -> pb::TxnRequest {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_state_that_was_sent_is_counted_as_the_reference_does() {
+async fn snapshot_transfer_metrics_match_etcd() {
     let (etcd, ours) = (pages(Kind::Etcd).await, pages(Kind::Sternpost).await);
     let mut wrong = Vec::new();
     for (theirs, found) in etcd.iter().zip(&ours) {
@@ -211,7 +212,8 @@ async fn pages(kind: Kind) -> [Page; 2] {
         families
     };
     let (leads, mut follows) = (about_others(leader), about_others(away));
-    // etcd counts the connection that the leader has reopened.
+    // An etcd follower counts a disconnect when the leader reopens its connection, so ignore this
+    // metric.
     follows.remove(LOST);
     [leads, follows]
 }

@@ -19,7 +19,7 @@ const READY_LIMIT: Duration = Duration::from_secs(60);
 fn make_cluster_starts_the_members_of_the_file() {
     let members = members();
     let dir = tempfile::tempdir().expect("the temporary directory is writable");
-    // An unused address, because the ports are those of the file.
+    // The compose file fixes the ports, so use a loopback address that is not in use.
     let address = Addresses::loopback().host(0);
     let start = |nth: usize| {
         let flags = compose::local_flags(&members, nth, &address, dir.path());
@@ -82,7 +82,7 @@ fn three_members_name_each_other() {
 
 /// Mounted files exist, and the image has the same paths as etcd's official image.
 #[test]
-fn what_is_mounted_is_there() {
+fn mounted_files_and_image_paths_exist() {
     let compose = read("docker-compose.yml");
     let mounted = compose.lines().filter_map(|line| {
         let from = line.trim().strip_prefix("- ./")?;
@@ -102,7 +102,7 @@ fn what_is_mounted_is_there() {
         "USER nonroot",
         "CMD [\"/usr/local/bin/etcd\"]",
     ] {
-        assert!(image.contains(part), "the Dockerfile is without {part}");
+        assert!(image.contains(part), "the Dockerfile lacks {part}");
     }
 }
 
@@ -119,7 +119,7 @@ fn named_metrics() -> BTreeSet<String> {
         .filter_map(|target| target["expr"].as_str());
     let mut names = BTreeSet::new();
     for expression in expressions {
-        // The names precede a list of labels, which every expression has.
+        // In these expressions, every metric name is followed by a label selector in braces.
         for (at, _) in expression.match_indices('{') {
             let before = &expression[..at];
             let begin = before.rfind(|c: char| !c.is_alphanumeric() && c != '_');

@@ -60,7 +60,7 @@ async fn kill_9_loses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sigterm_under_load_loses_nothing_and_ends_as_the_reference_does() {
+async fn sigterm_under_load_loses_nothing_and_exits_like_etcd() {
     let mut ends = Vec::new();
     let environment = Environment::of_run(SEED + 1);
     for kind in [Kind::Sternpost, Kind::Etcd] {

@@ -18,7 +18,8 @@ use sternpost_conformance::target::Kind;
 use sternpost_conformance::wait;
 
 const SEED: u64 = 9;
-/// Bits after the end of the log are flipped as well. They must have no effect.
+/// Bits are also flipped in this many bytes after the end of the log. Those flips must have no
+/// effect.
 const BEYOND_THE_END: usize = 4096;
 /// Time limit for the background check to read the whole store.
 const LOG_LIMIT: Duration = Duration::from_secs(60);
@@ -96,7 +97,7 @@ async fn a_flipped_bit_in_a_snapshot_is_never_restored() {
     let dir = tempfile::tempdir().expect("the temporary directory is writable");
     let file = dir.path().join("snapshot.db");
     save(dataset.copy().plan().start().endpoint(), &file);
-    let sound = std::fs::read(&file).expect("it was saved");
+    let intact = std::fs::read(&file).expect("it was saved");
     let mut rng = StdRng::seed_from_u64(number("STERNPOST_SEED", SEED));
     let (from, data) = (name(&file), name(&dir.path().join("data")));
     let restore = || {
@@ -104,19 +105,19 @@ async fn a_flipped_bit_in_a_snapshot_is_never_restored() {
         tool(Kind::Sternpost, &words)
     };
     for nth in 0..number("STERNPOST_FLIPS", 6) {
-        let (at, bit) = (rng.random_range(0..sound.len()), rng.random_range(0..8));
-        let mut bytes = sound.clone();
+        let (at, bit) = (rng.random_range(0..intact.len()), rng.random_range(0..8));
+        let mut bytes = intact.clone();
         bytes[at] ^= 1 << bit;
         std::fs::write(&file, bytes).expect("it can be written");
-        let said = restore();
-        println!("snapshot {nth}: bit {bit} of byte {at}: {}", said.errors);
-        assert_ne!(said.code, 0, "bit {bit} of byte {at} was restored");
-        assert!(said.errors.contains(&from), "{}", said.errors);
+        let output = restore();
+        println!("snapshot {nth}: bit {bit} of byte {at}: {}", output.errors);
+        assert_ne!(output.code, 0, "bit {bit} of byte {at} was restored");
+        assert!(output.errors.contains(&from), "{}", output.errors);
         assert!(!Path::new(&data).join("member").exists());
     }
-    std::fs::write(&file, sound).expect("it can be written");
-    let said = restore();
-    assert_eq!(said.code, 0, "{}", said.errors);
+    std::fs::write(&file, intact).expect("it can be written");
+    let output = restore();
+    assert_eq!(output.code, 0, "{}", output.errors);
     assert_eq!(tool(Kind::Sternpost, &["check", &data]).code, 0);
 }
 
@@ -126,8 +127,8 @@ async fn a_stopped_member_is_checked_and_defragmented() {
     let dataset = Dataset::create().await;
     let copy = dataset.copy();
     let data = name(&copy.data_dir());
-    let sound = check(&copy);
-    assert_eq!(sound.code, 0, "{}", sound.errors);
+    let intact = check(&copy);
+    assert_eq!(intact.code, 0, "{}", intact.errors);
     let defragmented = tool(Kind::Sternpost, &["defrag", "--data-dir", &data]);
     assert_eq!(defragmented.code, 0, "{}", defragmented.errors);
     assert_eq!(check(&copy).code, 0);
@@ -135,23 +136,23 @@ async fn a_stopped_member_is_checked_and_defragmented() {
     let found = dataset.read(&target).await;
     assert_eq!(compare(&found, dataset.expected(), false), Ok(0));
     for words in [vec!["check", &data], vec!["defrag", "--data-dir", &data]] {
-        let said = tool(Kind::Sternpost, &words);
-        assert_eq!(said.code, 1, "{words:?}: {}", said.answer);
+        let output = tool(Kind::Sternpost, &words);
+        assert_eq!(output.code, 1, "{words:?}: {}", output.answer);
         let why = "is in use by another process: stop the member first";
-        assert!(said.errors.contains(why), "{}", said.errors);
+        assert!(output.errors.contains(why), "{}", output.errors);
     }
 }
 
 /// The background check logs damage that no request has read yet.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn damage_is_found_before_it_is_asked_for() {
+async fn the_scrub_finds_damage_before_a_client_reads_it() {
     let dataset = Dataset::create().await;
     let copy = dataset.copy();
     let tables = dataset.files("state", ".sst");
     let largest = tables.iter().max_by_key(|file| dataset.bytes(file).len());
     let largest = largest.expect("there are some");
     let mut bytes = dataset.bytes(largest);
-    // In the first block, which isn't read at the start.
+    // Flip a bit in the first block, which isn't read at startup.
     bytes[1000] ^= 1;
     copy.replace(largest, Some(&bytes));
     let target = copy
@@ -175,7 +176,8 @@ async fn damage_is_found_before_it_is_asked_for() {
     assert_eq!(target.get("/health").status, 200);
 }
 
-/// Judges a copy in which these files are replaced.
+/// Starts a server on a copy of the data in which `files` are replaced or deleted, and classifies
+/// its reaction.
 async fn with(dataset: &Dataset, what: &str, files: &[(PathBuf, Option<Vec<u8>>)]) -> Verdict {
     let copy = dataset.copy();
     for (file, bytes) in files {
@@ -205,7 +207,7 @@ fn name(file: &Path) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn damage_in_the_log_is_told_from_a_torn_tail() {
+async fn log_corruption_is_distinguished_from_a_torn_tail() {
     let dataset = Dataset::create().await;
     let segments = dataset.segments();
     assert!(segments.len() > 1, "{segments:?}");
@@ -237,14 +239,14 @@ async fn damage_in_the_log_is_told_from_a_torn_tail() {
     copy.replace(file, Some(&bytes));
     let target = copy.plan().start();
     let log = target.log_text();
-    let said = log
+    let output = log
         .lines()
         .find(|line| line.contains("ignoring invalid data after the last record"));
-    let said = said.expect("a cut is reported");
-    assert!(said.contains(&name(file)), "{said}");
+    let output = output.expect("the torn tail is logged");
+    assert!(output.contains(&name(file)), "{output}");
     assert!(
-        said.contains(&format!("\"offset\":{end}")),
-        "{said}: not {end}"
+        output.contains(&format!("\"offset\":{end}")),
+        "{output}: not {end}"
     );
     let found = dataset.read(&target).await;
     assert_eq!(compare(&found, dataset.expected(), false), Ok(0));

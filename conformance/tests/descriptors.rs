@@ -13,7 +13,7 @@ const BEYOND: u64 = 500;
 /// The store is flushed after this many puts. Each flush opens files.
 const FLUSH_EVERY: usize = 20;
 const PUTS: usize = 300;
-/// Time limit for operations that take a second.
+/// Time limit for operations that normally take about a second.
 const SOON: Duration = Duration::from_secs(20);
 
 /// A server with a descriptor limit and a separate metrics URL.
@@ -42,11 +42,12 @@ impl Limited {
         let line = page.body.lines().find_map(|line| line.strip_prefix(name));
         let value = line.and_then(|value| value.trim().parse::<f64>().ok());
         // The metric is a small whole number.
-        value.expect("the server tells it") as u64
+        value.expect("the metric exists") as u64
     }
 
     fn idle(&self, count: u64) -> Vec<TcpStream> {
-        let connect = |_| TcpStream::connect(self.target.endpoint()).expect("the system takes it");
+        let connect =
+            |_| TcpStream::connect(self.target.endpoint()).expect("the kernel accepts it");
         (0..count).map(connect).collect()
     }
 }
@@ -54,8 +55,8 @@ impl Limited {
 /// Connections must leave some descriptors free. If the store can't open a file for its next flush,
 /// RocksDB treats that as a failed disk, and the process ends.
 #[tokio::test]
-async fn idle_connections_above_the_limit_hurt_nobody() {
-    // 256 descriptors, and the default of most systems.
+async fn idle_connections_above_the_limit_do_not_block_writes() {
+    // A low limit, and the default limit of most systems.
     for limit in [256, 1024] {
         let server = Limited::start(limit, limit);
         let mut client = server.target.client().await;
@@ -73,16 +74,15 @@ async fn idle_connections_above_the_limit_hurt_nobody() {
 }
 
 #[tokio::test]
-async fn the_limit_is_raised_as_far_as_it_may_be() {
+async fn the_soft_limit_is_raised_to_the_hard_limit() {
     let server = Limited::start(300, 2000);
     assert_eq!(server.metric("process_max_fds "), 2000);
 }
 
 /// When the store has no descriptor left for a file, the server closes connections of clients. It
-/// must not take the descriptors of health checks and other members, or the member seems to be
-/// down.
+/// must keep serving health checks and peers, or the member would appear to be down.
 #[tokio::test]
-async fn files_come_before_clients() {
+async fn client_connections_are_closed_to_free_descriptors_for_files() {
     let mut server = Limited::start(1024, 1024);
     let mut client = server.target.client().await;
     let idle = server.idle(400);
@@ -100,7 +100,7 @@ async fn files_come_before_clients() {
     // Health checks are still answered, even when scrapers occupy each descriptor that was freed.
     let mut scrapers = Vec::new();
     for _ in 0..4 {
-        scrapers.push(TcpStream::connect(&server.metrics).expect("the system takes it"));
+        scrapers.push(TcpStream::connect(&server.metrics).expect("the kernel accepts it"));
         let health = http::get(&server.metrics, "/health").expect("probes are answered");
         assert_eq!(health.status, 200);
     }
@@ -120,7 +120,8 @@ async fn put(client: &mut Client, count: usize) {
     }
 }
 
-/// Sets a process's soft limit for open files, capped at its hard limit. Process 0 is this one.
+/// Sets a process's soft limit for open files, capped at its hard limit. PID 0 means the test
+/// process.
 fn set_limit(process: u32, soft: u64) {
     let process = libc::pid_t::try_from(process).expect("process ids are small");
     let mut limit = libc::rlimit {

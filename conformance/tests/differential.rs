@@ -1,8 +1,8 @@
 //! Sends the same random operations to Sternpost and to etcd, and compares the results.
 //!
 //! `STERNPOST_SEEDS` (`7` or `1-100`, default `1-20`) selects the seeds, `STERNPOST_OPS` (default
-//! 5000) is the number of operations for each. Sequences with users are fewer and shorter by
-//! default.
+//! 5000) is the number of operations for each. The test with authentication uses fewer seeds and
+//! operations by default.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -15,11 +15,12 @@ use sternpost_conformance::target::{Kind, Plan};
 use sternpost_conformance::tls::credentials::Credentials;
 use sternpost_conformance::tls::pki::Pki;
 
-/// Seeds that run concurrently, because many operations only wait for a timer in a server.
+/// Number of seeds that run concurrently. Concurrency helps because many operations only wait for a
+/// timer in a server.
 const LANES: usize = 2;
-/// From this number of operations on, every listed case must have occurred once.
+/// In a run with at least this many operations, every case in the coverage list must occur once.
 const ONCE_FROM: u64 = 100_000;
-/// From this number on, every case must have occurred `OFTEN` times.
+/// In a run with at least this many operations, every case must occur `OFTEN` times.
 const OFTEN_FROM: u64 = 1_000_000;
 const OFTEN: u64 = 100;
 
@@ -123,13 +124,13 @@ fn lane(comparison: &Comparison, next: &Mutex<RangeInclusive<u64>>) -> (Coverage
         };
         let (one, other) = (start(comparison.kind), start(Kind::Etcd));
         one.wait_versions_of(&other);
-        let course = RunOptions {
+        let options = RunOptions {
             seed,
             count: comparison.ops,
             test: comparison.test,
             users: comparison.users.then_some(&credentials),
         };
-        let run = differential::run(&course, [&one, &other], &mut coverage);
+        let run = differential::run(&options, [&one, &other], &mut coverage);
         if let Err(difference) = runtime.block_on(run) {
             reports.push(difference.report());
             for target in [&one, &other] {
@@ -144,8 +145,8 @@ fn lane(comparison: &Comparison, next: &Mutex<RangeInclusive<u64>>) -> (Coverage
 
 /// Servers without TLS: only the token identifies a user.
 fn by_passwords() -> (Security, BTreeMap<String, Credentials>) {
-    let nobody = (ANONYMOUS.to_owned(), Credentials::default());
-    (Security::by_passwords(), BTreeMap::from([nobody]))
+    let anonymous = (ANONYMOUS.to_owned(), Credentials::default());
+    (Security::by_passwords(), BTreeMap::from([anonymous]))
 }
 
 /// Servers with mutual TLS: every user has a certificate.

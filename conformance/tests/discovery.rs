@@ -53,7 +53,7 @@ impl Members {
         }
     }
 
-    /// Starts member `number`, from 1 on. `host` is in the peer URL that it advertises.
+    /// Starts member `number` (counted from 1), which advertises `host` in its peer URL.
     fn start(&self, number: usize, host: &str) -> Process {
         let name = format!("m{number}");
         let (address, scheme) = (format!("127.0.0.{number}"), self.scheme);
@@ -70,7 +70,7 @@ impl Members {
         Process::start(&self.kind.program(), &flags, &self.environment, &log)
     }
 
-    /// Starts all members and waits until they form a cluster. Then it restarts one of them.
+    /// Starts all members and waits until they form a cluster. Then restarts one member.
     fn found_a_cluster(&self, hosts: [&str; 3]) {
         let start = |number: usize| self.start(number, hosts[number - 1]);
         let mut processes = [1, 2, 3].map(start);
@@ -126,9 +126,9 @@ fn members_find_each_other_by_srv_records() {
 }
 
 /// Without a CA file, peer certificates must be valid for the discovery domain. An attacker who can
-/// forge its SRV records doesn't have such a certificate.
+/// forge the domain's SRV records doesn't have such a certificate.
 #[test]
-fn members_with_certificates_are_found_and_must_be_of_the_domain() {
+fn srv_discovery_requires_certificates_for_the_domain() {
     for kind in [Kind::Etcd, Kind::Sternpost] {
         on_a_host(|| {
             let _names = DnsServer::serve(records("_etcd-server-ssl._tcp.cluster.test"))?;
@@ -221,7 +221,7 @@ fn members_register_with_an_etcd_that_has_users() {
 }
 
 #[test]
-fn members_of_both_kinds_register_with_ours_over_tls() {
+fn both_servers_register_with_a_sternpost_registry_over_tls() {
     on_a_host(|| {
         let files = Arc::new(Pki::new());
         let security = Security::by(&files, files.mutual([]), files.client("conformance"));

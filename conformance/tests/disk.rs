@@ -41,7 +41,7 @@ impl Scene {
         }
     }
 
-    /// Injects a fault under load that must end the process, and returns its last log line.
+    /// Injects a fault under load. The process must exit; returns its last log line.
     async fn ends_by(&mut self, fault: Fault, part: &str) -> String {
         let faults = &self.faults;
         let mut last = None;
@@ -73,7 +73,7 @@ fn assert_names(line: &str, file: &str, errno: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_failed_sync_of_the_log_is_the_end() {
+async fn a_failed_log_sync_exits_the_process() {
     let mut scene = Scene::new();
     for fault in [
         Fault::Sync(libc::EIO),
@@ -87,7 +87,7 @@ async fn a_failed_sync_of_the_log_is_the_end() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_failed_flush_of_the_state_is_the_end() {
+async fn a_failed_state_flush_exits_the_process() {
     let mut scene = Scene::new();
     for fault in [
         Fault::Sync(libc::EIO),
@@ -111,7 +111,9 @@ async fn a_slow_sync_only_delays() {
         // One fsync may be in progress, and another may have started before the fault was injected.
         faults.wait_hits(2).await;
         let begun = Instant::now();
-        put(target, &ledger, "slow").await.expect("only slow");
+        put(target, &ledger, "slow")
+            .await
+            .expect("the put is slow but succeeds");
         let took = begun.elapsed();
         assert!(took >= slow, "acknowledged after {took:?}");
         target.kill();
@@ -121,12 +123,12 @@ async fn a_slow_sync_only_delays() {
     scene.comes_back().await;
 }
 
-/// Without space under `part`, writes wait, the log reports it, and reads are still served.
-/// `goes_on` checks what happens once there is space.
+/// While the directory `part` is full, writes must wait, the log must report the full disk, and
+/// reads must still be served. `check_recovery` checks the server after space has been freed.
 async fn a_full_disk_only_delays(
     part: &str,
-    said: &str,
-    goes_on: impl AsyncFn(&mut Target, &Arc<Ledger>),
+    log_line: &str,
+    check_recovery: impl AsyncFn(&mut Target, &Arc<Ledger>),
 ) {
     for fault in [Fault::Write(libc::ENOSPC), Fault::Short(libc::ENOSPC)] {
         let mut scene = Scene::new();
@@ -141,9 +143,9 @@ async fn a_full_disk_only_delays(
             assert_eq!(refused.message(), "etcdserver: request timed out");
             reads(target).await;
             faults.disarm();
-            goes_on(target, &ledger).await;
+            check_recovery(target, &ledger).await;
             let log = target.log_text();
-            let line = log.lines().find(|line| line.contains(said));
+            let line = log.lines().find(|line| line.contains(log_line));
             let line = line.expect("the log says so");
             assert_names(line, part, "No space left on device");
             target.kill();
@@ -153,27 +155,27 @@ async fn a_full_disk_only_delays(
     }
 }
 
-/// RocksDB stops all writes after a failed flush. On a full disk that must not end the process,
-/// because the server can continue once there is space.
+/// RocksDB stops all writes after a failed flush. If the cause is a full disk, the process must not
+/// exit, because it can continue once space is freed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_disk_under_the_state_only_delays() {
-    let said = "state directory: no space left on device; writes are blocked";
-    let goes_on = async |target: &mut Target, ledger: &Arc<Ledger>| {
+    let log_line = "state directory: no space left on device; writes are blocked";
+    let check_recovery = async |target: &mut Target, ledger: &Arc<Ledger>| {
         if let Some(line) = wait_until_writable(target, ledger).await {
             assert_names(&line, STATE, "No space left on device");
         }
     };
-    a_full_disk_only_delays(STATE, said, goes_on).await;
+    a_full_disk_only_delays(STATE, log_line, check_recovery).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_disk_under_the_log_only_delays() {
-    let said = "raft log: no space left on device; appends are blocked";
-    a_full_disk_only_delays(LOG, said, resumes).await;
+    let log_line = "raft log: no space left on device; appends are blocked";
+    a_full_disk_only_delays(LOG, log_line, resumes).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_can_not_be_read_at_the_start_is_named() {
+async fn a_read_error_at_startup_names_the_file() {
     let mut scene = Scene::new();
     // After a clean stop everything is in files.
     let stop = async |target: &mut Target| {
@@ -195,7 +197,7 @@ async fn what_can_not_be_read_at_the_start_is_named() {
 /// A failed read of the store returns an error, never wrong data. If a write depends on the read,
 /// the process exits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_can_not_be_read_later_is_an_error() {
+async fn a_read_error_while_serving_returns_an_error() {
     let mut scene = Scene::new();
     let stop = async |target: &mut Target| {
         target.stop();
@@ -216,13 +218,13 @@ async fn what_can_not_be_read_later_is_an_error() {
         "etcdserver: stored data can't be read, see this member's log"
     );
     assert!(scene.faults.hits() > 0);
-    let said = wait::until("the log says why", LOG_LIMIT, || {
+    let log_line = wait::until("the log says why", LOG_LIMIT, || {
         let log = scene.target.log_text();
         let mut lines = log.lines();
-        let said = lines.find(|line| line.contains("Input/output error"));
-        said.map(str::to_owned)
+        let log_line = lines.find(|line| line.contains("Input/output error"));
+        log_line.map(str::to_owned)
     });
-    assert_names(&said, STATE, ".sst");
+    assert_names(&log_line, STATE, ".sst");
     scene.faults.disarm();
     let after = everything(&scene.target).await.expect("the fault is gone");
     assert_eq!(after, before);
@@ -236,7 +238,7 @@ async fn what_can_not_be_read_later_is_an_error() {
 
 /// A defragmentation that can't rewrite the files returns an error.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_defragmentation_that_fails_says_so() {
+async fn a_failed_defragmentation_returns_an_error() {
     let mut scene = Scene::new();
     let stop = async |target: &mut Target| {
         target.stop();
@@ -246,8 +248,8 @@ async fn a_defragmentation_that_fails_says_so() {
     let mut client = scene.target.client().await;
     scene.faults.arm(Fault::Read(libc::EIO), STATE);
     let request = pb::DefragmentRequest {};
-    let told = client.maintenance.defragment(request).await;
-    let status = told.expect_err("files that can't be read can't be rewritten");
+    let result = client.maintenance.defragment(request).await;
+    let status = result.expect_err("files that can't be read can't be rewritten");
     println!("{status}");
     assert!(scene.faults.hits() > 0);
     wait::until("the log names the store", LOG_LIMIT, || {
@@ -270,7 +272,7 @@ async fn refused(target: &Target, ledger: &Arc<Ledger>) -> Status {
         }
         assert!(Instant::now() < until, "never full");
     }
-    unreachable!("the time is over long before the tries are")
+    unreachable!("the deadline passes long before the counter overflows")
 }
 
 /// Waits until puts are accepted again.

@@ -10,9 +10,10 @@ use sternpost_proto::etcdserverpb as pb;
 /// Time limit for a new version. etcd's leader checks versions every four seconds.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// The responses to a series of requests, and parts of the status between them.
+/// Sends a series of downgrade requests. Returns their responses, and the downgrade status at two
+/// points in the series.
 async fn story(clients: &[Client]) -> Vec<String> {
-    let mut told = Vec::new();
+    let mut responses = Vec::new();
     wait_versions(clients, "3.7.0").await;
     for (action, version) in [
         (0, "3.6"),
@@ -27,16 +28,16 @@ async fn story(clients: &[Client]) -> Vec<String> {
         (1, "3.5"),
         (1, "3.6"),
     ] {
-        told.push(ask(clients, action, version).await);
+        responses.push(ask(clients, action, version).await);
     }
     wait_versions(clients, "3.6.0").await;
-    told.push(format!("{:?}", status(&clients[0]).await.downgrade_info));
+    responses.push(format!("{:?}", status(&clients[0]).await.downgrade_info));
     for (action, version) in [(0, "3.6"), (0, "3.5"), (1, "3.5"), (2, ""), (2, "")] {
-        told.push(ask(clients, action, version).await);
+        responses.push(ask(clients, action, version).await);
     }
     wait_versions(clients, "3.7.0").await;
-    told.push(format!("{:?}", status(&clients[0]).await.downgrade_info));
-    told
+    responses.push(format!("{:?}", status(&clients[0]).await.downgrade_info));
+    responses
 }
 
 /// The response to one request. The requests go to different members, because any member accepts
@@ -76,22 +77,22 @@ async fn wait_versions(clients: &[Client], version: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_member_tells_the_same_as_etcd() {
-    let mut stories = Vec::new();
+async fn downgrade_on_one_member_matches_etcd() {
+    let mut transcripts = Vec::new();
     for kind in [Kind::Etcd, Kind::Sternpost] {
         let target = Plan::new(kind).without_fsync().start();
-        stories.push(story(&[target.client().await]).await);
+        transcripts.push(story(&[target.client().await]).await);
     }
-    assert_eq!(stories[0], stories[1]);
+    assert_eq!(transcripts[0], transcripts[1]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn three_members_tell_the_same_as_etcd() {
-    let mut stories = Vec::new();
+async fn downgrade_on_three_members_matches_etcd() {
+    let mut transcripts = Vec::new();
     for kind in [Kind::Etcd, Kind::Sternpost] {
         let cluster = cluster::Plan::new(kind, 3).without_fsync().start();
         let clients = [0, 1, 2].map(|nth| cluster.client(nth));
-        stories.push(story(&clients).await);
+        transcripts.push(story(&clients).await);
     }
-    assert_eq!(stories[0], stories[1]);
+    assert_eq!(transcripts[0], transcripts[1]);
 }

@@ -1,5 +1,5 @@
-//! Tests each condition of the simulated environments: it is in effect, and both servers work in it
-//! and restart in it.
+//! Tests each condition of the simulated environments. The condition must take effect, and both
+//! servers must serve and restart under it.
 
 use std::fs;
 use sternpost_conformance::cluster::{Cluster, Plan, START_LIMIT};
@@ -78,7 +78,7 @@ async fn idle_connections() {
     .await;
 }
 
-/// The membership changes are part of each start.
+/// Starting the cluster already makes the membership changes, so no further check is needed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn early_changes() {
     serve_in(Condition::EarlyChanges, |_| {}).await;

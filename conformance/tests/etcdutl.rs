@@ -56,7 +56,7 @@ nothing
 -x
 ";
 
-/// Commands whose help is compared. Each is requested in all possible ways.
+/// Commands whose help is compared. Help is requested with `--help`, `-h` and `help`.
 const HELPED: [&str; 9] = [
     "",
     "snapshot",
@@ -87,7 +87,8 @@ impl Tools {
         self.dir.path().join(name).display().to_string()
     }
 
-    /// Runs a command line with Sternpost's tool and with etcd's. Each has its own files.
+    /// Runs a command line with Sternpost's tool and with etcd's. Each tool gets its own snapshot
+    /// copy and data directory.
     fn both(&self, line: &str) -> [ToolOutput; 2] {
         let programs = [("ours", self.ours.clone()), ("theirs", binaries::etcdutl())];
         programs.map(|(name, program)| {
@@ -119,14 +120,18 @@ async fn save_one(tools: &Tools) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn both_answer_alike() {
+async fn output_and_exit_codes_match_etcdutl() {
     let tools = Tools::new();
     save_one(&tools).await;
     let mut wrong = Vec::new();
     for line in SAME.lines().filter(|line| !line.is_empty()) {
         let [ours, theirs] = tools.both(line);
-        let is_error =
-            |said: &ToolOutput| said.errors.lines().any(|line| line.starts_with("Error: "));
+        let is_error = |output: &ToolOutput| {
+            output
+                .errors
+                .lines()
+                .any(|line| line.starts_with("Error: "))
+        };
         if (ours.code, &ours.answer, is_error(&ours))
             != (theirs.code, &theirs.answer, is_error(&theirs))
         {
@@ -139,9 +144,9 @@ async fn both_answer_alike() {
 }
 
 #[test]
-fn help_names_all_that_etcdutl_has() {
+fn help_lists_every_etcdutl_flag_and_command() {
     let tools = Tools::new();
-    // All flags, and the commands in lists.
+    // Extracts all flags and all listed subcommands from a help text.
     let names = |text: &str| -> BTreeSet<String> {
         let words = text.split(|c: char| !(c.is_ascii_alphanumeric() || c == '-'));
         let flags = words.filter(|word| word.starts_with("--") && word.len() > 2);
@@ -181,11 +186,11 @@ fn shells_complete_commands() {
     }
     let [ours, _] = tools.both("completion bash");
     let completed = "COMP_WORDS=(etcdutl snapshot re); COMP_CWORD=2; _etcdutl etcdutl re snapshot; echo ${COMPREPLY[@]}";
-    let said = run(
+    let output = run(
         Path::new("bash"),
         &["-c", &format!("{}\n{completed}", ours.answer)],
     );
-    assert_eq!(said.answer.trim(), "restore", "{}", said.errors);
+    assert_eq!(output.answer.trim(), "restore", "{}", output.errors);
 }
 
 /// Messages that scripts and etcd's own tests wait for.
@@ -197,9 +202,9 @@ async fn the_log_has_etcd_s_closing_lines() {
         ("snapshot restore FILE --data-dir DIR", "added member"),
         ("defrag --data-dir DIR", "finished defragmenting directory"),
     ] {
-        for said in tools.both(line) {
-            assert_eq!(said.code, 0, "{line}: {}", said.errors);
-            assert!(said.errors.contains(closing), "{line}: {}", said.errors);
+        for output in tools.both(line) {
+            assert_eq!(output.code, 0, "{line}: {}", output.errors);
+            assert!(output.errors.contains(closing), "{line}: {}", output.errors);
         }
     }
     let path = tools.path("snapshot");
@@ -209,12 +214,12 @@ async fn the_log_has_etcd_s_closing_lines() {
     std::fs::write(&path, bytes).expect("the directory is ours");
     std::fs::remove_dir_all(tools.path("ours")).expect("it was restored");
     std::fs::remove_dir_all(tools.path("theirs")).expect("it was restored");
-    let told = tools
+    let checksum_errors = tools
         .both("snapshot restore FILE --data-dir DIR")
-        .map(|said| {
-            let from = said.errors.find("expected sha256 [");
-            let from = from.unwrap_or_else(|| panic!("{}", said.errors));
-            let text = &said.errors[from..];
+        .map(|output| {
+            let from = output.errors.find("expected sha256 [");
+            let from = from.unwrap_or_else(|| panic!("{}", output.errors));
+            let text = &output.errors[from..];
             let end = text
                 .match_indices(']')
                 .nth(1)
@@ -222,7 +227,7 @@ async fn the_log_has_etcd_s_closing_lines() {
                 .0;
             text[..=end].to_owned()
         });
-    assert_eq!(told[0], told[1]);
+    assert_eq!(checksum_errors[0], checksum_errors[1]);
 }
 
 /// etcd can start on a database that Sternpost has defragmented, and no data is lost.
@@ -239,8 +244,8 @@ async fn the_database_of_an_etcd_is_defragmented() {
     etcd.stop();
     let copied = run(Path::new("cp"), &["-a", &data, &copy]);
     assert_eq!(copied.code, 0, "{}", copied.errors);
-    let said = defragment();
-    assert_eq!(said.code, 0, "{}", said.errors);
+    let output = defragment();
+    assert_eq!(output.code, 0, "{}", output.errors);
     etcd.restart();
     let original = Plan::new(Kind::Etcd).data_dir(Path::new(&copy)).start();
     let [mut found, mut expected] = [etcd.client().await, original.client().await];
@@ -257,11 +262,11 @@ fn root_leaves_no_files_that_the_member_cannot_read() {
     ours.stop();
     let data = ours.data_dir().display().to_string();
     if run(Path::new("chown"), &["-R", OWNER, &data]).code != 0 {
-        println!("NOT TESTED: only root can give files away");
+        println!("NOT TESTED: only root can change the owner of files");
         return;
     }
-    let said = run(&tools.ours, &["defrag", "--data-dir", &data]);
-    assert_eq!(said.code, 0, "{}", said.errors);
+    let output = run(&tools.ours, &["defrag", "--data-dir", &data]);
+    assert_eq!(output.code, 0, "{}", output.errors);
     let foreign = run(Path::new("find"), &[&data, "!", "-uid", OWNER]);
     assert_eq!((foreign.code, foreign.answer.as_str()), (0, ""));
 }

@@ -4,9 +4,9 @@ use std::process::Command;
 use sternpost_conformance::target::{Kind, Plan};
 
 /// etcd exits with 0 on SIGTERM if it is the first process of a container, and with 143 otherwise.
-/// Container runtimes report any other code than 0 as a failure.
+/// Container runtimes report any code other than 0 as a failure.
 #[test]
-fn told_to_stop_it_ends_with_0() {
+fn pid_1_exits_with_0_on_sigterm() {
     for kind in [Kind::Etcd, Kind::Sternpost] {
         let words = ["unshare", "--pid", "--fork", "--kill-child"].map(str::to_owned);
         let mut target = match Plan::new(kind).under(&words).try_start() {
@@ -19,8 +19,8 @@ fn told_to_stop_it_ends_with_0() {
         };
         let children = format!("/proc/{0}/task/{0}/children", target.pid());
         let first = std::fs::read_to_string(children).expect("it is running");
-        let told = Command::new("kill").args(["-TERM", first.trim()]).status();
-        assert!(told.expect("there is a kill").success());
+        let sent = Command::new("kill").args(["-TERM", first.trim()]).status();
+        assert!(sent.expect("kill is installed").success());
         let (status, last) = target.wait_end();
         assert_eq!(status.code(), Some(0), "{}: {last}", kind.name());
     }

@@ -1,5 +1,5 @@
-//! The volume of the raft log is full: the log reuses its existing segments, without a restart and
-//! also after one.
+//! The volume of the raft log is full: the log must reuse its existing segments, both before and
+//! after a restart.
 //!
 //! Needs root for mounts. Without it the tests print a message and pass, unless
 //! `STERNPOST_POWER=required`.

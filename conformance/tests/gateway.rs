@@ -170,7 +170,7 @@ fn a_body_over_the_limit_is_answered() {
 }
 
 #[test]
-fn every_path_answers_as_the_reference_s() {
+fn every_path_responds_like_etcd() {
     let targets = both();
     let mut wrong = Vec::new();
     let mut check = |method: &str, path: &str, headers: &[(&str, &str)], body: &str| {
@@ -253,73 +253,76 @@ fn random_requests_have_the_same_answers() {
 }
 
 #[test]
-fn streams_are_told_line_by_line() {
-    let told = both().each_ref().map(|target| {
-        let mut told = Vec::new();
+fn streams_return_one_response_per_line() {
+    let transcripts = both().each_ref().map(|target| {
+        let mut responses = Vec::new();
         let create = r#"{"create_request":{"key":"YQ==","prev_kv":true}} {"create_request":{"key":"Yg==","range_end":"YQ=="}}"#;
         let mut watch = StreamedResponses::post(target, "/v3/watch", create);
-        told.extend([watch.next(), watch.next()]);
+        responses.extend([watch.next(), watch.next()]);
         for body in [r#"{"key":"YQ==","value":"MQ=="}"#, r#"{"key":"YQ=="}"#] {
             assert_eq!(post(target, "/v3/kv/put", body).status, 200);
-            told.push(watch.next());
+            responses.push(watch.next());
         }
         post(target, "/v3/kv/deleterange", r#"{"key":"YQ=="}"#);
-        told.push(watch.next());
+        responses.push(watch.next());
         post(target, "/v3/lease/grant", r#"{"ID":"7","TTL":"600"}"#);
         // The first invalid request ends the stream.
         for body in [r#"{"ID":"7"}{"ID":8} {"ID":"x"}{"ID":"7"}"#, "", "x"] {
             let renewed = StreamedResponses::post(target, "/v3/lease/keepalive", body);
-            told.push(Some(renewed.status.into()));
-            told.extend(renewed.map(Some));
+            responses.push(Some(renewed.status.into()));
+            responses.extend(renewed.map(Some));
         }
-        told
+        responses
     });
-    assert_eq!(told[0], told[1]);
-    assert_eq!(told[0].len(), 10, "{:?}", told[0]);
+    assert_eq!(transcripts[0], transcripts[1]);
+    assert_eq!(transcripts[0].len(), 10, "{:?}", transcripts[0]);
 }
 
 #[test]
-fn elections_are_observed_by_everybody() {
-    let told = both().each_ref().map(|target| {
+fn elections_and_their_observers_match_etcd() {
+    let transcripts = both().each_ref().map(|target| {
         post(target, "/v3/lease/grant", r#"{"ID":"7","TTL":"600"}"#);
         let campaign = r#"{"name":"bw==","lease":"7","value":"MQ=="}"#;
         let elected = post(target, "/v3/election/campaign", campaign);
         let mut observed =
             StreamedResponses::post(target, "/v3/election/observe", r#"{"name":"bw=="}"#);
-        let mut told = vec![observed.next()];
+        let mut responses = vec![observed.next()];
         let proclaim = json!({ "leader": elected.body["leader"], "value": "Mg==" });
         let proclaimed = post(target, "/v3/election/proclaim", &proclaim.to_string());
-        told.push(observed.next());
+        responses.push(observed.next());
         let leader = post(target, "/v3/election/leader", r#"{"name":"bw=="}"#);
         let resign = json!({ "leader": elected.body["leader"] });
         let resigned = post(target, "/v3/election/resign", &resign.to_string());
-        let nobody = post(target, "/v3/election/leader", r#"{"name":"bw=="}"#);
-        (told, [elected, proclaimed, leader, resigned, nobody])
+        let no_leader = post(target, "/v3/election/leader", r#"{"name":"bw=="}"#);
+        (
+            responses,
+            [elected, proclaimed, leader, resigned, no_leader],
+        )
     });
-    assert_eq!(told[0], told[1]);
+    assert_eq!(transcripts[0], transcripts[1]);
 }
 
 #[test]
 fn browsers_may_use_websockets() {
-    let told = both().each_ref().map(|target| {
+    let transcripts = both().each_ref().map(|target| {
         let mut socket = WebSocket::open(target, "/v3/watch", Some("no.token"));
         socket.send_text(r#"{"create_request":{"key":"YQ=="}}"#);
-        let mut told = vec![socket.receive()];
+        let mut responses = vec![socket.receive()];
         socket.ping();
         post(target, "/v3/kv/put", r#"{"key":"YQ==","value":"MQ=="}"#);
-        told.push(socket.receive());
+        responses.push(socket.receive());
         socket.send_text(r#"{"cancel_request":{"watch_id":"0"}}"#);
-        told.push(socket.receive());
+        responses.push(socket.receive());
         let mut socket = WebSocket::open(target, "/v3/lease/keepalive", None);
         for _ in 0..2 {
             socket.send_text(r#"{"ID":"7"}"#);
-            told.push(socket.receive());
+            responses.push(socket.receive());
         }
         let mut socket = WebSocket::open(target, "/v3/kv/nothing", None);
-        told.extend([socket.receive(), socket.receive()]);
-        told
+        responses.extend([socket.receive(), socket.receive()]);
+        responses
     });
-    assert_eq!(told[0], told[1]);
+    assert_eq!(transcripts[0], transcripts[1]);
 }
 
 /// An `etcdctl lock` process.
@@ -336,11 +339,11 @@ impl Locking {
         Self(child.expect("etcdctl starts"))
     }
 
-    /// Interrupts the process as Ctrl-C does. It releases the lock.
+    /// Interrupts the process as Ctrl-C does. etcdctl then releases the lock.
     fn interrupt(mut self) {
         let id = self.0.id().to_string();
         let sent = Command::new("kill").args(["-INT", &id]).status();
-        assert!(sent.expect("there is a program kill").success());
+        assert!(sent.expect("kill is installed").success());
         self.0.wait().expect("the child is ours");
     }
 }
@@ -362,7 +365,7 @@ fn wait_queue(target: &Target, length: usize) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn locks_exclude_each_other_whoever_asks_for_them() {
+async fn locks_are_exclusive_across_json_grpc_and_etcdctl() {
     let target = Plan::new(Kind::Sternpost).without_fsync().start();
     let first = post(&target, "/v3/lock/lock", r#"{"name":"am9icw=="}"#);
     let first_key = first.body["key"].clone();
@@ -394,7 +397,7 @@ async fn locks_exclude_each_other_whoever_asks_for_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn etcdctl_is_elected_and_followed() {
+async fn etcdctl_is_elected_after_a_json_client_resigns() {
     let target = Plan::new(Kind::Sternpost).without_fsync().start();
     let observed = post(
         &target,
@@ -419,7 +422,7 @@ async fn etcdctl_is_elected_and_followed() {
 
 /// A response of 64 MiB arrives complete.
 #[tokio::test(flavor = "multi_thread")]
-async fn long_answers_come_whole() {
+async fn large_responses_arrive_complete() {
     let target = Plan::new(Kind::Sternpost).without_fsync().start();
     let mut client = target.client().await;
     for key in 0..64u8 {
@@ -428,7 +431,7 @@ async fn long_answers_come_whole() {
             value: vec![key; 1 << 20].into(),
             ..Default::default()
         };
-        client.kv.put(put).await.expect("there is room");
+        client.kv.put(put).await.expect("the put succeeds");
     }
     let all = r#"{"key":"aw==","range_end":"bA=="}"#;
     let found = post(&target, "/v3/kv/range", all).body;

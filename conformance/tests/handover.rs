@@ -1,7 +1,7 @@
 //! etcd and Sternpost serve a data directory in turn. Writes that either of them acknowledged are
 //! present when the other one takes over.
 //!
-//! `STERNPOST_HANDOVERS` (default 2) is the number of changes to etcd and back for three members
+//! `STERNPOST_HANDOVERS` (default 2) is how often a cluster of three switches to etcd and back
 //! under load.
 
 use std::fs;
@@ -55,14 +55,15 @@ fn refusal(cluster: &mut Cluster) -> String {
     line
 }
 
-/// Removes the takeover note, as if an old version without it had taken over.
+/// Removes the file `member/handover`, as if the takeover had been done by an older Sternpost that
+/// didn't write it.
 fn forget_note(cluster: &Cluster) {
     let note = cluster.member(0).data_dir().join("member/handover");
     fs::remove_file(note).expect("each takeover leaves a note");
 }
 
 #[test]
-fn what_etcd_has_written_since_a_trial_is_served() {
+fn writes_by_etcd_after_a_trial_are_taken_over() {
     let log = tempfile::tempdir().expect("the temporary directory is writable");
     let elsewhere = format!("--wal-dir={}", log.path().join("wal").display());
     for (flags, has_note) in [(vec![], true), (vec![], false), (vec![elsewhere], true)] {
@@ -160,7 +161,8 @@ fn remove(dir: &Path, extension: &str) {
     }
 }
 
-/// An etcd that ran without writes, perhaps started by mistake, has no effect.
+/// If etcd runs on the directory without any writes, perhaps by mistake, Sternpost keeps its own
+/// data.
 #[test]
 fn an_etcd_without_clients_changes_nothing() {
     let mut cluster = begun(&[]);
@@ -199,18 +201,19 @@ fn a_new_etcd_on_the_same_directory_replaces_nothing() {
 }
 
 #[test]
-fn three_members_change_hands_under_load() {
+fn three_members_switch_between_servers_under_load() {
     let seed = number("STERNPOST_SEED", SEED);
     let plan = Plan::new(Kind::Sternpost, 3).flag("--snapshot-count=100");
     let mut cluster = plan.inside(&Environment::of_run(seed)).prepare();
-    let times = usize::try_from(number("STERNPOST_HANDOVERS", TIMES)).expect("not so many");
+    let times = usize::try_from(number("STERNPOST_HANDOVERS", TIMES)).expect("the number fits");
     cluster.change_hands(times, seed);
 }
 
-/// Two of three members go back to etcd after a trial, while the third one is off with a log that
-/// is longer than theirs. It must not outvote them with the data of the trial, nor serve it.
+/// Two of three members go back to etcd after a trial of Sternpost. The third member is down
+/// meanwhile, and its log is longer than theirs. When all three run Sternpost again, the third must
+/// neither win an election with its stale trial data nor serve that data.
 #[test]
-fn a_member_that_missed_etcds_return_ends() {
+fn a_member_that_missed_the_rollback_to_etcd_exits() {
     let mut cluster = Plan::new(Kind::Etcd, 3).without_fsync().prepare();
     let serve = |cluster: &mut Cluster, kind, members: &[usize], work: &dyn Fn(&Cluster)| {
         cluster.turn_into(kind);
@@ -224,7 +227,7 @@ fn a_member_that_missed_etcds_return_ends() {
     serve(&mut cluster, Kind::Etcd, &[0, 1, 2], &|etcd| {
         ctl(etcd, "put a 1");
     });
-    // Elections are no writes of ours: each adds entries to the log.
+    // Each restart causes an election, which lengthens the log without counting as a client write.
     for _ in 0..3 {
         serve(&mut cluster, Kind::Sternpost, &[0, 1, 2], &|ours| {
             assert_eq!(value(ours, "a"), "1");
@@ -243,7 +246,7 @@ fn a_member_that_missed_etcds_return_ends() {
     );
     cluster.wait_healthy_all();
     assert_eq!(value(&cluster, "a"), "2");
-    // As the message says.
+    // Follow the instructions in the error message.
     let member = cluster.member(2).data_dir().join("member");
     fs::remove_dir_all(member.join("state")).expect("it is there");
     remove(&member.join("wal"), "log");

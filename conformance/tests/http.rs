@@ -106,7 +106,7 @@ fn pages_are_the_same() {
 }
 
 #[test]
-fn paths_mean_the_same() {
+fn paths_are_normalized_as_in_etcd() {
     let [ours, reference] = [Kind::Sternpost, Kind::Etcd].map(|kind| {
         let port = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
         let metrics = port.expect("loopback has a free port").to_string();
@@ -126,11 +126,11 @@ fn paths_mean_the_same() {
         for method in ["GET", "HEAD", "POST", "PUT", "OPTIONS", "CONNECT"] {
             PATHS.iter().for_each(|path| compare(method, path, face));
         }
-        // Not valid paths. HEAD is left out because etcd sends a body in its response.
+        // Not valid paths. HEAD is left out because etcd answers these HEAD requests with a body.
         compare("GET", "/%zz", face);
         compare("POST", "/%4", face);
     }
-    // etcd may take five seconds to close such a connection.
+    // Try only a few paths on the peer port: etcd may take five seconds to close each connection.
     let peers = [ours.0.peer_endpoint(), reference.0.peer_endpoint()];
     for path in ["//version", "/./members?a", "/version/", "/%76ersion"] {
         compare("GET", path, peers.each_ref().map(String::as_str));
@@ -145,7 +145,7 @@ fn paths_mean_the_same() {
 
 /// The metrics URL requires no certificate, so it serves health checks and metrics, but no data.
 #[test]
-fn the_metrics_url_has_checks_and_metrics_alone() {
+fn the_metrics_url_serves_only_health_checks_and_metrics() {
     let [ours, reference] = [Kind::Sternpost, Kind::Etcd].map(|kind| {
         let port = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
         let address = port.expect("loopback has a free port").to_string();
@@ -165,7 +165,7 @@ fn the_metrics_url_has_checks_and_metrics_alone() {
 }
 
 #[test]
-fn variables_have_the_reference_s_names() {
+fn debug_vars_have_etcds_names() {
     let (ours, reference) = both();
     let vars = |target: &Target| -> Value {
         let page = target.get("/debug/vars");
@@ -197,7 +197,7 @@ fn variables_have_the_reference_s_names() {
 }
 
 #[test]
-fn metrics_are_compressed_for_who_asks() {
+fn metrics_are_compressed_if_the_client_accepts_gzip() {
     let (ours, reference) = both();
     for target in [&ours, &reference] {
         for (accepted, encoding) in [
@@ -248,10 +248,10 @@ async fn an_alarm_shows_in_health_but_not_in_readyz() {
     }
 }
 
-/// Dashboards and alerts use etcd's metrics by name, type and labels. A metric that nothing updates
-/// would be missing without any error.
+/// Dashboards and alerts use etcd's metrics by name, type and labels. If the server never updated a
+/// metric, it would silently be missing from the page.
 #[tokio::test]
-async fn metrics_have_the_reference_s_shape() {
+async fn metrics_have_etcds_names_types_and_labels() {
     let (ours, reference) = both();
     for target in [&ours, &reference] {
         warm(target).await;

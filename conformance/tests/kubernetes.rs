@@ -11,7 +11,7 @@ use sternpost_conformance::target::{Kind, Target};
 use sternpost_conformance::{binaries, usage};
 
 #[test]
-fn the_api_server_over_what_kubeadm_writes() {
+fn the_api_server_works_with_kubeadms_etcd_pod() {
     for kind in [Kind::Etcd, Kind::Sternpost] {
         // A network namespace belongs to a thread.
         let run = std::thread::spawn(move || network::isolate_thread().map(|()| serve_pod(kind)));
@@ -54,14 +54,14 @@ fn users_of_kubernetes_see_no_difference() {
             let url = store.credentials().url(store.endpoint());
             let server = ApiServer::start(&[format!("--etcd-servers={url}"), cache.to_owned()]);
             let before = usage::cpu_secs(store.pid());
-            let told = use_it(&server, objects);
+            let output = use_it(&server, objects);
             let cpu_secs = usage::cpu_secs(store.pid()) - before;
-            let writes = told.trim().rsplit(' ').next();
+            let writes = output.trim().rsplit(' ').next();
             let writes: f64 = writes
                 .and_then(|word| word.parse().ok())
                 .expect("the last word is the number of writes");
             println!(
-                "{}, {cache}:\n{told}CPU of the store: {:.0} us for each write, {:.0} MiB",
+                "{}, {cache}:\n{output}CPU of the store: {:.0} us for each write, {:.0} MiB",
                 kind.name(),
                 cpu_secs / writes * 1e6,
                 usage::rss_mib(store.pid()),

@@ -17,12 +17,14 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 const SIZE: usize = 3;
-/// Leases whose lifetime is measured, and their TTL: longer than an election on a busy machine.
+/// Number of leases whose lifetime is measured, and their TTL. The TTL is longer than an election
+/// on a busy machine.
 const LEASES: i64 = 8;
 const TTL: Duration = Duration::from_secs(4);
-/// How long they are renewed before the leader is lost: longer than their TTL.
+/// How long the leases are renewed before the leader is lost: longer than their TTL.
 const RENEWED_FOR: Duration = Duration::from_millis(4500);
-/// How long clients keep sending renewals to an isolated leader: longer than it may answer them.
+/// How long clients keep sending renewals to an isolated leader. This is longer than the leader is
+/// allowed to keep granting renewals.
 const ASKED_ALONE: Duration = Duration::from_secs(2);
 /// Pause between two renewals of a lease.
 const ASK_EVERY: Duration = Duration::from_millis(50);
@@ -67,8 +69,8 @@ impl RenewedLeases {
         Self { clients, ids }
     }
 
-    /// Renews all leases for `time`, through these members in turn. Returns for each lease when the
-    /// last successful renewal was sent: the lease must live for its TTL from then on.
+    /// Renews all leases for `time`, through these members in turn. Returns, for each lease, when
+    /// its last successful renewal was sent. The lease must live for its TTL from then on.
     async fn renew_by(&self, members: &[usize], time: Duration) -> Vec<Option<Instant>> {
         let until = Instant::now() + time;
         let renewals = self.ids.iter().map(|&id| async move {
@@ -104,18 +106,18 @@ impl RenewedLeases {
     }
 }
 
-/// Loses the leader right after renewals, and returns the shortest lifetime of a lease since its
-/// last successful renewal.
-async fn shortest_lifetime(cluster: &mut Cluster, blow: LeaderFault, first: i64) -> Duration {
+/// Injects a fault into the leader right after renewals. Returns the shortest lifetime of a lease
+/// since its last successful renewal.
+async fn shortest_lifetime(cluster: &mut Cluster, fault: LeaderFault, first: i64) -> Duration {
     let leader = cluster.wait_leader().await;
     let kept = RenewedLeases::grant(cluster, first, TTL).await;
     let all: Vec<usize> = (0..SIZE).collect();
     let mut promised = kept.renew_by(&all, RENEWED_FOR).await;
-    match blow {
+    match fault {
         LeaderFault::Kill => cluster.kill(leader),
         LeaderFault::Pause => cluster.pause(leader),
         LeaderFault::Cut => {
-            let network = cluster.network().expect("asked for with a network only");
+            let network = cluster.network().expect("a cut needs a network");
             let host = |nth: usize| u8::try_from(nth + 1).expect("members are few");
             for other in all.iter().filter(|nth| **nth != leader) {
                 network
@@ -134,11 +136,11 @@ async fn shortest_lifetime(cluster: &mut Cluster, blow: LeaderFault, first: i64)
         async move { gone.await - promised.expect("it was renewed") }
     });
     let lives = futures_util::future::join_all(lives).await;
-    match blow {
+    match fault {
         LeaderFault::Kill => cluster.spawn(leader),
         LeaderFault::Pause => cluster.resume(leader),
         LeaderFault::Cut => {
-            let network = cluster.network().expect("asked for with a network only");
+            let network = cluster.network().expect("a cut needs a network");
             network.links().mend();
         }
     }
@@ -146,35 +148,36 @@ async fn shortest_lifetime(cluster: &mut Cluster, blow: LeaderFault, first: i64)
     lives.into_iter().min().expect("there are leases")
 }
 
-fn check_lifetimes(addresses: &Addresses, blows: &[LeaderFault]) {
+fn check_lifetimes(addresses: &Addresses, faults: &[LeaderFault]) {
     let plan = Plan::new(Kind::Sternpost, SIZE).without_fsync();
     let mut cluster = plan.on(addresses).start();
     let runtime = tokio::runtime::Runtime::new().expect("a runtime starts");
     runtime.block_on(async {
-        for (blow, first) in blows.iter().zip((0..).map(|nth| 1 + nth * LEASES)) {
-            let life = shortest_lifetime(&mut cluster, *blow, first).await;
-            println!("{blow:?}: leases of {TTL:?} lived for {life:.2?} at least");
-            assert!(life >= TTL, "{blow:?}: expired too early");
+        for (fault, first) in faults.iter().zip((0..).map(|nth| 1 + nth * LEASES)) {
+            let life = shortest_lifetime(&mut cluster, *fault, first).await;
+            println!("{fault:?}: leases of {TTL:?} lived for {life:.2?} at least");
+            assert!(life >= TTL, "{fault:?}: expired too early");
         }
     });
 }
 
-/// Only the leader's memory contains when a lease was last renewed, so the next leader could end a
-/// lease too early.
+/// The time of a lease's last renewal exists only in the leader's memory, so the next leader could
+/// expire the lease too early.
 #[test]
 fn the_next_leader_honours_what_the_last_one_promised() {
-    let blows = [LeaderFault::Kill, LeaderFault::Pause, LeaderFault::Cut];
+    let faults = [LeaderFault::Kill, LeaderFault::Pause, LeaderFault::Cut];
     let tested = Network::run(Protocol::Ipv4, 3, 1, |network| {
-        check_lifetimes(&Addresses::Network(Arc::clone(network)), &blows);
+        check_lifetimes(&Addresses::Network(Arc::clone(network)), &faults);
     });
     if let Err(why) = tested {
         Network::missing(&why);
-        check_lifetimes(&Addresses::loopback(), &blows[..2]);
+        check_lifetimes(&Addresses::loopback(), &faults[..2]);
     }
 }
 
-/// Renewals wait at a paused leader while another member takes over and half of the leases are
-/// revoked. The old leader must then answer with the new leader's state.
+/// The leader is paused, another member takes over, and half of the leases are revoked. Renewals
+/// then queue up at the paused leader. When it resumes, it must answer them with the new leader's
+/// state.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_was_away_answers_what_the_next_one_says() {
     const LONG: Duration = Duration::from_secs(600);
@@ -205,10 +208,10 @@ async fn a_leader_that_was_away_answers_what_the_next_one_says() {
         }
         sleep(SENT_WITHIN).await;
         cluster.resume(leader);
-        for (id, told) in renewals.join_all().await {
+        for (id, ttl) in renewals.join_all().await {
             let expected = if id % 2 == 0 { 0 } else { 600 };
-            let told = told.unwrap_or_else(|status| panic!("lease {id}: {status}"));
-            assert_eq!(told, expected, "lease {id}");
+            let ttl = ttl.unwrap_or_else(|status| panic!("lease {id}: {status}"));
+            assert_eq!(ttl, expected, "lease {id}");
         }
     }
 }
@@ -242,7 +245,7 @@ impl GoKeepAlive {
     fn end(mut self) -> String {
         drop(self.0.stdin.take());
         let (mut text, mut out) = (String::new(), self.0.stdout.take().expect("it is piped"));
-        out.read_to_string(&mut text).expect("it speaks plainly");
+        out.read_to_string(&mut text).expect("the output is UTF-8");
         let status = self.0.wait().expect("it ends");
         assert!(status.success(), "{status}: {text}");
         text
@@ -252,8 +255,8 @@ impl GoKeepAlive {
 /// The official Go client keeps `STERNPOST_LEASES` (120) leases alive while leaders are killed and
 /// paused for at least `STERNPOST_LEASES_SECS` (12). A pause lasts for `STERNPOST_PAUSE_MS` (5000).
 /// The client renews a lease after a third of its TTL of ten seconds, and must get a response
-/// before the TTL is over. It gives up a lease if a member that has lost leadership ends the stream
-/// with an error, or if a follower keeps waiting for a paused leader.
+/// before the TTL is over. The client would lose a lease if a deposed leader ended the stream with
+/// an error, or if a follower kept waiting for a paused leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_go_client_loses_no_lease_with_its_leader() {
     const REST: Duration = Duration::from_secs(2);
@@ -262,7 +265,7 @@ async fn the_go_client_loses_no_lease_with_its_leader() {
     let keeper = GoKeepAlive::start(&cluster, number("STERNPOST_LEASES", 120));
     let until = Instant::now() + Duration::from_secs(number("STERNPOST_LEASES_SECS", 12));
     let pause = Duration::from_millis(number("STERNPOST_PAUSE_MS", 5000));
-    let mut blows = 0;
+    let mut faults = 0;
     while Instant::now() < until {
         let leader = cluster.wait_leader().await;
         cluster.pause(leader);
@@ -274,9 +277,9 @@ async fn the_go_client_loses_no_lease_with_its_leader() {
         sleep(REST).await;
         cluster.start(leader);
         sleep(REST).await;
-        blows += 2;
+        faults += 2;
     }
     let lost = keeper.end();
-    println!("{blows} leaders paused or killed; lost: {lost:?}");
+    println!("{faults} leaders paused or killed; lost: {lost:?}");
     assert!(lost.is_empty(), "lost:\n{lost}");
 }

@@ -81,7 +81,7 @@ const FLOODS: [(&str, Flood); 7] = [
 /// A connection with a steady supply of frames is always ready to be read. If its task never
 /// yielded, the other connections of the same RPC thread would wait for seconds.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn floods_delay_nobody() {
+async fn floods_do_not_delay_other_clients() {
     let target = Plan::new(Kind::Sternpost).without_fsync().start();
     let time = Duration::from_millis(setting("STERNPOST_FLOOD_MS", FLOOD_MS));
     let others = OtherClients::new(&target).await;
@@ -115,7 +115,7 @@ async fn floods_delay_nobody() {
 
 /// Memory limit of the server process. Clients may use a quarter of it.
 const MEMORY_MIB: u64 = 1024;
-/// Limit for the server's peak memory: twice the clients' share, and what the process needs itself.
+/// Limit for the server's peak memory: twice the clients' share, plus the server's own baseline.
 const PEAK_MAX_MIB: f64 = 800.0;
 /// Size of all requested responses together.
 const ASKED_MIB: usize = 1600;
@@ -123,7 +123,7 @@ const CONNECTION_MIB: usize = 32;
 /// Size of the value that the requests read.
 const VALUE_BYTES: usize = 1 << 20;
 
-/// Makes the server hold 1 MiB for the client.
+/// Makes the server buffer 1 MiB on behalf of the client.
 type MemoryAttack = fn(&mut Http2Connection) -> std::io::Result<()>;
 
 const MEMORY_ATTACKS: [(&str, MemoryAttack); 4] = [
@@ -156,9 +156,9 @@ const MEMORY_ATTACKS: [(&str, MemoryAttack); 4] = [
 /// Clients can leave responses unread, requests unfinished and watches open, on any number of
 /// streams. Without a limit for all of these together, one client could use up the server's memory.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_clients_leave_lying_has_a_bound() {
+async fn memory_held_for_clients_is_bounded() {
     let mut cut_off = 0;
-    for (what, burden) in MEMORY_ATTACKS {
+    for (what, attack) in MEMORY_ATTACKS {
         let limit = ["prlimit".to_owned(), format!("--data={}", MEMORY_MIB << 20)];
         let target = Plan::new(Kind::Sternpost)
             .without_fsync()
@@ -175,7 +175,7 @@ async fn what_clients_leave_lying_has_a_bound() {
                 let client = Http2Connection::connect(&endpoint, &[(http2::INITIAL_WINDOW, 0)]);
                 let mut client = client.expect("it listens");
                 // The server may close a connection meanwhile.
-                let _cut = (0..CONNECTION_MIB).try_for_each(|_| burden(&mut client));
+                let _cut = (0..CONNECTION_MIB).try_for_each(|_| attack(&mut client));
                 connections.push(client);
             }
             done.store(true, Ordering::Relaxed);
@@ -223,7 +223,7 @@ async fn read_large_values(client: &Client) -> Option<()> {
 const STREAMS: usize = 3;
 
 #[tokio::test]
-async fn streams_beyond_the_flag_are_refused_alike() {
+async fn streams_over_the_limit_are_refused_as_in_etcd() {
     for kind in [Kind::Sternpost, Kind::Etcd] {
         let plan = Plan::new(kind).without_fsync();
         let target = plan
@@ -245,7 +245,7 @@ async fn streams_beyond_the_flag_are_refused_alike() {
 }
 
 #[tokio::test]
-async fn long_headers_end_their_call_alone() {
+async fn oversized_headers_fail_only_their_own_call() {
     let target = Plan::new(Kind::Sternpost).without_fsync().start();
     let mut kv = target.client().await.kv;
     let mut get = async |bytes: usize| {
@@ -258,13 +258,13 @@ async fn long_headers_end_their_call_alone() {
     assert_eq!(answered, [true, false, true]);
 }
 
-/// Idle connections. A fiftieth as many send garbage.
+/// Number of idle connections. For every 50 of them, one more connection sends garbage.
 const IDLE: u64 = 500;
 /// Limit for the memory of an idle connection.
 const IDLE_KIB_MAX: f64 = 40.0;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn idle_connections_and_nonsense_hurt_nobody() {
+async fn idle_and_garbage_connections_do_not_affect_other_clients() {
     let idle = setting("STERNPOST_IDLE", IDLE);
     process::raise_descriptors();
     let target = Plan::new(Kind::Sternpost).without_fsync().start();
@@ -273,22 +273,22 @@ async fn idle_connections_and_nonsense_hurt_nobody() {
     let (never, over) = (AtomicBool::new(false), Arc::new(AtomicBool::new(false)));
     let mut quiet = others.ask(time, &never).await;
     let before = rss_mib(target.pid());
-    let connect = |_| TcpStream::connect(target.endpoint()).expect("there is room");
+    let connect = |_| TcpStream::connect(target.endpoint()).expect("the server listens");
     let connections: Vec<TcpStream> = (0..idle).map(connect).collect();
     let (endpoint, seen) = (target.endpoint().to_owned(), over.clone());
-    let nonsense = std::thread::spawn(move || {
+    let garbage = std::thread::spawn(move || {
         let mut rng = StdRng::seed_from_u64(1);
-        let connect = || TcpStream::connect(&endpoint).expect("there is room");
+        let connect = || TcpStream::connect(&endpoint).expect("the server listens");
         let mut talkers: Vec<TcpStream> = (0..(idle / 50).max(4)).map(|_| connect()).collect();
         while !seen.load(Ordering::Relaxed) {
             for talker in &mut talkers {
-                let mut nonsense = vec![0; rng.random_range(1..2000)];
-                rng.fill_bytes(&mut nonsense);
+                let mut garbage = vec![0; rng.random_range(1..2000)];
+                rng.fill_bytes(&mut garbage);
                 let preface = match rng.random_range(0..4) {
                     0 => http2::PREFACE,
                     _ => &[],
                 };
-                let bytes = [preface, &nonsense].concat();
+                let bytes = [preface, &garbage].concat();
                 if talker.write_all(&bytes).is_err() {
                     *talker = connect();
                 }
@@ -299,7 +299,7 @@ async fn idle_connections_and_nonsense_hurt_nobody() {
     let mut busy = others.ask(time, &never).await;
     let grown = rss_mib(target.pid()) - before;
     over.store(true, Ordering::Relaxed);
-    nonsense.join().expect("no panic");
+    garbage.join().expect("no panic");
     let ([quiet, busy], each) = (
         [p99(&mut quiet), p99(&mut busy)],
         grown * 1024.0 / idle as f64,

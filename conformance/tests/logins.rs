@@ -23,7 +23,7 @@ async fn a_token_is_good_on_every_member_at_once() {
     let cluster = Plan::new(Kind::Sternpost, 3).without_fsync().start();
     let leader = cluster.wait_leader().await;
     let set_up = auth::set_up(&cluster.client(leader)).await;
-    set_up.expect("nobody needs to log in yet");
+    set_up.expect("auth is still disabled");
     let clients: Vec<_> = (0..3).map(|nth| cluster.client(nth)).collect();
     for login in 0..LOGINS * 3 {
         let token = log_in(&cluster, login % 3).await;
@@ -32,7 +32,8 @@ async fn a_token_is_good_on_every_member_at_once() {
             async move {
                 let request = pb::RangeRequest {
                     key: "k".into(),
-                    // So the token alone can make the member wait.
+                    // A serializable read doesn't wait for the log, so only the token check can
+                    // make the member catch up.
                     serializable: true,
                     ..Default::default()
                 };

@@ -27,7 +27,7 @@ async fn a_message_over_the_limit_is_refused_alike() {
         let target = fresh(kind);
         let put = put_of("k", vec![b'x'; OVER_GRPC]);
         let refused = target.client().await.kv.put(put).await;
-        refusals.push(told(refused.expect_err("more than gRPC takes")));
+        refusals.push(told(refused.expect_err("the message is too large")));
     }
     assert_eq!(refusals[0], refusals[1]);
     assert_eq!(refusals[0].0, Code::ResourceExhausted);
@@ -43,13 +43,15 @@ async fn unknown_methods_and_services_are_refused_alike() {
     let mut refusals = Vec::new();
     for kind in KINDS {
         let target = fresh(kind);
-        let mut told_all = Vec::new();
+        let mut outcomes = Vec::new();
         for path in paths {
-            told_all.push(told(
-                call(&target, path).await.expect_err("nobody serves it"),
+            outcomes.push(told(
+                call(&target, path)
+                    .await
+                    .expect_err("the method is unknown"),
             ));
         }
-        refusals.push(told_all);
+        refusals.push(outcomes);
     }
     assert_eq!(refusals[0], refusals[1]);
 }
@@ -76,21 +78,25 @@ async fn gzip_is_understood() {
 }
 
 #[tokio::test]
-async fn a_deadline_that_has_passed_is_told_alike() {
-    let mut told_all = Vec::new();
+async fn an_expired_deadline_is_reported_as_in_etcd() {
+    let mut outcomes = Vec::new();
     for kind in KINDS {
         let target = fresh(kind);
         let mut client = target.client().await;
         let mut request = Request::new(put_of("k", vec![]));
         request.set_timeout(Duration::from_nanos(1));
-        let late = client.kv.put(request).await.expect_err("no time at all");
-        told_all.push(late.code());
+        let late = client
+            .kv
+            .put(request)
+            .await
+            .expect_err("the deadline passed");
+        outcomes.push(late.code());
     }
     assert!(
-        told_all
+        outcomes
             .iter()
             .all(|code| matches!(code, Code::DeadlineExceeded | Code::Cancelled)),
-        "{told_all:?}"
+        "{outcomes:?}"
     );
 }
 
@@ -131,7 +137,7 @@ async fn large_revisions_come_in_fragments() {
 }
 
 #[tokio::test]
-async fn a_half_closed_watch_goes_on() {
+async fn a_half_closed_watch_still_delivers_events() {
     for kind in KINDS {
         let target = fresh(kind);
         let mut client = target.client().await;
@@ -163,8 +169,8 @@ async fn a_half_closed_watch_goes_on() {
     }
 }
 
-/// etcd keeps such a watch registered and stops answering progress requests on its stream.
-/// Sternpost doesn't imitate that (docs/compat.md).
+/// After a compaction has canceled a watch, etcd keeps the watch registered and stops answering
+/// progress requests on its stream. Sternpost doesn't imitate that (docs/compat.md).
 #[tokio::test]
 async fn a_watch_that_a_compaction_canceled_is_gone() {
     let target = fresh(Kind::Sternpost);
@@ -280,7 +286,7 @@ async fn whole(
         assert_eq!(
             reply.fragment,
             events < count,
-            "all but the last say that more follows"
+            "every response but the last is marked as a fragment"
         );
     }
     (events, responses)

@@ -4,8 +4,8 @@ use std::fs;
 use sternpost_conformance::target::{Kind, Plan};
 use sternpost_conformance::usage;
 
-/// Limit for an idle server, about twice what it takes. docs/adr/0008 explains how a dependency
-/// could exceed it.
+/// Limit for the private memory of an idle server, about twice its actual usage. docs/adr/0008
+/// explains how a dependency could exceed it.
 const OWN_MAX_MIB: f64 = 12.0;
 
 #[tokio::test]
@@ -26,7 +26,7 @@ async fn an_idle_server_is_small() {
 /// On busy cores, a put waits for the processor at each thread switch. If flushes had the priority
 /// of requests, each of these waits could take milliseconds.
 #[test]
-fn flushes_and_compactions_go_behind_requests() {
+fn flushes_and_compactions_have_lower_priority_than_requests() {
     // An operator may have set a niceness, for example with `Nice=` in a systemd unit.
     // SAFETY: it takes and returns numbers; 0 means this thread, whose priority the server
     // inherits.

@@ -34,10 +34,11 @@ const LIMIT: Duration = Duration::from_secs(120);
 
 /// A quota that is large enough for any `STERNPOST_MIGRATE_KEYS`.
 const QUOTA: &str = "--quota-backend-bytes=8589934592";
-/// Number of values of 1 MiB. With this much data, the migration compares the source by a snapshot.
+/// Number of values of 1 MiB. With this much data, the migration uses a snapshot of the source to
+/// verify the copy.
 const LARGE_VALUES: u8 = 70;
-/// Number of large values that don't fit into the buffers between the server and a client that
-/// doesn't read.
+/// Number of large values to write while the migration is paused. They exceed the buffers between
+/// the source and the migration.
 const UNREAD: u8 = 250;
 /// The message after which writers may be stopped.
 const READY: &str = "ready to switch";
@@ -62,12 +63,12 @@ impl Migration {
             .expect("it starts");
         let errors = child.stderr.take().expect("it is piped");
         let told: Arc<(Mutex<String>, Condvar)> = Arc::default();
-        let teller = Arc::clone(&told);
+        let shared = Arc::clone(&told);
         let reader = std::thread::spawn(move || {
             for line in BufReader::new(errors).lines().map_while(Result::ok) {
-                let mut text = teller.0.lock().expect("nobody panics with it");
+                let mut text = shared.0.lock().expect("no holder panics");
                 *text += &(line + "\n");
-                teller.1.notify_all();
+                shared.1.notify_all();
             }
         });
         Self {
@@ -78,11 +79,11 @@ impl Migration {
     }
 
     fn wait_for_message(&self, words: &str) {
-        let text = self.told.0.lock().expect("nobody panics with it");
+        let text = self.told.0.lock().expect("no holder panics");
         let is_missing = |text: &mut String| !text.contains(words) && !text.contains("Error: ");
         let limit = LIMIT + Duration::from_millis(number("STERNPOST_MIGRATE_KEYS", KEYS));
         let waited = self.told.1.wait_timeout_while(text, limit, is_missing);
-        let (text, _) = waited.expect("nobody panics with it");
+        let (text, _) = waited.expect("no holder panics");
         assert!(text.contains(words), "{text}");
     }
 
@@ -96,16 +97,16 @@ impl Migration {
         assert_eq!(unsafe { libc::kill(pid, signal) }, 0);
     }
 
-    /// Its exit code, its answer, and all that it has told.
+    /// Waits for the process to exit. Returns its exit code, stdout and stderr.
     fn wait_end(mut self) -> (i32, String, String) {
         let mut answer = String::new();
         let output = self.child.stdout.as_mut().expect("it is piped");
         output.read_to_string(&mut answer).expect("it is text");
         let status = self.child.wait().expect("it is ours");
-        let reader = self.reader.take().expect("nobody has waited for it");
+        let reader = self.reader.take().expect("it is joined only once");
         reader.join().expect("it does not panic");
-        let told = self.told.0.lock().expect("nobody panics with it").clone();
-        (status.code().unwrap_or(-1), answer, told)
+        let stderr = self.told.0.lock().expect("no holder panics").clone();
+        (status.code().unwrap_or(-1), answer, stderr)
     }
 }
 
@@ -143,7 +144,7 @@ async fn write_until_rejected(mut client: Client) -> (Instant, u64, Status) {
 }
 
 fn rate() -> u32 {
-    u32::try_from(number("STERNPOST_MIGRATE_RATE", RATE)).expect("not so many")
+    u32::try_from(number("STERNPOST_MIGRATE_RATE", RATE)).expect("the rate fits")
 }
 
 fn serve(data: &Path) -> Target {
@@ -210,8 +211,8 @@ async fn moves(kind: Kind) {
     ];
     change_unwatched_data(&source, [78, 79], bob).await;
     migration.request_switch();
-    let (code, answer, told) = migration.wait_end();
-    assert_eq!(code, 0, "{told}");
+    let (code, answer, stderr) = migration.wait_end();
+    assert_eq!(code, 0, "{stderr}");
     let (last, count, refusal) = writer.await.expect("it does not panic");
     let full = "etcdserver: mvcc: database space exceeded";
     assert_eq!(refusal.message(), full);
@@ -224,7 +225,7 @@ async fn moves(kind: Kind) {
     };
     copy.kv.put(after.clone()).await.expect("it serves");
     let pause = last.elapsed();
-    println!("{count} writes meanwhile, none for {pause:?}\n{told}{answer}");
+    println!("{count} writes meanwhile, none for {pause:?}\n{stderr}{answer}");
     assert!(pause <= Duration::from_millis(number("STERNPOST_MIGRATE_PAUSE_MS", PAUSE_MS)));
 
     // The copy contains neither the source's alarm nor writes after the switch.
@@ -244,14 +245,14 @@ async fn an_etcd_in_use_becomes_ours() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ours_in_use_becomes_another() {
+async fn a_live_sternpost_is_migrated() {
     moves(Kind::Sternpost).await;
 }
 
 /// Failures during a migration: the process is killed and restarted, the member that it reads from
 /// dies, and a client continues to write after the switch was requested.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_breaks_on_the_way_costs_nothing() {
+async fn failures_during_a_migration_lose_no_data() {
     let mut source = source(Kind::Etcd, 3).start();
     work(&mut source.client(1), 23, 300).await;
     let dir = dir();
@@ -263,7 +264,7 @@ async fn what_breaks_on_the_way_costs_nothing() {
     let refused = target::Plan::new(Kind::Sternpost)
         .data_dir(&data)
         .try_start();
-    let refused = refused.err().expect("it was cut off");
+    let refused = refused.err().expect("the migration was interrupted");
     assert!(refused.contains("has not ended"), "{refused}");
 
     let migration = Migration::start(&endpoints, &data, &[]);
@@ -274,8 +275,8 @@ async fn what_breaks_on_the_way_costs_nothing() {
     migration.request_switch();
     migration.wait_for_message("waiting for writes to stop");
     writer.abort();
-    let (code, _, told) = migration.wait_end();
-    assert_eq!(code, 0, "{told}");
+    let (code, _, stderr) = migration.wait_end();
+    assert_eq!(code, 0, "{stderr}");
     let ours = serve(&data);
     let mut copy = ours.client().await;
     compare::check_history(&mut source.client(1), &mut copy).await;
@@ -285,7 +286,7 @@ async fn what_breaks_on_the_way_costs_nothing() {
 /// If the source compacts revisions that weren't copied yet, the migration restarts the copy
 /// automatically.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_compacted_too_early_is_copied_again() {
+async fn an_early_compaction_restarts_the_copy() {
     let source = source(Kind::Etcd, 1).start();
     let mut client = source.client(0);
     work(&mut client, 25, 100).await;
@@ -306,8 +307,8 @@ async fn what_is_compacted_too_early_is_copied_again() {
     migration.signal(libc::SIGCONT);
     migration.wait_for_message("restarting the copy");
     migration.request_switch();
-    let (code, _, told) = migration.wait_end();
-    assert_eq!(code, 0, "{told}");
+    let (code, _, stderr) = migration.wait_end();
+    assert_eq!(code, 0, "{stderr}");
     let ours = serve(&data);
     // At the compact revision etcd returns a hash from before the compaction, so compare after
     // another write.
@@ -341,7 +342,7 @@ async fn hash_after(client: &mut Client) -> (u32, i64, i64) {
 
 /// The source uses mutual TLS and authentication.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_secured_cluster_is_copied_by_its_root() {
+async fn a_secured_cluster_is_migrated_with_root_credentials() {
     let files = Arc::new(Pki::new());
     files.issue("client", &Subject::client("conformance"));
     let flags = files.mutual([]);
@@ -363,12 +364,12 @@ async fn a_secured_cluster_is_copied_by_its_root() {
         (&[][..], "--user"),
         (&["--user", "root:wrong"], "authentication failed"),
     ] {
-        let (code, _, told) = ends(flags);
-        assert_eq!(code, 1, "{told}");
-        assert!(told.contains(why), "{told}");
+        let (code, _, stderr) = ends(flags);
+        assert_eq!(code, 1, "{stderr}");
+        assert!(stderr.contains(why), "{stderr}");
     }
-    let (code, _, told) = ends(&["--user", ROOT, "--password", PASSWORD]);
-    assert_eq!(code, 0, "{told}");
+    let (code, _, stderr) = ends(&["--user", ROOT, "--password", PASSWORD]);
+    assert_eq!(code, 0, "{stderr}");
     // The copy has the users and passwords of the source.
     let ours = serve(&data);
     let login = pb::AuthenticateRequest {
@@ -401,8 +402,8 @@ async fn a_cluster_that_is_secured_meanwhile_has_a_secured_copy() {
     migration.wait_for_message(READY);
     ctl(source.endpoint(0), "auth enable");
     migration.request_switch();
-    let (code, _, told) = migration.wait_end();
-    assert_eq!(code, 0, "{told}");
+    let (code, _, stderr) = migration.wait_end();
+    assert_eq!(code, 0, "{stderr}");
 
     let ours = serve(&data);
     let mut copy = ours.client().await;
@@ -413,7 +414,7 @@ async fn a_cluster_that_is_secured_meanwhile_has_a_secured_copy() {
         ..Default::default()
     };
     let refused = copy.kv.range(keys.clone()).await;
-    let refused = refused.expect_err("nobody has logged in");
+    let refused = refused.expect_err("the client has no token");
     assert_eq!(refused.message(), "etcdserver: user name is empty");
     let token = log_in(&copy, ROOT, PASSWORD).await;
     let mut copy = copy.with_token(&token.expect("the password is the old one"));

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use sternpost_conformance::binaries::{conformance_dir, root};
 
-/// The patch that adds the switch, which the other patches need.
+/// The patch that adds the function `mutant`, with which the other patches switch their bug on.
 const SWITCH: &str = "0000-switch.patch";
 /// One planted bug.
 struct Mutant {
@@ -38,7 +38,7 @@ fn every_patch_applies_after_those_before_it() {
 }
 
 #[test]
-fn every_header_says_what_breaks_and_who_must_notice() {
+fn every_header_names_the_bug_and_the_tests_that_catch_it() {
     let mut names = BTreeSet::new();
     for mutant in mutants() {
         let Mutant { file, name, .. } = &mutant;
@@ -60,7 +60,7 @@ fn every_header_says_what_breaks_and_who_must_notice() {
 }
 
 #[test]
-fn the_product_does_not_know_the_switch() {
+fn product_sources_do_not_contain_the_switch() {
     for krate in ["crates", "server"] {
         for file in sources(&root().join(krate)) {
             let text = fs::read_to_string(&file).expect("a source is text");

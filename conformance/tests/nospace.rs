@@ -63,14 +63,14 @@ async fn fills_up_and_comes_back(kind: Kind) {
     still_refused_until_disarmed(&mut client).await;
     put(&mut client, b"after", Bytes::from_static(b"x"))
         .await
-        .expect("room again");
+        .expect("space is available again");
     assert_eq!(target.get("/health").status, 200);
 }
 
 /// Recovery without an operator. Only the usual jobs run: a client compacts, like the API server of
 /// Kubernetes, and a cron job defragments members above 80 % of the quota. Neither clears alarms.
 #[tokio::test]
-async fn sternpost_under_a_cron_job_comes_back_by_itself() {
+async fn sternpost_recovers_with_only_compaction_and_a_defrag_cron_job() {
     let target = Plan::new(Kind::Sternpost)
         .without_fsync()
         .flag(&format!("--quota-backend-bytes={QUOTA}"))

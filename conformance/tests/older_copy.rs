@@ -1,5 +1,6 @@
 //! A member that is started on an older copy of its data has lost entries that it acknowledged, so
-//! it must not take part. It exits with an error on every start, and the other members continue.
+//! it must not rejoin the cluster. It exits with an error on every start, and the other members
+//! continue.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -127,7 +128,7 @@ async fn are_idle(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_on_an_older_copy_ends_until_it_is_added_again() {
+async fn a_member_on_an_older_copy_exits_until_it_is_added_again() {
     let mut cluster = Plan::new(Kind::Sternpost, 3).start();
     let leader = cluster.wait_leader().await;
     let nth = (leader + 1) % 3;
@@ -151,9 +152,10 @@ async fn a_member_on_an_older_copy_ends_until_it_is_added_again() {
     cluster.wait_equal().await;
 }
 
-/// The leader's copy lacks entries of its term that it helped to commit.
+/// The leader restarts from an older copy of its data. The copy lacks entries that it committed in
+/// its own term.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_on_an_older_copy_of_its_term_ends() {
+async fn a_leader_on_an_older_copy_of_its_term_exits() {
     let mut cluster = Plan::new(Kind::Sternpost, 3).start();
     let leader = cluster.wait_leader().await;
     let id = cluster.id(leader).await;

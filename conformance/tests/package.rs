@@ -48,22 +48,22 @@ fn the_debian_package_takes_the_place_of_etcd_server() {
     let output = run(Command::new(tree.join("usr/bin/etcd"))
         .arg("--check-config")
         .envs(variables));
-    let said = String::from_utf8_lossy(&output.stdout);
-    assert!(said.contains("/var/lib/etcd/default"), "{said}");
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(text.contains("/var/lib/etcd/default"), "{text}");
 }
 
 /// The newest version of glibc on which `make dist` can build.
 const LIBRARY_MAX: (u32, u32) = (2, 36);
 
 #[test]
-fn the_archive_has_what_its_checksum_and_unit_say() {
+fn the_archive_matches_its_checksum_and_unit_file() {
     let library = run(Command::new("getconf").arg("GNU_LIBC_VERSION"));
     let library = String::from_utf8_lossy(&library.stdout).into_owned();
     let numbers = library.trim().trim_start_matches("glibc ").split_once('.');
     let numbers =
         numbers.and_then(|(major, minor)| Some((major.parse().ok()?, minor.parse().ok()?)));
     if numbers.is_none_or(|found| found > LIBRARY_MAX) {
-        println!("NOT TESTED: what is built with {library} does not run on older systems");
+        println!("NOT TESTED: binaries built with {library} do not run on older systems");
         return;
     }
     let dir = tempfile::tempdir().expect("the temporary directory is writable");
@@ -92,14 +92,14 @@ fn the_archive_has_what_its_checksum_and_unit_say() {
         (["etcdutl", "version"], "etcdutl version: 3.7"),
     ] {
         let output = run(Command::new(root.join("bin").join(words[0])).arg(words[1]));
-        let said = String::from_utf8_lossy(&output.stdout);
-        assert!(said.contains(says), "{said}");
+        let text = String::from_utf8_lossy(&output.stdout);
+        assert!(text.contains(says), "{text}");
     }
 }
 
 fn run(command: &mut Command) -> Output {
     let output = command.output().expect("the program is there");
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{command:?}: {said}");
+    let text = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{command:?}: {text}");
     output
 }

@@ -20,8 +20,8 @@ use tokio::task::JoinSet;
 const MEMBERS: usize = 3;
 /// Time limit on a very busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
-/// Number of writes, more than the log keeps for members that are away, and how many are sent
-/// concurrently.
+/// Number of writes, and how many are sent concurrently. The writes exceed what the log retains for
+/// a member that is down.
 const WRITES: usize = 4000;
 const AT_ONCE: usize = 64;
 /// The message that a member logs after it has received a snapshot.
@@ -67,7 +67,7 @@ async fn live_together(scheme: &str, flags: &[String]) {
         let mut process = member.process.take().expect("it runs");
         assert!(
             !process.stop().success(),
-            "a signal ends it, as it ends etcd"
+            "like etcd, it is terminated by the signal"
         );
         assert!(!member.socket.exists(), "the socket file is removed");
     }

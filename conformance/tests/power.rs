@@ -25,14 +25,14 @@ async fn power_loss_loses_nothing() {
 
 /// Checks the simulated disk: if it lost no unsynced writes, the test above would always pass.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_does_not_sync_is_found_out() {
+async fn a_server_that_does_not_sync_is_detected() {
     let Some(disk) = disk() else { return };
     // Sync the empty store, so that only acknowledged writes can be lost.
     plan(&disk).start().stop();
     let mut target = plan(&disk).without_fsync().start();
     let found = lose_power(&disk, &mut target, FOUND_OUT_WITHIN).await;
     let wrong = found.expect_err("a log that is not synced loses what was acknowledged");
-    println!("found out: {}", wrong.join("\n"));
+    println!("detected: {}", wrong.join("\n"));
 }
 
 async fn lose_power(disk: &Disk, target: &mut Target, rounds: u64) -> Result<(), Vec<String>> {

@@ -2,8 +2,8 @@
 //! then checks all guarantees that clients rely on.
 //!
 //! - `STERNPOST_ROBUSTNESS_SECS` (default 240): no new run starts after this time.
-//! - `STERNPOST_FAULTS` (default 5): the number of faults in each run, or their names, which then
-//!   apply to every run.
+//! - `STERNPOST_FAULTS` (default 5): either the number of random faults in each run, or the names
+//!   of the faults to inject in every run.
 //! - `STERNPOST_ENVIRONMENT`: the environment of every run. By default each run draws its own.
 //! - `STERNPOST_SEED` (default 1): the seed of the first run.
 //!
@@ -24,12 +24,12 @@ use sternpost_conformance::target::Kind;
 /// The checker has to guess the order of requests without a response. A wrong guess could call a
 /// correct history illegal, or hide a lost write.
 #[test]
-fn the_checker_knows_what_is_linearizable() {
+fn the_linearizability_checker_passes_its_own_tests() {
     linearizable::test();
 }
 
 #[test]
-fn whatever_happens_clients_may_believe_what_they_are_told() {
+fn client_guarantees_hold_under_random_faults() {
     let checker = linearizable::build();
     let begun = Instant::now();
     let limit = Duration::from_secs(number("STERNPOST_ROBUSTNESS_SECS", 240));
@@ -128,7 +128,7 @@ fn on_a_network<T: Send>(
     Network::run(protocol, members, seed, |network| {
         scenario(Addresses::Network(Arc::clone(network)))
     })
-    .expect("there was one before")
+    .expect("creating a network worked before")
 }
 
 fn report(seed: u64, faults: &[Fault], seen: &Seen) {

@@ -1,5 +1,5 @@
-//! systemd's notify protocol, which etcd's packages use (`Type=notify`): the server reports a long
-//! start and its end. A takeover that was killed is resumed.
+//! systemd's notify protocol, which etcd's packages use (`Type=notify`): during a long start the
+//! server asks for more time, then it reports readiness. A takeover that was killed is resumed.
 
 use std::fs;
 use std::os::linux::net::SocketAddrExt as _;
@@ -14,12 +14,12 @@ use sternpost_proto::etcdserverpb as pb;
 
 /// Time limit on a very busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
-/// Number of large values: more than the storage engine keeps in memory, so that a part is written
-/// early.
+/// Number of large values: more than the storage engine keeps in memory, so that the takeover
+/// flushes before it ends.
 const VALUES: u32 = 120;
 const VALUE_BYTES: usize = 1 << 20;
 
-/// More tables than one flush creates, so the first flush has ended when there are this many.
+/// More SST files than one flush creates. Once there are this many, the first flush has finished.
 const TABLES: usize = 8;
 
 /// The service manager's socket, and the environment variable that names it.
@@ -33,7 +33,9 @@ impl Manager {
         let name = format!("sternpost-{name}-{}", std::process::id());
         let address = SocketAddr::from_abstract_name(&name).expect("the name is short");
         let socket = UnixDatagram::bind_addr(&address).expect("the name is new");
-        socket.set_read_timeout(Some(LIMIT)).expect("it takes one");
+        socket
+            .set_read_timeout(Some(LIMIT))
+            .expect("the timeout is valid");
         Self {
             socket,
             environment: vec![("NOTIFY_SOCKET".to_owned(), format!("@{name}").into())],
@@ -42,19 +44,22 @@ impl Manager {
 
     /// Receives messages until the server reports that it is ready.
     fn hear(&self) -> Vec<String> {
-        let mut heard = Vec::new();
+        let mut messages = Vec::new();
         let mut message = [0; 4096];
-        while !heard.iter().any(|said: &String| said.contains("READY=1")) {
+        while !messages
+            .iter()
+            .any(|text: &String| text.contains("READY=1"))
+        {
             let length = self.socket.recv(&mut message);
-            let length = length.unwrap_or_else(|error| panic!("{error}: {heard:?}"));
-            heard.push(String::from_utf8_lossy(&message[..length]).into_owned());
+            let length = length.unwrap_or_else(|error| panic!("{error}: {messages:?}"));
+            messages.push(String::from_utf8_lossy(&message[..length]).into_owned());
         }
-        heard
+        messages
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_takeover_asks_for_time_and_goes_on_after_a_kill() {
+async fn a_takeover_extends_the_timeout_and_resumes_after_a_kill() {
     let etcd = Plan::new(Kind::Etcd, 1).without_fsync().start();
     work(&mut etcd.client(0), 61, 100).await;
     for number in 0..VALUES {
@@ -63,7 +68,7 @@ async fn a_takeover_asks_for_time_and_goes_on_after_a_kill() {
             value: vec![number as u8; VALUE_BYTES].into(),
             ..Default::default()
         };
-        etcd.client(0).kv.put(put).await.expect("there is room");
+        etcd.client(0).kv.put(put).await.expect("the put succeeds");
     }
     let hash = pb::HashKvRequest { revision: 0 };
     let before = etcd.client(0).maintenance.hash_kv(hash).await;
@@ -75,7 +80,7 @@ async fn a_takeover_asks_for_time_and_goes_on_after_a_kill() {
     cluster.set_environment(0, manager.environment.clone());
     cluster.spawn(0);
     let building = cluster.member(0).data_dir().join("member/takeover/state");
-    wait::until("a part that is on the disk", LIMIT, || {
+    wait::until("the takeover's first flush", LIMIT, || {
         let files = fs::read_dir(&building).ok()?.flatten();
         let is_table =
             |file: &fs::DirEntry| file.path().extension().is_some_and(|end| end == "sst");
@@ -85,9 +90,12 @@ async fn a_takeover_asks_for_time_and_goes_on_after_a_kill() {
     cluster.start(0);
     let log = cluster.member(0).log_text();
     assert!(log.contains("resuming an interrupted takeover"), "{log}");
-    let heard = manager.hear();
-    assert!(heard[0].starts_with("EXTEND_TIMEOUT_USEC="), "{heard:?}");
-    assert!(heard[0].contains("\nSTATUS="), "{heard:?}");
+    let messages = manager.hear();
+    assert!(
+        messages[0].starts_with("EXTEND_TIMEOUT_USEC="),
+        "{messages:?}"
+    );
+    assert!(messages[0].contains("\nSTATUS="), "{messages:?}");
 
     let mut client = cluster.client(0);
     let found = client

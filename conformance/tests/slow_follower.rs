@@ -1,8 +1,8 @@
 //! A follower whose disk is slower than the write load. The log of the other members stays small,
 //! no acknowledged write is lost, and the follower catches up once its disk is fast.
 //!
-//! By default the test writes large values, until an unlimited log would have been too long. With
-//! `STERNPOST_SLOW_SECS=300` it writes 400 values of 9 KB per second for five minutes instead.
+//! By default the test writes large values, until a log without purging would exceed `LOG_MAX`.
+//! With `STERNPOST_SLOW_SECS=300` it writes 400 values of 9 KB per second for five minutes instead.
 
 use bytes::Bytes;
 use rand::rngs::StdRng;
@@ -154,7 +154,7 @@ async fn keys(mut client: Client) -> HashSet<Bytes> {
         .collect()
 }
 
-/// Puts at a steady rate. It is lower if the cluster responds slowly.
+/// Sends puts at a steady rate. The rate drops if the cluster responds slowly.
 struct Puts {
     tasks: JoinSet<()>,
     answered: Arc<AtomicU64>,

@@ -27,7 +27,7 @@ const OLD: [(&str, u32); 3] = [
 ];
 
 fn operations() -> u32 {
-    u32::try_from(number("STERNPOST_SNAPSHOT_OPS", OPERATIONS)).expect("not so many")
+    u32::try_from(number("STERNPOST_SNAPSHOT_OPS", OPERATIONS)).expect("the number fits")
 }
 
 fn start(kind: Kind) -> Cluster {
@@ -46,11 +46,11 @@ fn dir() -> TempDir {
     tempfile::tempdir().expect("the temporary directory is writable")
 }
 
-/// Both tools report the same about a snapshot, in every output format. They get a copy, because
-/// etcd's tool writes to the file.
+/// Checks that Sternpost and etcdutl print the same status and hash for a snapshot, in every output
+/// format. Both run on a copy, because etcd's tool writes to the file.
 fn check_tools(file: &Path) {
     let copy = file.with_extension("copy");
-    std::fs::copy(file, &copy).expect("there is room for it");
+    std::fs::copy(file, &copy).expect("the disk has space");
     let file = copy.display().to_string();
     for form in ["simple", "fields", "json", "table"] {
         for words in [["snapshot", "status", &file].as_slice(), &["hashkv", &file]] {
@@ -61,8 +61,7 @@ fn check_tools(file: &Path) {
     }
 }
 
-/// The snapshot is taken during writes, and while a compaction has not removed all old revisions
-/// yet.
+/// The snapshot is taken during writes, and while a compaction is still removing old revisions.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ours_becomes_an_etcd() {
     let plan = Plan::new(Kind::Sternpost, 1).without_fsync();
@@ -182,10 +181,13 @@ fn users(cluster: &Cluster) -> String {
         "role list",
         "role get reader",
     ];
-    let told = lines.map(|line| ctl(cluster, line)).concat();
-    assert!(told.contains("ann") && told.contains("key/"), "{told}");
+    let actual = lines.map(|line| ctl(cluster, line)).concat();
+    assert!(
+        actual.contains("ann") && actual.contains("key/"),
+        "{actual}"
+    );
     // The auth revision is equal as well, so no user or password has changed.
-    told + &ctl(cluster, "auth status")
+    actual + &ctl(cluster, "auth status")
 }
 
 async fn newest(client: &mut Client) -> pb::HashKvResponse {
@@ -199,14 +201,14 @@ async fn newest(client: &mut Client) -> pb::HashKvResponse {
 /// killed with SIGKILL before. They contain 18 revisions, compacted at 8, a lease, a user and a
 /// role. The hashes are the responses of these servers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn snapshots_of_old_versions_become_ours() {
+async fn snapshots_of_old_etcd_versions_are_restored() {
     for (version, hash) in OLD {
         let name = format!("tests/data/etcd-{version}.db");
         let ours = restored(Kind::Sternpost, &conformance_dir().join(name), &[]);
         let mut client = ours.client(0);
         let found = newest(&mut client).await;
-        let told = (found.hash, found.hash_revision, found.compact_revision);
-        assert_eq!(told, (hash, 18, 8), "{version}");
+        let actual = (found.hash, found.hash_revision, found.compact_revision);
+        assert_eq!(actual, (hash, 18, 8), "{version}");
         let all = client.lease.lease_leases(pb::LeaseLeasesRequest {});
         assert_eq!(all.await.expect("a list").into_inner().leases.len(), 1);
     }
@@ -319,7 +321,7 @@ async fn a_member_that_was_not_restored_stays_outside() {
 
 /// Aborted snapshots leave no memory or files behind, and don't delay other clients.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_goes_away_leaves_nothing_behind() {
+async fn aborted_snapshots_leave_nothing_behind() {
     let ours = start(Kind::Sternpost);
     let mut client = ours.client(0);
     work(&mut client, 4, operations()).await;
@@ -341,7 +343,7 @@ async fn a_client_that_goes_away_leaves_nothing_behind() {
         let first = stream
             .message()
             .await
-            .expect("it goes on")
+            .expect("the stream is open")
             .expect("a first part");
         assert_eq!(first.blob.len(), 32 << 10);
         assert_eq!(first.version, "3.7.0");
@@ -368,7 +370,7 @@ async fn a_client_that_goes_away_leaves_nothing_behind() {
 /// created. After an interrupted restore, the member refuses to start until the restore has been
 /// repeated.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn half_of_the_data_is_no_member() {
+async fn damaged_snapshots_and_interrupted_restores_are_refused() {
     let ours = start(Kind::Sternpost);
     work(&mut ours.client(0), 6, 100).await;
     let dir = dir();
@@ -389,14 +391,17 @@ async fn half_of_the_data_is_no_member() {
         (cut, &["--skip-hash-check"], "truncated bbolt file"),
         (b"no snapshot", &["--skip-hash-check"], "not a bbolt file"),
     ] {
-        let said = restored(bytes, flags);
-        assert_eq!(said.code, 1);
-        assert!(said.errors.contains(why), "{}", said.errors);
+        let output = restored(bytes, flags);
+        assert_eq!(output.code, 1);
+        assert!(output.errors.contains(why), "{}", output.errors);
         assert!(!data.exists());
     }
     std::fs::create_dir_all(data.join("restoring/state")).expect("the directory is ours");
     let plan = || target::Plan::new(Kind::Sternpost).data_dir(&data);
-    let refused = plan().try_start().err().expect("it was cut off");
+    let refused = plan()
+        .try_start()
+        .err()
+        .expect("the restore was interrupted");
     assert!(refused.contains("has not ended"), "{refused}");
     assert_eq!(restored(&whole, &[]).code, 0);
     let again = plan().start();

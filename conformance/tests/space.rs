@@ -23,7 +23,7 @@ const STATE_SPACE: u64 = 200 * MIB;
 const MORE: u64 = 1000 * MIB;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_log_goes_on_in_less_room_than_is_put() {
+async fn writes_can_exceed_the_size_of_the_log_volume() {
     let Some(space) = or_say(Space::create(LOG_SPACE)) else {
         return;
     };
@@ -34,7 +34,7 @@ async fn a_log_goes_on_in_less_room_than_is_put() {
     let mut client = target.client().await;
     for value in 0..=255 {
         let put = put(&mut client, value).await;
-        put.expect("what the state holds makes room in the log");
+        put.expect("entries that are flushed to the store are purged from the log");
     }
     target.kill();
     target.restart();
@@ -55,7 +55,7 @@ async fn a_log_goes_on_in_less_room_than_is_put() {
 
 /// A flush that finds the disk full must not end the process: writes wait until there is space.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_state_without_room() {
+async fn a_full_state_volume_only_delays_writes() {
     let Some(space) = or_say(Space::create(STATE_SPACE)) else {
         return;
     };
@@ -84,10 +84,10 @@ async fn a_state_without_room() {
         if let Some(line) = wait_until_writable(target, &ledger).await {
             assert!(line.contains("No space left on device"), "{line}");
         }
-        // Without space at its start, a server reports the reason.
+        // A server that starts on a full disk fails and logs the reason.
         space.fill();
         target.kill();
-        let log = target.try_restart().expect_err("there is no room");
+        let log = target.try_restart().expect_err("the disk is full");
         println!("{log}");
         assert!(log.contains("No space left on device"), "{log}");
         space.release();
@@ -96,8 +96,8 @@ async fn a_state_without_room() {
     comes_back(&mut target, &mut run).await;
 }
 
-/// The disk below the file system is full. The file system reports writes that it could not store
-/// as an I/O error of the next fsync.
+/// The disk below the file system is full. When the file system can't store a write, the next fsync
+/// fails with an I/O error.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disk_that_loses_writes() {
     let Some(space) = or_say(Space::create(MORE)) else {
@@ -118,14 +118,14 @@ async fn a_disk_that_loses_writes() {
         println!("{status}: {line}");
         assert_eq!(status.code(), Some(1));
         assert!(line.contains("/member/"), "{line}: names no file");
-        // The error of the disk, or that of a file system which has become read-only because it
-        // lost its journal.
-        let told = [
+        // The error comes from the disk, or from the file system, which turns read-only when it
+        // loses its journal.
+        let errors = [
             "No space left on device",
             "Input/output error",
             "Read-only file system",
         ];
-        assert!(told.iter().any(|text| line.contains(text)), "{line}");
+        assert!(errors.iter().any(|text| line.contains(text)), "{line}");
     };
     run.load_and_crash(&mut target, crash).await;
     space.release();

@@ -12,7 +12,7 @@ use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::wait;
 use tempfile::TempDir;
 
-/// Concurrent starts, which mostly wait.
+/// Number of servers that are started concurrently. They spend most of their time waiting.
 const AT_ONCE: usize = 12;
 /// Time limit for a log line on a very busy machine.
 const LIMIT: Duration = Duration::from_secs(30);
@@ -20,7 +20,7 @@ const LIMIT: Duration = Duration::from_secs(30);
 /// Operators have command lines that work with etcd, although some values are odd: empty lists, a
 /// URL given twice, negative times. A parser that is stricter than Go's would refuse them.
 #[test]
-fn ours_starts_where_etcd_starts() {
+fn startup_outcomes_match_etcd() {
     let starts = starts::read(include_str!("../starts/table.txt"));
     let (next, found) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
     std::thread::scope(|scope| {
@@ -52,8 +52,11 @@ fn ours_starts_where_etcd_starts() {
 /// The message that Sternpost should have logged, if it is missing.
 fn missing_message(start: &Start, log: &str) -> Option<String> {
     // The log contains the message as a JSON string.
-    let said = log.replace("\\\"", "\"");
-    let expected = start.says.as_ref().filter(|text| !said.contains(*text))?;
+    let unescaped = log.replace("\\\"", "\"");
+    let expected = start
+        .says
+        .as_ref()
+        .filter(|text| !unescaped.contains(*text))?;
     Some(format!(
         "{}\n    does not say: {expected}\n    but: {log}",
         start.line
@@ -62,7 +65,7 @@ fn missing_message(start: &Start, log: &str) -> Option<String> {
 
 /// Every flag in etcd's help is in Sternpost's help, or docs/compat.md explains why not.
 #[test]
-fn etcd_s_help_names_no_flag_that_is_unknown_here() {
+fn every_etcd_flag_is_in_the_help_or_documented() {
     let help = |kind: Kind| {
         let output = Command::new(kind.program()).arg("--help").output();
         let output = output.expect("it is built");
@@ -90,14 +93,14 @@ fn etcd_s_help_names_no_flag_that_is_unknown_here() {
     );
 }
 
-/// SIGUSR1 and SIGUSR2 change the log level. They would terminate etcd.
+/// SIGUSR1 and SIGUSR2 change the log level. Either signal would terminate etcd.
 #[test]
 fn signals_change_how_much_is_logged() {
     let target = Target::fresh(Kind::Sternpost);
     let send = |signal: &str| {
         let pid = target.pid().to_string();
-        let told = Command::new("kill").args([signal, &pid]).status();
-        assert!(told.expect("there is a kill").success());
+        let sent = Command::new("kill").args([signal, &pid]).status();
+        assert!(sent.expect("kill is installed").success());
     };
     let wait_for = |line: &str| {
         wait::until(line, LIMIT, || {
@@ -124,7 +127,7 @@ fn compare(start: &Start, etcd: &Outcome, ours: &Outcome) -> Option<String> {
     match differs {
         None if etcd != ours => Some(format!("{line}\n{file}    etcd {etcd}\n    ours {ours}")),
         Some(why) if etcd == ours => Some(format!(
-            "{line}\n    both {etcd}, but it is said that: {why}"
+            "{line}\n    both {etcd}, but the table expects a difference: {why}"
         )),
         _ => None,
     }
@@ -153,7 +156,7 @@ fn data_of_another_owner_is_used_as_it_is() {
         return Network::missing("only root can change the owner of the data");
     }
     assert!(change("chmod", "u=rwX,g=rwX,o="));
-    // With this capability root could change the mode of the files.
+    // Drop CAP_FOWNER, with which root could change the mode of files that it doesn't own.
     let wrapper = ["setpriv", "--bounding-set=-fowner"].map(str::to_owned);
     assert!(warns(&wrapper));
     assert!(change("chown", "root"));

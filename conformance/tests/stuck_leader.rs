@@ -1,10 +1,10 @@
 //! A leader whose disk is full or hangs: another member becomes leader quickly, no acknowledged
 //! write is lost, and the member recovers automatically once its disk does.
 //!
-//! `STERNPOST_STUCK_ROUNDS` (default 1) is the number of rounds of each kind. From 2 on the time
-//! limits are those for an idle machine. A sync hangs for `STERNPOST_HANG_SECS` (default 8). Full
-//! disks need root for mounts: without it these tests print a message and pass, unless
-//! `STERNPOST_POWER=required`.
+//! `STERNPOST_STUCK_ROUNDS` (default 1) is the number of rounds of each kind. With 2 or more
+//! rounds, the stricter time limit for an idle machine applies. A sync hangs for
+//! `STERNPOST_HANG_SECS` (default 8). Full disks need root for mounts: without it these tests print
+//! a message and pass, unless `STERNPOST_POWER=required`.
 
 use std::os::unix::fs::symlink;
 use std::time::{Duration, Instant};
@@ -19,22 +19,23 @@ use sternpost_conformance::wait;
 use sternpost_proto::etcdserverpb as pb;
 
 const MIB: u64 = 1 << 20;
-/// Size of the store's volume. After the test has freed it, 128 MiB must be available: with less,
-/// the server doesn't expect the storage engine to resume.
+/// Size of the store's volume. After the test has freed space on it, 128 MiB must be available:
+/// with less, the server doesn't expect the storage engine to resume.
 const STATE_SPACE: u64 = 400 * MIB;
 const VALUE: usize = 1 << 10;
 
 /// Limit for the write outage.
 const GAP_MAX: Duration = Duration::from_secs(3);
-/// The same for a machine that is busy with other tests.
+/// Limit for the write outage on a machine that is busy with other tests.
 const GAP_MAX_BUSY: Duration = Duration::from_secs(10);
-/// From this number of rounds on, the machine counts as idle.
+/// With at least this many rounds, the test assumes an idle machine and applies `GAP_MAX`.
 const ROUNDS_LONG: u64 = 2;
 /// Time limit until the full disk blocks the leader and another member has taken over.
 const REPLACED_WITHIN: Duration = Duration::from_secs(60);
 /// Time limit until a member takes part again after its disk has recovered.
 const BACK_WITHIN: Duration = Duration::from_secs(60);
-/// Number of writes through each of the other members that show that the cluster works.
+/// The cluster counts as working once each of the other members has acknowledged this many more
+/// writes.
 const GOES_ON: usize = 50;
 
 /// A disk that the test can fill.
@@ -53,8 +54,8 @@ impl FillableDisk for Space {
     }
 }
 
-/// Every write to the log fails, because with a disk that is merely full the log would reuse its
-/// segments.
+/// Makes every write to the log fail with ENOSPC. Really filling the disk would not be enough,
+/// because the log would reuse its segments.
 impl FillableDisk for Faults {
     fn fill(&self) {
         self.arm(Fault::Write(libc::ENOSPC), "/member/wal/");
@@ -66,7 +67,7 @@ impl FillableDisk for Faults {
 }
 
 /// The leader can't append to its log. It still sends heartbeats, so the followers don't start an
-/// election: it has to transfer leadership.
+/// election. The leader has to transfer leadership.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_log_is_full_is_replaced() {
     let faults: Vec<Faults> = (0..3).map(|_| Faults::new()).collect();
@@ -220,7 +221,7 @@ async fn assert_serves_reads(cluster: &Cluster, nth: usize) {
     assert_eq!(alive.status, 200, "{}", alive.body);
 }
 
-/// Health checks and log report why the member doesn't take part. On a busy machine it may have
+/// The health checks and the log must report the full disk. On a busy machine the member may have
 /// lost the leadership before its disk was full.
 fn assert_reports_reason(cluster: &Cluster, nth: usize) {
     for path in ["/readyz", "/health"] {

@@ -25,16 +25,17 @@ use sternpost_proto::etcdserverpb as pb;
 
 const SEED: u64 = 17;
 const ROUNDS: u64 = 2;
-/// Approximate duration of a takeover of this little data. The test kills it at a random moment.
+/// Approximate duration of a takeover of the test's small data set. The test kills the server at a
+/// random moment within this time.
 const TAKING_OVER: Duration = Duration::from_millis(400);
 /// Time limit on a busy machine.
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// Three members under load are ended in one of three ways and taken over. The ledger records
-/// writes, watches, leases and locks. It is checked after the takeover, and again after Sternpost
-/// was killed.
+/// Three etcd members under load are killed together, stopped one by one, or killed one by one.
+/// Sternpost then takes over. The ledger records writes, watches, leases and locks. It is checked
+/// after the takeover, and again after Sternpost was killed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_members_go_on() {
+async fn three_members_are_taken_over_under_load() {
     for round in 0..number("STERNPOST_TAKEOVERS", ROUNDS) {
         let seed = number("STERNPOST_SEED", SEED) + round;
         let plan = Plan::new(Kind::Etcd, 3).flag("--snapshot-count=500");
@@ -48,12 +49,12 @@ async fn three_members_go_on() {
             }),
             _ => (0..3).for_each(|nth| cluster.kill(nth)),
         };
-        let blow = MemberFault {
+        let fault = MemberFault {
             members: &[],
             crash: end,
             has_quorum: false,
         };
-        run.load_and_kill(&mut cluster, blow).await;
+        run.load_and_kill(&mut cluster, fault).await;
         cluster.turn_into(Kind::Sternpost);
         for nth in 0..3 {
             cluster.spawn(nth);
@@ -85,7 +86,7 @@ fn copy(from: &Path, to: &Path) {
 fn hand_over(from: &Path, to: &Cluster) {
     let place = to.member(0).data_dir();
     std::fs::create_dir_all(&place).expect("it is ours");
-    std::fs::remove_dir(&place).expect("nobody was there");
+    std::fs::remove_dir(&place).expect("the directory is empty");
     copy(from, &place);
 }
 
@@ -120,10 +121,10 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     found
 }
 
-/// A killed etcd is restarted, and Sternpost takes over a copy of its data directory. Both must
-/// return the same.
+/// A killed etcd is restarted, and Sternpost takes over a copy of its data directory. Both servers
+/// must return the same data.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ours_tells_what_etcd_tells_after_its_restart() {
+async fn data_after_a_takeover_matches_a_restarted_etcd() {
     let mut etcd = Plan::new(Kind::Etcd, 1).start();
     for line in [
         "role add reader",
@@ -175,7 +176,7 @@ async fn ours_tells_what_etcd_tells_after_its_restart() {
     assert!(log.matches("taking over the data").count() <= 1, "{log}");
 }
 
-/// A directory that `etcdutl snapshot restore` has created was never used by a server.
+/// Sternpost takes over a directory that `etcdutl snapshot restore` created and no etcd has run on.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restored_directory_is_taken_over() {
     let dir = tempfile::tempdir().expect("the temporary directory is writable");
@@ -271,10 +272,10 @@ async fn newest(client: &mut Client, revision: i64) -> pb::HashKvResponse {
     hash.await.expect("a hash").into_inner()
 }
 
-/// Sternpost refuses the data directory of a running etcd, and an etcd that is started on
-/// Sternpost's directory waits.
+/// Sternpost refuses the data directory of a running etcd. Conversely, etcd waits for the file lock
+/// while Sternpost uses the directory.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_one_of_both_uses_a_directory() {
+async fn etcd_and_sternpost_never_share_a_directory() {
     let mut cluster = Plan::new(Kind::Etcd, 1).without_fsync().start();
     let data = cluster.member(0).data_dir().to_owned();
     let plan = || target::Plan::new(Kind::Sternpost).data_dir(&data);

@@ -1,6 +1,6 @@
-//! Users who have logged in to etcd write, and root changes users and roles, until all members are
-//! killed and Sternpost takes over. Nothing that was acknowledged is lost, and all permissions are
-//! the same as before.
+//! Takeover of an etcd cluster with authentication. Logged-in users write keys while root changes
+//! users and roles. Then all members are killed, and Sternpost takes over. Nothing that was
+//! acknowledged is lost, and all permissions are the same as before.
 
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -90,7 +90,7 @@ async fn write(mut user: User, prefix: &'static str, ledger: Ledger) {
         let revision = answer.header.expect("an answer has a header").revision;
         ledger
             .lock()
-            .expect("nobody panics with it")
+            .expect("no holder panics")
             .puts
             .insert(key, revision);
     }
@@ -113,8 +113,8 @@ async fn add_users(mut root: User, ledger: Ledger) {
             return;
         }
         let note = |may_read| {
-            let mut told = ledger.lock().expect("nobody panics with it");
-            told.users.insert(name.clone(), may_read);
+            let mut acked = ledger.lock().expect("no holder panics");
+            acked.users.insert(name.clone(), may_read);
         };
         note(false);
         let grant = pb::AuthUserGrantRoleRequest {
@@ -149,16 +149,16 @@ async fn work_and_kill(cluster: &mut Cluster, random: &mut StdRng) -> Acknowledg
         random.random_range(1..=NEW_USERS),
     );
     wait::until_async("enough answers", LIMIT, || async {
-        let told = ledger.lock().expect("nobody panics with it");
-        (told.puts.len() >= puts && told.users.len() >= users).then_some(())
+        let acked = ledger.lock().expect("no holder panics");
+        (acked.puts.len() >= puts && acked.users.len() >= users).then_some(())
     })
     .await;
     cluster.kill_all();
     for task in tasks {
-        task.await.expect("nobody panics");
+        task.await.expect("no task panics");
     }
     let ledger = Arc::into_inner(ledger).expect("all have ended");
-    ledger.into_inner().expect("nobody panics with it")
+    ledger.into_inner().expect("no holder panics")
 }
 
 async fn get(client: &Client, key: &str) -> Result<Option<i64>, Status> {
@@ -174,17 +174,17 @@ fn refusal<T: std::fmt::Debug>(answer: Result<T, Status>) -> String {
     answer.expect_err("it is refused").message().to_owned()
 }
 
-async fn check(anybody: &Client, told: &AcknowledgedChanges) {
+async fn check(anybody: &Client, acked: &AcknowledgedChanges) {
     let denied = "etcdserver: permission denied";
-    let nobody = refusal(get(anybody, "k/1").await);
-    assert_eq!(nobody, "etcdserver: user name is empty");
+    let anonymous_error = refusal(get(anybody, "k/1").await);
+    assert_eq!(anonymous_error, "etcdserver: user name is empty");
     let [root, writer, owner, other] =
         ["root", "writer", "owner", "other"].map(|name| async move {
             let user = User::at(anybody.clone(), name).await;
             user.expect("the password is the name").client
         });
     let (root, writer, owner, other) = tokio::join!(root, writer, owner, other);
-    for (key, revision) in &told.puts {
+    for (key, revision) in &acked.puts {
         assert_eq!(
             get(&root, key).await.expect("root may"),
             Some(*revision),
@@ -194,7 +194,7 @@ async fn check(anybody: &Client, told: &AcknowledgedChanges) {
     get(&owner, "k/1").await.expect("she may read");
     assert_eq!(refusal(get(&writer, "k/1").await), denied);
     assert_eq!(refusal(get(&other, "k/1").await), denied);
-    for (name, may_read) in &told.users {
+    for (name, may_read) in &acked.users {
         let token = log_in(anybody, name, name).await;
         let token = token.unwrap_or_else(|status| panic!("{name} can't log in: {status}"));
         let read = get(&anybody.with_token(&token), "k/1").await;
@@ -202,7 +202,7 @@ async fn check(anybody: &Client, told: &AcknowledgedChanges) {
         assert!(read.is_ok() || !may_read, "{name}: {read:?}");
         log_in(anybody, name, "wrong")
             .await
-            .expect_err("a password is one");
+            .expect_err("the password is wrong");
     }
 }
 
@@ -213,22 +213,22 @@ async fn go_on(security: &Security) {
     set_up(&cluster.client(0))
         .await
         .expect("there are no users yet");
-    let told = work_and_kill(&mut cluster, &mut random).await;
+    let acked = work_and_kill(&mut cluster, &mut random).await;
     cluster.turn_into(Kind::Sternpost);
     (0..3).for_each(|nth| cluster.spawn(nth));
     cluster.wait_healthy_all();
     for nth in 0..3 {
-        check(&cluster.client(nth), &told).await;
+        check(&cluster.client(nth), &acked).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn users_with_simple_tokens_go_on() {
+async fn users_with_simple_tokens_survive_a_takeover() {
     go_on(&Security::default()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn users_with_signed_tokens_go_on() {
+async fn users_with_signed_tokens_survive_a_takeover() {
     let files = Arc::new(Pki::new());
     let flags = vec![files.tokens("24h")];
     go_on(&Security::by(&files, flags, Credentials::default())).await;

@@ -44,7 +44,7 @@ async fn all_see_their_event(spread: Spread) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_watcher_does_not_read_is_not_kept_in_memory() {
+async fn unread_events_are_not_kept_in_memory() {
     let target = Plan::new(Kind::Sternpost).without_fsync().start();
     let client = target.client().await;
     let watch = ordered_watch::small_window_client(target.endpoint()).await;
@@ -67,13 +67,17 @@ async fn what_a_watcher_does_not_read_is_not_kept_in_memory() {
 }
 
 /// A server that was paused receives many small messages at once. By default, h2 closes a
-/// connection with so many unread frames, but HTTP/2's flow control already limits their size.
+/// connection that has so many unread frames. Sternpost must keep it open, because HTTP/2 flow
+/// control already limits their total size.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn many_small_requests_at_once_are_no_attack() {
+async fn a_burst_of_small_requests_does_not_close_the_connection() {
     let target = Plan::new(Kind::Sternpost).without_fsync().start();
     let mut watch = target.client().await.watch;
     let (requests, queue) = mpsc::channel(1);
-    requests.send(create(0)).await.expect("there is room");
+    requests
+        .send(create(0))
+        .await
+        .expect("the channel is empty");
     let answer = watch.watch(ReceiverStream::new(queue)).await;
     let mut answers = answer.expect("a stream is opened").into_inner();
     let asked = Arc::new(AtomicU64::new(1));
@@ -89,7 +93,7 @@ async fn many_small_requests_at_once_are_no_attack() {
     });
     // Wait until everything is sent or the sockets accept no more.
     let mut last = 0;
-    let look = || {
+    let has_stalled = || {
         let now = asked.load(Ordering::Relaxed);
         let still = now == ASKED || now == std::mem::replace(&mut last, now);
         async move {
@@ -97,11 +101,14 @@ async fn many_small_requests_at_once_are_no_attack() {
             still.then_some(())
         }
     };
-    wait::until_async("no more is taken", STILL_LIMIT, look).await;
-    println!("asked {} times unread", asked.load(Ordering::Relaxed));
+    wait::until_async("the sender to finish or stall", STILL_LIMIT, has_stalled).await;
+    println!(
+        "sent {} requests to the paused server",
+        asked.load(Ordering::Relaxed)
+    );
     signal(&target, libc::SIGCONT);
     for _ in 0..ASKED {
-        let answer = answers.message().await.expect("the stream lives");
+        let answer = answers.message().await.expect("the stream stays open");
         assert!(answer.expect("each create is answered").created);
     }
     let _open = ask.await.expect("all were sent");

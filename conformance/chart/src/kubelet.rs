@@ -23,7 +23,7 @@ pub struct Kubelet {
 }
 
 impl Kubelet {
-    /// Pods get these credentials for the API server.
+    /// Creates a kubelet whose pods reach the API server with these credentials.
     pub fn new(api_server: &str, ca: &str, token: &str) -> Self {
         let kubelet = Self {
             dir: TempDir::new().expect(WRITABLE),
@@ -51,7 +51,7 @@ impl Kubelet {
         fs::rename(dir.join(".new"), dir.join(file)).expect(WRITABLE);
     }
 
-    /// Stores the secrets among the objects.
+    /// Writes every Secret in `manifests` to disk, so that pods can use it.
     pub fn add_secrets(&self, manifests: &Manifests) {
         for secret in manifests.all("Secret") {
             let dir = format!("secrets/{}", text(&secret["metadata"]["name"]));

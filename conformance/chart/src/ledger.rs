@@ -1,4 +1,5 @@
-//! Writes unique keys to every address that a pod can have, and checks the acknowledged ones.
+//! Writes unique keys to every address that a pod can have, and checks that acknowledged keys
+//! survive.
 
 use crate::stateful_set::{LIMIT, StatefulSet};
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,7 +47,8 @@ impl Ledger {
     }
 
     /// Waits for the rollout and for more writes. Then checks that the pods are the voters of one
-    /// cluster, and that each has every acknowledged write at its revision. Returns the members.
+    /// cluster, and that each pod has every acknowledged write at its revision. Returns the
+    /// members.
     pub fn check(&self, set: &mut StatefulSet) -> Vec<pb::Member> {
         set.roll_out();
         let before = self.count();

@@ -5,12 +5,12 @@ use serde_json::Value;
 use std::path::PathBuf;
 use sternpost_conformance::{binaries, snapshots};
 
-/// The name of the release `my`'s StatefulSet.
+/// The name of the StatefulSet in the Helm release `my`.
 pub const NAME: &str = "my-etcd";
-/// The name of its headless service.
+/// The DNS name of the StatefulSet's headless service.
 pub const DOMAIN: &str = "my-etcd-headless.default.svc.cluster.local";
 
-/// The path of Helm; `None` with a message if it is not installed.
+/// The path of Helm. If Helm is not installed, prints a message and returns `None`.
 pub fn helm() -> Option<PathBuf> {
     let helm = binaries::installed("chart", "helm");
     if helm.is_none() {
@@ -29,7 +29,7 @@ pub fn chart_dir() -> String {
 pub struct Manifests(pub Vec<Value>);
 
 impl Manifests {
-    /// Runs `helm template` with further arguments. The error is Helm's.
+    /// Runs `helm template` with further arguments. On failure, returns Helm's error output.
     pub fn render(arguments: &[&str]) -> Result<Self, String> {
         let chart = chart_dir();
         let words = [

@@ -1,5 +1,5 @@
-//! The one resource of the Kubernetes API that members read. The suite `chart_accepted` checks the
-//! same request against the real API server.
+//! A mock of the StatefulSet's `scale` subresource, the only part of the Kubernetes API that
+//! members read. The suite `chart_accepted` checks the same request against the real API server.
 
 use crate::{kubelet::Kubelet, manifests::NAME};
 use rustls::{ServerConfig, ServerConnection, StreamOwned, sign::SingleCertAndKey};

@@ -1,4 +1,5 @@
-//! The StatefulSet controller with the policy `Parallel`, and the names of its headless service.
+//! The StatefulSet controller with the policy `Parallel`, and the DNS records of its headless
+//! service.
 
 use crate::manifests::{DOMAIN, Manifests, NAME, helm, text};
 use crate::{kubelet::Kubelet, scale_api};
@@ -13,10 +14,10 @@ use std::{fs, path::PathBuf};
 use sternpost_conformance::network::{CLIENTS, Network, Protocol, links::Rule};
 use sternpost_conformance::{http, process::Process, wait};
 
-/// Limit for what takes seconds on an idle machine.
+/// Time limit for steps that take seconds on an idle machine.
 pub const LIMIT: Duration = Duration::from_secs(120);
-/// A new pod gets the address that has been free the longest. With so few, pods often get each
-/// other's.
+/// Number of pod addresses. A new pod gets the address that has been free the longest. With so few
+/// addresses, a pod often gets one that another pod had before.
 const HOSTS: u8 = 5;
 
 struct Pod {
@@ -27,7 +28,7 @@ struct Pod {
     is_terminating: bool,
 }
 
-/// A StatefulSet and its pods. They change only while a test waits for something.
+/// A StatefulSet and its pods. The controller runs only while a test waits for something.
 pub struct StatefulSet {
     pods: BTreeMap<usize, Pod>,
     /// The files of the pods.
@@ -36,7 +37,7 @@ pub struct StatefulSet {
     manifests: Manifests,
     replicas: Arc<AtomicUsize>,
     free_hosts: VecDeque<u8>,
-    /// Pods that are not scheduled, and containers that don't restart, before a time.
+    /// For each ordinal, the earliest time at which its pod is scheduled or its container restarts.
     delays: BTreeMap<usize, Instant>,
 }
 
@@ -124,7 +125,7 @@ impl StatefulSet {
         self.kubelet.dir(&format!("claims/data-{NAME}-{ordinal}"))
     }
 
-    /// The log of a pod and its predecessors.
+    /// The combined log of all pods that have had this ordinal.
     pub fn log(&self, ordinal: usize) -> String {
         self.kubelet.log(&format!("{NAME}-{ordinal}"))
     }
@@ -181,7 +182,8 @@ impl StatefulSet {
         self.until("the time has passed", |_| begun.elapsed() >= time);
     }
 
-    /// `kubectl rollout status`: waits until exactly the intended pods run, are current and ready.
+    /// `kubectl rollout status`: waits until exactly the intended pods exist, and all are up to
+    /// date and ready.
     pub fn roll_out(&mut self) {
         self.until("all pods are ready", |set| {
             let is_done = |(ordinal, pod): (&usize, &Pod)| {
@@ -282,7 +284,8 @@ impl StatefulSet {
         unsafe { libc::kill(process.pid().cast_signed(), libc::SIGTERM) };
     }
 
-    /// `etcd` is the name of the service in docker compose.
+    /// Writes the pods' DNS names to `hosts`. The alias `etcd` is the service name in docker
+    /// compose.
     fn publish_names(&self) {
         let line = |ordinal: &usize| {
             format!(

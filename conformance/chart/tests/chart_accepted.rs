@@ -7,7 +7,8 @@ use sternpost_conformance::kubernetes::api_server::ApiServer;
 use sternpost_conformance::target::{Kind, Target};
 use sternpost_conformance::{binaries, network, snapshots};
 
-/// Together they render every branch for Kubernetes' own resources.
+/// Sets of chart values. Together they cover every template branch that renders a built-in
+/// Kubernetes resource.
 const VALUES: [&str; 3] = [
     "replicaCount=3,podAntiAffinityPreset=hard,metrics.enabled=true,networkPolicy.allowExternal=false,\
      backup.url=s3://b/etcd,backup.existingSecret=s3,image.pullSecrets={a},commonLabels.team=a,extraEnvVarsCM=more",
@@ -82,11 +83,11 @@ fn the_api_server_accepts_the_chart() {
     let pod = kubelet.start(spec, "my-etcd-0", "127.0.0.1", None);
     assert!(
         pod.wait_ready(LIMIT),
-        "a pod founds the cluster only after it has read the scale"
+        "a pod bootstraps the cluster only after it has read the scale"
     );
 }
 
-/// Leaves the release installed.
+/// Checks that the root password survives an upgrade and a reinstall. Leaves the release installed.
 fn keeps_its_password(run: impl Fn(&Path, &str) -> String, helm: &Path, kubectl: &Path) {
     let chart = chart_dir();
     let password = || {

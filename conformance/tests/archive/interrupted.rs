@@ -1,4 +1,5 @@
-//! Events in the middle of an upload: the backup must be neither missing nor taken twice.
+//! Interrupts a backup upload with a leader change, a crash or a new schedule. Afterwards exactly
+//! one backup must exist.
 
 use super::status::{Status, cluster_status};
 use super::{EVERY, LIMIT};
@@ -39,7 +40,8 @@ async fn the_schedule_changes() {
     .await;
 }
 
-/// Runs `event` with the member that is uploading the first backup, and the backups' directory.
+/// Calls `event` while the first backup is being uploaded. `event` receives the index of the
+/// uploading member and the backup directory.
 async fn during_upload(event: impl AsyncFnOnce(&mut Cluster, usize, &Path)) {
     let dir = TempDir::new().expect("the temporary directory is writable");
     let plan = cluster::Plan::new(Kind::Sternpost, 3);
@@ -59,7 +61,8 @@ async fn during_upload(event: impl AsyncFnOnce(&mut Cluster, usize, &Path)) {
     let names = || BackupTool::default().names(&dir.path().display().to_string());
     assert_eq!(names(), [""; 0], "the upload is still in progress");
     event(&mut cluster, uploading, dir.path()).await;
-    // A leader hands the duty over after its upload. The next member must not repeat the backup.
+    // A leader finishes its upload, then leaves future backups to a follower. That follower must
+    // not repeat the backup.
     let archived = wait::until_async("a follower has the backup", LIMIT, || async {
         let leader = cluster.leader().await?;
         let active = cluster_status(&cluster).into_iter().find(Status::archives);

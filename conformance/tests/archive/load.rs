@@ -12,11 +12,11 @@ use sternpost_conformance::client::Client;
 use sternpost_proto::etcdserverpb as pb;
 use tokio::task::JoinHandle;
 
-/// Tasks for all clients together.
+/// Total number of writer tasks, spread over the clients.
 const TASKS: usize = 50;
 /// The interval between the writes of a task, for 500 writes a second in all.
 const WRITE_EVERY: Duration = Duration::from_millis(100);
-/// How exact the archived times are, on a busy machine.
+/// Maximum error of the archive's timestamps on a busy machine.
 const EXACTNESS: Duration = Duration::from_secs(1);
 
 /// A write.
@@ -106,7 +106,7 @@ impl Load {
         times.max().expect("something was written")
     }
 
-    /// A time during the load.
+    /// A random time at which the load was running.
     pub fn random_time(&self, random: &mut StdRng) -> SystemTime {
         let sent: Vec<SystemTime> = self.all().iter().map(|write| write.sent_at).collect();
         let (first, last) = (
@@ -121,7 +121,7 @@ impl Load {
                 .mul_f64(random.random_range(0.0..1.0))
     }
 
-    /// The revisions that may have been the newest one at a time.
+    /// The revisions that may have been the current revision at the time `at`.
     pub fn revisions_at(&self, at: SystemTime) -> RangeInclusive<i64> {
         let all = self.all();
         let acked = all.iter().filter_map(|write| write.acked);
@@ -132,24 +132,24 @@ impl Load {
         surely..=maybe.unwrap_or(surely)
     }
 
-    /// Checks that a restored state contains exactly the writes up to its revision, and all that
-    /// were acknowledged before a time.
+    /// Checks that a restored state contains exactly the writes up to its revision, including every
+    /// write that was acknowledged before the time `before`.
     ///
     /// # Panics
-    /// When it does not.
+    /// When the state has a missing or an unexpected write.
     pub fn check(&self, state: &State, before: SystemTime) {
         let writes = self.writes.lock().expect("no task panics");
         for (key, revision) in &state.keys {
             let sent = writes.get(key);
             assert!(
                 sent.is_some(),
-                "{} was invented",
+                "{} was never written",
                 String::from_utf8_lossy(key)
             );
             let acked = sent.and_then(|write| write.acked);
             assert!(
                 acked.is_none_or(|(_, acked)| acked == *revision),
-                "another revision"
+                "the restored revision differs from the acknowledged one"
             );
         }
         for (key, write) in writes.iter() {

@@ -22,11 +22,12 @@ use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::{binaries, snapshots, wait};
 use tempfile::TempDir;
 
-/// Limit for what happens within seconds on an idle machine.
+/// Time limit for steps that take seconds on an idle machine.
 const LIMIT: Duration = Duration::from_secs(90);
 /// The archive's interval in these tests.
 const EVERY: &str = "--sternpost-backup-archive-interval=1s";
-/// For tests that count backups: by default, another one is due at noon and at midnight.
+/// The schedule for tests that count backups. The default schedule would add a backup at noon and
+/// at midnight.
 const RARELY: &str = "--sternpost-backup-schedule=@yearly";
 /// Writes that were acknowledged this long before a disaster must be archived, with default flags.
 const LOST_MAX: Duration = Duration::from_secs(10);
@@ -96,7 +97,8 @@ async fn any_moment_can_be_restored() {
     extracted(&tool, &url, &target).await;
 }
 
-/// One prefix comes back from the past, into the same cluster.
+/// Deletes a prefix, then restores it from the archive into the running cluster with `backup
+/// extract`.
 async fn extracted(tool: &BackupTool, url: &str, target: &Target) {
     let live = &mut target.client().await;
     let before = status::state(live, 0).await;
@@ -138,7 +140,7 @@ async fn extracted(tool: &BackupTool, url: &str, target: &Target) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_cluster_comes_back() {
+async fn a_lost_cluster_is_restored_from_the_object_store() {
     let Some(store) = ObjectStore::start("backups") else {
         return;
     };
@@ -165,7 +167,8 @@ async fn a_lost_cluster_comes_back() {
         let restored = tool.restore(&url, &[]);
         let state = status::state(&mut restored.target.client().await, 0).await;
         load.check(&state, lost_at - LOST_MAX);
-        // The restore has used only the object store. The members' disks provide the true HashKV.
+        // The restore has used only the object store. Restart the original members to get the
+        // expected HashKV.
         (0..3).for_each(|nth| cluster.spawn(nth));
         cluster.wait_healthy_all();
         assert_eq!(
@@ -181,7 +184,7 @@ async fn a_lost_cluster_comes_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn another_member_continues() {
+async fn another_member_takes_over_backups_after_a_crash() {
     let dir = TempDir::new().expect("the temporary directory is writable");
     let url = dir.path().display().to_string();
     let mut cluster = cluster::Plan::new(Kind::Sternpost, 3)
@@ -209,7 +212,8 @@ async fn another_member_continues() {
     cluster.kill(first.nth);
     let second = wait::until("another member takes backups", LIMIT, || active(&cluster));
     assert_ne!(first.nth, second.nth);
-    // The next leader doesn't change that, unless it is the member itself.
+    // The second member keeps taking the backups after a leader change, unless it becomes the
+    // leader itself.
     cluster.start(first.nth);
     let load = load.stop().await;
     wait::until("everything is archived", LIMIT, || {
@@ -274,7 +278,7 @@ async fn a_failing_store_delays_only_the_backups() {
     load.check(&state, SystemTime::now());
 }
 
-/// A public key of age, and the file with the secret one.
+/// Returns an age public key, and the path of a file with the matching secret key.
 fn age_key(dir: &Path) -> (String, String) {
     let file = dir.join("key.txt");
     std::fs::write(&file, include_str!("../data/age-key.txt")).expect("the directory is new");
@@ -284,7 +288,7 @@ fn age_key(dir: &Path) -> (String, String) {
     (public.to_owned(), file.display().to_string())
 }
 
-/// Changes of users make no revision, but they are acknowledged writes.
+/// Changes to users create no revision, but they are acknowledged writes and must be archived.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn users_are_archived_while_no_key_changes() {
     let dir = TempDir::new().expect("the temporary directory is writable");

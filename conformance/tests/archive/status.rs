@@ -1,4 +1,4 @@
-//! What a server tells about its data and its backups.
+//! Reads a server's data and its backup metrics.
 
 use super::LIMIT;
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ const SAVED: &str = "sternpost_backup_last_success_timestamp_seconds";
 pub struct Status {
     /// The member's number.
     pub nth: usize,
-    /// Whether it takes the cluster's backups.
+    /// Whether this member takes the cluster's backups.
     pub is_active: bool,
     /// The newest archived revision.
     pub archived: i64,
@@ -46,7 +46,7 @@ impl Status {
         }
     }
 
-    /// Whether it takes the backups and has archived everything.
+    /// Whether this member takes the backups and has archived everything.
     pub fn archives(&self) -> bool {
         self.is_active && self.has_saved && self.archived > 0 && self.lag_secs == 0
     }

@@ -16,19 +16,19 @@ pub fn server(flags: &[&str]) -> (Target, Failpoints) {
 #[test]
 fn every_point_is_reached_by_a_test() {
     let (_server, points) = server(&["--unsafe-no-fsync=true"]);
-    let there: BTreeSet<String> = points.list().into_iter().map(|(name, _)| name).collect();
+    let listed: BTreeSet<String> = points.list().into_iter().map(|(name, _)| name).collect();
     let alone = single_member::POINTS.iter().map(|(name, _)| *name);
     let reached: BTreeSet<String> = alone
         .chain(cluster::points())
         .chain([corruption::POINT])
         .map(str::to_owned)
         .collect();
-    assert_eq!(there, reached);
-    assert!(there.len() >= 20);
+    assert_eq!(listed, reached);
+    assert!(listed.len() >= 20);
 }
 
 #[test]
-fn points_are_armed_as_those_of_gofail() {
+fn the_http_interface_matches_gofail() {
     let (_server, points) = server(&["--unsafe-no-fsync=true"]);
     assert!(points.list().iter().all(|(_, terms)| terms.is_empty()));
     let name = "defragBeforeCopy";
@@ -67,7 +67,7 @@ fn points_are_armed_as_those_of_gofail() {
 }
 
 #[test]
-fn what_can_not_be_armed_is_refused_at_the_start() {
+fn invalid_failpoint_settings_are_rejected_at_startup() {
     let start = |variable: &str, value: &str| {
         let plan =
             Plan::new(Kind::Sternpost).environment(vec![(variable.to_owned(), value.into())]);

@@ -14,8 +14,7 @@ use tonic::Status;
 
 const SEED: u64 = 9;
 const SIZE: usize = 3;
-/// Entries to write while a member is away: more than the log keeps, including those that it purges
-/// in one batch.
+/// Entries to write while a member is away: more than the log retains, plus one purge batch.
 const BEHIND: usize = 1_400;
 
 /// Which member reaches a failpoint under load.
@@ -54,8 +53,8 @@ const SEND: &str = "snapBeforeSend";
 
 /// The names of all failpoints in this module.
 pub fn points() -> impl Iterator<Item = &'static str> {
-    let talk = TRAFFIC_POINTS.iter().map(|(name, _)| *name);
-    talk.chain(RECEIVE).chain([SEND])
+    let traffic = TRAFFIC_POINTS.iter().map(|(name, _)| *name);
+    traffic.chain(RECEIVE).chain([SEND])
 }
 
 /// Failpoint after a membership change was applied.
@@ -100,8 +99,8 @@ impl Scene {
         }
     }
 
-    /// Asserts that a member exits at the failpoint under load. The others continue if they are a
-    /// quorum.
+    /// Asserts that a member exits at the failpoint under load. The remaining members must keep
+    /// serving if they form a quorum.
     async fn dies_at(&mut self, point: &'static str, who: AffectedMember) {
         let leader = self.cluster.wait_leader().await;
         let follower = self.cluster.follower().await;
@@ -112,7 +111,7 @@ impl Scene {
         };
         let mut end = None;
         let points = &self.points[dying];
-        let blow = MemberFault {
+        let fault = MemberFault {
             members: hit,
             crash: |cluster: &mut Cluster| {
                 points.arm_fatal(point, "panic");
@@ -123,7 +122,7 @@ impl Scene {
             },
             has_quorum: who != AffectedMember::Candidate,
         };
-        self.run.load_and_kill(&mut self.cluster, blow).await;
+        self.run.load_and_kill(&mut self.cluster, fault).await;
         assert_ended_at(point, end.expect("the process was waited for"));
         for nth in hit {
             self.cluster.spawn(*nth);
@@ -140,12 +139,12 @@ impl Scene {
 
     /// Kills a follower and writes until it needs a snapshot.
     async fn leave_behind(&mut self, nth: usize) {
-        let blow = MemberFault {
+        let fault = MemberFault {
             members: &[nth],
             crash: |cluster: &mut Cluster| cluster.kill(nth),
             has_quorum: true,
         };
-        self.run.load_and_kill(&mut self.cluster, blow).await;
+        self.run.load_and_kill(&mut self.cluster, fault).await;
         let client = self.cluster.client(self.cluster.wait_leader().await);
         let mut tasks = JoinSet::new();
         let each = BEHIND / SIZE;
@@ -183,7 +182,7 @@ impl Scene {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_death_between_members_loses_nothing() {
+async fn a_crash_at_any_peer_traffic_failpoint_loses_nothing() {
     let mut scene = Scene::new();
     for (point, who) in TRAFFIC_POINTS {
         let begun = Instant::now();
@@ -193,11 +192,11 @@ async fn a_death_between_members_loses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_death_anywhere_in_a_state_s_way_loses_nothing() {
+async fn a_crash_during_a_snapshot_transfer_loses_nothing() {
     let mut scene = Scene::new();
     let nth = scene.cluster.follower().await;
     scene.leave_behind(nth).await;
-    // Until the new snapshot is in use, every start needs it again.
+    // Until the new snapshot is in use, the member must receive it again after every restart.
     for point in &RECEIVE[..=FIRST_IN_USE] {
         let begun = Instant::now();
         scene.starts_and_dies_at(nth, point);
@@ -222,7 +221,7 @@ async fn a_death_anywhere_in_a_state_s_way_loses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_that_hesitate_are_only_slow() {
+async fn delays_at_peer_failpoints_cause_no_errors() {
     let mut scene = Scene::new();
     let nth = scene.cluster.follower().await;
     scene.leave_behind(nth).await;
@@ -257,7 +256,7 @@ async fn members_that_hesitate_are_only_slow() {
     for nth in 0..SIZE {
         let mut client = scene.cluster.client(nth);
         let answer = load::put(&mut client, &ledger, &format!("slow through {nth}")).await;
-        answer.expect("only slow");
+        answer.expect("the put is slow but succeeds");
     }
     for (nth, point) in met {
         assert!(scene.points[nth].passed(point) > 0, "{point} not reached");
@@ -280,12 +279,12 @@ async fn a_change_that_its_leader_did_not_survive_is_not_refused() {
         peer_ur_ls: vec!["http://127.0.0.1:1".to_owned()],
         is_learner: true,
     };
-    let told = loop {
-        let told = client.member_add(learner.clone()).await;
+    let result = loop {
+        let result = client.member_add(learner.clone()).await;
         let refused = |status: &Status| status.message() == "etcdserver: unhealthy cluster";
-        let is_refused = told.as_ref().is_err_and(refused);
+        let is_refused = result.as_ref().is_err_and(refused);
         if !is_refused || scene.cluster.member(leader).has_ended() {
-            break told;
+            break result;
         }
         // etcd's rule for membership changes: the members must have been connected for a while.
         tokio::time::sleep(RETRY_EVERY).await;
@@ -294,7 +293,7 @@ async fn a_change_that_its_leader_did_not_survive_is_not_refused() {
     let request = pb::MemberListRequest { linearizable: true };
     let list = client.member_list(request).await.expect("two are a quorum");
     assert_eq!(list.into_inner().members.len(), SIZE + 1);
-    if let Err(status) = told {
+    if let Err(status) = result {
         let open = ["request timed out", "context deadline exceeded"];
         let is_open = open.iter().any(|text| status.message().contains(text));
         assert!(is_open, "it was applied, but rejected with: {status}");

@@ -15,7 +15,7 @@ pub const POINT: &str = "applyPutRefused";
 /// Time limit for the detection. It takes seconds on an idle machine; the test prints how many.
 const NAMED_LIMIT: Duration = Duration::from_secs(30);
 
-/// Makes the data of one member differ: it rejects a put.
+/// Makes one member diverge by having it skip a put that the others apply.
 async fn diverge(cluster: &Cluster, points: &[Failpoints], nth: usize) {
     points[nth].arm(POINT, "1*return");
     let by = (nth + 1) % cluster.size();
@@ -60,7 +60,7 @@ async fn wait_for_corrupt_alarm(cluster: &Cluster, id: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_that_differs_is_named_and_writes_are_refused() {
+async fn a_diverged_follower_raises_the_alarm_and_writes_are_refused() {
     let checks = "--feature-gates=InitialCorruptCheck=true";
     let (mut cluster, points) = crate::cluster::members(&[checks]);
     let (leader, nth) = (cluster.wait_leader().await, cluster.follower().await);
@@ -128,7 +128,7 @@ async fn refused(cluster: &Cluster, client: &mut Client) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_differs_is_named_and_leads_no_more() {
+async fn a_diverged_leader_raises_the_alarm_and_steps_down() {
     let (cluster, points) = crate::cluster::members(&[]);
     let leader = cluster.wait_leader().await;
     let id = cluster.id(leader).await;

@@ -6,7 +6,7 @@ mod cluster;
 mod corruption;
 mod single_member;
 
-/// A delay that is too short for client timeouts and elections.
+/// A delay that is too short to trigger client timeouts or elections.
 const SHORT_DELAY: &str = "3*sleep(\"150ms\")";
 
 /// Asserts that a process has exited at `point`, and for no other reason.

@@ -31,8 +31,8 @@ pub enum Trigger {
     Member,
 }
 
-/// All failpoints of a single member, and how to reach each. The ones of the log's segments are
-/// last, because they need many entries.
+/// All failpoints of a single member, and how to reach each. The failpoints for log rotation and
+/// purging come last, because they need many entries.
 pub const POINTS: [(&str, Trigger); 27] = [
     ("raftBeforeSaveVote", Trigger::Start),
     ("raftAfterSaveVote", Trigger::Start),
@@ -98,9 +98,9 @@ impl Scene {
             }
             let client = target.client().await;
             points.arm_fatal(point, "panic");
-            let mut walk = send_triggers(way, point, &client, &ledger);
+            let mut triggers = send_triggers(way, point, &client, &ledger);
             last = Some(target.wait_end());
-            walk.shutdown().await;
+            triggers.shutdown().await;
         };
         self.run.load_and_crash(&mut self.target, crash).await;
         assert_ended_at(point, last.expect("the process was waited for"));
@@ -156,8 +156,8 @@ fn send_triggers(
     tasks
 }
 
-/// The peer URL of a learner that never starts. Each call returns another one: the ID of a member
-/// is derived from its URL and the current second, and a removed ID can't be used again.
+/// The peer URL of a learner that never starts. Each call returns a different URL: the ID of a
+/// member is derived from its URL and the current second, and a removed ID can't be used again.
 fn nobody() -> String {
     static PORT: AtomicU16 = AtomicU16::new(1);
     format!("http://127.0.0.1:{}", PORT.fetch_add(1, Ordering::Relaxed))
@@ -188,7 +188,7 @@ async fn a_death_anywhere_in_a_member_loses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_hesitates_anywhere_is_only_slow() {
+async fn a_delay_at_any_failpoint_causes_no_errors() {
     let mut scene = Scene::new();
     let (points, ledger) = (&scene.points, scene.run.ledger());
     let crash = async |target: &mut Target| {
@@ -222,7 +222,7 @@ async fn assert_only_slow(
 ) {
     let mut client = target.client().await;
     points.arm(point, SHORT_DELAY);
-    let mut walk = send_triggers(way, point, &client, ledger);
+    let mut triggers = send_triggers(way, point, &client, ledger);
     wait::until_async(point, MET_LIMIT, || async {
         (points.passed(point) > 0).then_some(())
     })
@@ -231,16 +231,16 @@ async fn assert_only_slow(
     answer.unwrap_or_else(|status| panic!("{point}: failed instead of being slow: {status}"));
     points.disarm(point);
     match way {
-        // Finish, so that no learner remains.
-        Trigger::Member => while walk.join_next().await.is_some() {},
-        _ => walk.shutdown().await,
+        // Let the task finish, so that it removes its learner.
+        Trigger::Member => while triggers.join_next().await.is_some() {},
+        _ => triggers.shutdown().await,
     }
 }
 
-/// If a step of log or store fails, the process exits. If a defragmentation fails, the client gets
-/// an error.
+/// If an operation of the raft log or the store fails, the process exits. If a defragmentation
+/// fails, the client gets an error.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_step_that_fails_is_not_called_done() {
+async fn an_injected_error_is_never_reported_as_success() {
     let mut scene = Scene::new();
     for (point, step) in [
         ("walBeforeSync", "fdatasync of"),
@@ -265,11 +265,11 @@ async fn a_step_that_fails_is_not_called_done() {
     scene
         .points
         .arm("defragBeforeCopy", "return(\"planted here\")");
-    let told = client.maintenance.defragment(defragment).await;
-    assert!(told.is_err(), "the error was not reported");
+    let result = client.maintenance.defragment(defragment).await;
+    assert!(result.is_err(), "the error was not reported");
     scene.points.disarm("defragBeforeCopy");
-    let told = client.maintenance.defragment(defragment).await;
-    told.expect("it can be done");
+    let result = client.maintenance.defragment(defragment).await;
+    result.expect("it can be done");
     scene.target.kill();
     scene.comes_back("defragBeforeCopy").await;
 }

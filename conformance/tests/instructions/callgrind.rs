@@ -1,9 +1,10 @@
 //! Counts the instructions that a server executes for an operation, with callgrind.
 //!
 //! On a shared machine, times vary too much for a test. The number of instructions for 500
-//! sequential puts is repeatable to a few thousandths, however busy the machine is. It covers the
-//! whole process: HTTP/2, gRPC, consensus, log, RocksDB and watches. Timers count as well, and
-//! there are more of them if the machine is slow, so the server runs with rare heartbeats.
+//! sequential puts varies by less than one percent, however busy the machine is. It covers the
+//! whole process: HTTP/2, gRPC, consensus, log, RocksDB and watches. Timer ticks are counted too,
+//! and a slow machine sees more of them per operation. The server therefore runs with a long
+//! heartbeat interval.
 
 use std::fs;
 use std::future::Future;
@@ -12,8 +13,8 @@ use std::process::{Command, Stdio};
 use sternpost_conformance::target::{Kind, Plan, Target};
 use tempfile::TempDir;
 
-/// The largest intervals that are allowed. An idle server then executes 30,000 instructions per
-/// second.
+/// The longest heartbeat interval and election timeout that the server accepts. An idle server then
+/// executes 30,000 instructions per second.
 const RARE_BEATS: [&str; 2] = ["--heartbeat-interval=9000", "--election-timeout=50000"];
 
 /// A Sternpost server under callgrind.

@@ -3,8 +3,9 @@
 //! transaction and a keep-alive, and compares them with `instructions.tsv`. The file has rows for
 //! each build: `debug`, which `make test` runs, and `release`, which `make conformance` checks too.
 //!
-//! The test fails if there are too many. If there are far fewer, it asks to update the file with
-//! `make instructions`. Use the same command to accept an intended increase.
+//! The test fails if an operation needs too many instructions. If it needs far fewer, the test asks
+//! you to update the file with `make instructions`. Use the same command to accept an intended
+//! increase.
 //!
 //! Without valgrind the test prints a message and passes, unless `STERNPOST_INSTRUCTIONS=required`.
 
@@ -21,10 +22,10 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-/// Tolerated relative difference. Repeated counts differ by one or two hundredths, and other builds
-/// of the same source by a few more, because of function order and inlining.
+/// Tolerated relative difference. Repeated counts differ by 1 to 2 %. Different builds of the same
+/// source differ by a few percent more, because of function order and inlining.
 const TOLERANCE: f64 = 0.10;
-/// Number of repetitions. The minimum counts, because disturbances only add instructions.
+/// Number of repetitions. The lowest count is used, because disturbances only add instructions.
 const REPEATS: usize = 3;
 const KEYS: usize = 1000;
 const VALUE: usize = 256;
@@ -33,14 +34,14 @@ const WATCHERS: i64 = 50;
 
 #[tokio::test]
 async fn operations_cost_no_more_instructions_than_before() {
-    let wish = std::env::var("STERNPOST_INSTRUCTIONS").unwrap_or_default();
+    let mode = std::env::var("STERNPOST_INSTRUCTIONS").unwrap_or_default();
     if !callgrind::available() {
-        assert!(wish != "required", "valgrind is not installed");
+        assert!(mode != "required", "valgrind is not installed");
         println!("valgrind is not installed: instructions are not counted here");
         return;
     }
     let counted = count_all().await;
-    if wish == "write" {
+    if mode == "write" {
         write(counted);
         return;
     }
@@ -174,7 +175,8 @@ async fn ranges(mut client: Client, n: usize) {
     }
 }
 
-/// Updates one key as Kubernetes does: if its revision is unchanged, otherwise it is read.
+/// Updates one key as Kubernetes does: a transaction puts the key if its revision is unchanged, and
+/// otherwise reads it.
 async fn updates(mut client: Client, n: usize) {
     use pb::{compare, request_op::Request};
     let key = || key(0).into();
@@ -219,10 +221,10 @@ async fn keep_alives(mut client: Client, n: usize) {
     let answers = client.lease.lease_keep_alive(ReceiverStream::new(queue));
     let mut answers = answers.await.expect("a stream is opened").into_inner();
     for left in (0..n).rev() {
-        let answer = answers.message().await.expect("the stream lives");
+        let answer = answers.message().await.expect("the stream stays open");
         assert_eq!(answer.expect("an answer to each").ttl, 3600);
         if left > 0 {
-            requests.send(renewal).await.expect("the stream lives");
+            requests.send(renewal).await.expect("the stream stays open");
         }
     }
 }
@@ -242,12 +244,15 @@ async fn watch(
         let request = pb::WatchRequest {
             request_union: Some(request),
         };
-        requests.send(request).await.expect("there is room for all");
+        requests
+            .send(request)
+            .await
+            .expect("the channel has capacity");
     }
     let answer = client.watch.watch(ReceiverStream::new(queue)).await;
     let mut events = answer.expect("a stream is opened").into_inner();
     for _ in 0..WATCHERS {
-        let answer = events.message().await.expect("the stream lives");
+        let answer = events.message().await.expect("the stream stays open");
         assert!(answer.expect("an answer to each").created);
     }
     (requests, events)
@@ -264,7 +269,7 @@ async fn fan_out(
     for _ in 0..n {
         put(&mut client, b"watched".to_vec()).await;
         for _ in 0..WATCHERS {
-            let answer = events.message().await.expect("the stream lives");
+            let answer = events.message().await.expect("the stream stays open");
             assert_eq!(answer.expect("an event to each").events.len(), 1);
         }
     }
@@ -274,7 +279,7 @@ fn path() -> PathBuf {
     binaries::conformance_dir().join("instructions.tsv")
 }
 
-/// The build under test, by the directory of the binary.
+/// The build under test (`debug` or `release`), derived from the directory of the binary.
 fn build() -> String {
     let binary = binaries::sternpost();
     let is_release = binary.parent().is_some_and(|dir| dir.ends_with("release"));

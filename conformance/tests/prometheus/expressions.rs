@@ -89,7 +89,7 @@ pub fn own_panels(dashboard: &str) -> Vec<(String, String)> {
 
 /// Shortens time ranges, because the test cluster runs for only a few seconds.
 fn in_short(expression: &str) -> String {
-    // Longer than Grafana's value for a scrape interval of one second.
+    // Ten seconds is more than Grafana would choose for a scrape interval of one second.
     let expression = expression.replace("$__rate_interval", "10s");
     expression.replace(":1m]", ":1s]")
 }

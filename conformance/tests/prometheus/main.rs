@@ -29,7 +29,7 @@ const RULES: &str = "deploy/alerts.yml";
 const DASHBOARD: &str = "deploy/grafana/cluster.json";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn alerts_and_dashboards_find_what_they_ask_for() {
+async fn alert_and_dashboard_queries_return_data() {
     if !is_there() {
         return;
     }
@@ -60,9 +60,9 @@ async fn alerts_and_dashboards_find_what_they_ask_for() {
 fn is_there() -> bool {
     let is_there = binaries::prometheus("prometheus").is_some();
     if !is_there {
-        let wish = std::env::var("STERNPOST_PROMETHEUS").unwrap_or_default();
+        let mode = std::env::var("STERNPOST_PROMETHEUS").unwrap_or_default();
         assert!(
-            wish != "required",
+            mode != "required",
             "Prometheus is missing: run `make reference`"
         );
         println!("Prometheus is missing: its rules and queries are not tested");
@@ -77,7 +77,8 @@ fn everything_has_data(prometheus: &Prometheus) {
     let mut open: BTreeSet<(String, String)> = BTreeSet::new();
     open.extend(expressions::own_panels(&own));
     let rules = rules.into_iter().map(|(rule, _)| ("rule".to_owned(), rule));
-    // These metrics don't exist before the first alarm, as in etcd, or without certificates.
+    // Skip two kinds of rules. As in etcd, the alarm metric doesn't exist before the first alarm,
+    // and the TLS metrics don't exist without certificates.
     open.extend(rules.filter(|(_, rule)| !rule.contains(ALARMS) && !rule.contains("_tls_")));
     let official = expressions::official();
     open.extend(
@@ -145,7 +146,7 @@ async fn use_all(mut client: Client, nth: usize, stopping: Arc<AtomicBool>) {
         request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)),
     };
     let (ask, asked) = tokio::sync::mpsc::channel(1);
-    ask.send(create).await.expect("there is room");
+    ask.send(create).await.expect("the channel has capacity");
     let asked = tokio_stream::wrappers::ReceiverStream::new(asked);
     let changes = client.watch.watch(asked).await.expect("a watch");
     let _changes = changes.into_inner();
@@ -171,10 +172,10 @@ async fn use_all(mut client: Client, nth: usize, stopping: Arc<AtomicBool>) {
     }
 }
 
-/// `promtool` reports no problems that it doesn't report for etcd's metrics as well. Their names
-/// can't be changed.
+/// `promtool` may report only problems that it also reports for etcd's metrics, whose names
+/// Sternpost can't change.
 #[test]
-fn promtool_likes_our_page_as_well_as_the_reference_s() {
+fn promtool_finds_no_problems_beyond_etcds() {
     let Some(promtool) = binaries::prometheus("promtool") else {
         assert!(!is_there(), "promtool comes with Prometheus");
         return;

@@ -35,7 +35,7 @@ impl Prometheus {
         let port = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
         let address = port.expect("loopback has a free port").to_string();
         let log = std::fs::File::create(dir.path().join("log")).expect("the log is written");
-        let program = binaries::prometheus("prometheus").expect("the caller has looked");
+        let program = binaries::prometheus("prometheus").expect("Prometheus is installed");
         let process = Command::new(program)
             .arg(format!("--config.file={}", file.display()))
             .arg(format!(

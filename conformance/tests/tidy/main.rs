@@ -136,7 +136,7 @@ fn functions_are_short() {
 }
 
 #[test]
-fn nothing_is_left_open() {
+fn no_unfinished_code_skipped_tests_or_unwraps() {
     let open = ["todo", "unimplemented"].map(|name| format!("{name}!("));
     let skipped = format!("#[{}", "ignore");
     let unwrap = format!(".{}()", "unwrap");
@@ -169,7 +169,7 @@ fn nothing_is_left_open() {
 }
 
 #[test]
-fn no_machine_is_named() {
+fn no_file_contains_a_machine_specific_path() {
     let roots = ["work", "home", "root", "Users"].map(|dir| format!("/{dir}/"));
     let mut found = Vec::new();
     for path in files(&root()) {
@@ -187,10 +187,10 @@ fn no_machine_is_named() {
     none("absolute paths of a machine", &found);
 }
 
-/// All clones share the compiled tests, so a test must find the sources at run time. A path from
-/// compile time can belong to another clone.
+/// All clones of the repository can share compiled tests, so a test must find the sources at run
+/// time. A path from compile time can belong to another clone.
 #[test]
-fn nothing_remembers_where_it_was_built() {
+fn no_source_embeds_the_build_directory() {
     let place = concat!("env!(\"CARGO_", "MANIFEST_DIR");
     let sources = sources().into_iter();
     let found = sources.filter(|(_, text)| text.contains(place));
@@ -202,8 +202,8 @@ fn none(what: &str, found: &[String]) {
     assert!(found.is_empty(), "{what}:\n{}", found.join("\n"));
 }
 
-/// The root of the sources, relative to the crate's directory, in which cargo runs the tests. So a
-/// test also works in another copy of the sources.
+/// The repository root, relative to the crate's directory, where cargo runs the tests. A relative
+/// path keeps the tests working in any copy of the sources.
 fn root() -> PathBuf {
     PathBuf::from("..")
 }

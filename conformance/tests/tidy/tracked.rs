@@ -18,8 +18,8 @@ fn tracked_files_are_small() {
     let mut git = Command::new("git");
     let listed = git.arg("-C").arg(&root).args(["ls-files", "-z"]).output();
     let listed = listed.expect("a clone comes with git");
-    let said = String::from_utf8_lossy(&listed.stderr);
-    assert!(listed.status.success(), "git ls-files: {said}");
+    let stderr = String::from_utf8_lossy(&listed.stderr);
+    assert!(listed.status.success(), "git ls-files: {stderr}");
     let names = String::from_utf8_lossy(&listed.stdout);
     let names: Vec<&str> = names.split_terminator('\0').collect();
     assert!(

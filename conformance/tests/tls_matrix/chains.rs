@@ -36,8 +36,8 @@ struct Chains {
 impl Chains {
     fn new() -> Self {
         let files = Arc::new(Pki::new());
-        let workshop = CertificateFactory::new(files.path(""));
-        let server = workshop.chain("server", &["", ""]);
+        let factory = CertificateFactory::new(files.path(""));
+        let server = factory.chain("server", &["", ""]);
         files.write("server.crt", &server[1].certificate);
         files.write("server.key", &server[1].key);
         let mut trusted = server[0].certificate.clone();
@@ -47,7 +47,7 @@ impl Chains {
             let certificates: Vec<&str> = certificates.split(" / ").collect();
             let marked = |one: &&str| one.starts_with("trusted");
             let place = certificates.iter().position(marked).unwrap_or(0);
-            let chain = workshop.chain(name, &certificates);
+            let chain = factory.chain(name, &certificates);
             trusted.push_str(&chain[place].certificate);
             (name, sent(&chain, place))
         });
@@ -111,7 +111,8 @@ fn ports(target: &Target, credentials: &Credentials) -> [bool; 2] {
     ports.map(|port| credentials.get(&port, "/version").is_ok())
 }
 
-/// Which of these chains a new member accepts from the other members of its cluster.
+/// Starts a member whose peers each present one of the chains. Returns which chains the member
+/// accepts when it connects to them.
 fn accepted_outgoing(chains: &Chains, kind: Kind, shown: &[(&str, CertifiedKey)]) -> Vec<bool> {
     let listen = || TcpListener::bind("127.0.0.1:0").expect("the loopback has ports");
     let listeners: Vec<TcpListener> = shown.iter().map(|_| listen()).collect();

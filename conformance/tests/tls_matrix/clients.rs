@@ -160,7 +160,7 @@ const CLIENTS: [(&str, &str); 32] = [
 type AcceptedClients = BTreeSet<(&'static str, String)>;
 
 #[test]
-fn clients_are_let_in_as_etcd_does() {
+fn clients_are_accepted_as_in_etcd() {
     let files = Files::new();
     let next = AtomicUsize::new(0);
     let found = Mutex::new([AcceptedClients::new(), AcceptedClients::new()]);
@@ -171,8 +171,8 @@ fn clients_are_let_in_as_etcd_does() {
                     let both = [Kind::Etcd, Kind::Sternpost]
                         .map(|kind| accepted_clients(&files, kind, flags));
                     let mut found = found.lock().expect("no holder panics");
-                    for (found, welcome) in found.iter_mut().zip(both) {
-                        found.extend(welcome.into_iter().map(|client| (*name, client)));
+                    for (found, accepted) in found.iter_mut().zip(both) {
+                        found.extend(accepted.into_iter().map(|client| (*name, client)));
                     }
                 }
             });
@@ -205,7 +205,7 @@ fn accepted_clients(files: &Files, kind: Kind, flags: &str) -> Vec<String> {
     );
     let target = Plan::new(kind).without_fsync().secured(&security).start();
     let next = AtomicUsize::new(0);
-    let welcome = Mutex::new(Vec::new());
+    let accepted = Mutex::new(Vec::new());
     std::thread::scope(|scope| {
         // A rejected client may wait for a while before it fails.
         for _ in 0..CLIENTS.len() / 4 {
@@ -214,21 +214,21 @@ fn accepted_clients(files: &Files, kind: Kind, flags: &str) -> Vec<String> {
                 {
                     if is_let_in(files, &target, program, words) {
                         let client = format!("{program} {words}");
-                        welcome.lock().expect("no holder panics").push(client);
+                        accepted.lock().expect("no holder panics").push(client);
                     }
                 }
             });
         }
     });
-    welcome.into_inner().expect("no holder panics")
+    accepted.into_inner().expect("no holder panics")
 }
 
 fn is_let_in(files: &Files, target: &Target, program: &str, words: &str) -> bool {
     let endpoint = target.endpoint();
     let all = match program {
         "curl" => format!("--silent --fail --max-time 20 --output $none {words}"),
-        // With TLS 1.3 the client may exit before it is rejected, so it has a certificate that
-        // every server accepts.
+        // With TLS 1.3, openssl may exit before the server rejects its certificate. To keep the
+        // result stable, it presents a certificate that every server accepts.
         "openssl" => format!(
             "s_client -verify_return_error -connect {endpoint} -CAfile $ca.crt -cert $here.crt -key $here.key {words}"
         ),

@@ -82,7 +82,7 @@ pub fn run(program: &str, words: &str) -> bool {
     run_words(program, &words)
 }
 
-/// The same with arguments that may contain spaces.
+/// Like `run`, but the arguments are already split and may contain spaces.
 pub fn run_words(program: &str, words: &[String]) -> bool {
     let path = match program {
         "etcdctl" => binaries::etcdctl(),

@@ -10,7 +10,7 @@ use sternpost_conformance::target::Kind;
 use sternpost_conformance::tls::pki::Pki;
 
 #[test]
-fn what_kubeadm_writes_starts_and_is_healthy() {
+fn kubeadms_static_pod_starts_and_is_healthy() {
     let files = pod::certificates();
     let dir = || tempfile::tempdir().expect("the temporary directory is writable");
     let (new, etcd) = (dir(), dir());
@@ -52,7 +52,7 @@ fn start_pod(kind: Kind, files: &Pki, data: &Path, known: usize) {
             assert!(run("etcdctl", &client), "{kind:?} refuses {name} at {host}");
         }
     }
-    let nobody = format!("--silent --insecure https://{NODE}:2379/health");
-    assert!(!run("curl", &nobody), "{kind:?} needs no certificate");
+    let anonymous = format!("--silent --insecure https://{NODE}:2379/health");
+    assert!(!run("curl", &anonymous), "{kind:?} needs no certificate");
     pod.stop();
 }

@@ -37,46 +37,48 @@ const VISITORS: [&str; 8] = [
 const LIMIT: Duration = Duration::from_secs(30);
 
 #[test]
-fn members_are_let_in_as_etcd_does() {
+fn peers_are_accepted_as_in_etcd() {
     let files = Files::new();
     let mut differences = Vec::new();
-    let (mut welcome, mut refused) = (0, 0);
+    let (mut accepted, mut refused) = (0, 0);
     for (name, flags) in PORTS {
         let flags = files.words(&format!("{EACH} {flags}"));
         let security = Security::by(&files.pki, flags, Credentials::default());
         let start = |kind| Plan::new(kind).without_fsync().secured(&security).start();
         let targets = [start(Kind::Etcd), start(Kind::Sternpost)];
-        for visitor in VISITORS {
+        for certificate_args in VISITORS {
             let [etcd, ours] = targets
                 .each_ref()
-                .map(|target| is_let_in(&files, target, visitor));
-            *(if etcd { &mut welcome } else { &mut refused }) += 1;
+                .map(|target| is_let_in(&files, target, certificate_args));
+            *(if etcd { &mut accepted } else { &mut refused }) += 1;
             if etcd != ours {
-                differences.push(format!("{name}, {visitor}: etcd {etcd}, ours {ours}"));
+                differences.push(format!(
+                    "{name}, {certificate_args}: etcd {etcd}, ours {ours}"
+                ));
             }
         }
     }
     assert!(
-        welcome > 5 && refused > 5,
-        "{welcome} let in, {refused} refused"
+        accepted > 5 && refused > 5,
+        "{accepted} let in, {refused} refused"
     );
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
 /// Whether the peer port completes the TLS handshake. The response and the protocol between members
 /// don't matter.
-fn is_let_in(files: &Files, target: &Target, visitor: &str) -> bool {
+fn is_let_in(files: &Files, target: &Target, certificate_args: &str) -> bool {
     let address = target.peer_endpoint();
     ["--http1.1", "--http2"].iter().any(|protocol| {
         let words = format!(
-            "{protocol} --silent --max-time 20 --output $none --cacert $ca.crt {visitor} https://{address}/version"
+            "{protocol} --silent --max-time 20 --output $none --cacert $ca.crt {certificate_args} https://{address}/version"
         );
         run_words("curl", &files.words(&words))
     })
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_with_certificates_of_their_own_are_a_cluster() {
+async fn members_with_auto_tls_form_a_cluster() {
     let flags = vec!["--peer-auto-tls=true".to_owned()];
     let security = Security::by(&Arc::new(Pki::new()), flags, Credentials::default());
     let plan = cluster::Plan::new(Kind::Sternpost, 3).without_fsync();
@@ -86,7 +88,7 @@ async fn members_with_certificates_of_their_own_are_a_cluster() {
 }
 
 /// A member with an untrusted certificate is neither served nor treated as removed. It joins once
-/// it has a trusted one.
+/// it has a trusted certificate.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_with_a_foreign_certificate_stays_outside_until_it_has_a_good_one() {
     let files = Arc::new(Pki::new());
@@ -111,7 +113,7 @@ async fn a_member_with_a_foreign_certificate_stays_outside_until_it_has_a_good_o
     cluster.wait_healthy(0);
     cluster.wait_healthy(1);
     put(&cluster, 0).await;
-    wait::until("a word about the certificate", LIMIT, || {
+    wait::until("a certificate error in the log", LIMIT, || {
         let log = cluster.member(2).log_text().to_lowercase();
         log.contains("certificate").then_some(())
     });

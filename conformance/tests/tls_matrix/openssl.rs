@@ -19,7 +19,7 @@ const AUTHORITY: &str = "basicConstraints=critical,CA:TRUE|keyUsage=critical,key
 const LEAF: &str = "basicConstraints=critical,CA:FALSE|keyUsage=critical,digitalSignature|extendedKeyUsage=clientAuth,serverAuth|subjectAltName=DNS:localhost,IP:127.0.0.1";
 /// Names of the default keys, by position in the chain. All chains share them.
 const KEYS: [&str; 5] = ["first", "second", "third", "fourth", "fifth"];
-/// Sections for extensions that refer to one.
+/// Sections of the openssl config file, for extensions that refer to a section by name.
 const SECTIONS: &str = "\n[directory]\nO=conformance\n[unused]\n";
 
 /// The directory for all files.
@@ -146,9 +146,9 @@ impl CertificateFactory {
 }
 
 /// # Panics
-/// When openssl refuses.
+/// When openssl fails.
 fn run(command: &mut Command) {
     let output = command.output().expect("openssl is installed");
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{command:?}: {said}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{command:?}: {stderr}");
 }

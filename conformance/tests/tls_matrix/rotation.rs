@@ -86,7 +86,7 @@ impl Generation {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn authorities_follow_each_other_and_no_request_fails() {
+async fn ca_rotation_fails_no_request() {
     let files = Arc::new(Pki::new());
     let mut now = Generation::new(0);
     files.write("trusted.crt", now.authority.certificate());

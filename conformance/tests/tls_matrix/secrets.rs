@@ -1,5 +1,5 @@
 //! Servers are started with damaged keys and with misplaced passwords. When a server has ended, its
-//! log is searched for both.
+//! log is searched for the keys and the passwords.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ const REFUSED: [&str; 9] = [
 ];
 
 #[test]
-fn no_log_tells_a_key_or_a_password() {
+fn no_log_contains_a_key_or_a_password() {
     let files = Arc::new(Pki::new());
     let here = ["127.0.0.1".to_owned()];
     let server = files.issue("server", &Subject::member("server", &here));
@@ -61,7 +61,7 @@ fn no_log_tells_a_key_or_a_password() {
     let plan = Plan::new(Kind::Sternpost).environment(variables);
     let mut target = plan.without_fsync().secured(&security).start();
     files.write("server.key", &joined);
-    wait::until("a word about the key", LIMIT, || {
+    wait::until("a key error in the log", LIMIT, || {
         // Each handshake checks the files for changes.
         let page = target.credentials().get(target.endpoint(), "/health");
         assert!(page.is_ok(), "the last good key stays: {page:?}");

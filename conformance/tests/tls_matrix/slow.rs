@@ -10,16 +10,16 @@ use sternpost_conformance::wait;
 
 /// Connections that start a handshake and then send nothing.
 const HALF_OPEN: usize = 200;
-/// The bytes that they send: nothing, a record header, a truncated ClientHello, or another
-/// protocol.
+/// The bytes that the stalled connections send: nothing, a record header, a truncated ClientHello,
+/// or another protocol.
 const BEGINNINGS: [&[u8]; 4] = [
     b"",
     b"\x16\x03",
     b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03",
     b"GET / HT",
 ];
-/// Other clients, and the time limit for each on a busy machine. If the server waited for a stalled
-/// handshake, they would take seconds.
+/// Number of other clients, and the time limit for each on a busy machine. If the server waited for
+/// a stalled handshake, these clients would need seconds.
 const CLIENTS: usize = 50;
 const SOON: Duration = Duration::from_secs(1);
 /// Time limit until the server has closed all stalled connections.
@@ -37,7 +37,7 @@ fn half_open_handshakes_delay_nobody() {
     let open = |nth: usize| {
         let mut stream = TcpStream::connect(target.endpoint()).expect("the server listens");
         let beginning = BEGINNINGS[nth % BEGINNINGS.len()];
-        stream.write_all(beginning).expect("the system takes it");
+        stream.write_all(beginning).expect("the socket accepts it");
         stream.set_nonblocking(true).expect("it is a socket");
         stream
     };

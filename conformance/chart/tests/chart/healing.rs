@@ -46,7 +46,8 @@ fn an_empty_or_older_volume_heals() {
     });
 }
 
-/// Such a copy needs no other member for a quorum.
+/// A volume copy from when the cluster had one member forms a quorum alone. It must still not serve
+/// its old data.
 #[test]
 fn a_copy_from_before_the_cluster_grew_serves_nothing() {
     with_release("replicaCount=1", |set, ledger| {
@@ -57,7 +58,8 @@ fn a_copy_from_before_the_cluster_grew_serves_nothing() {
         set.until("the copy is retired", |set| {
             set.volume(0).join("data/retired").exists()
         });
-        // It has elected itself, and must not have followed the real leader with those entries.
+        // The member on the copy has elected itself. It must not have followed the real leader
+        // while it still had the entries from that election.
         let log = set.log(0);
         let (_, isolated) = log
             .split_once("the data is an older copy")
@@ -122,7 +124,7 @@ fn a_lost_quorum_waits_for_the_operator() {
     with_release("", |set, ledger| {
         refuses(set, "sternpost cluster recover --yes", "nothing to recover");
         lose_quorum(set, ledger);
-        // Without an answer to its question, the command only shows the plan.
+        // Without `--yes` or a confirmation at the prompt, the command only shows the plan.
         refuses(
             set,
             "sternpost cluster recover",

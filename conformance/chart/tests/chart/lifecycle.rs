@@ -6,7 +6,7 @@ use serde_json::json;
 use sternpost_chart::{Ledger, Manifests, NAME, StatefulSet};
 
 #[test]
-fn a_cluster_is_founded_once() {
+fn a_cluster_is_bootstrapped_only_once() {
     for (_, mut random) in rounds(100) {
         StatefulSet::run(|set| {
             set.install("");
@@ -50,7 +50,8 @@ fn a_rolling_update_keeps_the_members() {
     });
 }
 
-/// The command line for docker compose. Members advertise IP addresses, and have no API server.
+/// Runs the command line from the docker compose file. Members advertise IP addresses, and have no
+/// API server.
 #[test]
 fn members_outside_of_kubernetes_scale_and_change_all_addresses() {
     // Test hosts have no default route, from which a member would learn its address.
@@ -71,7 +72,7 @@ fn members_outside_of_kubernetes_scale_and_change_all_addresses() {
         ]));
         let ledger = Ledger::start(set);
         ledger.check(set);
-        // Each gets the address of another.
+        // Recreate all pods, so that each gets the previous address of another pod.
         (1..=5).for_each(|pod| set.delete(pod % 5));
         sternpost_conformance::wait::until(
             "the addresses are published",

@@ -1,6 +1,6 @@
 //! The chart's pods form, scale, heal and recover their cluster, under load.
 //!
-//! `STERNPOST_CHART_PERCENT` (default 3) is the share of each scenario's rounds that runs.
+//! `STERNPOST_CHART_PERCENT` (default 3) sets how many percent of each scenario's rounds are run.
 
 mod healing;
 mod lifecycle;
@@ -11,7 +11,7 @@ use std::time::Duration;
 use sternpost_chart::{Ledger, StatefulSet};
 use sternpost_conformance::ledger::restarts::number;
 
-/// The rounds of a scenario, each with its random numbers.
+/// The rounds of a scenario, each with its own random number generator.
 fn rounds(full: u64) -> impl Iterator<Item = (u64, StdRng)> {
     let count = (full * number("STERNPOST_CHART_PERCENT", 3)).div_ceil(100);
     (0..count).map(|round| {

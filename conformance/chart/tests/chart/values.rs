@@ -67,7 +67,7 @@ fn a_release_of_bitnamis_chart_moves_with_its_data() {
     }
 }
 
-/// The steps in docs/kubernetes.md.
+/// Follows the migration steps in docs/kubernetes.md.
 fn move_from_bitnami(values: &str) {
     const PASSWORD: &str = "from-the-old-secret";
     StatefulSet::run(|set| {

@@ -1,4 +1,5 @@
-//! Conditions that are planted in a cluster. The doctor must name each, and none before.
+//! Injects problems into a cluster. `sternpost doctor` must report each problem, and nothing while
+//! the cluster is healthy.
 
 use super::{LIMIT, etcdctl, finds, put_all, server, sternpost};
 use std::{fs, time::Duration};
@@ -71,7 +72,8 @@ async fn a_disk_hangs_and_its_member_lags() {
     let faults = Faults::new();
     restart_last(&mut cluster, faults.environment());
     cluster.make_leader(0).await;
-    // After a slow sync, the log no longer writes on the thread that answers probes.
+    // Cause a few slow syncs first. The raft log then moves its writes off the thread that answers
+    // probes, so the member stays reachable when its disk hangs.
     faults.arm(Fault::Slow(Duration::from_millis(500)), "/member/wal/");
     for _ in 0..3 {
         put_all(&cluster.client(2), [("k", 1)]).await;

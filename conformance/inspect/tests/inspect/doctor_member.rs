@@ -1,4 +1,4 @@
-//! Conditions that are planted in a single member. The doctor must name each.
+//! Injects problems into a single member. `sternpost doctor` must report each problem.
 
 use super::{LIMIT, etcdctl, finds, put_all, server, sternpost};
 use std::{fs, net::TcpStream, process::Command, sync::Arc, time::Duration};
@@ -18,7 +18,7 @@ fn at(target: &Target) -> String {
     format!("--endpoints {}", target.endpoint())
 }
 
-/// A condition must be absent before it is planted.
+/// Asserts that the doctor reports `check` after `planting` has run, but not before.
 async fn plant(target: &Target, check: &str, planting: impl Future<Output = impl Sized>) {
     let before = sternpost(&format!("doctor {}", at(target)));
     assert!(

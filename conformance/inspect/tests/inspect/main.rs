@@ -1,4 +1,5 @@
-//! `sternpost usage`, `sternpost doctor`, and the console's routes. `make browser` tests its pages.
+//! Tests `sternpost usage`, `sternpost doctor`, and the console's routes. `make browser` tests the
+//! console's pages.
 
 mod console;
 mod doctor_cluster;
@@ -12,7 +13,7 @@ use sternpost_conformance::target::{Kind, Plan};
 use sternpost_conformance::{binaries, client::Client, wait};
 use sternpost_proto::etcdserverpb::{self as pb, request_op::Request};
 
-/// Limit for what takes seconds on an idle machine.
+/// Time limit for steps that take seconds on an idle machine.
 const LIMIT: Duration = Duration::from_secs(90);
 
 fn server(flags: &str) -> Plan {
@@ -46,7 +47,7 @@ fn json(text: &str) -> Value {
     serde_json::from_str(text).unwrap_or_default()
 }
 
-/// Waits until the doctor, run with these arguments, names a condition.
+/// Waits until the doctor, run with these arguments, reports the finding `check`.
 fn finds(check: &str, arguments: &str) {
     wait::until(check, LIMIT, || {
         let output = sternpost(&format!("doctor -w json {arguments}"));

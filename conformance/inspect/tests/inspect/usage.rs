@@ -1,4 +1,4 @@
-//! `sternpost usage` against a full count.
+//! Compares the output of `sternpost usage` with a full count of the keys.
 
 use super::{LIMIT, etcdctl, json, put_all, server, sternpost};
 use serde_json::Value;
