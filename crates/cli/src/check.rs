@@ -75,12 +75,12 @@ pub fn read_all(stopped: &StoppedMember) -> Result<sternpost_raft::Inspected, St
         print::length(size_of(&stopped.wal) + bytes)
     );
     let mut progress = progress("checked rows", bytes);
-    let mut told = |row| progress.add(row);
-    let found = sternpost_raft::inspect(&stopped.wal, &stopped.store, &mut told);
+    let mut on_progress = |row| progress.add(row);
+    let found = sternpost_raft::inspect(&stopped.wal, &stopped.store, &mut on_progress);
     found.map_err(|error| error.to_string())
 }
 
-/// Adds the advice, unless the error already says what to do.
+/// Appends `ADVICE` to an error, unless the error already says what to do.
 fn advised(error: &str) -> String {
     match error.contains("empty data directory") || error.contains("--wal-dir") {
         true => error.to_owned(),

@@ -22,8 +22,9 @@ pub enum ClusterCommand {
 
 /// Restarts a cluster that has lost its quorum, from the member with the newest data
 ///
-/// Shows each member's state and the plan, then asks for confirmation. Flags default to the
-/// server's ETCD_STERNPOST_JOIN and ETCD_PEER_*, so none are needed inside a member's container.
+/// Shows each member's state and the plan, then asks for confirmation. The flags default to the
+/// server's environment variables ETCD_STERNPOST_JOIN and ETCD_PEER_*, so no flags are needed
+/// inside a member's container.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:

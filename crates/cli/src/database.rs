@@ -38,7 +38,7 @@ pub fn defragment(path: &Path) -> Result<(u64, u64), String> {
     })?;
     let before = original.metadata().map_err(|error| at(path, error))?.len();
     let rows = File::open(path)?;
-    // etcd removes files with this name when it starts.
+    // If the process is interrupted, etcd removes a leftover file with this name at its next start.
     let copy = path.with_file_name("db.tmp.defrag");
     let written = write(&rows, &copy)
         .and_then(|()| verify_copy(&rows, &copy))
@@ -91,11 +91,11 @@ fn pass(
 
 /// Compares the copy with the original.
 fn verify_copy(rows: &File, copy: &Path) -> Result<(), String> {
-    let said = |file: &File| {
+    let summary = |file: &File| {
         let status = snapshot::status(file)?;
         Ok::<_, String>((status.hash, status.revision, status.keys))
     };
-    match said(rows)? == said(&File::open(copy)?)? {
+    match summary(rows)? == summary(&File::open(copy)?)? {
         true => Ok(()),
         false => Err("the rewritten database differs: nothing was changed".to_owned()),
     }
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn free_pages_go_and_rows_stay() {
+    fn defragment_drops_free_pages_and_keeps_rows() {
         let dir = tempfile::tempdir().unwrap();
         let path = database(dir.path());
         assert_eq!(of_etcd(dir.path()).unwrap(), Some(path.clone()));
@@ -154,9 +154,10 @@ mod tests {
         assert_eq!(fs::read_dir(path.parent().unwrap()).unwrap().count(), 1);
     }
 
-    /// After a snapshot from another member, the store is `state.1` or higher.
+    /// Once a member has installed a snapshot from another member, its store directory is called
+    /// `state.1`, `state.2` and so on.
     #[test]
-    fn the_database_next_to_a_store_is_not_etcds_any_more() {
+    fn etcd_database_is_ignored_after_a_takeover() {
         let dir = tempfile::tempdir().unwrap();
         let path = database(dir.path());
         fs::create_dir(dir.path().join("member/state.1")).unwrap();

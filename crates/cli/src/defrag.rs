@@ -16,7 +16,7 @@ pub struct Defrag {
     /// Data directory of the stopped member
     #[arg(long, value_name = "DIR", value_hint = clap::ValueHint::DirPath)]
     data_dir: String,
-    /// etcdutl ignores additional arguments.
+    /// Additional arguments, which are ignored as in etcdutl.
     #[arg(hide = true)]
     _words: Vec<OsString>,
 }

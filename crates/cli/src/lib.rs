@@ -44,8 +44,8 @@ pub enum Role {
 }
 
 /// Derives the role from the program name and the first argument. A link named `etcd` or `etcdutl`
-/// acts as that program; under any other name, a command as first argument selects the offline
-/// tool, and so does a flag that only the tool has.
+/// acts as that program. Under any other name, the process runs as the offline tool if the first
+/// argument is one of the tool's commands or a flag that only the tool has.
 pub fn role(program: &OsStr, first: Option<&OsStr>) -> Role {
     let name = Path::new(program).file_name().and_then(OsStr::to_str);
     let first = first.and_then(OsStr::to_str);

@@ -1,8 +1,9 @@
 //! The command line of the offline tool: its commands, the flags that all of them accept, and Go's
 //! rules for writing flags, which etcdutl follows.
 //!
-//! clap parses the command line and writes the help texts. [`definition`] adds Go's rules:
-//! `--flag=false`, values that begin with a dash, and the last of several values wins.
+//! clap parses the command line and writes the help texts. [`definition`] adds Go's rules: a
+//! boolean flag accepts `=false`, a value may begin with a dash, and the last value of a repeated
+//! flag wins.
 
 use super::{
     backup::Backup, check::Check, cluster::Cluster, completion::Completion, defrag::Defrag,
@@ -59,8 +60,8 @@ pub enum Command {
 }
 
 impl Line {
-    /// Parses the arguments after the program's name. The error may be a help text that was
-    /// requested.
+    /// Parses the arguments after the program's name. clap returns a requested help text as an
+    /// error, too.
     pub fn parse(program: &'static str, arguments: Vec<OsString>) -> Result<Self, clap::Error> {
         let matches = definition(program).try_get_matches_from(arguments)?;
         Self::from_arg_matches(&matches)
@@ -88,7 +89,7 @@ pub fn selects_tool(first: &str) -> bool {
         || Line::command().get_subcommands().any(is_command)
 }
 
-/// Whether the arguments select a command, even if they are invalid otherwise.
+/// Whether the arguments select the command `name`, even if they are otherwise invalid.
 pub fn names_command(program: &'static str, arguments: &[OsString], name: &str) -> bool {
     let matches = definition(program)
         .ignore_errors(true)
@@ -148,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_stand_anywhere() {
+    fn flags_are_accepted_in_any_position() {
         for spelling in [
             "migrate --from a --now -w json",
             "-wjson migrate --from=a --now=true",
@@ -170,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn every_command_explains_itself() {
+    fn every_command_has_help_and_examples() {
         let mut open = vec![(vec![], definition("sternpost"))];
         while let Some((path, command)) = open.pop() {
             let text = help("sternpost", &path);

@@ -5,7 +5,7 @@ use super::failure::Failure;
 use sternpost_config::{Config, LogFormat};
 use sternpost_process::logging;
 
-/// Starts the log. Commands that only read have none.
+/// Starts logging. Read-only commands don't log.
 pub fn start() -> Result<(), Failure> {
     let config = Config {
         log_outputs: vec!["stderr".to_owned()],

@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restore_means_what_a_start_means() {
+    fn member_flags_are_parsed_like_server_flags() {
         let config = named("m1").config().unwrap();
         assert_eq!(config.data_dir, Path::new("m1.etcd"));
         assert_eq!(config.initial_cluster[0].name, "m1");
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_no_path() {
+    fn name_with_a_slash_requires_data_dir() {
         let mut flags = named("../m1");
         assert!(flags.config().unwrap_err().contains("--data-dir"));
         flags.data_dir = Some("d".to_owned());

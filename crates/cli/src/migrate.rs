@@ -26,7 +26,7 @@ use sternpost_raft::Stores;
 
 /// Copies a running cluster, with all revisions, leases and users, while clients keep writing to
 /// it. Once the copy is ready, stop the writers, finish with Ctrl-C, and start the member on the
-/// new directory. Without --from, this is etcdutl's command, which needs --target-version.
+/// new directory. Without --from, the command acts as `etcdutl migrate` and needs --target-version.
 #[derive(Args, Debug, Default)]
 #[command(after_help = "\
 Examples:
@@ -52,7 +52,7 @@ pub struct Migrate {
     /// Accepted for compatibility with etcdutl and ignored
     #[arg(long = "force")]
     _force: bool,
-    /// etcdutl ignores additional arguments.
+    /// Additional arguments, which are ignored as in etcdutl.
     #[arg(hide = true)]
     _words: Vec<OsString>,
 }
@@ -63,7 +63,7 @@ const TELL_EVERY: Duration = Duration::from_secs(2);
 const TELL_READY_EVERY: Duration = Duration::from_secs(60);
 
 impl Migrate {
-    /// Copies a running cluster, or does what etcdutl's command does.
+    /// Copies a running cluster or, without `--from`, acts as `etcdutl migrate`.
     pub fn run(&self, form: &str) -> Result<String, Failure> {
         match &self.from {
             Some(from) => {
@@ -78,19 +78,19 @@ impl Migrate {
 fn copy(order: MigrateOptions, form: &str) -> Result<String, Failure> {
     let is_ready = Arc::new(AtomicBool::new(false));
     let ready = is_ready.clone();
-    let asked = StopSignal::by_signals(move || ready.load(Ordering::Relaxed));
-    let asked = asked.map_err(|error| Failure::Work(format!("can't handle signals: {error}")))?;
+    let stop = StopSignal::by_signals(move || ready.load(Ordering::Relaxed));
+    let stop = stop.map_err(|error| Failure::Work(format!("can't handle signals: {error}")))?;
     let data_dir = order.config.data_dir.clone();
-    let mut teller = ProgressPrinter::default();
-    let copied = migrate::migrate(order, &asked, &mut |news| {
-        is_ready.fetch_or(news == MigrateProgress::Ready, Ordering::Relaxed);
-        teller.tell(&news);
+    let mut printer = ProgressPrinter::default();
+    let copied = migrate::migrate(order, &stop, &mut |progress| {
+        is_ready.fetch_or(progress == MigrateProgress::Ready, Ordering::Relaxed);
+        printer.tell(&progress);
     });
     let report = copied.map_err(Failure::Work)?;
     if let Some(missed) = report.missed.filter(|missed| *missed != 0) {
         return Err(Failure::Work(format!(
             "{} is complete up to revision {}, but clients have written {missed} more revisions to the source since. \
-             Remove the directory and copy again, with --stop-writes or without writers",
+             Remove the directory and copy again, either with --stop-writes or after stopping all writers",
             data_dir.display(),
             report.revision
         )));
@@ -147,13 +147,13 @@ struct ProgressPrinter {
 }
 
 impl ProgressPrinter {
-    fn tell(&mut self, news: &MigrateProgress) {
+    fn tell(&mut self, progress: &MigrateProgress) {
         let every = match self.is_ready {
             true => TELL_READY_EVERY,
             false => TELL_EVERY,
         };
         let is_step = matches!(
-            news,
+            progress,
             MigrateProgress::Fetched(_)
                 | MigrateProgress::Imported(..)
                 | MigrateProgress::Following(..)
@@ -162,13 +162,13 @@ impl ProgressPrinter {
             return;
         }
         self.told = Some(Instant::now());
-        self.is_ready |= *news == MigrateProgress::Ready;
-        eprintln!("{}", progress_text(news));
+        self.is_ready |= *progress == MigrateProgress::Ready;
+        eprintln!("{}", progress_text(progress));
     }
 }
 
-fn progress_text(news: &MigrateProgress) -> String {
-    match news {
+fn progress_text(progress: &MigrateProgress) -> String {
+    match progress {
         MigrateProgress::Fetched(bytes) => format!("fetching a snapshot: {}", length(*bytes)),
         MigrateProgress::Imported(done, total) => {
             format!("restoring: {} of {}", length(*done), length(*total))
@@ -192,14 +192,14 @@ fn progress_text(news: &MigrateProgress) -> String {
 fn order(line: &Migrate, from: &str) -> Result<MigrateOptions, String> {
     if line.target_version.is_some() {
         return Err(
-            "--target-version is for etcd's files, --from for a running cluster: use one of them"
+            "--target-version applies to etcd's files and --from to a running cluster: use only one of the two flags"
                 .into(),
         );
     }
     let config = line.member.config()?;
     if config.initial_cluster.len() > 1 {
         return Err(
-            "a copy creates one member: start it, then add the others with `etcdctl member add`"
+            "--from creates a single member: start it, then add the others with `etcdctl member add`"
                 .into(),
         );
     }
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_named() {
+    fn invalid_flags_are_explained() {
         for (spelling, why) in [
             ("--from a:1 --cert x", "--cert and --key"),
             ("--from a", "--from: \"a\" is not an endpoint"),
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn the_verb_of_etcdutl_ends_as_there() {
+    fn exit_codes_match_etcdutl_migrate() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir_all(dir.path().join("member/state")).unwrap();
         let dir = dir.path().display().to_string();

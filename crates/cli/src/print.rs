@@ -41,7 +41,7 @@ impl Field {
 /// Refuses an unknown format. Commands call this first, before they do any work.
 pub fn check(form: &str) -> Result<(), Failure> {
     match form {
-        // etcdutl refuses it, too: no message of etcd's API describes these results.
+        // etcdutl refuses this format, too: etcd's API has no protobuf messages for these results.
         "protobuf" => Err("protobuf not supported as output format"),
         form if FORMATS.contains(&form) => Ok(()),
         _ => Err("unsupported output format"),
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn lengths_are_short() {
+    fn sizes_are_formatted_with_units() {
         for (bytes, text) in [
             (7, "7 B"),
             (999, "999 B"),

@@ -9,11 +9,11 @@ const TELL_EVERY: Duration = Duration::from_secs(2);
 
 /// Prints the progress of `what` over `total` bytes on stderr; 0 means an unknown total.
 pub fn progress(what: &'static str, total: u64) -> Progress<impl Fn(u64, u64)> {
-    let tell = move |done, total| match total {
+    let report = move |done, total| match total {
         0 => eprintln!("{what}: {}", length(done)),
         total => eprintln!("{what}: {} of {}", length(done), length(total)),
     };
-    Progress::new(total, TELL_EVERY, tell)
+    Progress::new(total, TELL_EVERY, report)
 }
 
 /// Awaits a request to a server, and prints the elapsed time every few seconds.

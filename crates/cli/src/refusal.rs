@@ -6,7 +6,8 @@ use super::{failure::Failure, line::named};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use std::error::Error as _;
 
-/// Commands whose argument count etcdutl checks after parsing, with a different exit code.
+/// For these commands, etcdutl checks the number of arguments only after parsing, so a wrong number
+/// gives exit code 128 instead of 1.
 const CHECKED_LATE: [&str; 3] = ["snapshot status", "snapshot restore", "check"];
 
 /// Returns the help text if it was requested, and otherwise the reason why the command line is
@@ -121,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_named_as_by_etcdutl() {
+    fn usage_errors_match_etcdutl() {
         for (spelling, why) in [
             ("--other", "unknown flag: --other"),
             ("-x", "unknown shorthand flag: 'x'"),
@@ -161,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn no_text_repeats_a_secret() {
+    fn errors_do_not_quote_passwords() {
         for spelling in [
             "migrate --passwrd=hunter2",
             "migrate -phunter2",

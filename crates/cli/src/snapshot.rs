@@ -285,7 +285,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bumped_revision_is_compacted() {
+    fn bump_revision_and_mark_compacted_require_each_other() {
         for (bump_revision, mark_compacted) in [(0, true), (5, false)] {
             let restore = Restore {
                 file: "f".into(),
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_is_saved_by_etcdctl() {
+    fn snapshot_save_is_refused_as_in_etcdutl() {
         for (word, code) in [("save", 128), ("sve", 1)] {
             let unknown = SnapshotCommand::Unknown(vec![word.into()]);
             assert_eq!(unknown.run("etcdutl", "simple").unwrap_err().code(), code);

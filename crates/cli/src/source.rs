@@ -29,7 +29,8 @@ pub struct SourceFlags {
 }
 
 impl SourceFlags {
-    /// Connection options for comma-separated `endpoints`. Errors refer to them as `flag`.
+    /// Connection options for comma-separated `endpoints`. `flag` is the flag name that error
+    /// messages show for the endpoints.
     pub fn options(&self, flag: &str, endpoints: &str) -> Result<SourceOptions, String> {
         let tls = ClientFiles {
             authorities: given(&self.cacert, "ETCDCTL_CACERT"),
@@ -76,7 +77,8 @@ impl ClusterFlags {
     }
 }
 
-/// The value of a flag, or of a variable if the flag isn't set; `None` if it is empty.
+/// The value of a flag, or of an environment variable if the flag isn't set; `None` if the value is
+/// empty.
 pub fn given<T: Clone + From<String> + AsRef<OsStr>>(
     flag: &Option<T>,
     variable: &str,
@@ -167,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn credentials_are_complete() {
+    fn incomplete_credentials_are_refused() {
         for (flags, why) in [
             ("--cert x", "--cert and --key"),
             ("--user root", "--password"),

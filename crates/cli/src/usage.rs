@@ -15,8 +15,9 @@ use sternpost_proto::sternpostpb::{PrefixUsage, UsageRequest, UsageResponse};
 
 /// Shows which prefixes take up space in a running cluster, and which clients use it
 ///
-/// SIZE counts current keys and values; HELD adds uncompacted revisions. Rates and clients need
-/// --sternpost-usage on the server. Reads and clients cover only the first endpoint that responds.
+/// SIZE counts current keys and values; HELD also counts uncompacted revisions. Request rates and
+/// the client list require --sternpost-usage on the server. The read rates and the client list
+/// cover only the first endpoint that responds.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -49,7 +50,7 @@ impl Usage {
         let usage = self.fetch().map_err(Failure::Work)?;
         if self.clients && usage.window_millis == 0 && usage.clients.is_empty() {
             return Err(Failure::Work(
-                "the server has counted no clients: start it with --sternpost-usage".to_owned(),
+                "the server has no client statistics: start it with --sternpost-usage".to_owned(),
             ));
         }
         let mut root = self.prefix.clone();
@@ -166,7 +167,7 @@ fn rate(usage: &UsageResponse, count: u64) -> Option<f64> {
     (usage.window_millis > 0).then(|| count as f64 * 1000. / usage.window_millis as f64)
 }
 
-/// Names come last, because their width is unknown.
+/// Formats a table row. The name is the last column, because its width is unknown.
 fn row(numbers: &[&str], name: &str) -> String {
     let numbers: Vec<String> = numbers
         .iter()

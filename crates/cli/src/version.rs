@@ -8,7 +8,7 @@ use sternpost_config::version::ETCD_VERSION;
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  {bin} version")]
 pub struct Version {
-    /// etcdutl ignores additional arguments.
+    /// Additional arguments, which are ignored as in etcdutl.
     #[arg(hide = true)]
     _words: Vec<OsString>,
 }

@@ -78,10 +78,10 @@ impl Extract {
         let cluster = cluster.transpose().map_err(Failure::Arguments)?;
         let keys = self.keys().map_err(Failure::Work)?;
         if let Some(cluster) = cluster {
-            let mut told = |change: PutBack, key: &[u8]| {
+            let mut on_change = |change: PutBack, key: &[u8]| {
                 println!("{}\t{}", change.name(), shown(key));
             };
-            let changed = migrate::put_back(&cluster, &keys, self.dry_run, &mut told);
+            let changed = migrate::put_back(&cluster, &keys, self.dry_run, &mut on_change);
             let changed = changed.map_err(Failure::Work)?;
             return Ok(match self.dry_run {
                 true => format!("{changed} keys would change: pass --dry-run=false to apply\n"),
@@ -175,7 +175,7 @@ fn quoted(key: &[u8]) -> String {
         Ok(text) if !text.contains(char::is_control) => {
             format!("'{}'", text.replace('\'', r"'\''"))
         }
-        // Only bash and zsh understand these quotes, but there is no other way.
+        // Only bash and zsh understand `$'...'`, but plain quotes can't express these bytes.
         _ => {
             let bytes = key.iter().map(|byte| format!("\\x{byte:02x}"));
             format!("$'{}'", bytes.collect::<String>())
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_stays_one_word() {
+    fn key_is_quoted_as_one_shell_argument() {
         for (key, word) in [
             (&b"/a b"[..], "'/a b'"),
             (b"a'; rm -rf /; '", r"'a'\''; rm -rf /; '\'''"),
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn files_stay_in_their_directory() {
+    fn file_names_cannot_escape_the_directory() {
         for (key, name) in [
             (&b"web"[..], "web"),
             (b"a/../b", "a%2F..%2Fb"),

@@ -154,7 +154,7 @@ fn save(
     // SAFETY: the call changes no memory, and the process has no other thread yet.
     unsafe { libc::umask(0o077) };
     let runtime = runtime()?;
-    // Fails before the download if the location is wrong.
+    // Open the repository first, so that a wrong location fails before the snapshot is downloaded.
     let backups = runtime.block_on(async { Repository::create(location) })?;
     let backups = backups.with_keys(Keys {
         recipients,
@@ -170,8 +170,8 @@ fn save(
     let description = Description::of(&file, bytes.len(), cluster, taken_at)?;
     let name = Name::full(description.revision, taken_at.timestamp());
     let mut sent = progress("uploading", bytes.len());
-    let mut told = |bytes| sent.reach(bytes);
-    runtime.block_on(backups.save(&path, &description, name, &mut told))
+    let mut on_progress = |bytes| sent.reach(bytes);
+    runtime.block_on(backups.save(&path, &description, name, &mut on_progress))
 }
 
 impl List {
@@ -255,8 +255,8 @@ fn fetch(
     path: &Path,
 ) -> Result<(), String> {
     let mut received = progress("downloading", backup.bytes);
-    let mut told = |bytes| received.reach(bytes);
-    runtime.block_on(backups.fetch(backup, path, &mut told))
+    let mut on_progress = |bytes| received.reach(bytes);
+    runtime.block_on(backups.fetch(backup, path, &mut on_progress))
 }
 
 fn location(url: &str) -> Result<Location, Failure> {
@@ -305,7 +305,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wrong_url_is_an_error_of_the_arguments() {
+    fn invalid_url_is_an_argument_error() {
         let list = BackupCommand::List(List {
             url: "ftp://a/b".to_owned(),
         });

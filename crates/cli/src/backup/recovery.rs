@@ -82,8 +82,8 @@ pub struct Recovery {
 
 impl Recovery {
     /// Downloads the full backup needed for a point in time. The URL may end in a cluster ID, or in
-    /// the name of a single backup. A single backup is restored without increments, unless `moment`
-    /// is set.
+    /// the name of a single backup. If it names a single backup and `moment` is `None`, no
+    /// increments are applied.
     pub fn open(
         url: &str,
         moment: Option<Moment>,
@@ -150,7 +150,8 @@ impl Recovery {
         self.position.end()
     }
 
-    /// Applies the increments to a store with the backup's data. Returns the last revision.
+    /// Applies the increments to a store that already holds the full backup. Returns the last
+    /// revision.
     pub fn replay(&mut self, store: &mut Importer) -> Result<i64, String> {
         let mut replay = Replay::new(&snapshot::leases(&self.file)?);
         let revision =
@@ -200,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_has_a_zone() {
+    fn time_requires_a_zone() {
         let utc = time("2026-12-24T11:15:00+01:00").unwrap();
         assert_eq!(utc.to_string(), "2026-12-24T10:15:00Z");
         assert_eq!(
@@ -211,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn a_location_without_backups_has_none_to_restore() {
+    fn restore_fails_without_a_backup() {
         let dir = tempfile::tempdir().unwrap();
         let url = dir.path().display().to_string();
         let missing = Recovery::open(&url, None, &IdentityFlag::default())
