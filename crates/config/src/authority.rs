@@ -1,5 +1,5 @@
-//! The authority of a URL, `user:password@host:port`, by the rules of Go's `net/url`: etcd refuses
-//! the hosts that Go refuses, which catches most placeholders that a template has left unfilled.
+//! Parses the authority of a URL, `user:password@host:port`, by the rules of Go's `net/url`, as
+//! etcd does. These rules reject most placeholders that a template has left unfilled.
 
 use std::net::Ipv6Addr;
 

@@ -177,7 +177,7 @@ fn join(config: &Config, has_other_way: bool) -> Result<(), &'static str> {
     }
     if has_other_way {
         return Err(
-            "--sternpost-join replaces --initial-cluster and the --discovery flags: leave them out",
+            "--sternpost-join replaces --initial-cluster and the --discovery flags: remove those flags",
         );
     }
     if config.sternpost_cluster_size == 0 {

@@ -20,7 +20,7 @@ impl Format for Cluster {
     const CHECKED_LATE: bool = true;
 
     fn parse(text: &str) -> Result<Vec<InitialPeer>, String> {
-        let mut founders = Vec::new();
+        let mut peers = Vec::new();
         for part in text
             .split(',')
             .map(str::trim)
@@ -30,32 +30,29 @@ impl Format for Cluster {
             if url.is_empty() {
                 return Err(format!("empty URL given for {:?}", redact(name)));
             }
-            founders.push(InitialPeer {
+            peers.push(InitialPeer {
                 name: name.to_owned(),
                 url: Url::parse(url)?,
             });
         }
-        Ok(founders)
+        Ok(peers)
     }
 }
 
-/// The peer URLs of a member, sorted as they are for computing the member ID.
-pub fn urls_of(founders: &[InitialPeer], name: &str) -> Vec<Url> {
-    let mut urls: Vec<Url> = founders
+/// The peer URLs of a member, in the sort order that is used to compute the member ID.
+pub fn urls_of(peers: &[InitialPeer], name: &str) -> Vec<Url> {
+    let mut urls: Vec<Url> = peers
         .iter()
-        .filter(|founder| founder.name == name)
-        .map(|founder| founder.url.clone())
+        .filter(|peer| peer.name == name)
+        .map(|peer| peer.url.clone())
         .collect();
     urls.sort_by_key(Url::to_string);
     urls
 }
 
 /// The members' names, sorted and without duplicates.
-pub fn names(founders: &[InitialPeer]) -> Vec<&str> {
-    let mut names: Vec<&str> = founders
-        .iter()
-        .map(|founder| founder.name.as_str())
-        .collect();
+pub fn names(peers: &[InitialPeer]) -> Vec<&str> {
+    let mut names: Vec<&str> = peers.iter().map(|peer| peer.name.as_str()).collect();
     names.sort_unstable();
     names.dedup();
     names
@@ -66,12 +63,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_may_stand_twice() {
-        let founders =
+    fn member_may_have_several_urls() {
+        let peers =
             Cluster::parse("a=http://10.0.0.1:2380,b=http://10.0.0.2:1,a=http://10.0.0.1:1")
                 .unwrap();
-        assert_eq!(names(&founders), ["a", "b"]);
-        let urls: Vec<String> = urls_of(&founders, "a").iter().map(Url::to_string).collect();
+        assert_eq!(names(&peers), ["a", "b"]);
+        let urls: Vec<String> = urls_of(&peers, "a").iter().map(Url::to_string).collect();
         assert_eq!(urls, ["http://10.0.0.1:1", "http://10.0.0.1:2380"]);
     }
 

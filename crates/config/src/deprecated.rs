@@ -9,8 +9,8 @@ pub enum DeprecatedFlag {
     Gate(&'static str),
     /// It has no effect.
     Ignored,
-    /// It has no effect with this value. Any other value is a startup error, because ignoring it
-    /// would make the member join or create the wrong cluster.
+    /// It is ignored if it has the value given here. Any other value is a startup error, because
+    /// ignoring that value would make the member join or create the wrong cluster.
     Refused(&'static str),
 }
 

@@ -47,8 +47,8 @@ const fn gate(name: &'static str, stage: Stage, default: bool) -> Gate {
     }
 }
 
-/// The number of gates. A literal, because a type that refers to `GATES.len()` causes a compiler
-/// cycle error in a clean build.
+/// The number of gates. It is written as a literal, because a type that refers to `GATES.len()`
+/// causes a compiler cycle error in a clean build.
 const GATES_COUNT: usize = 9;
 
 /// All gates. LeaseCheckpoint is on by default, unlike etcd's (docs/compat.md).

@@ -51,8 +51,8 @@ impl Reader {
                 },
             }
         }
-        // On the command line, `--listen-client-urls` requires `--advertise-client-urls`; in a
-        // file, the latter may keep its default.
+        // On the command line, `--listen-client-urls` requires `--advertise-client-urls`; a config
+        // file may leave `advertise-client-urls` at its default.
         self.given.insert("advertise-client-urls".to_owned());
         Ok(())
     }
@@ -146,7 +146,8 @@ fn find<'a>(tree: &'a Map<String, Value>, key: &str) -> Option<&'a Value> {
     }
 }
 
-/// The value of a case-insensitive key. Of several spellings, the last in sort order wins.
+/// The value of a case-insensitive key. If several keys differ only in case, the last in sort order
+/// wins.
 fn entry<'a>(tree: &'a Map<String, Value>, key: &str) -> Option<&'a Value> {
     let entries = tree.iter();
     let found = entries.filter(|(name, _)| name.eq_ignore_ascii_case(key));
@@ -185,7 +186,8 @@ fn switch(text: &str) -> &str {
     }
 }
 
-/// Prints a whole number without an exponent, which templates often use for large numbers.
+/// Formats a whole number without an exponent. Templates often write large numbers with an
+/// exponent, such as `1e+06`.
 fn whole(number: &Number) -> String {
     // Go prints larger numbers with an exponent, and then refuses them.
     const DIGITS_MAX: f64 = 1e21;
@@ -225,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_and_booleans_are_yaml_s() {
+    fn numbers_and_booleans_follow_yaml_rules() {
         let text = "quota-backend-bytes: 8.589934592e+09\nsnapshot-count: 1e+06\nmax-txn-ops: 1_000\n\
                     max-request-bytes: 0x100000\ngrpc-keepalive-interval: 5e9\nheartbeat-interval: 2e2\n\
                     pre-vote: off\nunsafe-no-fsync: Y\nexperimental-initial-corrupt-check: yes\n";
@@ -243,14 +245,14 @@ mod tests {
     }
 
     #[test]
-    fn words_and_numbers_stay_as_they_are_where_a_text_is_expected() {
+    fn text_flags_keep_boolean_and_numeric_spellings() {
         for name in ["yes", "off", "3.7", "017", "1_000"] {
             assert_eq!(read(&format!("name: {name}")).unwrap().name, name);
         }
     }
 
     #[test]
-    fn a_value_in_the_wrong_place_is_named() {
+    fn value_of_the_wrong_type_is_reported() {
         let table = [
             ("max-txn-ops: 1.5", "invalid value \"1.5\" for max-txn-ops"),
             ("quota-backend-bytes: 1e30", "for quota-backend-bytes"),

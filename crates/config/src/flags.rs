@@ -274,7 +274,7 @@ flags! {
     sternpost_cluster_size: u64 as Uint = "3" => Built;
     /// Kubernetes StatefulSet whose replica count overrides --sternpost-cluster-size. Not in etcd.
     sternpost_statefulset: String as Text = "" => Built;
-    /// With --sternpost-join, replace members whose data is lost or a stale copy. Not in etcd.
+    /// With --sternpost-join, replace members that have lost or stale data. Not in etcd.
     sternpost_replace_lost_members: bool as Bool = "false" => Built;
     /// This member's client URLs, as advertised to clients.
     advertise_client_urls: Vec<Url> as Urls = "http://localhost:2379" => Built;
@@ -336,7 +336,7 @@ flags! {
     client_crl_file: PathBuf as Path = "" => Built at "";
     /// Allowed host names; a client certificate must contain one of them.
     client_cert_allowed_hostname: Vec<String> as List = "" => Built at "client-transport-security.allowed-hostname";
-    /// CA bundle for client certificates; setting it makes them mandatory.
+    /// CA bundle for client certificates; if set, clients must present a certificate.
     trusted_ca_file: PathBuf as Path = "" => Built at "client-transport-security.trusted-ca-file";
     /// Use a self-signed certificate, generated at startup, for client connections.
     auto_tls: bool as Bool = "false" => Built at "client-transport-security.auto-tls";
@@ -350,7 +350,7 @@ flags! {
     peer_client_cert_file: PathBuf as Path = "" => Built at "peer-transport-security.client-cert-file";
     /// Key of --peer-client-cert-file.
     peer_client_key_file: PathBuf as Path = "" => Built at "peer-transport-security.client-key-file";
-    /// CA bundle for the members' certificates; setting it makes them mandatory.
+    /// CA bundle for the members' certificates; if set, members must present a certificate.
     peer_trusted_ca_file: PathBuf as Path = "" => Built at "peer-transport-security.trusted-ca-file";
     /// Allowed common names; a peer certificate must have one of them.
     peer_cert_allowed_cn: Vec<String> as List = "" => Built at "peer-transport-security.allowed-cn";
@@ -380,7 +380,7 @@ flags! {
     sternpost_root_password_file: PathBuf as Path = "" => Built;
     /// Type of token: "simple", or "jwt" with its options.
     auth_token: AuthToken as AuthToken = "simple" => Built;
-    /// Cost of password hashes, from 4 to 31; each step doubles the time of a login.
+    /// bcrypt cost of password hashes, from 4 to 31; each increment doubles the time of a login.
     bcrypt_cost: u64 as Uint = "10" => Built;
     /// Time to live of a simple token after its last use, in seconds; 0: 300.
     auth_token_ttl: Duration as Seconds = "300" => Built;
@@ -438,7 +438,7 @@ flags! {
     compaction_sleep_interval: Duration as GoDuration = "0s" => Built;
     /// Interval of progress notifications on idle watches; 0: 10m.
     watch_progress_notify_interval: Duration as GoDuration = "0s" => Built;
-    /// Interval of checks for a completed downgrade. No effect: only cancelling ends one.
+    /// Interval of downgrade status checks. No effect: a downgrade ends only when it is cancelled.
     downgrade_check_time: Duration as GoDuration = "5s" => Moot;
     /// Defragment at startup if that would free this many megabytes. No effect in Sternpost.
     bootstrap_defrag_threshold_megabytes: u64 as Uint = "0" => Moot;

@@ -102,8 +102,9 @@ impl Config {
             .collect();
     }
 
-    /// Replaces `localhost` in advertised URLs by `host`, as in etcd, if the member listens on
-    /// 0.0.0.0 and the operator set no advertised URL. Other machines could not use `localhost`.
+    /// Replaces `localhost` in the default advertised URLs with `host` if the member listens on
+    /// 0.0.0.0, as etcd does. Other machines can't reach the member at `localhost`. URLs that the
+    /// operator has set are left unchanged.
     pub fn replace_localhost(&mut self, host: IpAddr) {
         let defaults = Self::bare();
         let any = |listened: &[Url]| {

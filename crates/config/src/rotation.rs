@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_said_has_its_default() {
+    fn missing_keys_use_defaults() {
         let default = Rotation {
             bytes_max: 100 << 20,
             age_max: None,

@@ -76,7 +76,8 @@ pub fn load(arguments: &[String], environment: &[(String, String)]) -> Result<Lo
             .map_err(FlagError::Invalid)?;
         check::flags(&reader.config, &reader.given, &mut reader.notices).map_err(FlagError::Invalid)
     });
-    // Without `--initial-cluster` the member is alone. An empty list counts as given.
+    // Without `--initial-cluster`, the member forms a cluster of one. This default doesn't apply if
+    // the flag is set to an empty list.
     let is_alone = !reader.given.contains("initial-cluster");
     let derived = |mut config: Config| {
         config.derive();
@@ -304,8 +305,8 @@ impl Reader {
     }
 }
 
-/// The known variable most similar to `variable`. `None` if `variable` is itself known: in that
-/// case it was reported for being empty.
+/// The known variable most similar to `variable`. `None` if `variable` is itself known, which
+/// happens when the warning is about an empty value.
 fn suggest_variable(variable: &str) -> Option<String> {
     let variables: Vec<String> = FLAGS.iter().map(Flag::variable).collect();
     let near = suggest::closest(variable, variables.iter().map(String::as_str));

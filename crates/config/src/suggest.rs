@@ -9,8 +9,8 @@ pub fn closest_flag(name: &str) -> Option<&'static str> {
     closest(name, names)
 }
 
-/// The name most similar to `name`. It differs by at most three edits and at most a third of the
-/// length of `name`, or it begins with `name`.
+/// The name most similar to `name`. A candidate qualifies if it begins with `name`, or if its edit
+/// distance is at most three and at most a third of the length of `name`.
 pub fn closest<'a>(name: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let typos_max = (name.len() / 3).min(3);
     names
@@ -28,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn typos_are_near() {
+    fn typos_get_a_suggestion() {
         for (typo, meant) in [
             ("nmae", "name"),
             ("listen-client-url", "listen-client-urls"),

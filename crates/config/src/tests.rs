@@ -29,7 +29,8 @@ fn refused(line: &str, variables: &[(&str, &str)]) -> (i32, String) {
     }
 }
 
-/// Command lines of users contain these flags, which version 0.1 had, each with its default then.
+/// Existing command lines may contain any flag of version 0.1, so all of those flags must still be
+/// accepted. The test file lists each flag with its default in that version.
 #[test]
 fn no_flag_of_an_earlier_version_is_missing() {
     for line in include_str!("../testdata/flags-0.1.txt").lines() {
@@ -116,7 +117,7 @@ fn misspelt_lines_get_a_message_and_code_2() {
 }
 
 #[test]
-fn what_does_not_fit_together_gets_one_line_and_code_1() {
+fn inconsistent_flags_get_one_line_and_code_1() {
     let table = [
         (
             "--listen-client-urls=http://127.0.0.1:1",
@@ -188,7 +189,7 @@ fn what_does_not_fit_together_gets_one_line_and_code_1() {
 }
 
 #[test]
-fn hosts_that_lead_nowhere_are_refused() {
+fn unusable_hosts_are_refused() {
     let table = [
         (
             "--advertise-client-urls=http://:2379",
@@ -209,7 +210,7 @@ fn hosts_that_lead_nowhere_are_refused() {
 }
 
 #[test]
-fn tls_that_does_not_fit_together_is_refused() {
+fn inconsistent_tls_flags_are_refused() {
     let table = [
         (
             "--tls-min-version=TLS1.0",
@@ -231,7 +232,7 @@ fn tls_that_does_not_fit_together_is_refused() {
 }
 
 #[test]
-fn members_are_called_from_the_first_address_that_others_know() {
+fn local_address_is_the_first_usable_advertised_ip() {
     let urls = "--initial-advertise-peer-urls=http://127.0.0.1:1,http://m1:1,http://10.0.0.5:1";
     assert_eq!(config(urls).member_address(), None);
     let asked = config(&format!("{urls} --feature-gates=SetMemberLocalAddr=true"));
@@ -239,7 +240,7 @@ fn members_are_called_from_the_first_address_that_others_know() {
 }
 
 #[test]
-fn a_look_is_asked_for_on_the_command_line() {
+fn check_config_flag_sets_check_only() {
     assert!(given("--check-config --name m1", &[]).unwrap().check_only);
     assert!(!given("--check-config=false", &[]).unwrap().check_only);
 }
@@ -311,7 +312,7 @@ fn empty_and_unknown_variables_only_warn() {
 }
 
 #[test]
-fn flags_of_old_stand_for_new_ones() {
+fn deprecated_flags_set_their_successors() {
     let line = "--experimental-watch-progress-notify-interval=5s --experimental-initial-corrupt-check \
                 --experimental-enable-lease-checkpoint=false --enable-v2 --name m1";
     let loaded = given(line, &[]).unwrap();
@@ -324,10 +325,11 @@ fn flags_of_old_stand_for_new_ones() {
     assert_eq!(loaded.notices.len(), 4, "{:?}", loaded.notices);
 }
 
-/// Most removed flags of etcd are ignored with a warning. Without `--discovery`, three members
-/// would found three clusters, and without `--proxy=on`, a proxy would become a member.
+/// Most removed flags of etcd are ignored with a warning. But if `--discovery` were ignored, three
+/// members would bootstrap three separate clusters. If `--proxy=on` were ignored, a proxy would
+/// become a member.
 #[test]
-fn a_flag_of_old_without_which_this_would_be_another_cluster_is_refused() {
+fn removed_discovery_and_proxy_flags_are_refused() {
     let discovery = "discovery: did you mean --discovery-token?";
     for (line, name) in [
         ("--discovery=http://10.0.0.9:1/token", discovery),
@@ -341,7 +343,7 @@ fn a_flag_of_old_without_which_this_would_be_another_cluster_is_refused() {
 }
 
 #[test]
-fn what_asks_for_nothing_is_no_mistake() {
+fn empty_values_keep_the_defaults() {
     let config = config(
         "--discovery-srv= --initial-cluster=default=http://localhost:2380 --listen-client-urls= \
          --advertise-client-urls= --log-format= --log-level= --warning-unary-request-duration=0",
@@ -357,7 +359,7 @@ fn what_asks_for_nothing_is_no_mistake() {
 }
 
 #[test]
-fn the_same_url_twice_is_one() {
+fn duplicate_urls_are_removed() {
     let urls = "http://127.0.0.1:1,HTTP://127.0.0.1:1";
     let config = config(&format!(
         "--listen-client-urls={urls} --advertise-client-urls={urls}"
@@ -367,7 +369,7 @@ fn the_same_url_twice_is_one() {
 }
 
 #[test]
-fn a_file_need_not_say_what_to_advertise() {
+fn config_file_may_omit_advertise_client_urls() {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     writeln!(file, "listen-client-urls: http://0.0.0.0:7").unwrap();
     let mut config = config(&format!("--config-file={}", file.path().display()));
@@ -388,7 +390,7 @@ fn a_file_need_not_say_what_to_advertise() {
 }
 
 #[test]
-fn the_address_told_to_others_founds_the_cluster() {
+fn initial_cluster_uses_the_advertised_address() {
     let mut config = config("--name=m1 --listen-peer-urls=http://0.0.0.0:7");
     config.replace_localhost([10, 0, 0, 5].into());
     let own = urls_of(&config.initial_cluster, "m1");
@@ -440,7 +442,7 @@ fn a_file_replaces_flags_and_variables() {
 }
 
 #[test]
-fn help_teaches_every_flag_and_version_is_etcd_s() {
+fn help_lists_every_flag_and_version_matches_etcd() {
     let (code, text) = refused("--help", &[]);
     assert_eq!(code, 0);
     for flag in FLAGS.iter() {
@@ -459,7 +461,7 @@ fn help_teaches_every_flag_and_version_is_etcd_s() {
 }
 
 #[test]
-fn defaults_are_etcd_s() {
+fn defaults_match_etcd() {
     let config = Config::default();
     assert_eq!(config.data_dir.to_str(), Some("default.etcd"));
     assert_eq!(config.initial_cluster[0].name, "default");

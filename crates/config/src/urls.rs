@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls_are_taken_apart() {
+    fn urls_are_parsed() {
         let url = Url::parse("http://127.0.0.1:2379").unwrap();
         assert_eq!((url.host(), url.port()), ("127.0.0.1", 2379));
         let six = Url::parse("https://[::1]:0").unwrap();
@@ -219,8 +219,8 @@ mod tests {
         );
         let short = Url::parse("unix:/run/e.sock").unwrap();
         assert_eq!(short.to_string(), "unix:///run/e.sock");
-        let shouted = Url::parse("HTTP://0.0.0.0:1").unwrap();
-        assert_eq!(shouted.to_string(), "http://0.0.0.0:1");
+        let uppercase = Url::parse("HTTP://0.0.0.0:1").unwrap();
+        assert_eq!(uppercase.to_string(), "http://0.0.0.0:1");
         assert_eq!(
             Url::parse("unix://localhost:7").unwrap().socket_path(),
             "localhost:7"

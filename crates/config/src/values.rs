@@ -276,7 +276,7 @@ macro_rules! choice {
 
         impl $name {
             /// The value as the flag spells it.
-            // Not every choice is printed.
+            // Some generated enums never use this.
             #[allow(dead_code)]
             pub fn text(self) -> &'static str {
                 match self { $(Self::$variant => $text),+ }
@@ -329,7 +329,7 @@ choice!(
         Warn = "warn",
         /// Failures.
         Error = "error",
-        /// Fatal errors only: no other message has this level.
+        /// Equivalent to `Fatal`, because no message is logged at the level `panic`.
         Panic = "panic",
         /// The error that ends the process.
         Fatal = "fatal",
@@ -410,7 +410,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_are_go_s() {
+    fn durations_are_parsed_as_in_go() {
         let table = [
             ("0", 0),
             ("300ms", 300_000_000),
@@ -433,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_go_s() {
+    fn numbers_are_parsed_as_in_go() {
         assert_eq!(Uint::parse("0x10"), Ok(16));
         assert_eq!(Int::parse("-1_000"), Ok(-1000));
         assert_eq!(Uint32::parse("4294967295"), Ok(u32::MAX));
@@ -465,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn below_zero_everything_is_worth_a_warning() {
+    fn negative_threshold_becomes_one_nanosecond() {
         let table = [("-1s", 1), ("0", 0), ("100ms", 100_000_000)];
         for (text, nanos) in table {
             assert_eq!(Threshold::parse(text), Ok(Duration::from_nanos(nanos)));
@@ -473,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn retention_keeps_what_was_written() {
+    fn retention_is_a_count_or_a_duration() {
         assert_eq!(Retention::parse("5"), Ok(Retention::Count(5)));
         assert_eq!(
             Retention::parse("5m"),

@@ -1,6 +1,6 @@
-//! Parses the text of a config file into a tree, like etcd's YAML parser: any encoding with a byte
-//! order mark is accepted, only the first document counts, merge keys work, and of duplicate keys
-//! the last one wins.
+//! Parses the text of a config file into a tree, like etcd's YAML parser. UTF-8 and UTF-16 with a
+//! byte order mark are accepted, and only the first document is read. Merge keys are supported. If
+//! a key occurs twice, the last value wins.
 
 use serde::{
     Deserialize, Deserializer,
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_means_the_same_however_it_was_saved() {
+    fn all_encodings_give_the_same_tree() {
         let text = "name: m1\r\nlog-outputs: [ä]\r\n---\r\n";
         let expected = json!({"name": "m1", "log-outputs": ["ä"]});
         let little: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_of_equal_keys_counts_and_merges_keep_their_place() {
+    fn last_duplicate_key_wins_and_merges_apply_in_order() {
         let table = [
             ("a: 1\na: 2", json!({"a": 2})),
             ("x: &x {a: 1}\n<<: *x\na: 2", json!({"x": {"a": 1}, "a": 2})),
