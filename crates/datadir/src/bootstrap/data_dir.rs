@@ -96,7 +96,7 @@ mod tests {
     use crate::bootstrap::directory::PRIVATE;
     use std::{fs, os::unix::fs::PermissionsExt as _, path::Path};
 
-    /// A segment that is not the first: the log has been used for long.
+    /// The name of a later log segment, as found in a log that has been in use for a while.
     const SEGMENT: &str = "0000000000000002.log";
 
     fn config(dir: &Path) -> Config {
@@ -109,7 +109,7 @@ mod tests {
     /// New volumes contain `lost+found` or `.snapshot`. If these counted as a log, a member that
     /// has lost its data would vote again, and the cluster could lose an acknowledged write.
     #[test]
-    fn volumes_of_their_own_are_not_data() {
+    fn files_of_a_new_volume_do_not_count_as_data() {
         let dir = tempfile::tempdir().unwrap();
         let mut config = config(dir.path());
         config.wal_dir = dir.path().join("wal");
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn half_of_what_etcd_has_left_is_refused() {
+    fn incomplete_etcd_data_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let config = config(dir.path());
         let member = config.data_dir.join("member");

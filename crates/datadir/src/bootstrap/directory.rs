@@ -1,4 +1,4 @@
-//! Creates, locks and inspects the member's directories, and keeps other users out.
+//! Creates, locks and inspects the member's directories, and denies other users access to them.
 
 use std::{
     fs::{self, DirBuilder, File, Permissions, TryLockError},

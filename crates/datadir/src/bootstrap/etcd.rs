@@ -131,8 +131,8 @@ fn check_first(source: &Source, state: &Path, has_begun: bool) -> Result<(), Str
 }
 
 /// Checks whether etcd has written to its data since the takeover. If the data must be taken over
-/// again, returns the term, vote and end of our current log, which the new log must respect. Fails
-/// if another takeover would lose writes.
+/// again, returns the term, vote and end of our current log. The takeover needs these values to
+/// choose the vote and the first entry of the new log. Fails if another takeover would lose writes.
 fn check_retakeover(
     source: &Source,
     state: &Path,
@@ -182,7 +182,7 @@ fn conflict_error(source: &Source, state: &Path) -> String {
     let (snap, wal) = (source.snap.display(), source.wal.display());
     format!(
         "etcd has run again since its data was taken over, and both etcd and Sternpost have accepted writes since then. \
-         Decide which data to keep, the same on all members, and move the other away. To keep etcd's: move {member}/state* \
+         Decide whose data to keep, make the same choice on all members, and move the other files away. To keep etcd's: move {member}/state* \
          and {wal}/*.log. To keep Sternpost's: move {snap} and {wal}/*.wal"
     )
 }

@@ -45,13 +45,13 @@ pub(super) fn initial_identity(config: &Config) -> Result<(Identity, Vec<Initial
     Ok((identity, members))
 }
 
-/// Checks the flags, and asks the other members whether this member has been started before. If so,
-/// it has lost its data.
-pub fn new_cluster(config: &Config, way: &GrpcTransport) -> Result<Bootstrap, String> {
+/// Checks the flags, and asks the other members whether this member has been started before. If it
+/// has, it must have lost its data, and the start is refused.
+pub fn new_cluster(config: &Config, transport: &GrpcTransport) -> Result<Bootstrap, String> {
     let (identity, members) = initial_identity(config)?;
     let own = identity.member_id;
     let others: Vec<String> = peer_urls_of_others(config, &members);
-    let running = member_list::fetch_all(way, &others, BOOTSTRAP_TIMEOUT);
+    let running = member_list::fetch_all(transport, &others, BOOTSTRAP_TIMEOUT);
     let known = running.iter().flat_map(|cluster| &cluster.members);
     let mut started = known
         .filter_map(|member| member.node.as_ref())
@@ -143,7 +143,7 @@ pub(super) fn check_duplicates(config: &Config) -> Result<(), String> {
     let mut urls: Vec<String> = config
         .initial_cluster
         .iter()
-        .map(|founder| founder.url.to_string())
+        .map(|peer| peer.url.to_string())
         .collect();
     urls.sort_unstable();
     if urls.windows(2).any(|pair| pair[0] == pair[1]) {
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_get_etcd_s_words() {
+    fn invalid_flags_get_etcd_error_messages() {
         let table = [
             (
                 config("default", "a=http://1.2.3.4:2380"),
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn founding_members_agree_on_all_members() {
+    fn initial_members_compute_the_same_member_list() {
         // No member listens on these ports, so no answer contradicts the flags.
         let cluster = "a=http://127.0.0.1:1,b=http://127.0.0.1:2,c=http://127.0.0.1:3";
         let start = |name: &str, url: &str| {

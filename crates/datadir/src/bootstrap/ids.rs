@@ -58,11 +58,11 @@ pub struct InitialMember {
 }
 
 /// The initial members, sorted by name, and the cluster ID.
-pub fn initial_members(founders: &[InitialPeer], token: &str) -> (Vec<InitialMember>, u64) {
-    let members: Vec<InitialMember> = names(founders)
+pub fn initial_members(peers: &[InitialPeer], token: &str) -> (Vec<InitialMember>, u64) {
+    let members: Vec<InitialMember> = names(peers)
         .into_iter()
         .map(|name| {
-            let peer_urls: Vec<String> = urls_of(founders, name)
+            let peer_urls: Vec<String> = urls_of(peers, name)
                 .iter()
                 .map(ToString::to_string)
                 .collect();
@@ -85,7 +85,7 @@ mod tests {
 
     /// The IDs that etcd 3.7.1 logs for these flags.
     #[test]
-    fn ids_are_etcd_s() {
+    fn ids_match_etcd() {
         let table = [
             (
                 "default=http://localhost:2380",

@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_joining_member_learns_who_it_is() {
+    fn joining_member_learns_its_identity() {
         let identity = outcome(
             "m1=http://127.0.0.1:1,m2=http://127.0.0.1:2",
             &running(false),
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_that_does_not_fit_is_refused_in_etcd_s_words() {
+    fn mismatched_member_list_gets_etcd_error_message() {
         let cluster = "{ClusterID:cdf Members:[&{ID:a RaftAttributes:{PeerURLs:[http://127.0.0.1:1] IsLearner:false} \
                        Attributes:{Name:m1 ClientURLs:[http://127.0.0.1:2379]}} \
                        &{ID:b RaftAttributes:{PeerURLs:[http://127.0.0.1:2] IsLearner:true} \

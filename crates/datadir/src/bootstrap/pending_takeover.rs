@@ -1,10 +1,10 @@
 //! The steps of a takeover on disk: building a new store and a new log, and putting them in place.
 //!
 //! The store is built in `member/takeover`, and the log in `takeover` below the log directory,
-//! which may be on another volume. The file `built` marks both as complete and durable. From then
-//! on every start finishes the remaining steps: it moves the old log and the old store aside, then
-//! the new log and the new store into their places. At any moment there is one usable pair of log
-//! and store; the old pair is removed last.
+//! which may be on another volume. The file `built` marks both as complete and durable. Once that
+//! file exists, any start can finish the remaining steps: it moves the old log and the old store
+//! aside, then moves the new log and the new store into place. At any moment there is one usable
+//! pair of log and store; the old pair is removed last.
 
 use super::directory::{make, path_error, remove};
 use crate::takeover::{EntryId, FileStamp, TakeoverNote};
@@ -20,7 +20,7 @@ use sternpost_raft::{
 
 /// The name of the directory in which a takeover is built.
 const NAME: &str = "takeover";
-/// The file that records which etcd files the store is being built from.
+/// The file that records the sizes and modification times of etcd's files when the takeover began.
 const BEGUN: &str = "begun";
 /// The file that marks store and log as complete.
 const BUILT: &str = "built";
@@ -92,8 +92,8 @@ impl<'a> PendingTakeover<'a> {
         remove_log(self.wal).map_err(|error| path_error(self.wal, &error))
     }
 
-    /// Marks store and log as complete. From then on [`Self::install`] can move them into place, at
-    /// the next start if this one is interrupted.
+    /// Marks store and log as complete. From then on [`Self::install`] can move them into place. If
+    /// the process is interrupted, the next start does so.
     pub(super) fn finish(&self, note: &TakeoverNote) -> Result<(), String> {
         let dirs = [self.state(), self.log(), self.wal.to_owned(), self.dir()];
         let synced = dirs.iter().try_for_each(|dir| sync(dir));
@@ -222,7 +222,7 @@ mod tests {
 
     /// Simulates a crash after each step.
     #[test]
-    fn a_crash_leaves_what_the_next_start_can_finish() {
+    fn install_resumes_after_a_crash_at_any_step() {
         type Step = fn(&Place) -> io::Result<()>;
         let aside = |place: &Place| place.building().log().join(PREVIOUS);
         let steps: [Step; 6] = [
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_is_kept_as_long_as_etcd_s_files_stay_the_same() {
+    fn partial_store_is_kept_while_etcd_files_are_unchanged() {
         let dir = tempfile::tempdir().unwrap();
         let place = Place::make(dir.path());
         let building = place.building();

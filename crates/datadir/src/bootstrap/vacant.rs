@@ -66,7 +66,8 @@ impl VacantDir {
         }
         let name = if self.is_retired { RETIRED } else { UNFINISHED };
         if has_separate_log {
-            // Without the marker, a start refuses a store whose log has moved.
+            // Write the marker first. Otherwise, after a crash here, the next start would find a
+            // store without its log and fail.
             retire(&self.member)?;
             let (wal, aside) = (&config.wal_dir, config.wal_dir.join(name));
             remove(&aside).map_err(failed)?;

@@ -8,9 +8,9 @@ use sternpost_proto::etcdserverpb::RangeRequest;
 use sternpost_storage::{HashKv, ReadError, ReadView};
 use tonic::Code;
 
-/// The largest source, in bytes, that is asked to compute its own hash. etcd blocks writes while it
-/// hashes: for about two seconds per gigabyte, or ten during a compaction. For a larger source, a
-/// new snapshot is downloaded and hashed locally.
+/// The source is asked for its HashKV only if its database is at most this many bytes. etcd blocks
+/// writes while it hashes, for about two seconds per gigabyte, or ten seconds per gigabyte during a
+/// compaction. For a larger source, a new snapshot is downloaded and hashed locally.
 const HASHED_THERE_MAX: u64 = 64 << 20;
 /// Rows that are hashed in one step.
 const STEP_ROWS: usize = 64 << 10;
@@ -85,10 +85,10 @@ fn their_hash(
 ) -> Result<Option<snapshot::HashKv>, MigrateError> {
     if replica.bytes <= HASHED_THERE_MAX {
         return match replica.runtime.block_on(replica.source.hash_kv(revision)) {
-            Ok(told) => Ok(Some(snapshot::HashKv {
-                hash: told.hash,
+            Ok(response) => Ok(Some(snapshot::HashKv {
+                hash: response.hash,
                 hash_revision: revision,
-                compact_revision: told.compact_revision,
+                compact_revision: response.compact_revision,
             })),
             Err(status) if status.code() == Code::OutOfRange => Ok(None),
             Err(status) => Err(status.into()),

@@ -9,16 +9,16 @@ use tokio::runtime::Runtime;
 const ATTEMPTS: usize = 5;
 
 /// Downloads a snapshot to `scratch` and verifies its SHA-256. The file is unlinked right away, so
-/// its disk space is free as soon as it is closed. `told` is called with the number of bytes
+/// its disk space is free as soon as it is closed. `on_progress` is called with the number of bytes
 /// received so far.
 pub fn snapshot(
     source: &Source,
     runtime: &Runtime,
     scratch: &Path,
-    told: &mut dyn FnMut(u64),
+    on_progress: &mut dyn FnMut(u64),
 ) -> Result<File, MigrateError> {
     let path = &scratch.join("snapshot");
-    let file = save_verified(source, runtime, path, told)?;
+    let file = save_verified(source, runtime, path, on_progress)?;
     fs::remove_file(path).map_err(|error| format!("{}: {error}", path.display()))?;
     Ok(file)
 }
@@ -28,12 +28,12 @@ pub fn save_verified(
     source: &Source,
     runtime: &Runtime,
     path: &Path,
-    told: &mut dyn FnMut(u64),
+    on_progress: &mut dyn FnMut(u64),
 ) -> Result<File, MigrateError> {
     let mut attempts = 1..=ATTEMPTS;
     loop {
         let attempt = attempts.next();
-        match runtime.block_on(save(source, path, told)) {
+        match runtime.block_on(save(source, path, on_progress)) {
             Ok(()) => break,
             Err(MigrateError::Unreachable(_)) if attempt.is_some() => source.next_endpoint(),
             Err(why) => return Err(why),
@@ -44,14 +44,18 @@ pub fn save_verified(
     Ok(file)
 }
 
-async fn save(source: &Source, path: &Path, told: &mut dyn FnMut(u64)) -> Result<(), MigrateError> {
+async fn save(
+    source: &Source,
+    path: &Path,
+    on_progress: &mut dyn FnMut(u64),
+) -> Result<(), MigrateError> {
     let wrong = |error| MigrateError::Final(format!("{}: {error}", path.display()));
     let mut file = fs::File::create(path).map_err(wrong)?;
     let (mut parts, mut saved) = (source.snapshot().await?, 0);
     while let Some(part) = parts.message().await? {
         file.write_all(&part.blob).map_err(wrong)?;
         saved += part.blob.len() as u64;
-        told(saved);
+        on_progress(saved);
     }
     Ok(())
 }

@@ -12,12 +12,12 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// Writes all changes from revision `next` on to the journal, until a change is missed or a
 /// permanent error occurs.
 pub async fn follow(source: Arc<Source>, next: i64, journal: Arc<Journal>) {
-    let mut heard = WatchPosition {
+    let mut position = WatchPosition {
         next,
         part: Vec::new(),
     };
     loop {
-        let Err(why) = heard.listen(&source, &journal).await;
+        let Err(why) = position.listen(&source, &journal).await;
         if !matches!(why, MigrateError::Unreachable(_)) {
             return journal.end(why);
         }
@@ -108,29 +108,32 @@ mod tests {
     }
 
     #[test]
-    fn a_revision_is_kept_whole() {
+    fn fragments_are_joined_before_they_are_journaled() {
         let dir = tempfile::tempdir().unwrap();
         let journal = Journal::create(&dir.path().join("changes")).unwrap();
-        let mut heard = WatchPosition {
+        let mut position = WatchPosition {
             next: 5,
             part: Vec::new(),
         };
-        heard
+        position
             .handle_response(answer(&[5, 6], true), &journal)
             .unwrap();
-        assert_eq!((heard.next, journal.take(Duration::ZERO)), (5, Ok(vec![])));
-        heard
+        assert_eq!(
+            (position.next, journal.take(Duration::ZERO)),
+            (5, Ok(vec![]))
+        );
+        position
             .handle_response(answer(&[6], false), &journal)
             .unwrap();
-        assert_eq!(heard.next, 7);
+        assert_eq!(position.next, 7);
         assert_eq!(journal.take(Duration::ZERO).unwrap().len(), 3);
     }
 
     #[test]
-    fn what_is_compacted_is_missed() {
+    fn compacted_watch_reports_missed_changes() {
         let dir = tempfile::tempdir().unwrap();
         let journal = Journal::create(&dir.path().join("changes")).unwrap();
-        let mut heard = WatchPosition {
+        let mut position = WatchPosition {
             next: 5,
             part: Vec::new(),
         };
@@ -139,7 +142,7 @@ mod tests {
             canceled: true,
             ..Default::default()
         };
-        let why = heard.handle_response(compacted, &journal).unwrap_err();
+        let why = position.handle_response(compacted, &journal).unwrap_err();
         assert!(matches!(why, MigrateError::Missed(_)), "{why:?}");
     }
 }

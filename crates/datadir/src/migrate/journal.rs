@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_come_back_in_order_and_leave_no_room_taken() {
+    fn changes_are_returned_in_order_and_the_file_is_truncated() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("changes");
         let journal = Journal::create(&path).unwrap();

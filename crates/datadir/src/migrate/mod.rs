@@ -10,7 +10,7 @@
 //! 5. When the operator asks to finish, wait until writes to the source have stopped, apply the
 //!    last changes, and finalize the directory.
 //!
-//! - `source` is the client of the source cluster. `errors`: the errors of a migration.
+//! - `source` is the client of the source cluster. `errors` classifies the errors of a migration.
 //! - `follow` receives the changes from the watch and writes them to the `journal`. It starts
 //!   before the snapshot, so no change is missed, however long the download (`fetch`) takes.
 //! - `replica` builds the store from the snapshot and the changes.
@@ -53,21 +53,21 @@ use tokio::runtime::{Builder, Runtime};
 const ATTEMPTS: u32 = 5;
 
 /// Copies the source until the operator asks to finish and writes to the source have stopped.
-/// `told` receives the progress.
+/// `on_progress` receives the progress.
 pub fn migrate(
     order: MigrateOptions,
-    asked: &StopSignal,
-    told: &mut dyn FnMut(MigrateProgress),
+    stop: &StopSignal,
+    on_progress: &mut dyn FnMut(MigrateProgress),
 ) -> Result<Report, String> {
     let runtime = runtime()?;
     let source = connect(&order.source, &runtime)?;
-    let mut session = Session::new(Arc::new(source), &runtime, &order, asked);
+    let mut session = Session::new(Arc::new(source), &runtime, &order, stop);
     let mut attempts = 1..ATTEMPTS;
     loop {
-        match attempt(&mut session, &order, told) {
+        match attempt(&mut session, &order, on_progress) {
             Ok(report) => return Ok(report),
             Err(MigrateError::Missed(why)) if attempts.next().is_some() => {
-                told(MigrateProgress::Again(why));
+                on_progress(MigrateProgress::Again(why));
             }
             Err(why) => return Err(why.text().to_owned()),
         }
@@ -75,16 +75,16 @@ pub fn migrate(
 }
 
 /// Downloads a snapshot of a running cluster to `path`, and verifies its SHA-256. Returns the file
-/// and the cluster ID. `told` is called with the number of bytes received so far.
+/// and the cluster ID. `on_progress` is called with the number of bytes received so far.
 pub fn save_snapshot(
     options: &SourceOptions,
     path: &Path,
-    told: &mut dyn FnMut(u64),
+    on_progress: &mut dyn FnMut(u64),
 ) -> Result<(File, u64), String> {
     let runtime = runtime()?;
     let source = connect(options, &runtime)?;
     let saved = runtime.block_on(source.cluster_id()).and_then(|cluster| {
-        let file = fetch::save_verified(&source, &runtime, path, told)?;
+        let file = fetch::save_verified(&source, &runtime, path, on_progress)?;
         Ok((file, cluster))
     });
     saved.map_err(|error| error.text().to_owned())
@@ -109,26 +109,26 @@ fn connect(options: &SourceOptions, runtime: &Runtime) -> Result<Source, String>
 fn attempt(
     session: &mut Session<'_>,
     order: &MigrateOptions,
-    told: &mut dyn FnMut(MigrateProgress),
+    on_progress: &mut dyn FnMut(MigrateProgress),
 ) -> Result<Report, MigrateError> {
-    let mut trouble = None;
+    let mut failure = None;
     let built = bootstrap::restore(&order.config, |store, scratch| {
-        session.fill(store, scratch, told).map_err(|why| {
+        session.fill(store, scratch, on_progress).map_err(|why| {
             let text = why.text().to_owned();
-            trouble = Some(why);
+            failure = Some(why);
             text
         })
     });
     let Err(text) = built else {
         return Ok(session.report());
     };
-    let trouble = trouble.unwrap_or(MigrateError::Final(text));
+    let failure = failure.unwrap_or(MigrateError::Final(text));
     // The attempt has failed, so unblock writes on the source.
     match session.release() {
-        Ok(()) => Err(trouble),
+        Ok(()) => Err(failure),
         Err(why) => Err(MigrateError::Final(format!(
             "{}; and the source still refuses writes ({}): `etcdctl alarm disarm` allows them again",
-            trouble.text(),
+            failure.text(),
             why.text()
         ))),
     }

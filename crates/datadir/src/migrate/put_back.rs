@@ -29,14 +29,14 @@ impl PutBack {
     }
 }
 
-/// Creates missing keys, and overwrites keys whose values differ. A dry run changes nothing. `told`
-/// is called for each key that differs from the backup. Returns the number of changes. Leases are
-/// not restored: most have expired since the backup was taken.
+/// Creates missing keys, and overwrites keys whose values differ. A dry run changes nothing.
+/// `on_change` is called for each key that differs from the backup. Returns the number of changes.
+/// Leases are not restored: most have expired since the backup was taken.
 pub fn put_back(
     options: &SourceOptions,
     keys: &[KeyValue],
     dry_run: bool,
-    told: &mut dyn FnMut(PutBack, &[u8]),
+    on_change: &mut dyn FnMut(PutBack, &[u8]),
 ) -> Result<usize, String> {
     let runtime = runtime()?;
     let cluster = connect(options, &runtime)?;
@@ -45,7 +45,7 @@ pub fn put_back(
         for kv in keys {
             if let Some(change) = put(&cluster, kv, dry_run).await? {
                 changed += usize::from(change != PutBack::Skipped);
-                told(change, &kv.key);
+                on_change(change, &kv.key);
             }
         }
         Ok(changed)

@@ -42,13 +42,14 @@ impl<'a> Replica<'a> {
         (source, runtime): (&'a Source, &'a Runtime),
         store: &'a mut Importer,
         (file, users): (&File, String),
-        told: &mut dyn FnMut(usize),
+        on_progress: &mut dyn FnMut(usize),
     ) -> Result<Self, MigrateError> {
-        snapshot::import(file, store, told)?;
+        snapshot::import(file, store, on_progress)?;
         let leases = snapshot::leases(file)?;
         let leases = leases.iter().map(|lease| (lease.id.0, lease.ttl_secs));
         let compactions = Compactions::of(file)?;
-        // If everything was deleted and compacted, no row has the newest revision.
+        // If all keys were deleted and then compacted, no row carries the newest revision, so the
+        // compact revision has to be considered as well.
         let newest = compactions.finished.max(compactions.scheduled);
         Ok(Self {
             at: (store.revision().max(newest), 0),

@@ -29,8 +29,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const LEVEL_EVERY: Duration = Duration::from_secs(10);
 /// The interval between comparisons. For a large source, each comparison downloads a new snapshot.
 const COMPARE_EVERY: Duration = Duration::from_secs(600);
-/// The final comparison runs while writes are stopped, so it is skipped if the previous comparison
-/// took longer than this.
+/// The final comparison is skipped if the previous comparison took longer than this, because writes
+/// are stopped while the final one runs.
 const COMPARE_IN_THE_END: Duration = Duration::from_millis(300);
 /// The source counts as idle after this long without a write. The wait is skipped if this migration
 /// has blocked writes on the source.
@@ -80,7 +80,7 @@ pub struct Report {
     pub missed: Option<i64>,
 }
 
-/// The state that is kept when the copy has to start again.
+/// The state of a migration. It outlives an attempt if the copy has to start again.
 pub struct Session<'a> {
     source: Arc<Source>,
     runtime: &'a Runtime,
@@ -135,7 +135,7 @@ impl<'a> Session<'a> {
         &mut self,
         store: &mut Importer,
         scratch: &Path,
-        told: &mut dyn FnMut(MigrateProgress),
+        on_progress: &mut dyn FnMut(MigrateProgress),
     ) -> Result<(i64, i64), MigrateError> {
         (self.equal, self.is_level) = (None, false);
         let users = self.runtime.block_on(self.source.users())?;
@@ -146,7 +146,7 @@ impl<'a> Session<'a> {
         let following = follow(self.source.clone(), before + 1, journal.clone());
         let _following = AbortOnDropHandle::new(self.runtime.spawn(following));
 
-        let mut fetched = |bytes| told(MigrateProgress::Fetched(bytes));
+        let mut fetched = |bytes| on_progress(MigrateProgress::Fetched(bytes));
         let file = fetch::snapshot(&self.source, self.runtime, scratch, &mut fetched)?;
         let (mut imported, total) = (0, file.bytes());
         let source = self.source.clone();
@@ -156,13 +156,13 @@ impl<'a> Session<'a> {
             (&file, users),
             &mut |bytes| {
                 imported += bytes as u64;
-                told(MigrateProgress::Imported(imported, total));
+                on_progress(MigrateProgress::Imported(imported, total));
             },
         )?;
         drop(file);
 
-        self.follow(&mut replica, &journal, scratch, told)?;
-        self.end(&mut replica, &journal, scratch, told)?;
+        self.follow(&mut replica, &journal, scratch, on_progress)?;
+        self.end(&mut replica, &journal, scratch, on_progress)?;
         self.revision = replica.revision();
         Ok(replica.compactions())
     }
@@ -174,25 +174,25 @@ impl<'a> Session<'a> {
         replica: &mut Replica<'_>,
         journal: &Journal,
         scratch: &Path,
-        told: &mut dyn FnMut(MigrateProgress),
+        on_progress: &mut dyn FnMut(MigrateProgress),
     ) -> Result<(), MigrateError> {
-        let [mut looked, mut leveled, mut compared] = [None; 3];
+        let [mut polled, mut synced, mut compared] = [None; 3];
         loop {
             let changes = journal.take(WAIT)?;
             let is_idle = changes.is_empty();
-            tolerate_unreachable(replica.apply(changes), told)?;
-            if is_due(looked, LOOK_EVERY) || is_idle && !self.is_level {
+            tolerate_unreachable(replica.apply(changes), on_progress)?;
+            if is_due(polled, LOOK_EVERY) || is_idle && !self.is_level {
                 self.check_asked()?;
-                tolerate_unreachable(self.look(replica, told), told)?;
-                looked = Some(Instant::now());
+                tolerate_unreachable(self.look(replica, on_progress), on_progress)?;
+                polled = Some(Instant::now());
             }
             if !self.is_level {
                 continue;
             }
-            if is_due(leveled, LEVEL_EVERY) {
-                tolerate_unreachable(replica.sync_metadata(false, scratch), told)?;
+            if is_due(synced, LEVEL_EVERY) {
+                tolerate_unreachable(replica.sync_metadata(false, scratch), on_progress)?;
                 replica.remove_compacted()?;
-                leveled = Some(Instant::now());
+                synced = Some(Instant::now());
             }
             let every = match self.equal {
                 Some(_) => COMPARE_EVERY.max(self.comparing * 20),
@@ -202,11 +202,11 @@ impl<'a> Session<'a> {
                 let is_first = self.equal.is_none();
                 let done = replica.sync_metadata(true, scratch);
                 tolerate_unreachable(
-                    done.and_then(|()| self.compare(replica, scratch, told)),
-                    told,
+                    done.and_then(|()| self.compare(replica, scratch, on_progress)),
+                    on_progress,
                 )?;
                 if is_first && self.equal.is_some() {
-                    told(MigrateProgress::Ready);
+                    on_progress(MigrateProgress::Ready);
                 }
                 compared = Some(Instant::now());
             }
@@ -229,7 +229,7 @@ impl<'a> Session<'a> {
     fn look(
         &mut self,
         replica: &Replica<'_>,
-        told: &mut dyn FnMut(MigrateProgress),
+        on_progress: &mut dyn FnMut(MigrateProgress),
     ) -> Result<(), MigrateError> {
         let newest = self.runtime.block_on(self.source.revision())?;
         let lag = newest - replica.revision();
@@ -237,7 +237,7 @@ impl<'a> Session<'a> {
         if self.is_level {
             self.lag_max = self.lag_max.max(lag);
         }
-        told(MigrateProgress::Following(replica.revision(), newest));
+        on_progress(MigrateProgress::Following(replica.revision(), newest));
         Ok(())
     }
 
@@ -245,13 +245,13 @@ impl<'a> Session<'a> {
         &mut self,
         replica: &mut Replica<'_>,
         scratch: &Path,
-        told: &mut dyn FnMut(MigrateProgress),
+        on_progress: &mut dyn FnMut(MigrateProgress),
     ) -> Result<(), MigrateError> {
         let begun = Instant::now();
         let equal = compare(replica, scratch)?;
         self.comparing = begun.elapsed();
         self.equal = Some(equal);
-        told(MigrateProgress::Equal(equal));
+        on_progress(MigrateProgress::Equal(equal));
         Ok(())
     }
 
@@ -261,26 +261,26 @@ impl<'a> Session<'a> {
         replica: &mut Replica<'_>,
         journal: &Journal,
         scratch: &Path,
-        told: &mut dyn FnMut(MigrateProgress),
+        on_progress: &mut dyn FnMut(MigrateProgress),
     ) -> Result<(), MigrateError> {
         self.ending = Instant::now();
         if self.order.stops_writes {
             // Catch up before stopping writes, to keep the write outage short.
-            tolerate_unreachable(self.apply_up_to_now(replica, journal, scratch), told)?;
+            tolerate_unreachable(self.apply_up_to_now(replica, journal, scratch), on_progress)?;
             self.ending = Instant::now();
         }
-        let mut told_at = self.ending;
+        let mut reported_at = self.ending;
         loop {
             self.check_asked()?;
             let before = replica.revision();
-            match self.catch_up(replica, journal, scratch, told) {
+            match self.catch_up(replica, journal, scratch, on_progress) {
                 Ok(0) => return Ok(()),
-                Ok(_) if told_at.elapsed() < LOOK_EVERY => {}
+                Ok(_) if reported_at.elapsed() < LOOK_EVERY => {}
                 Ok(_) => {
-                    told(MigrateProgress::StillWritten(replica.revision() - before));
-                    told_at = Instant::now();
+                    on_progress(MigrateProgress::StillWritten(replica.revision() - before));
+                    reported_at = Instant::now();
                 }
-                done => tolerate_unreachable(done.map(|_| ()), told)?,
+                done => tolerate_unreachable(done.map(|_| ()), on_progress)?,
             }
         }
     }
@@ -292,7 +292,7 @@ impl<'a> Session<'a> {
         replica: &mut Replica<'_>,
         journal: &Journal,
         scratch: &Path,
-        told: &mut dyn FnMut(MigrateProgress),
+        on_progress: &mut dyn FnMut(MigrateProgress),
     ) -> Result<i64, MigrateError> {
         if self.order.stops_writes {
             let send = async |request| self.source.alarm(request).await;
@@ -301,7 +301,7 @@ impl<'a> Session<'a> {
         self.apply_up_to_now(replica, journal, scratch)?;
         let newest = self.runtime.block_on(self.source.revision())?;
         if newest == replica.revision() && self.comparing <= COMPARE_IN_THE_END {
-            self.compare(replica, scratch, told)?;
+            self.compare(replica, scratch, on_progress)?;
         }
         if self.write_block != WriteBlock::On {
             std::thread::sleep(STANDS_STILL);
@@ -351,11 +351,11 @@ fn is_due(last: Option<Instant>, every: Duration) -> bool {
 /// later.
 fn tolerate_unreachable(
     done: Result<(), MigrateError>,
-    told: &mut dyn FnMut(MigrateProgress),
+    on_progress: &mut dyn FnMut(MigrateProgress),
 ) -> Result<(), MigrateError> {
     match done {
         Err(MigrateError::Unreachable(why)) => {
-            told(MigrateProgress::Silent(why));
+            on_progress(MigrateProgress::Silent(why));
             Ok(())
         }
         done => done,

@@ -204,11 +204,11 @@ impl Source {
         loop {
             let answer = timeout(ANSWER_WITHIN, answers.message()).await;
             match answer {
-                Ok(Ok(Some(told))) if told.compact_revision > 0 => {
-                    return Ok(Some(told.compact_revision));
+                Ok(Ok(Some(response))) if response.compact_revision > 0 => {
+                    return Ok(Some(response.compact_revision));
                 }
                 Ok(Ok(Some(_))) => {}
-                // The caller asks again soon.
+                // On a timeout or an error, report no compaction: the caller asks again soon.
                 _ => return Ok(None),
             }
         }
@@ -299,8 +299,8 @@ impl Source {
     /// Whether authentication is on. This is inferred from the error that a login with an empty
     /// name returns.
     async fn has_authentication(&self) -> Result<bool, MigrateError> {
-        let nobody = pb::AuthenticateRequest::default();
-        let asked = self.ask(ANSWER_WITHIN, nobody, |channel, request| async move {
+        let empty_login = pb::AuthenticateRequest::default();
+        let asked = self.ask(ANSWER_WITHIN, empty_login, |channel, request| async move {
             AuthClient::new(channel).authenticate(request).await
         });
         match asked.await {
@@ -492,7 +492,7 @@ mod tests {
         }
     }
 
-    /// The text that has to change whenever authentication is turned on or off.
+    /// The result of `Source::users` for an etcd 3.4 with authentication turned on or off.
     async fn users(has_authentication: bool) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
@@ -505,7 +505,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn authentication_shows_where_it_has_no_status() {
+    async fn enabling_auth_is_detected_without_auth_status() {
         assert_ne!(users(false).await, users(true).await);
     }
 }

@@ -21,8 +21,8 @@ const TIMES_MAX: u32 = 3;
 pub struct StopSignal(Arc<AtomicU32>);
 
 impl StopSignal {
-    /// Counts signals from now on. `is_ready` tells whether there is a copy that can be finished.
-    /// If not, the process exits on the first signal.
+    /// Counts signals from now on. `is_ready` returns whether the copy is ready to be finished.
+    /// While it is not, the first signal exits the process.
     pub fn by_signals(is_ready: impl Fn() -> bool + Send + 'static) -> io::Result<Self> {
         let asked = Self::default();
         let runtime = Builder::new_current_thread().enable_all().build()?;

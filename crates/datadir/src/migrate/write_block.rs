@@ -9,7 +9,7 @@ pub enum WriteBlock {
     /// No alarm was requested.
     #[default]
     Off,
-    /// The request has no response yet, or has failed. It may have taken effect.
+    /// The request to activate the alarm is pending or has failed. It may have taken effect anyway.
     Requested,
     /// The source has confirmed the alarm.
     On,

@@ -14,8 +14,8 @@ use sternpost_storage::{Fault, HistoryRows, ReadView};
 /// A step ends after this many rows or bytes, which takes about a millisecond.
 const STEP_ROWS: usize = 1024;
 const STEP_BYTES: usize = 256 << 10;
-/// The maximum number of steps per call. With large values, this many steps are enough to fill a
-/// piece.
+/// The maximum number of steps per call. The maximum is high enough to fill a piece if the values
+/// are large.
 const STEPS_MAX: usize = 16;
 /// Minimum size of a piece, except for the last one.
 const PIECE_BYTES: usize = 1 << 20;

@@ -56,7 +56,7 @@ impl File {
     pub fn check(&self) -> Result<(), String> {
         if !self.has_digest {
             return Err(self.wrong(
-                "snapshot missing hash but --skip-hash-check=false: a copy of a member's own database has none",
+                "snapshot missing hash but --skip-hash-check=false: a copy of a member's own database has no hash",
             ));
         }
         let (expected, found) = self

@@ -38,8 +38,8 @@ pub fn fuzz_snapshot(data: &[u8]) {
     }
     PLACE.with(|place| {
         let path = place.path().join("snapshot");
-        fs::write(&path, written(&rows)).expect("there is room");
-        let file = File::open(&path).expect("it was just made");
+        fs::write(&path, written(&rows)).expect("the temporary directory is writable");
+        let file = File::open(&path).expect("the snapshot was just written");
         let _ = status(&file);
         let _ = hash_kv(&file, 0);
         let _ = Compactions::of(&file);
@@ -47,10 +47,11 @@ pub fn fuzz_snapshot(data: &[u8]) {
         // Creating a store is slow, so only some inputs are imported.
         if data.first().is_some_and(|first| first % 16 == 0) {
             let options = StorageOptions::at(&store);
-            let mut importer = Importer::create(&options).expect("there is room");
+            let mut importer =
+                Importer::create(&options).expect("the temporary directory is writable");
             let _ = import(&file, &mut importer, &mut |_| ());
             drop(importer);
-            fs::remove_dir_all(&store).expect("it is ours");
+            fs::remove_dir_all(&store).expect("the store was just created");
         }
     });
 }
@@ -59,13 +60,15 @@ fn written(rows: &BTreeMap<&str, BTreeMap<&[u8], &[u8]>>) -> Vec<u8> {
     let pass = |mut writer: Writer| {
         let mut bytes = Vec::new();
         for (bucket, rows) in rows {
-            writer.bucket(bucket.as_bytes()).expect("names rise");
+            writer
+                .bucket(bucket.as_bytes())
+                .expect("bucket names are sorted");
             for (key, value) in rows {
-                writer.put(key, value).expect("keys rise");
+                writer.put(key, value).expect("keys are sorted");
                 bytes.extend(writer.take());
             }
         }
-        let layout = writer.finish().expect("all is there");
+        let layout = writer.finish().expect("both passes write the same rows");
         bytes.extend(writer.take());
         (layout, bytes)
     };

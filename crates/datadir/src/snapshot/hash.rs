@@ -49,8 +49,9 @@ impl Alive {
         }
     }
 
-    /// The rows that are hashed: those that are live at the hashed revision or, if there are none,
-    /// all rows that the compaction keeps.
+    /// The rows that are hashed even if they are at or below the compact revision. These are the
+    /// rows that are live at the hashed revision. If no row is live there, they are all rows that
+    /// the compaction keeps.
     fn counted(mut self) -> BTreeSet<Revision> {
         self.go_beyond();
         match self.newest.is_empty() {

@@ -43,12 +43,12 @@ impl Compactions {
     }
 }
 
-/// Imports everything except the members, because a restored cluster has new members. `told` is
-/// called with the size of each row of the history.
+/// Imports everything except the members, because a restored cluster has new members. `on_progress`
+/// is called with the size of each row of the history.
 pub fn import(
     file: &File,
     store: &mut Importer,
-    told: &mut dyn FnMut(usize),
+    on_progress: &mut dyn FnMut(usize),
 ) -> Result<(), String> {
     let text = |error: sternpost_storage::Fault| error.to_string();
     for lease in leases(file)? {
@@ -60,7 +60,7 @@ pub fn import(
     })?;
     import_auth(file, store)?;
     file.each(KEY.as_bytes(), &mut |key, value| {
-        told(key.len() + value.len());
+        on_progress(key.len() + value.len());
         store.history_row(key, value).map_err(text)
     })
 }
@@ -111,7 +111,7 @@ pub fn import_auth_rows(rows: &AuthRows, store: &mut Importer) -> Result<(), Str
         revision: revision.unwrap_or(0).max(1),
         enabled_index: 0,
     };
-    // A store that has never had a user has revision 1.
+    // Auth revision 1 is the initial state of a store, so it doesn't need to be written.
     if status.revision > 1 || status.enabled {
         store.auth_status(&status);
     }

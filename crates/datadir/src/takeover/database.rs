@@ -51,17 +51,17 @@ impl Database {
     }
 
     /// Imports all rows into a store and finalizes the store at the last entry that etcd had
-    /// applied. `told` is called with the size of each row of the history.
+    /// applied. `on_progress` is called with the size of each row of the history.
     pub(super) fn import(
         &self,
         mut store: Importer,
         found: &EtcdData,
-        told: &mut dyn FnMut(u64),
+        on_progress: &mut dyn FnMut(u64),
     ) -> Result<(), String> {
         let (members, applied) = (&found.members, found.applied);
         store.mark_digest_local(found.taken_over());
-        for (id, said) in members.attributes() {
-            store.attributes(MemberId(id), &said);
+        for (id, published) in members.attributes() {
+            store.attributes(MemberId(id), &published);
         }
         for id in members.removed() {
             store.removed_member(MemberId(id));
@@ -69,7 +69,9 @@ impl Database {
         if let Some(version) = self.file.value("cluster", "clusterVersion")? {
             store.cluster_version(&String::from_utf8_lossy(&version));
         }
-        snapshot::import(&self.file, &mut store, &mut |bytes| told(bytes as u64))?;
+        snapshot::import(&self.file, &mut store, &mut |bytes| {
+            on_progress(bytes as u64)
+        })?;
         let Compactions {
             finished,
             scheduled,
@@ -87,8 +89,8 @@ pub struct V2Store {
     pub json: bytes::Bytes,
 }
 
-/// The newest readable snapshot file in `dir` that is not newer than the entry `index`. The file
-/// name begins with term and index.
+/// Reads the v2 store from the newest readable snapshot file in `dir` that is not newer than the
+/// entry `index`. The file name begins with term and index.
 pub fn v2_store(dir: &Path, index: u64) -> Result<Option<V2Store>, String> {
     let names = fs::read_dir(dir).map_err(|error| format!("{}: {error}", dir.display()))?;
     let mut found: Vec<_> = names
@@ -106,8 +108,8 @@ pub fn v2_store(dir: &Path, index: u64) -> Result<Option<V2Store>, String> {
         .collect();
     found.sort_unstable();
     let mut refused = None;
-    // A truncated file does no harm: the log still contains the entries since the previous
-    // snapshot.
+    // If a file is truncated, fall back to the previous one: the log still contains the entries
+    // since that snapshot.
     while let Some((at, path)) = found.pop() {
         match read_snapshot(&path) {
             Ok(json) => return Ok(Some(V2Store { index: at, json })),

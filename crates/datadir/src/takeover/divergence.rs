@@ -24,8 +24,8 @@ pub enum WrittenEntries {
     Writes,
 }
 
-/// The state of the Sternpost log that a takeover replaces. The new log must respect this state.
-/// The default means that no log is replaced.
+/// The state of the Sternpost log that a takeover replaces. The takeover needs this state to choose
+/// the vote and the first entry of the new log. The default means that no log is replaced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReplacedLog {
     /// The newest term.
@@ -43,7 +43,7 @@ pub struct Divergence {
     pub etcd: WrittenEntries,
     /// The changes that Sternpost has written. Only valid if etcd has written something.
     pub ours: WrittenEntries,
-    /// The note that replaces the old one if the member continues with Sternpost's data.
+    /// The updated takeover note, to be written if the member continues with Sternpost's data.
     pub note: Option<TakeoverNote>,
     /// The state of our log, which is needed if a new takeover replaces the log.
     pub replaced: ReplacedLog,
@@ -229,7 +229,7 @@ impl Traces {
             return WrittenEntries::Writes;
         }
         let skipped = usize::try_from(index + 1 - self.first).unwrap_or(usize::MAX);
-        let news = self
+        let kinds = self
             .all
             .iter()
             .skip(skipped)
@@ -237,7 +237,7 @@ impl Traces {
                 true => WrittenEntries::Writes,
                 false => WrittenEntries::Internal,
             });
-        news.max().unwrap_or(WrittenEntries::None)
+        kinds.max().unwrap_or(WrittenEntries::None)
     }
 }
 
@@ -245,8 +245,8 @@ impl Traces {
 mod tests {
     use super::*;
 
-    /// Traces from pairs of term and request ID. Even IDs are writes, and 0 is the first entry of a
-    /// leader.
+    /// Traces from pairs of term and request ID. Even IDs are writes, and ID 0 marks the blank
+    /// entry of a new leader.
     fn traces(first: u64, all: &[(u64, u64)]) -> Traces {
         let trace = |(term, id): &(u64, u64)| Trace {
             term: *term,
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn logs_part_behind_the_last_request_that_both_have() {
+    fn logs_diverge_after_the_last_common_request() {
         let etcd = traces(5, &[(2, 11), (2, 12), (3, 0), (3, 21), (3, 22)]);
         let unchanged = traces(6, &[(2, 12), (3, 0), (3, 21), (3, 22), (4, 0), (4, 31)]);
         assert_eq!(unchanged.shared(&etcd), Some(9));
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_gone_counts_as_written() {
+    fn purged_entries_count_as_writes() {
         let ours = traces(6, &[(2, 12), (3, 0)]);
         let later = traces(90, &[(7, 40)]);
         assert_eq!((ours.shared(&later), later.shared(&ours)), (None, None));

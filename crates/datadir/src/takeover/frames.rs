@@ -2,9 +2,9 @@
 //!
 //! A frame consists of a length (eight bytes), a record (`etcdlog::Record`) and zeros that pad it
 //! to a multiple of eight bytes. The highest byte of the length gives the number of padding bytes.
-//! Each record contains the CRC-32C of the data of all records up to it, so the records form a
-//! checksum chain. Each file begins with a record that repeats the checksum from the end of the
-//! previous file. Zeros follow the last record of a file, because etcd preallocates its files.
+//! Each record contains the CRC-32C of its own data and that of all earlier records, so the records
+//! form a checksum chain. Each file begins with a record that repeats the checksum from the end of
+//! the previous file. Zeros follow the last record of a file, because etcd preallocates its files.
 //!
 //! A crash can interrupt the last write. That write was never synced and so never acknowledged, and
 //! the reader drops it. Damage anywhere else is an error.
@@ -191,8 +191,8 @@ impl Frames {
         Ok(record.is_some_and(|record| chained(self.crc, &record).is_some()))
     }
 
-    /// Whether the damaged record had been synced and acknowledged. A later record with a commit
-    /// index beyond `entry` proves that it had.
+    /// Whether the damaged record had been synced and acknowledged. This is proven if a later
+    /// record has a commit index beyond `entry`.
     fn was_synced(&mut self, entry: u64) -> io::Result<bool> {
         let mut at = self.offset;
         while let Some(place) = self.skip_zeros(at + LENGTH_BYTES)? {
@@ -203,7 +203,8 @@ impl Frames {
             let Some((second, _)) = self.try_record(next)? else {
                 continue;
             };
-            // Two consecutive records whose checksums match can't be a coincidence.
+            // Random bytes may decode as a record. So require two consecutive records whose
+            // checksums form a chain, which doesn't happen by chance.
             if second.r#type == kind::CHECKSUM || chained(first.crc, &second).is_none() {
                 continue;
             }

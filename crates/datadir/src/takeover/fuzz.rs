@@ -39,7 +39,7 @@ pub fn fuzz_etcd_log(data: &[u8]) {
     }
     PLACE.with(|place| {
         let file = place.path().join("0000000000000000-0000000000000000.wal");
-        fs::write(file, bytes).expect("there is room");
+        fs::write(file, bytes).expect("the temporary directory is writable");
         let Ok(log) = EtcdLog::read(place.path(), 0, 0, &mut |_| ()) else {
             return;
         };
@@ -48,7 +48,7 @@ pub fn fuzz_etcd_log(data: &[u8]) {
             ..Config::default()
         });
         for (index, position) in log.positions.from(0) {
-            let entry = log.entry(position).expect("it was read before");
+            let entry = log.entry(position).expect("the entry was read before");
             assert_eq!(entry.index, index);
             let _ = rules.command(index, &entry.data);
         }

@@ -25,12 +25,13 @@ pub struct EtcdLog {
     pub identity: Identity,
     /// The raft hard state: term, vote and commit index.
     pub state: HardState,
-    /// The last entry of a snapshot that was received from another member and has taken effect. The
-    /// log continues after it.
+    /// If etcd has installed a snapshot from another member: the last entry that the snapshot
+    /// covers. The log continues after that entry.
     pub received: Option<LogMark>,
     /// The positions of the entries.
     pub positions: Positions,
-    /// The index in the name of the first file that was read: all entries after it were read.
+    /// The entry index in the name of the first file that was read. All entries after that index
+    /// were read.
     pub begins: u64,
     /// The entries that may change the member list, including those that `positions` doesn't cover.
     pub about_members: Vec<Entry>,
@@ -38,13 +39,13 @@ pub struct EtcdLog {
 
 impl EtcdLog {
     /// Reads the log in `dir`. It records the positions of the entries after `after`, and collects
-    /// the entries after `members_after` that may change the member list. `told` is called with the
-    /// size of each file that was read.
+    /// the entries after `members_after` that may change the member list. `on_progress` is called
+    /// with the size of each file that was read.
     pub fn read(
         dir: &Path,
         after: u64,
         members_after: u64,
-        told: &mut dyn FnMut(u64),
+        on_progress: &mut dyn FnMut(u64),
     ) -> Result<Self, String> {
         let needed = after.min(members_after);
         let files = needed_files(dir, needed)?;
@@ -70,7 +71,7 @@ impl EtcdLog {
                 taken.map_err(|what| format!("{}: {what}", path.display()))?;
             }
             crc = frames.crc();
-            told(frames.bytes());
+            on_progress(frames.bytes());
         }
         scan.end(dir, files, begins)
     }
@@ -145,7 +146,8 @@ struct Scan {
     members_after: u64,
     metadata: Option<Metadata>,
     state: HardState,
-    /// The newest snapshot record, until its index is committed and `receive` handles it.
+    /// The newest snapshot record. It is kept here until its index is committed; then `receive`
+    /// handles it.
     snapshot: Option<LogMark>,
     received: Option<LogMark>,
     positions: Positions,

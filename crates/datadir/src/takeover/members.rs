@@ -92,9 +92,9 @@ impl Members {
         for (name, node) in children(root, &MEMBERS) {
             let text = |part: &str| node["Children"][part]["Value"].as_str();
             let mut found = member(text("raftAttributes").unwrap_or_default().as_bytes())?;
-            if let Some(said) = text("attributes") {
-                let said = member(said.as_bytes())?;
-                (found.name, found.client_urls) = (said.name, said.client_urls);
+            if let Some(published) = text("attributes") {
+                let published = member(published.as_bytes())?;
+                (found.name, found.client_urls) = (published.name, published.client_urls);
             }
             members.known.insert(id(name.as_bytes())?, found);
         }
@@ -109,9 +109,9 @@ impl Members {
     pub fn apply(&mut self, entry: &Entry, learners_max: u64) -> Result<bool, String> {
         match entry.r#type() {
             EntryType::EntryNormal => {
-                let said = request::published_attributes(&entry.data);
-                Ok(said
-                    .map(|(id, said)| self.set_attributes(id, said))
+                let published = request::published_attributes(&entry.data);
+                Ok(published
+                    .map(|(id, published)| self.set_attributes(id, published))
                     .is_some())
             }
             EntryType::EntryConfChange => {
@@ -175,9 +175,9 @@ impl Members {
     }
 
     /// Sets the name and the client URLs that a member has published.
-    fn set_attributes(&mut self, id: u64, said: Attributes) {
+    fn set_attributes(&mut self, id: u64, published: Attributes) {
         if let Some(known) = self.known.get_mut(&id) {
-            (known.name, known.client_urls) = (said.name, said.client_urls);
+            (known.name, known.client_urls) = (published.name, published.client_urls);
         }
     }
 
@@ -199,12 +199,12 @@ impl Members {
     /// The names and client URLs that the members have published.
     pub fn attributes(&self) -> impl Iterator<Item = (u64, MemberRecord)> {
         self.known.iter().map(|(id, member)| {
-            let said = MemberRecord {
+            let published = MemberRecord {
                 name: member.name.clone(),
                 client_urls: member.client_urls.clone(),
                 ..MemberRecord::default()
             };
-            (*id, said)
+            (*id, published)
         })
     }
 
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_of_the_v2_api_are_not_lost_in_silence() {
+    fn store_with_v2_keys_is_refused() {
         let store = STORE.replace(
             r#""1":{"Children":{}}"#,
             r#""1":{"Children":{"k":{"Value":"v"}}}"#,

@@ -93,8 +93,8 @@ pub fn take_over(config: &Config, source: &Source, target: &Target<'_>) -> Resul
             tracing::info!(revision, "resuming an interrupted takeover");
         }
         let mut progress = progress("taking over etcd's database", found.database.file.bytes());
-        let told = &mut |bytes| progress.add(bytes);
-        found.database.import(store, &found, told)?;
+        let on_progress = &mut |bytes| progress.add(bytes);
+        found.database.import(store, &found, on_progress)?;
     }
     found.write_log(config, target)?;
     found.log.last()
@@ -170,8 +170,8 @@ impl EtcdData {
             (false, None) => 0,
         };
         let mut progress = progress("reading etcd's raft log", 0);
-        let told = &mut |bytes| progress.add(bytes);
-        let log = EtcdLog::read(&source.wal, kept, members_after, told)?;
+        let on_progress = &mut |bytes| progress.add(bytes);
+        let log = EtcdLog::read(&source.wal, kept, members_after, on_progress)?;
         Ok((log, v2))
     }
 
@@ -222,8 +222,8 @@ impl EtcdData {
         }
         log.append(batch).map_err(text)?;
         let (term, voted_for) = match self.vote() {
-            // The vote that is recorded in the replaced log stays binding: forgetting it could
-            // elect two leaders in one term.
+            // If the replaced log has a newer term, keep its term and vote. Otherwise this member
+            // could vote twice in one term, and two leaders could be elected.
             (term, _) if term < target.replaced.term => {
                 (target.replaced.term, target.replaced.voted_for)
             }
@@ -239,9 +239,9 @@ impl EtcdData {
     /// that change is unknown.
     ///
     /// Nor does the log begin before `replaced`, the end of the Sternpost log that is being
-    /// replaced. A member that has been down in the meantime may still have that old log, which can
-    /// contain different entries with the same terms and indexes. Such a member must receive a
-    /// snapshot.
+    /// replaced. A member that has been down in the meantime may still have that old log. Its
+    /// entries can differ from the new ones although they have the same terms and indexes. Such a
+    /// member must receive a snapshot.
     fn first_kept(&self, replaced: u64) -> LogMark {
         let positions = &self.log.positions;
         let changes = self.log.about_members.iter().rev();
@@ -276,8 +276,8 @@ impl EtcdData {
             .positions
             .term_at(last)
             .unwrap_or(self.applied.term);
-        // If no vote is recorded for this term, record one for this member. This is safe, because
-        // the member won't campaign before the next term.
+        // If no vote is recorded for this term, record that the member voted for itself. This is
+        // safe, because the member won't campaign before the next term.
         match state.term >= last_term && state.vote != 0 {
             true => (state.term, state.vote),
             false => (state.term.max(last_term), own),

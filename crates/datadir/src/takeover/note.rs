@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_note_is_whole_or_none() {
+    fn truncated_or_unknown_note_is_ignored() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("handover");
         assert_eq!(TakeoverNote::read(&path), None);

@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_received_state_replaces_what_contradicts_it() {
+    fn received_snapshot_replaces_conflicting_entries() {
         let log = |terms: &[u64]| {
             let mut log = Positions::beginning(1);
             for (index, term) in (1..).zip(terms) {
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_of_the_log_s_own_changes_nothing() {
+    fn local_snapshot_keeps_all_entries() {
         let mut log = Positions::beginning(5);
         assert!(!log.adopt_snapshot(mark(1, 2)));
         assert_eq!((log.last(), log.term_at(4)), (4, None));

@@ -10,7 +10,7 @@ const TELL_EVERY: Duration = Duration::from_secs(3);
 /// Creates a progress reporter for an operation on `total` bytes. Pass 0 if the total is unknown.
 pub fn progress(what: &'static str, total: u64) -> Progress<impl Fn(u64, u64)> {
     notify::starting(what);
-    let tell = move |done_bytes: u64, total_bytes: u64| {
+    let report = move |done_bytes: u64, total_bytes: u64| {
         tracing::info!(done_bytes, total_bytes, "{what}");
         let mebibytes = |bytes: u64| bytes >> 20;
         notify::starting(&match total_bytes {
@@ -22,5 +22,5 @@ pub fn progress(what: &'static str, total: u64) -> Progress<impl Fn(u64, u64)> {
             ),
         });
     };
-    Progress::new(total, TELL_EVERY, tell)
+    Progress::new(total, TELL_EVERY, report)
 }

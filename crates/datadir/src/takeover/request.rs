@@ -19,7 +19,7 @@ use sternpost_proto::{
 pub const V2_KEYS: &str = "there are keys of the v2 API, which Sternpost does not support: move them to the v3 API with etcd 3.4 \
                            (ETCDCTL_API=3 etcdctl migrate), or delete them";
 
-/// Rules that depend on etcd's flags and that change the effect of a request.
+/// The settings that affect how a request is translated: the minimum lease TTL and the bcrypt cost.
 pub struct Rules {
     ttl_min_secs: i64,
     bcrypt_cost: u32,
@@ -89,8 +89,8 @@ impl Rules {
                 version: request.ver,
             })),
             Request::ClusterMemberAttrSet(request) => {
-                let said = request.member_attributes.unwrap_or_default();
-                Some(attributes(request.member_id, said))
+                let published = request.member_attributes.unwrap_or_default();
+                Some(attributes(request.member_id, published))
             }
             other => self.change(entry, other).map(|change| {
                 let change = Some(change);
@@ -178,11 +178,11 @@ fn alarm(request: &AlarmRequest) -> Option<Verb> {
     }))
 }
 
-fn attributes(member_id: u64, said: Attributes) -> Verb {
+fn attributes(member_id: u64, published: Attributes) -> Verb {
     Verb::MemberAttributes(MemberAttributes {
         member_id,
-        name: said.name,
-        client_urls: said.client_urls,
+        name: published.name,
+        client_urls: published.client_urls,
     })
 }
 
@@ -212,13 +212,13 @@ fn said(request: &V2Request) -> Option<(u64, Attributes)> {
     let id = u64::from_str_radix(id, 16).ok()?;
     let value: serde_json::Value = serde_json::from_str(&request.val).ok()?;
     let urls = value["clientURLs"].as_array().into_iter().flatten();
-    let said = Attributes {
+    let published = Attributes {
         name: value["name"].as_str().unwrap_or_default().to_owned(),
         client_urls: urls
             .filter_map(|url| Some(url.as_str()?.to_owned()))
             .collect(),
     };
-    Some((id, said))
+    Some((id, published))
 }
 
 fn v2(request: &V2Request) -> Result<Option<Verb>, String> {
@@ -232,7 +232,7 @@ fn v2(request: &V2Request) -> Result<Option<Verb>, String> {
         let version = request.val.clone();
         return Ok(Some(Verb::ClusterVersion(ClusterVersion { version })));
     }
-    Ok(said(request).map(|(id, said)| attributes(id, said)))
+    Ok(said(request).map(|(id, published)| attributes(id, published)))
 }
 
 /// Hashes a plain-text password from a log entry of etcd 3.4. The salt is derived from the entry,
@@ -269,8 +269,8 @@ mod tests {
     }
 
     #[test]
-    fn what_members_say_by_the_v2_api_counts() {
-        let said = v2_request(
+    fn v2_member_attributes_are_translated() {
+        let published = v2_request(
             "/0/members/a/attributes",
             r#"{"name":"m","clientURLs":["http://c"]}"#,
         );
@@ -280,12 +280,12 @@ mod tests {
             client_urls: vec!["http://c".to_owned()],
         });
         assert_eq!(
-            command(Request::V2(said.clone())),
+            command(Request::V2(published.clone())),
             Ok(Some(expected.clone()))
         );
-        // The format of etcd 3.4.
+        // etcd 3.4 stores the v2 request without an enclosing request.
         let rules = Rules::of(&Config::default());
-        let bare: Bytes = said.encode_to_vec().into();
+        let bare: Bytes = published.encode_to_vec().into();
         let found = rules.command(7, &bare).unwrap().unwrap();
         assert_eq!(found.verb, Some(expected));
         assert_eq!(published_attributes(&bare).unwrap().0, 10);
@@ -298,13 +298,13 @@ mod tests {
     #[test]
     fn what_is_unknown_is_refused() {
         let rules = Rules::of(&Config::default());
-        // Only field 9999.
+        // A message that contains only the unknown field 9999.
         let unknown = Bytes::from_static(b"\xfa\xf0\x04\x00");
         assert!(rules.command(7, &unknown).unwrap_err().contains("entry 7"));
     }
 
     #[test]
-    fn each_member_makes_the_same_of_an_entry() {
+    fn translation_is_deterministic() {
         let ttl = |ttl| Request::LeaseGrant(LeaseGrantRequest { ttl, id: 5 });
         let granted = |ttl_secs| Ok(Some(Verb::LeaseGrant(LeaseGrant { id: 5, ttl_secs })));
         assert_eq!(command(ttl(1)), granted(2));

@@ -82,8 +82,9 @@ pub fn stamps(source: &Source) -> Result<Vec<FileStamp>, String> {
     paths.into_iter().map(stamp).collect()
 }
 
-/// Whether etcd has written to these files since the store in `state` was created. This is only
-/// used for stores without a takeover note, because copying a directory can change the times.
+/// Whether etcd has written to these files since the store in `state` was created. This check is
+/// unreliable, because copying a directory can change modification times. So it is only used for
+/// stores without a takeover note.
 pub fn are_newer(files: &[FileStamp], state: &Path) -> Result<bool, String> {
     let mut made: Option<(i64, i64)> = None;
     for entry in fs::read_dir(state).map_err(|error| wrong(state, &error))? {
@@ -105,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_write_of_etcd_shows() {
+    fn writes_by_etcd_are_detected() {
         let dir = tempfile::tempdir().unwrap();
         let (snap, wal) = (dir.path().join("snap"), dir.path().join("wal"));
         let state = dir.path().join("state");

@@ -68,7 +68,8 @@ impl Trace {
                 }
                 Err(_) => (0, true),
             },
-            // Entry 0 bootstraps the cluster.
+            // Every membership change counts as a write, except entry 0, which bootstraps the
+            // cluster.
             Some(Payload::Membership(_)) => (0, at.index > 0),
             Some(Payload::Blank(_)) | None => (0, false),
         };

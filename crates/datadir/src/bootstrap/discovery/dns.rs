@@ -53,7 +53,7 @@ pub fn lookup_srv(name: &str) -> io::Result<Vec<SrvTarget>> {
     let Ok(length) = usize::try_from(length) else {
         return Err(io::Error::new(
             io::ErrorKind::NotFound,
-            format!("lookup {name}: no such host, or no DNS server that answers"),
+            format!("lookup {name}: no such host, or no DNS server responds"),
         ));
     };
     answer.truncate(length);
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn what_breaks_off_or_turns_in_circles_is_refused() {
+    fn truncated_or_looping_response_is_refused() {
         let whole = answer();
         for length in 0..whole.len() {
             assert_eq!(parse(&whole[..length]), None, "{length} bytes");

@@ -68,9 +68,9 @@ impl<'a> Registry<'a> {
             let found = self.registered().await;
             self.check_place(&found, size)?;
             if found.members.len() >= size {
-                let founders = parse_members(&found.members[..size])?;
+                let peers = parse_members(&found.members[..size])?;
                 tracing::info!(size, "found all needed peers from discovery service");
-                return Ok(founders);
+                return Ok(peers);
             }
             let count = found.members.len();
             tracing::info!(
@@ -97,7 +97,7 @@ impl<'a> Registry<'a> {
         let size = std::str::from_utf8(&found.value).ok();
         let size = size.and_then(|size| size.parse().ok());
         size.filter(|size| *size > 0)
-            .ok_or_else(|| format!("discovery: size key is bad: {key} holds no number above 0"))
+            .ok_or_else(|| format!("discovery: size key is bad: {key} must hold a positive number"))
     }
 
     async fn registered(&self) -> Registered {
@@ -185,11 +185,11 @@ fn parse_members(entries: &[KeyValue]) -> Result<Vec<InitialPeer>, String> {
     for entry in entries {
         let key = String::from_utf8_lossy(&entry.key);
         let text = String::from_utf8_lossy(&entry.value);
-        let founders = Config::parse_cluster(text.trim())
+        let peers = Config::parse_cluster(text.trim())
             .map_err(|why| format!("discovery: invalid peer URL in {key}: {why}"))?;
-        let [name] = names(&founders)[..] else {
+        let [name] = names(&peers)[..] else {
             return Err(format!(
-                "discovery: {key} does not hold one member: {text:?}"
+                "discovery: {key} does not describe exactly one member: {text:?}"
             ));
         };
         if !known.insert(name.to_owned()) {
@@ -197,7 +197,7 @@ fn parse_members(entries: &[KeyValue]) -> Result<Vec<InitialPeer>, String> {
                 "discovery: two members have registered as {name:?}: give each its own --name, and use a new token"
             ));
         }
-        all.extend(founders);
+        all.extend(peers);
     }
     tracing::info!(
         urls = join_urls(&all.iter().map(|one| one.url.clone()).collect::<Vec<_>>()),
@@ -225,12 +225,15 @@ mod tests {
     }
 
     #[test]
-    fn entries_that_make_no_cluster_are_refused() {
+    fn invalid_registrations_are_refused() {
         for (value, why) in [
             ("a=http://y:1", "two members have registered as \"a\""),
             ("b=y", "invalid peer URL"),
-            ("b=http://y:1,c=http://z:1", "does not hold one member"),
-            ("", "does not hold one member"),
+            (
+                "b=http://y:1,c=http://z:1",
+                "does not describe exactly one member",
+            ),
+            ("", "does not describe exactly one member"),
         ] {
             let text = parse_members(&[entry("a=http://x:1"), entry(value)]).unwrap_err();
             assert!(text.contains(why), "{value}: {text}");

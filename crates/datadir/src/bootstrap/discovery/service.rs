@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_password_may_stand_with_the_user() {
+    fn user_flag_may_include_the_password() {
         let pair = |name: &str, password: &str| Some((name.to_owned(), password.to_owned()));
         assert_eq!(user("root:a:b", ""), pair("root", "a:b"));
         assert_eq!(user("root:a", "b"), pair("root:a", "b"));
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_of_tls_ask_for_it() {
+    fn tls_flags_select_https() {
         let mut config = Config::default();
         assert_eq!(with_scheme("a:1", &config), "http://a:1");
         config.discovery_cacert = "ca.crt".into();

@@ -12,34 +12,34 @@ use sternpost_config::{Config, InitialPeer, Url, join_urls};
 const SERVICES: [(&str, &str); 2] = [("https", "etcd-server-ssl"), ("http", "etcd-server")];
 
 /// Finds the members in the records of both services. This member recognises its own record by the
-/// address of its peer URLs. The names of the others are not known yet.
+/// address of its peer URLs. The names of the other members are not known yet.
 pub fn find_members(config: &Config) -> Result<Vec<InitialPeer>, String> {
     let own = own_addresses(config)?;
-    let mut founders = Vec::new();
+    let mut peers = Vec::new();
     let mut failures = Vec::new();
     for (scheme, service) in SERVICES {
         let record = record_name(service, &config.discovery_srv_name, &config.discovery_srv);
         let found = dns::lookup_srv(&record);
         let found = found.map_err(|error| error.to_string());
         let found =
-            found.and_then(|places| resolve_members(scheme, &places, &own, config, founders.len()));
+            found.and_then(|places| resolve_members(scheme, &places, &own, config, peers.len()));
         match found {
             Ok(found) => {
                 let urls: Vec<String> = found.iter().map(|one| one.url.to_string()).collect();
                 tracing::info!(record, "found-cluster" = ?urls, "got bootstrap from DNS for etcd-server");
-                founders.extend(found);
+                peers.extend(found);
             }
             Err(why) => failures.push(why),
         }
     }
-    if founders.is_empty() {
+    if peers.is_empty() {
         return Err(format!(
             "--discovery-srv={}: failed to resolve during SRV discovery: {}",
             config.discovery_srv,
             failures.join("; ")
         ));
     }
-    if !founders.iter().any(|founder| founder.name == config.name) {
+    if !peers.iter().any(|peer| peer.name == config.name) {
         return Err(format!(
             "cannot find local etcd member {:?} in SRV records: none of them resolves to \
              --initial-advertise-peer-urls={}",
@@ -47,7 +47,7 @@ pub fn find_members(config: &Config) -> Result<Vec<InitialPeer>, String> {
             join_urls(&config.initial_advertise_peer_urls)
         ));
     }
-    Ok(founders)
+    Ok(peers)
 }
 
 fn record_name(service: &str, suffix: &str, domain: &str) -> String {
@@ -76,7 +76,7 @@ fn resolve_members(
     config: &Config,
     known: usize,
 ) -> Result<Vec<InitialPeer>, String> {
-    let mut founders = Vec::new();
+    let mut peers = Vec::new();
     let mut last = "there are no SRV records".to_owned();
     for place in places {
         let text = format!("{scheme}://{}:{}", place.host, place.port);
@@ -97,7 +97,7 @@ fn resolve_members(
         let is_own = own.iter().find(|(address, _)| at.contains(address));
         if is_own.is_some_and(|(_, is_tls)| *is_tls != url.scheme.is_tls()) {
             last = format!(
-                "{text} is this member, but its --initial-advertise-peer-urls={} has another scheme",
+                "{text} is this member, but its --initial-advertise-peer-urls={} has a different scheme",
                 join_urls(&config.initial_advertise_peer_urls)
             );
             continue;
@@ -106,14 +106,14 @@ fn resolve_members(
             Some(_) => config.name.clone(),
             // A placeholder that can't be a member's name, because `=` ends the name in
             // `--initial-cluster`.
-            None => format!("={}", known + founders.len()),
+            None => format!("={}", known + peers.len()),
         };
-        founders.push(InitialPeer { name, url });
+        peers.push(InitialPeer { name, url });
     }
-    if founders.is_empty() {
+    if peers.is_empty() {
         return Err(last);
     }
-    Ok(founders)
+    Ok(peers)
 }
 
 fn unknown(host: &str, error: &io::Error) -> String {
@@ -142,9 +142,9 @@ mod tests {
             })
             .collect();
         let own = own_addresses(&config)?;
-        let founders = resolve_members(scheme, &places, &own, &config, 1)?;
-        let pair = |founder: InitialPeer| (founder.name, founder.url.to_string());
-        Ok(founders.into_iter().map(pair).collect())
+        let peers = resolve_members(scheme, &places, &own, &config, 1)?;
+        let pair = |peer: InitialPeer| (peer.name, peer.url.to_string());
+        Ok(peers.into_iter().map(pair).collect())
     }
 
     #[test]
@@ -161,15 +161,15 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said() {
+    fn errors_name_the_cause() {
         let none = found("http", &[], "http://127.0.0.1:2380").unwrap_err();
         assert_eq!(none, "there are no SRV records");
         let other = found("https", &["127.0.0.1"], "http://127.0.0.1:2380").unwrap_err();
-        assert!(other.contains("has another scheme"), "{other}");
+        assert!(other.contains("has a different scheme"), "{other}");
     }
 
     #[test]
-    fn records_are_named_as_etcd_s() {
+    fn record_names_match_etcd() {
         let name = |suffix| record_name("etcd-server", suffix, "example.com");
         assert_eq!(name(""), "_etcd-server._tcp.example.com");
         assert_eq!(name("a"), "_etcd-server-a._tcp.example.com");

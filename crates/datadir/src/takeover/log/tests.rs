@@ -39,7 +39,7 @@ fn open(bytes: &[u8]) -> Result<(EtcdLog, TempDir), String> {
     EtcdLog::read(dir.path(), 0, 0, &mut |_| {}).map(|log| (log, dir))
 }
 
-/// The hard state and the entries that are in force.
+/// The hard state and the entries that have not been superseded.
 fn read(bytes: &[u8]) -> Result<(HardState, Vec<Entry>), String> {
     let (log, _dir) = open(bytes)?;
     let entries = log
@@ -80,7 +80,7 @@ fn a_flipped_bit_is_refused() {
         bytes[bit / 8] ^= 1 << (bit % 8);
         match read(&bytes) {
             Err(why) => {
-                assert!(why.starts_with('/'), "it does not say where: {why}");
+                assert!(why.starts_with('/'), "the error names no file: {why}");
                 refused += 1;
             }
             Ok(found) => assert!(found == right, "bit {bit}: {:?}", found.0),
@@ -91,7 +91,7 @@ fn a_flipped_bit_is_refused() {
 
 /// Sectors that were not written before a crash end the log only if they belong to the last write.
 #[test]
-fn only_the_last_write_may_be_cut_off() {
+fn only_the_last_write_may_be_torn() {
     let mut log = log(5);
     let (committed, at) = (log.bytes.len(), log.places.len());
     log.entry(2, 6, 3000);
@@ -112,14 +112,14 @@ fn only_the_last_write_may_be_cut_off() {
     for sector in [first, second] {
         assert!(lost(&log, sector).unwrap_err().contains("is damaged"));
     }
-    // A file that ends with a record instead of zeros was truncated.
+    // A file that ends in the middle of a record was truncated. The partial record is dropped.
     let end = log.places[at] + 100;
     assert_eq!(indexes(&log.bytes[..end]), Ok((1..=5).collect()));
 }
 
-/// A snapshot from another member is in force once its index is committed.
+/// A snapshot from another member takes effect once its index is committed.
 #[test]
-fn a_received_state_ends_what_was_before_it() {
+fn received_snapshot_supersedes_earlier_entries() {
     let mut log = log(5);
     log.snapshot(2, 9);
     let (found, _dir) = open(&log.bytes).unwrap();
