@@ -1,5 +1,6 @@
 //! etcd's check of the caller's address: a client certificate must be valid for the IP address that
-//! the connection comes from, either directly or through a DNS name that resolves to it.
+//! the connection comes from. The certificate must contain that address, or a DNS name that
+//! resolves to it.
 
 use super::names::Names;
 use socket2::SockAddr;
@@ -76,7 +77,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn who_calls_must_be_where_its_certificate_says() {
+    async fn caller_address_must_match_its_certificate() {
         let names = |addresses: &[&str], hosts: &[&str]| Names {
             common: String::new(),
             hosts: hosts.iter().map(|host| (*host).to_owned()).collect(),

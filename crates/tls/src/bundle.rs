@@ -1,7 +1,7 @@
 //! Trusted CA certificates, from `--trusted-ca-file` or from the operating system.
 //!
-//! Whether such a certificate may sign others, and whether it has expired, is checked for each
-//! chain (`x509`).
+//! This module doesn't check whether such a certificate may sign others or has expired. The module
+//! `x509` checks both for each chain.
 
 use super::{identity::certificates, source::Source, x509::Certificate};
 use rustls::{

@@ -54,7 +54,10 @@ pub fn fuzz_certificates(data: &[u8]) {
     }
     let others = std::slice::from_ref(&certificate);
     let shown = RULES.verify_client_cert(&certificate, others, UnixTime::now());
-    assert!(shown.is_err(), "nobody has signed it");
+    assert!(
+        shown.is_err(),
+        "accepted a certificate that the CA did not sign"
+    );
 }
 
 static RULES: LazyLock<ClientVerifier> = LazyLock::new(|| {
@@ -63,7 +66,7 @@ static RULES: LazyLock<ClientVerifier> = LazyLock::new(|| {
         path: "ca".into(),
     };
     let file = Authority::new("ca").pem().into_bytes();
-    let bundle = Bundle::parse(&[source], &[file]).expect("it was just made");
+    let bundle = Bundle::parse(&[source], &[file]).expect("the generated CA certificate is valid");
     let trust = Trust {
         bundle: Arc::new(bundle),
         allowed: Allowed::All,

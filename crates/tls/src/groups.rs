@@ -7,9 +7,9 @@ use rustls::{
     ffdhe_groups::FfdheGroup,
 };
 
-/// Groups for which nearly every client sends a key share in its first message. If the other groups
-/// were enabled for these clients, rustls would prefer P-384 to most of the usual ones. P-384 takes
-/// three times as much CPU time and an extra round trip.
+/// Groups for which nearly every client sends a key share in its first message. If `OTHERS` were
+/// enabled for these clients too, rustls would prefer P-384 to most of the groups listed here.
+/// P-384 takes three times as much CPU time and an extra round trip.
 pub const USUAL: [&dyn SupportedKxGroup; 3] = [
     kx_group::X25519MLKEM768,
     kx_group::X25519,

@@ -110,7 +110,8 @@ fn masked_at(message: &[u8]) -> Option<Range<usize>> {
     let mut found = None;
     for extension in extensions(message)? {
         match extension.number {
-            // The private type is in use, so `original` couldn't tell the two extensions apart.
+            // The client already uses the private type, so `original` couldn't distinguish that
+            // extension from the masked one.
             MASKED => return None,
             SERVER_NAME if is_odd(extension.data) => found = Some(extension.at),
             _ => {}
@@ -154,7 +155,7 @@ pub mod tests {
     }
 
     #[test]
-    fn only_names_that_rustls_minds_are_masked() {
+    fn only_names_that_rustls_rejects_are_masked() {
         let table: [(&[u8], bool); 9] = [
             (b"host:2379", true),
             (b"[::1]", true),
@@ -174,20 +175,24 @@ pub mod tests {
             assert_eq!(seen != sent, expected);
             let messages = &seen[RECORD_HEADER_BYTES..];
             assert_eq!(*original(messages), sent[RECORD_HEADER_BYTES..]);
-            // After another message, as in the transcript with a second `ClientHello`.
+            // The name is also restored if another message comes first, as in a transcript with a
+            // second `ClientHello`.
             let both = [&[254, 0, 0, 1, 0], messages].concat();
             assert_eq!(original(&both)[5..], sent[RECORD_HEADER_BYTES..]);
         }
     }
 
     #[test]
-    fn what_is_cut_off_or_ambiguous_stays_as_it_is() {
+    fn truncated_or_ambiguous_hello_is_not_masked() {
         let sent = record(b"a..b");
         for end in 0..sent.len() {
             assert!(!mask(&mut sent[..end].to_vec()), "{end}");
         }
         let mut masked = sent.clone();
         assert!(mask(&mut masked));
-        assert!(!mask(&mut masked.clone()), "the number is taken");
+        assert!(
+            !mask(&mut masked.clone()),
+            "the private type is already in use"
+        );
     }
 }

@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_of_all_kinds_and_spellings() {
+    fn all_key_algorithms_and_formats_are_parsed() {
         let authority = Authority::new("ca");
         for algorithm in [
             &PKCS_ECDSA_P384_SHA384,
@@ -147,12 +147,12 @@ mod tests {
                 "--cert-file=cert-file is damaged PEM",
             ),
         ];
-        for (said, expected) in table {
-            assert!(said.starts_with(expected), "{said}");
+        for (message, expected) in table {
+            assert!(message.starts_with(expected), "{message}");
         }
     }
 
-    /// Covers damaged key files, under the flag for the key and under the one for the certificate.
+    /// Passes each damaged key file first as `--key-file`, then also as `--cert-file`.
     #[test]
     fn no_refusal_holds_bytes_of_a_key() {
         let key = KeyPair::generate().unwrap().serialize_pem();
@@ -170,11 +170,12 @@ mod tests {
         let secret: Vec<&str> = key.lines().skip(1).take(2).collect();
         for file in damaged {
             for files in [[&other, &file], [&file, &file]] {
-                let said = refusal(files[0], files[1]);
+                let message = refusal(files[0], files[1]);
                 for line in &secret {
                     let bytes: Vec<String> = line.bytes().take(8).map(|b| b.to_string()).collect();
-                    let is_there = said.contains(&line[..8]) || said.contains(&bytes.join(", "));
-                    assert!(!is_there, "{said}");
+                    let is_there =
+                        message.contains(&line[..8]) || message.contains(&bytes.join(", "));
+                    assert!(!is_there, "{message}");
                 }
             }
         }

@@ -85,9 +85,9 @@ impl TlsAcceptor {
     ) -> Option<AcceptedTls<S>> {
         let this = self.clone();
         let work = async move { Ok(this.shake_in_time(open, caller).await) };
-        let mut greeted = self.threads.run(work).await.ok().flatten()?;
-        greeted.stream.get_mut().0.move_here().ok()?;
-        Some(greeted)
+        let mut accepted = self.threads.run(work).await.ok().flatten()?;
+        accepted.stream.get_mut().0.move_here().ok()?;
+        Some(accepted)
     }
 
     async fn shake_in_time<S: Socket>(
@@ -98,7 +98,7 @@ impl TlsAcceptor {
         let mut asked_for = String::new();
         let shaken = timeout(HANDSHAKE_MAX, self.shake(open, caller, &mut asked_for));
         let why = match shaken.await {
-            Ok(Ok(greeted)) => return Some(greeted),
+            Ok(Ok(accepted)) => return Some(accepted),
             Ok(Err(error)) => error,
             Err(_elapsed) => io::Error::new(io::ErrorKind::TimedOut, "timed out after 10s"),
         };
@@ -165,14 +165,14 @@ impl TlsAcceptor {
             tracing::debug!("remote-addr" = caller, error = %why, "rejected connection on {endpoint} endpoint");
             return;
         }
-        let mut told = self.told.lock();
-        if told.last.is_some_and(|last| last.elapsed() < TOLD_EVERY) {
-            told.left_out += 1;
+        let mut log = self.told.lock();
+        if log.last.is_some_and(|last| last.elapsed() < TOLD_EVERY) {
+            log.left_out += 1;
             return;
         }
-        let left_out = std::mem::take(&mut told.left_out);
-        told.last = Some(Instant::now());
-        drop(told);
+        let left_out = std::mem::take(&mut log.left_out);
+        log.last = Some(Instant::now());
+        drop(log);
         tracing::warn!(
             "remote-addr" = caller,
             "server-name" = asked_for,

@@ -40,9 +40,9 @@ impl Tls {
         let members = Arc::new(TlsReloader::open(settings, suites.clone())?);
         let incoming = || Arc::new(TlsAcceptor::of_members(members.clone(), checks_address));
         let clients = open_clients(config, suites)?;
-        let keepers = clients.iter().chain([&members]);
+        let reloaders = clients.iter().chain([&members]);
         Ok(Self {
-            expiries: keepers
+            expiries: reloaders
                 .filter_map(|reloader| reloader.expires.clone())
                 .collect(),
             clients: clients

@@ -40,7 +40,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     #[tokio::test]
-    async fn a_member_is_called_from_the_address_that_was_given() {
+    async fn connection_uses_the_given_local_address() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let authority = listener.local_addr().unwrap().to_string();
         let from = "127.0.0.5".parse().unwrap();

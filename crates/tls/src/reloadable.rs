@@ -11,8 +11,8 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-/// If a file was younger than this when it was read, the next check reads it again, because a
-/// second change so soon could leave its timestamp unchanged.
+/// A file that was modified less than this long before it was read is read again at the next check.
+/// A second change within that time could leave the file's timestamp unchanged.
 const SETTLED_AFTER: Duration = Duration::from_secs(2);
 
 /// Parses the contents of all files. The error is one sentence.
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_old_is_not_read_again() {
+    fn old_unchanged_file_is_not_read_again() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("one");
         fs::write(&path, "a").unwrap();

@@ -2,8 +2,8 @@
 //! and neither the signature nor the age of the list is checked.
 //!
 //! A trusted CA can complete a chain without being sent by the client, so CAs in the bundle are
-//! checked against the list as well. For them the issuer must match, too, because a root may have
-//! the same serial number as a revoked leaf.
+//! checked against the list as well. For those CAs the issuer must match, too, because a root may
+//! have the same serial number as a revoked leaf.
 
 use super::{source::Source, x509::Certificate};
 use rustls::pki_types::{CertificateRevocationListDer, pem::PemObject as _};
@@ -62,7 +62,7 @@ mod tests {
     use rcgen::KeyPair;
 
     #[test]
-    fn a_list_is_der_or_pem_and_no_other_number_is_on_it() {
+    fn der_and_pem_lists_revoke_only_listed_serials() {
         let source = Source {
             flag: "--client-crl-file".to_owned(),
             path: "list".into(),

@@ -80,14 +80,14 @@ impl Trust {
             }
             roots.retain(|root| !revoked.holds_authority(root));
         }
-        let terms = VerifyOptions {
+        let options = VerifyOptions {
             roots: &roots,
             between: &between,
             purpose,
             now: seconds(time),
             algorithms: self.algorithms(),
         };
-        x509::verify(&leaf, &terms).map_err(refused)?;
+        x509::verify(&leaf, &options).map_err(refused)?;
         self.allowed.check(certificate)
     }
 

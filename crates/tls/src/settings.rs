@@ -173,7 +173,7 @@ impl Settings {
         Ok(Self::of_client(shown, authorities, believes_all))
     }
 
-    /// Settings for outgoing connections only: its certificate, trusted CA certificates, and
+    /// Settings for outgoing connections only: the client certificate, trusted CA certificates, and
     /// whether to accept every server certificate.
     pub fn of_client(
         shown: Option<[Source; 2]>,

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn go_s_names_choose_suites_of_tls_1_2() {
+    fn go_names_select_tls_1_2_suites() {
         let both = ["TLS1.2", ""];
         assert_eq!(suites("", both), Ok((6, 2)));
         let two = "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305";
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_have_a_floor_and_a_roof() {
+    fn min_and_max_version_limit_the_versions() {
         for (versions, count) in [
             (["", ""], 2),
             (["TLS1.3", ""], 1),

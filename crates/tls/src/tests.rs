@@ -37,11 +37,11 @@ async fn call(caller: &Tls, called: &Tls) -> Result<String, String> {
     let serving = async {
         let (socket, from) = listener.accept().await.unwrap();
         let socket = socket.into_std().unwrap();
-        let greeted = incoming.accept(move || TcpStream::from_std(socket), Some(from));
-        let mut greeted = greeted.await.ok_or("refused")?;
-        greeted.stream.write_all(b"!").await.unwrap();
-        greeted.stream.flush().await.unwrap();
-        let name = greeted.certificate.as_deref().unwrap_or("nobody");
+        let accepted = incoming.accept(move || TcpStream::from_std(socket), Some(from));
+        let mut accepted = accepted.await.ok_or("refused")?;
+        accepted.stream.write_all(b"!").await.unwrap();
+        accepted.stream.flush().await.unwrap();
+        let name = accepted.certificate.as_deref().unwrap_or("nobody");
         Ok(name.to_owned())
     };
     let calling = async {
@@ -51,8 +51,8 @@ async fn call(caller: &Tls, called: &Tls) -> Result<String, String> {
         stream.read_u8().await
     };
     let both = async { tokio::join!(serving, calling) };
-    let (served, heard) = tokio::time::timeout(PATIENCE, both).await.unwrap();
-    heard.map_err(|error| error.to_string())?;
+    let (served, received) = tokio::time::timeout(PATIENCE, both).await.unwrap();
+    received.map_err(|error| error.to_string())?;
     served
 }
 
@@ -91,7 +91,7 @@ impl World {
         )
     }
 
-    /// Whether a caller with a certificate like this is accepted.
+    /// Whether a caller is accepted if `change` is applied to its certificate's parameters.
     async fn caller(&self, change: impl FnOnce(&mut rcgen::CertificateParams)) -> bool {
         let files = self.authority.issue(self.path(), "odd", change);
         let outcome = outcome(&member(&files, &self.bundle), &self.member("good")).await;
@@ -100,7 +100,7 @@ impl World {
 }
 
 #[tokio::test]
-async fn members_of_one_authority_know_each_other() {
+async fn members_accept_only_certificates_of_their_ca() {
     let world = World::new();
     let (one, two) = (world.member("one"), world.member("two"));
     assert_eq!(outcome(&one, &two).await, Ok("one".to_owned()));
@@ -109,7 +109,7 @@ async fn members_of_one_authority_know_each_other() {
     let mut foreign = elsewhere.member("foreign");
     let refused = outcome(&one, &foreign).await.unwrap_err();
     assert!(refused.contains("invalid peer certificate"), "{refused}");
-    // The foreign member trusts the others, but not the other way round.
+    // The foreign member trusts the CA of the other members, but they don't trust its CA.
     foreign.peer_trusted_ca_file = world.bundle.clone();
     let refused = outcome(&foreign, &one).await.unwrap_err();
     assert!(refused.contains("received fatal alert"), "{refused}");
@@ -123,7 +123,7 @@ async fn members_of_one_authority_know_each_other() {
 }
 
 #[tokio::test]
-async fn a_certificate_must_be_valid_for_what_it_is_shown_for() {
+async fn validity_period_and_key_usage_are_checked() {
     let world = World::new();
     assert!(world.caller(|_| {}).await);
     assert!(
@@ -177,30 +177,30 @@ async fn names_must_fit_the_address_on_both_sides() {
 }
 
 #[tokio::test]
-async fn only_listed_names_are_let_in() {
+async fn only_allowed_names_are_accepted() {
     let world = World::new();
     let (one, two) = (world.member("one"), world.member("two"));
     let list = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
-    let mut choosy = two.clone();
-    choosy.peer_cert_allowed_cn = list(&["one", "three"]);
-    assert_eq!(outcome(&one, &choosy).await, Ok("one".to_owned()));
+    let mut strict = two.clone();
+    strict.peer_cert_allowed_cn = list(&["one", "three"]);
+    assert_eq!(outcome(&one, &strict).await, Ok("one".to_owned()));
     // The rule applies to outgoing connections, too.
-    assert!(outcome(&choosy, &two).await.is_err());
-    choosy.peer_cert_allowed_hostname = list(&["localhost"]);
+    assert!(outcome(&strict, &two).await.is_err());
+    strict.peer_cert_allowed_hostname = list(&["localhost"]);
     assert!(
-        Tls::open(&choosy)
+        Tls::open(&strict)
             .err()
             .unwrap()
             .contains("mutually exclusive")
     );
-    choosy.peer_cert_allowed_cn.clear();
-    assert!(outcome(&one, &choosy).await.is_ok());
-    choosy.peer_cert_allowed_hostname = list(&["a.example"]);
-    assert!(outcome(&one, &choosy).await.is_err());
+    strict.peer_cert_allowed_cn.clear();
+    assert!(outcome(&one, &strict).await.is_ok());
+    strict.peer_cert_allowed_hostname = list(&["a.example"]);
+    assert!(outcome(&one, &strict).await.is_err());
 }
 
 #[tokio::test]
-async fn authorities_vouch_while_they_are_valid_and_leaves_never() {
+async fn only_unexpired_ca_certificates_may_sign() {
     let world = World::new();
     let between = world.authority.below("between", 2);
     let files = between.issue(world.path(), "deep", |_| {});
@@ -226,7 +226,7 @@ async fn authorities_vouch_while_they_are_valid_and_leaves_never() {
 }
 
 #[tokio::test]
-async fn what_only_go_takes_is_taken() {
+async fn certificates_that_only_go_accepts_are_accepted() {
     let world = World::new();
     let is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     assert!(world.caller(|params| params.is_ca = is_ca).await);
@@ -257,7 +257,7 @@ async fn what_only_go_takes_is_taken() {
 }
 
 #[tokio::test]
-async fn versions_must_meet() {
+async fn handshake_needs_a_common_tls_version() {
     let world = World::new();
     let (mut one, mut two) = (world.member("one"), world.member("two"));
     one.tls_max_version = "TLS1.2".to_owned();
@@ -322,8 +322,8 @@ async fn new_files_count_for_the_next_handshake() {
     assert!(call(&caller, &called).await.is_err());
 }
 
-/// Both for a caller that sends the revoked CA certificate, and for a server that has it in its
-/// bundle.
+/// A certificate from a revoked CA is rejected, whether the caller sends the CA certificate or the
+/// server has it in its bundle.
 #[tokio::test]
 async fn a_revoked_authority_vouches_for_nobody() {
     let world = World::new();
@@ -374,7 +374,7 @@ async fn a_revoked_authority_vouches_for_nobody() {
 }
 
 #[tokio::test]
-async fn silence_and_nonsense_end() {
+async fn idle_and_malformed_handshakes_are_closed() {
     let world = World::new();
     let tls = Tls::open(&world.member("one")).unwrap();
     let incoming = tls.members.unwrap();
@@ -390,22 +390,22 @@ async fn silence_and_nonsense_end() {
         near.write_all(sent).await.unwrap();
         near.shutdown().await.unwrap();
         let far = far.into_std().unwrap();
-        let greeted = incoming.accept(move || TcpStream::from_std(far), Some(from));
+        let accepted = incoming.accept(move || TcpStream::from_std(far), Some(from));
         assert!(
-            tokio::time::timeout(PATIENCE, greeted)
+            tokio::time::timeout(PATIENCE, accepted)
                 .await
                 .unwrap()
                 .is_none()
         );
     }
-    // An idle client is closed after a timeout and doesn't delay others.
+    // An idle connection is closed after a timeout and doesn't delay other handshakes.
     let _near = TcpStream::connect(address).await.unwrap();
     let (far, from) = listener.accept().await.unwrap();
     let far = far.into_std().unwrap();
     let waiting = incoming.clone();
     let silent = tokio::spawn(async move {
-        let greeted = waiting.accept(move || TcpStream::from_std(far), Some(from));
-        greeted.await.is_none()
+        let accepted = waiting.accept(move || TcpStream::from_std(far), Some(from));
+        accepted.await.is_none()
     });
     let other = Tls::open(&world.member("two")).unwrap();
     let same = Tls {

@@ -41,7 +41,7 @@ impl fmt::Display for Refusal {
             Self::Late => "expired",
             Self::Extension => "unhandled critical extension",
             Self::Purpose => "incompatible key usage",
-            Self::Names => "an authority is not authorized to sign for one of its names",
+            Self::Names => "a CA in its chain is not authorized to sign for one of its names",
             Self::Policy => "no valid certificate policy",
             Self::Authority => "a CA in its chain is expired or not authorized to sign it",
             Self::Unknown => "signed by unknown authority",

@@ -37,7 +37,7 @@ pub struct Extensions<'a> {
     pub is_authority: Option<bool>,
     /// Maximum number of intermediate certificates between this one and the leaf.
     pub path_max: Option<u64>,
-    /// The key usage is present and doesn't include signing certificates.
+    /// The key usage extension is present and doesn't allow the key to sign certificates.
     pub may_not_sign: bool,
     /// The extended key usages; empty if the certificate's purpose isn't restricted.
     usages: Vec<&'a [u8]>,
@@ -61,11 +61,12 @@ pub struct Policies<'a> {
     /// Policy mappings: each pairs an issuer's policy with its equivalent in certificates below
     /// this one.
     pub mappings: Vec<(&'a [u8], &'a [u8])>,
-    /// The number of further certificates in the chain after which each needs a valid policy.
+    /// `requireExplicitPolicy`: after this many further certificates in the chain, each certificate
+    /// needs a valid policy.
     pub explicit_after: Option<u64>,
-    /// The number of further certificates after which mappings are ignored.
+    /// `inhibitPolicyMapping`: after this many further certificates, mappings are ignored.
     pub no_mapping_after: Option<u64>,
-    /// The number of further certificates after which `anyPolicy` is ignored.
+    /// `inhibitAnyPolicy`: after this many further certificates, `anyPolicy` is ignored.
     pub no_any_after: Option<u64>,
 }
 

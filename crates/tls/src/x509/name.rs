@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_type_of_text_has_its_letters() {
+    fn each_string_type_checks_its_character_set() {
         let table: [(u8, &[u8], Option<&str>); 12] = [
             (UTF8_STRING, "Jürgen".as_bytes(), Some("Jürgen")),
             (UTF8_STRING, &[0xff], None),

@@ -144,7 +144,7 @@ pub struct Network {
     bits: u32,
 }
 
-/// Whether the address is IPv4, possibly mapped to IPv6, and its bits, aligned to the left.
+/// An address as a pair: whether it is IPv4 (plain or mapped to IPv6), and its left-aligned bits.
 type Number = (bool, u128);
 
 impl Network {

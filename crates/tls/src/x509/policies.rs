@@ -1,8 +1,8 @@
 //! Certificate policies of a chain, by RFC 5280 as updated by RFC 9618.
 //!
-//! TLS connections accept every policy. So the only question is whether at least one policy is
-//! valid for the whole chain, if a CA requires this. The lowest layer of the policy graph is enough
-//! to decide this, because each of its nodes has a path to the root.
+//! TLS connections accept every policy. So policies matter only if a CA requires an explicit
+//! policy. In that case at least one policy must be valid for the whole chain. The lowest layer of
+//! the policy graph is enough to decide this, because each of its nodes has a path to the root.
 
 use super::{certificate::Certificate, extensions::Policies};
 use std::collections::{BTreeMap, BTreeSet};

@@ -54,14 +54,14 @@ fn outcome([root, between, leaf]: [Change; 3], purpose: Purpose) -> Result<(), R
         .signed_by(&keys[2], &between)
         .unwrap();
     let read = |certificate| Certificate::read(certificate).unwrap();
-    let terms = VerifyOptions {
+    let options = VerifyOptions {
         roots: &[read(trusted.der())],
         between: &[read(middle.der())],
         purpose,
         now: NOW,
         algorithms: &default_provider().signature_verification_algorithms,
     };
-    verify(&read(leaf.der()), &terms)
+    verify(&read(leaf.der()), &options)
 }
 
 /// `anyPolicy`.
@@ -77,22 +77,22 @@ const TEN: &[u8] = &[
     0x30, 14, 0xa1, 12, 0x30, 10, 0x87, 8, 10, 0, 0, 0, 0xff, 0, 0, 0,
 ];
 
-/// A description, changes to the root, the intermediate CA and the leaf, and the result for a
-/// client certificate.
+/// Test cases. Each has a description, three changes (to the root, the intermediate CA and the
+/// leaf), and the expected result for a client certificate.
 const RULES: [(&str, [Change; 3], Result<(), Refusal>); 23] = [
     ("plain", [AS_IT_IS; 3], Ok(())),
     (
-        "a limit for any policy",
+        "inhibitAnyPolicy",
         [AS_IT_IS, |one| extend(one, 54, true, &[2, 1, 0]), AS_IT_IS],
         Ok(()),
     ),
     (
-        "policies are demanded",
+        "a policy is required but missing",
         [AS_IT_IS, |one| extend(one, 36, true, EXPLICIT), AS_IT_IS],
         Err(Refusal::Policy),
     ),
     (
-        "policies are demanded and there",
+        "a policy is required and present",
         [
             AS_IT_IS,
             |one| {
@@ -109,12 +109,12 @@ const RULES: [(&str, [Change; 3], Result<(), Refusal>); 23] = [
         Ok(()),
     ),
     (
-        "a directory",
+        "a directory name constraint",
         [AS_IT_IS, |one| extend(one, 30, false, DIRECTORY), AS_IT_IS],
         Ok(()),
     ),
     (
-        "a critical directory",
+        "a critical directory name constraint",
         [AS_IT_IS, |one| extend(one, 30, true, DIRECTORY), AS_IT_IS],
         Err(Refusal::Authority),
     ),
@@ -126,17 +126,17 @@ const RULES: [(&str, [Change; 3], Result<(), Refusal>); 23] = [
         Ok(()),
     ),
     (
-        "no authority",
+        "an issuer that is not a CA",
         [AS_IT_IS, |one| one.is_ca = IsCa::ExplicitNoCa, AS_IT_IS],
         Err(Refusal::Authority),
     ),
     (
-        "no word about authority",
+        "an issuer without basic constraints",
         [AS_IT_IS, |one| one.is_ca = IsCa::NoCa, AS_IT_IS],
         Err(Refusal::Authority),
     ),
     (
-        "a short path",
+        "a path length limit that is exceeded",
         [
             |one| one.is_ca = IsCa::Ca(BasicConstraints::Constrained(0)),
             AS_IT_IS,
@@ -145,7 +145,7 @@ const RULES: [(&str, [Change; 3], Result<(), Refusal>); 23] = [
         Err(Refusal::Authority),
     ),
     (
-        "a path that is long enough",
+        "a path length limit that is met",
         [
             |one| one.is_ca = IsCa::Ca(BasicConstraints::Constrained(1)),
             AS_IT_IS,
@@ -247,14 +247,14 @@ const RULES: [(&str, [Change; 3], Result<(), Refusal>); 23] = [
 ];
 
 #[test]
-fn authorities_vouch_as_in_go() {
+fn chains_are_verified_as_in_go() {
     for (name, changes, expected) in RULES {
         assert_eq!(outcome(changes, Purpose::Client), expected, "{name}");
     }
 }
 
 #[test]
-fn certificates_that_lead_nowhere_end_the_search() {
+fn chain_search_ends_on_cross_signed_loops() {
     let (one, other) = (params("one", true), params("other", true));
     let keys = [(); 3].map(|()| KeyPair::generate().unwrap());
     let issuers = [
@@ -275,7 +275,7 @@ fn certificates_that_lead_nowhere_end_the_search() {
     let leaf = params("leaf", false)
         .signed_by(&keys[2], &issuers[0])
         .unwrap();
-    let terms = VerifyOptions {
+    let options = VerifyOptions {
         roots: &[],
         between: &between,
         purpose: Purpose::Client,
@@ -283,11 +283,11 @@ fn certificates_that_lead_nowhere_end_the_search() {
         algorithms: &default_provider().signature_verification_algorithms,
     };
     let leaf = Certificate::read(leaf.der()).unwrap();
-    assert_eq!(verify(&leaf, &terms), Err(Refusal::Unknown));
+    assert_eq!(verify(&leaf, &options), Err(Refusal::Unknown));
 }
 
 #[test]
-fn what_go_does_not_read_is_refused() {
+fn certificates_that_go_cannot_parse_are_refused() {
     let key = KeyPair::generate().unwrap();
     let read = |change: Change| {
         let mut params = params("a", false);

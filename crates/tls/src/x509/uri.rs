@@ -34,7 +34,7 @@ pub fn host(uri: &str) -> Option<&str> {
 }
 
 /// The domain that name constraints apply to. `None` if the host is an IP address or empty, since
-/// it can't be compared then.
+/// such a host can't be compared with a domain constraint.
 pub fn domain(host: &str) -> Option<&str> {
     if host.is_empty() || host.starts_with('[') {
         return None;
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn constraints_are_about_domains() {
+    fn only_domain_hosts_can_be_constrained() {
         let table = [
             ("a.example", Some("a.example")),
             ("a.example:1", Some("a.example")),
