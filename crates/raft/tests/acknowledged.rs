@@ -23,10 +23,10 @@ use sternpost_raft::{
 };
 use tokio::time::{sleep, timeout};
 
-/// Longer than any step takes, unless the machine stands still.
+/// A timeout that no step reaches unless the machine stalls.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Member 2.
+/// A fake member 2, which the test controls.
 #[derive(Clone, Default)]
 struct Other(Arc<Parts>);
 
@@ -34,12 +34,13 @@ struct Other(Arc<Parts>);
 struct Parts {
     /// Member 2 grants votes, so member 1 can lead.
     gives_votes: AtomicBool,
-    /// Member 2 refuses all that follows its last acknowledgement.
+    /// Member 2 reports a conflict for every append, as if it had lost the entries that it
+    /// acknowledged.
     has_forgotten: AtomicBool,
     /// How often entries were sent to member 2.
     appends: AtomicUsize,
-    /// The acknowledgement of member 1 that member 2 remembers. Without one, member 2 does not
-    /// answer.
+    /// The last acknowledgement that member 2 has received from member 1. If it is `None`, calls of
+    /// `Members` fail.
     knows: Mutex<Option<pb::Acknowledged>>,
 }
 
@@ -54,7 +55,9 @@ fn ready<T: Send + 'static>(answer: Result<T, PeerError>) -> Call<'static, T> {
 }
 
 fn unreachable<T: Send + 'static>() -> Call<'static, T> {
-    ready(Err(PeerError::Unreachable("nobody there".into())))
+    ready(Err(PeerError::Unreachable(
+        "no process is listening".into(),
+    )))
 }
 
 impl Parts {
@@ -154,7 +157,7 @@ fn two(dir: &Path, other: &Other, faults: &Arc<Faults>) -> NodeOptions {
 
 /// Otherwise the leader would send the same entries again at once, in a busy loop.
 #[tokio::test]
-async fn a_follower_that_refuses_what_follows_its_own_acknowledgement_is_left_alone() {
+async fn leader_backs_off_from_a_follower_that_lost_acknowledged_entries() {
     let (dir, other) = (tempfile::tempdir().unwrap(), Other::default());
     let faults = Arc::new(Faults::default());
     other.0.gives_votes.store(true, Ordering::Relaxed);
@@ -171,7 +174,7 @@ async fn a_follower_that_refuses_what_follows_its_own_acknowledgement_is_left_al
     node.leadership().wait_for(|now| now.leads).await.unwrap();
     timeout(PATIENCE, node.propose(put("c", "3")))
         .await
-        .expect("the follower takes entries again")
+        .expect("the follower accepts entries again")
         .unwrap();
     let _ = waiting.await.unwrap();
     assert!(faults.texts().is_empty(), "{:?}", faults.texts());
@@ -228,8 +231,8 @@ async fn end(node: RaftNode) {
     node.shutdown().await;
 }
 
-/// The member stops when it learns of its newer data. It can't start with the older copy again
-/// before the newer data is back.
+/// The member stops when it learns that it had acknowledged more than its log contains. It then
+/// refuses to start until the newer data is restored.
 #[tokio::test]
 async fn a_voter_on_an_older_copy_of_its_data_gives_no_vote() {
     let (dir, other) = (tempfile::tempdir().unwrap(), Other::default());
@@ -259,7 +262,9 @@ async fn a_voter_on_an_older_copy_of_its_data_gives_no_vote() {
             tokio::task::yield_now().await;
         }
     };
-    timeout(PATIENCE, ended).await.expect("it ends");
+    timeout(PATIENCE, ended)
+        .await
+        .expect("the member reports a fatal error");
     let found = faults.texts();
     assert!(found[0].contains("holds an older copy"), "{found:?}");
     assert!(found[0].contains(data.to_str().unwrap()), "{found:?}");
@@ -267,7 +272,7 @@ async fn a_voter_on_an_older_copy_of_its_data_gives_no_vote() {
 
     *other.0.knows.lock() = None;
     let Err(refused) = RaftNode::open(two(&data, &other, &faults)) else {
-        panic!("it starts on the same copy again");
+        panic!("the member restarted on the older copy");
     };
     assert_eq!(refused.to_string(), found[0]);
     copy(&new.join("wal"), &data);

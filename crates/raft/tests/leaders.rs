@@ -1,4 +1,4 @@
-//! Which decisions of a leader are valid, and until when.
+//! Tests how long a leader's decisions and promises stay valid.
 #![allow(clippy::unwrap_used)]
 
 #[path = "cluster/harness.rs"]
@@ -10,20 +10,22 @@ use sternpost_raft::{MembershipChange, ProposeError};
 use sternpost_storage::Rejection;
 use tokio::time::{sleep, timeout};
 
-/// Longer than any step takes, unless the machine stands still.
+/// A timeout that no step reaches unless the machine stalls.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Reads on a member that must not answer yet, and how long each of them waits.
+/// The number of reads sent to a member that must not answer yet, and the timeout of each read.
 const EARLY_READS: u32 = 20;
 const EARLY_READ: Duration = Duration::from_millis(20);
 
 async fn soon<T>(what: impl Future<Output = T>) -> T {
-    timeout(PATIENCE, what).await.expect("in time")
+    timeout(PATIENCE, what)
+        .await
+        .expect("the step finishes in time")
 }
 
-/// A leader's decisions about leases are valid only in its own term. A late one that is forwarded
-/// to the next leader could shorten or end a lease that has been renewed there.
+/// A leader's decisions about leases are valid only in its own term. If a late decision were
+/// forwarded to the next leader, it could shorten or end a lease that the next leader has renewed.
 #[tokio::test]
-async fn what_a_leader_has_decided_is_nothing_to_the_next_one() {
+async fn a_proposal_bound_to_an_earlier_term_is_rejected() {
     let mut cluster = soon(Cluster::start(3)).await;
     let leader = soon(cluster.leader()).await;
     let (node, term) = (cluster.node(leader), cluster.node(leader).term());
@@ -45,10 +47,10 @@ async fn what_a_leader_has_decided_is_nothing_to_the_next_one() {
     cluster.stop_all().await;
 }
 
-/// The next leader honours promises that the old one made within an election timeout of its last
-/// confirmation.
+/// A leader may make promises, such as lease renewals, for one election timeout after a quorum has
+/// confirmed it. That time must be over before another leader is elected.
 #[tokio::test]
-async fn a_leader_cut_off_from_its_quorum_promises_nothing_once_there_is_another() {
+async fn an_isolated_leader_is_unconfirmed_once_its_successor_is_elected() {
     let mut cluster = soon(Cluster::start(3)).await;
     let leader = soon(cluster.leader()).await;
     let node = cluster.node(leader);
@@ -63,9 +65,9 @@ async fn a_leader_cut_off_from_its_quorum_promises_nothing_once_there_is_another
     cluster.stop_all().await;
 }
 
-/// The other member may have acknowledged entries that this one has not applied yet.
+/// The removed member may have acknowledged writes that the remaining member has not applied yet.
 #[tokio::test]
-async fn the_last_member_left_answers_from_what_the_others_acknowledged() {
+async fn reads_on_the_last_member_see_writes_acknowledged_by_a_removed_member() {
     let mut cluster = soon(Cluster::start(2)).await;
     let last = soon(cluster.leader()).await;
     let other = cluster.follower(last);

@@ -1,5 +1,5 @@
-//! openraft's test suite for log storages, and a test for each further rule that openraft has for
-//! them.
+//! openraft's test suite for log storages, and one test for each additional requirement that
+//! openraft documents.
 
 #![allow(clippy::unwrap_used)]
 
@@ -123,7 +123,7 @@ fn in_memory() -> (Forgetful, LogStore) {
     (files, log)
 }
 
-/// The log after a power cut at this point.
+/// Simulates a power cut now, and opens the log from the files that survive.
 fn after_power_cut(files: &Forgetful) -> (LogStore, sternpost_raft::Recovered) {
     open_in(&files.power_cut(|| false))
 }
@@ -143,7 +143,7 @@ fn entries_can_be_read_when_append_returns() {
 }
 
 #[test]
-fn what_a_callback_has_acknowledged_survives_a_power_cut() {
+fn acknowledged_entries_survive_a_power_cut() {
     run(async {
         let (files, mut log) = in_memory();
         for start in (0..200).step_by(10) {
@@ -191,8 +191,8 @@ fn a_vote_is_durable_before_save_vote_returns() {
 
 #[test]
 fn writes_reach_the_disk_in_the_order_of_the_calls() {
-    // A vote becomes durable only together with the earlier appends, truncations and purges, none
-    // of which is synced separately.
+    // The test doesn't wait until the appends, the truncation or the purge are synced. Saving the
+    // vote must make all of them durable.
     run(async {
         let (files, mut log) = in_memory();
         let _receiver = append(&mut log, (0..10).map(|i| entry(1, i, 10))).await;
@@ -230,7 +230,7 @@ fn a_hole_is_refused() {
 }
 
 #[test]
-fn the_committed_hint_travels_with_the_next_write() {
+fn the_committed_index_is_saved_with_the_next_write() {
     run(async {
         let (files, mut log) = in_memory();
         append(&mut log, (0..3).map(|i| entry(1, i, 1)))
@@ -247,7 +247,7 @@ fn the_committed_hint_travels_with_the_next_write() {
             .unwrap();
         let (_, found) = after_power_cut(&files);
         assert_eq!(found.committed, Some(log_id(1, 2)));
-        // Closing the log also writes a record that no other one has followed.
+        // If no further write follows, closing the log writes the committed index.
         log.save_committed(Some(log_id(1, 3))).await.unwrap();
         log.close();
         let (mut log, found) = after_power_cut(&files);
@@ -272,7 +272,7 @@ impl Observer for Threads {
     }
 }
 
-/// A log, and a function that says whether this thread has synced it.
+/// Returns a log, and a function that checks whether the calling thread has synced that log.
 async fn watched_log() -> (LogStore, impl Fn() -> bool + Clone + Send + 'static) {
     let threads = Arc::new(Threads::default());
     let files = Arc::new(Forgetful::default());
@@ -295,7 +295,7 @@ fn a_sole_member_and_a_follower_sync_small_appends_without_the_writer_thread() {
             // The writer thread may write as well while it prepares a segment.
             let mut indexes = 1..1000;
             while !synced_here() {
-                let index = indexes.next().expect("not always left to the thread");
+                let index = indexes.next().expect("some append is synced inline");
                 let done = append(&mut log, [entry(1, index, 1)]).await;
                 if synced_here() {
                     assert_eq!(log.durable().index(), Some(index));
@@ -309,9 +309,10 @@ fn a_sole_member_and_a_follower_sync_small_appends_without_the_writer_thread() {
 /// The leader sends entries to the followers before it writes them to its own log, so that all
 /// members write in parallel.
 #[test]
-fn a_leader_s_small_appends_are_synced_after_what_is_ready_to_run() {
+fn a_leader_syncs_small_appends_after_other_ready_tasks() {
     run(async {
-        // Without a writer thread, which may be busy with a spare segment, or be faster.
+        // Open the log without a writer thread. That thread could be busy preparing a spare
+        // segment, or could write the entries first.
         let files = Arc::new(Forgetful::default());
         let observer = Arc::new(Threads::default());
         let (mut log, _) =
@@ -333,7 +334,7 @@ fn a_leader_s_small_appends_are_synced_after_what_is_ready_to_run() {
 }
 
 #[test]
-fn a_leader_s_appends_are_the_writer_thread_s_once_nobody_takes_turns() {
+fn the_writer_thread_takes_over_when_the_inline_writer_stops() {
     run(async {
         let (mut log, synced_here) = watched_log().await;
         let takes_turns = log.clone();
@@ -429,7 +430,7 @@ fn limited_reads_end_after_about_a_mebibyte() {
 }
 
 #[test]
-fn the_watermark_follows_the_disk() {
+fn the_durable_index_follows_appends_and_truncations() {
     run(async {
         let (files, mut log) = in_memory();
         let mut durable = log.durable();
@@ -450,7 +451,7 @@ fn the_watermark_follows_the_disk() {
 }
 
 #[test]
-fn the_log_is_as_long_as_its_records() {
+fn the_reported_log_size_matches_its_records() {
     run(async {
         let (_files, mut log) = in_memory();
         append(&mut log, (0..100).map(|i| entry(1, i, 1000)))

@@ -18,7 +18,7 @@ use sternpost_raft::{
 };
 use sternpost_storage::MemberId;
 
-/// Longer than any step takes, unless the machine stands still.
+/// A timeout that no step reaches unless the machine stalls.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 fn learner(id: u64) -> MembershipChange {
@@ -69,7 +69,11 @@ async fn a_learner_comes_and_goes_for_good() {
     let gone = MembershipChange::Remove { id: 2 };
     node.change_membership(gone.clone()).await.unwrap();
     let refused = admitted(nodes::identity().cluster_id);
-    assert_eq!(refused, Err(PeerError::Removed), "it is told, and ends");
+    assert_eq!(
+        refused,
+        Err(PeerError::Removed),
+        "the caller learns of its removal"
+    );
     assert_eq!(members(&node), [(1, false)]);
     until(|| node.is_alone()).await;
     assert_eq!(
@@ -144,7 +148,7 @@ async fn without_its_second_voter_a_member_is_stuck_until_it_is_forced_to_go_on_
 }
 
 #[tokio::test]
-async fn a_member_that_waits_to_be_told_never_founds_a_cluster() {
+async fn a_joining_member_never_bootstraps_a_cluster() {
     let dir = tempfile::tempdir().unwrap();
     let identity = Identity {
         member_id: 5,
@@ -157,8 +161,8 @@ async fn a_member_that_waits_to_be_told_never_founds_a_cluster() {
     node.shutdown().await;
     drop(node);
 
-    // At its next start, the flags name a new cluster that contains the member. If it bootstrapped
-    // that cluster, it would do so before the node is open.
+    // At the next start, the options describe a new cluster that contains the member. A wrong
+    // bootstrap would happen inside `open`, so the test doesn't have to wait for it.
     let node = RaftNode::open(options(dir.path())).unwrap();
     assert_eq!(node.identity(), identity);
     assert!(members(&node).is_empty());
@@ -166,10 +170,10 @@ async fn a_member_that_waits_to_be_told_never_founds_a_cluster() {
     node.shutdown().await;
 }
 
-/// A candidate that knows that this member has run before says so when it asks for a vote. A member
-/// with a new log stops then, unless a leader has sent it a message since its start.
+/// A vote request says whether the candidate knows that the receiver has run before. If so, a
+/// receiver with a new log stops, unless a leader has contacted it since startup.
 #[tokio::test]
-async fn a_voter_without_a_memory_gives_no_vote() {
+async fn a_voter_that_lost_its_log_refuses_to_vote() {
     let two = |dir: &Path, faults: &Arc<Faults>| NodeOptions {
         bootstrap: Bootstrap::New {
             identity: nodes::identity(),
@@ -259,12 +263,14 @@ async fn a_change_that_its_leader_left_half_done_is_finished_by_the_next_one() {
         let removal = MembershipChange::Remove { id: 2 };
         node.change_membership(removal).await
     });
-    next.await.expect("it is finished soon").unwrap();
+    next.await
+        .expect("the new leader completes the change")
+        .unwrap();
     node.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_peer_that_can_not_be_talked_to_is_left_alone_between_attempts() {
+async fn reconnects_to_a_failing_peer_pause_between_attempts() {
     const ATTEMPTS: usize = 20;
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());

@@ -21,11 +21,11 @@ use sternpost_raft::{
 };
 use sternpost_storage::{Rejection, StateChange};
 
-/// Set for a child process of this test binary, which is killed.
+/// The environment variable that passes the data directory to the child process of the kill test.
 const CHILD_DIR: &str = "STERNPOST_TEST_CHILD_DIR";
 
 #[tokio::test]
-async fn what_was_put_is_there_after_a_restart() {
+async fn puts_survive_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let node = leading(options(dir.path())).await;
     for number in 0..100 {
@@ -65,7 +65,7 @@ async fn what_was_put_is_there_after_a_restart() {
 }
 
 #[tokio::test]
-async fn an_answer_says_what_was_applied() {
+async fn a_proposal_returns_its_revision_and_events() {
     let dir = tempfile::tempdir().unwrap();
     let node = leading(options(dir.path())).await;
     let applied = node.propose(put("key", "value")).await.unwrap();
@@ -160,7 +160,7 @@ async fn the_feed_has_every_revision_once_and_in_order() {
     let mut seen = Vec::new();
     while seen.len() < 500 {
         let FeedItem::Next(chunk) = reader.next().await.unwrap() else {
-            panic!("nothing lags here")
+            panic!("the reader must not lag")
         };
         seen.extend(revisions_of(&chunk));
         assert_eq!(
@@ -177,22 +177,22 @@ async fn the_feed_has_every_revision_once_and_in_order() {
 }
 
 #[tokio::test]
-async fn a_reader_that_falls_behind_is_told_where_to_go_on() {
+async fn a_lagging_feed_reader_resumes_from_a_new_view() {
     let dir = tempfile::tempdir().unwrap();
     let node = leading(options(dir.path())).await;
     let (_, mut reader) = node.feed().subscribe();
-    // Proposed one after the other, so that each is a separate chunk: more than the ring holds.
+    // Sequential proposals make one chunk each. The feed's ring buffer holds fewer than 1100.
     for _ in 0..1100 {
         node.propose(put("key", "value")).await.unwrap();
     }
     let Some(FeedItem::Lagged(view)) = reader.try_next() else {
-        panic!("1100 chunks don't fit")
+        panic!("the reader must lag after 1100 chunks")
     };
     assert_eq!(view.revision(), 1101);
     assert!(reader.try_next().is_none());
     node.propose(put("key", "value")).await.unwrap();
     let Some(FeedItem::Next(chunk)) = reader.next().await else {
-        panic!("it goes on after the view")
+        panic!("the feed must continue after the new view")
     };
     assert_eq!(revisions_of(&chunk), [1102]);
     node.shutdown().await;
@@ -232,7 +232,7 @@ async fn an_interrupted_compaction_continues_after_the_start() {
         node.propose(put("key", "value")).await.unwrap();
     }
     node.propose(compact(20)).await.unwrap();
-    // One row per hour: the removal can't finish.
+    // The compaction removes one row per hour, so it can't finish before the shutdown.
     node.shutdown().await;
     assert!(!node.reads().view().compaction_finished());
     drop(node);
@@ -266,10 +266,10 @@ fn a_thread_may_change_its_runtime() {
 }
 
 #[tokio::test]
-async fn an_idle_node_gives_space_back() {
+async fn defragmentation_frees_space_on_an_idle_node() {
     let dir = tempfile::tempdir().unwrap();
     let node = leading(options(dir.path())).await;
-    // Neither a reader that has taken all chunks nor one that never takes any pins an old view.
+    // One reader consumes all chunks, and the other consumes none. Neither may pin an old view.
     let (_, mut reader) = node.feed().subscribe();
     let (_, mut idler) = node.feed().subscribe();
     for round in 0..2000 {
@@ -328,13 +328,13 @@ async fn the_log_is_purged_behind_the_flush() {
     drop(node);
     std::fs::remove_dir_all(&options.storage.path).unwrap();
     let Err(OpenError::Identity(text)) = RaftNode::open(options) else {
-        panic!("the log can't rebuild the state")
+        panic!("a purged log without its store must be refused")
     };
     assert!(text.contains("begins after"), "{text}");
 }
 
 #[tokio::test]
-async fn after_shutdown_nothing_is_taken() {
+async fn requests_fail_after_shutdown() {
     let dir = tempfile::tempdir().unwrap();
     let node = leading(options(dir.path())).await;
     let proposed = (0..200).map(|number| node.propose(put(&format!("key-{number}"), "value")));
@@ -429,7 +429,7 @@ async fn a_state_without_its_log_is_refused() {
     drop(node);
     std::fs::remove_dir_all(&options.wal_dir).unwrap();
     let Err(OpenError::Identity(text)) = RaftNode::open(options.clone()) else {
-        panic!("the log is gone")
+        panic!("a store without its log must be refused")
     };
     assert!(
         text.contains(&options.wal_dir.display().to_string()),
@@ -441,7 +441,7 @@ async fn a_state_without_its_log_is_refused() {
     );
 }
 
-/// Flushes often, so that kills hit flushes and purges.
+/// Options with frequent flushes, so that kills interrupt flushes and purges.
 fn flushing_often(dir: &Path) -> sternpost_raft::NodeOptions {
     let mut options = options(dir);
     options.snapshot_entries = 64;
@@ -449,7 +449,7 @@ fn flushing_often(dir: &Path) -> sternpost_raft::NodeOptions {
     options
 }
 
-/// The child process of the next test, which is killed. Without the variable, it does nothing.
+/// The child process that the next test kills. Does nothing unless `CHILD_DIR` is set.
 #[test]
 fn child_that_puts_until_it_is_killed() {
     let Some(dir) = std::env::var_os(CHILD_DIR) else {
@@ -519,7 +519,7 @@ fn run_and_kill(dir: &Path, revision: i64) -> i64 {
         .find(|reached: &i64| *reached >= revision);
     child.kill().unwrap();
     child.wait().unwrap();
-    reached.expect("the child ended by itself")
+    reached.expect("the child runs until it is killed")
 }
 
 /// The digest of a node that has made the child's puts without a crash.

@@ -6,7 +6,7 @@ mod nodes;
 
 use nodes::{leading, options, put};
 
-/// The names of this process's threads that a node starts.
+/// The names of the running threads that were started by a node.
 fn node_threads() -> Vec<String> {
     const NAMES: [&str; 7] = [
         "raft",
@@ -62,7 +62,7 @@ async fn of_a_node_that_could_not_start() {
     };
     assert!(
         sternpost_raft::RaftNode::open(options).is_err(),
-        "this member is not among the founders"
+        "this member is not in the initial cluster"
     );
     nodes::until(|| node_threads().is_empty()).await;
 }

@@ -59,7 +59,7 @@ impl Links {
     }
 }
 
-/// The connections of one member, which can be cut.
+/// Opens the outgoing connections of one member, so that tests can cut them.
 struct Switched {
     from: u64,
     links: Links,
@@ -133,8 +133,9 @@ impl AsyncWrite for Cable {
     }
 }
 
-/// Stops a member's apply thread before it answers the current chunk. The raft thread may apply a
-/// few puts itself and must not be stopped, so use [`grant`].
+/// Blocks a member's apply thread before it responds to the proposals of the current chunk. Propose
+/// a [`grant`] while the brake is on: a put may be applied by the raft thread, which must not
+/// block.
 #[derive(Clone, Default)]
 pub struct Brake(Arc<(Mutex<bool>, Condvar)>);
 
@@ -152,7 +153,7 @@ impl Brake {
     }
 }
 
-/// No test expects a fault.
+/// Applies the brake after each chunk, and aborts on a fatal error, which no test expects.
 struct Watching(Brake);
 
 impl Observer for Watching {
@@ -300,8 +301,7 @@ impl Cluster {
         .await;
     }
 
-    /// Waits for a leader that is ready, among the running members, and that a majority of all
-    /// members follows.
+    /// Waits until a running member is ready as leader and a majority of all members follows it.
     pub async fn leader(&self) -> u64 {
         self.leader_other_than(0).await
     }
@@ -371,7 +371,7 @@ pub fn put(member: u64, key: &str, value: &str) -> Command {
     command(member, Verb::Put(request))
 }
 
-/// A lease that `member` grants. It is always applied by the apply thread.
+/// A lease grant that `member` proposes. Grants are always applied by the apply thread.
 pub fn grant(member: u64, id: i64) -> Command {
     command(member, Verb::LeaseGrant(LeaseGrant { id, ttl_secs: 60 }))
 }

@@ -21,11 +21,13 @@ use sternpost_raft::{
     peer::{Caller, GrpcTransport, PeerError, Transport as _},
 };
 
-/// Longer than any step takes, unless the machine stands still.
+/// A timeout that no step reaches unless the machine stalls.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 async fn soon<T>(what: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, what).await.expect("in time")
+    tokio::time::timeout(PATIENCE, what)
+        .await
+        .expect("the step finishes in time")
 }
 
 #[tokio::test]
@@ -48,7 +50,7 @@ async fn every_member_serves_reads_and_writes() {
 }
 
 #[tokio::test]
-async fn many_commands_of_followers_are_carried_out_once() {
+async fn concurrent_commands_from_all_members_are_applied_once() {
     let mut cluster = soon(Cluster::start(3)).await;
     let proposals = cluster.ids().flat_map(|member| {
         let node = cluster.node(member).clone();
@@ -69,18 +71,19 @@ async fn many_commands_of_followers_are_carried_out_once() {
     cluster.stop_all().await;
 }
 
-/// So a token that one member issues is valid on all others.
+/// Each member passes an applied login to its listener, so a token that one member issues is valid
+/// on all others.
 #[tokio::test]
-async fn whoever_has_applied_a_login_has_heard_of_it() {
+async fn every_member_reports_an_applied_login() {
     let mut cluster = soon(Cluster::start(3)).await;
-    let heard: Vec<_> = cluster
+    let logins: Vec<_> = cluster
         .ids()
         .map(|member| {
-            let heard = Arc::new(Mutex::new(Vec::new()));
-            let own = heard.clone();
+            let logins = Arc::new(Mutex::new(Vec::new()));
+            let own = logins.clone();
             let feed = cluster.node(member).feed();
             feed.on_login(move |index, login| own.lock().push((index, login.user.clone())));
-            heard
+            logins
         })
         .collect();
     let change = |change| {
@@ -115,8 +118,8 @@ async fn whoever_has_applied_a_login_has_heard_of_it() {
         .unwrap();
     for member in cluster.ids() {
         soon(cluster.node(member).read_index()).await.unwrap();
-        let heard = heard[member as usize - 1].lock();
-        assert_eq!(*heard, [(applied.mark.index, user.clone())]);
+        let logins = logins[member as usize - 1].lock();
+        assert_eq!(*logins, [(applied.mark.index, user.clone())]);
     }
     soon(cluster.agree()).await;
     cluster.stop_all().await;
@@ -168,7 +171,7 @@ async fn a_lost_leader_is_replaced_and_comes_back() {
 }
 
 #[tokio::test]
-async fn a_leader_without_a_quorum_says_so_and_loses_nothing() {
+async fn an_isolated_leader_reports_no_leader_and_loses_no_acknowledged_write() {
     let mut cluster = soon(Cluster::start(3)).await;
     let leader = soon(cluster.leader()).await;
     let follower = cluster.follower(leader);
@@ -205,7 +208,7 @@ async fn a_leader_without_a_quorum_says_so_and_loses_nothing() {
 }
 
 #[tokio::test]
-async fn commands_of_followers_survive_their_leader_exactly_once() {
+async fn forwarded_commands_are_applied_exactly_once_across_leader_changes() {
     let mut cluster = soon(Cluster::start(3)).await;
     for round in 0..3 {
         let leader = soon(cluster.leader()).await;
@@ -216,7 +219,7 @@ async fn commands_of_followers_survive_their_leader_exactly_once() {
             async move { node.propose(put(follower, &key, "v")).await.map(|_| ()) }
         });
         let cut = async {
-            // At some point between the first and the last of them.
+            // Isolate the leader at some point between the first proposal and the last.
             tokio::task::yield_now().await;
             links.isolate(leader);
             cluster.leader_other_than(leader).await;
@@ -235,7 +238,7 @@ async fn commands_of_followers_survive_their_leader_exactly_once() {
 }
 
 #[tokio::test]
-async fn leadership_is_handed_over_when_asked_and_on_the_way_out() {
+async fn leadership_is_transferred_on_request_and_at_shutdown() {
     let mut cluster = soon(Cluster::start(3)).await;
     let leader = soon(cluster.leader()).await;
     let follower = cluster.follower(leader);
@@ -267,13 +270,13 @@ async fn leadership_is_handed_over_when_asked_and_on_the_way_out() {
     assert_eq!(
         cluster.node(next).term(),
         before + 1,
-        "one campaign, at once"
+        "the transfer takes exactly one election"
     );
     cluster.stop_all().await;
 }
 
 #[tokio::test]
-async fn strangers_are_refused() {
+async fn calls_with_a_wrong_cluster_member_or_protocol_are_refused() {
     let mut cluster = soon(Cluster::start(1)).await;
     let call = |caller: Caller| {
         let route = cluster.route(1, caller);

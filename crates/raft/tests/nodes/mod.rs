@@ -36,7 +36,7 @@ impl Observer for Faults {
     }
 }
 
-/// No test expects a fault.
+/// Aborts on a fatal error, for tests that expect none.
 struct NoFaults;
 
 impl Observer for NoFaults {
@@ -106,7 +106,7 @@ pub async fn join<F: Future>(futures: impl IntoIterator<Item = F>) -> Vec<F::Out
     futures_util::future::join_all(futures).await
 }
 
-/// Polls a condition that has no notification.
+/// Polls until the condition holds. For state changes that send no notification.
 pub async fn until(condition: impl Fn() -> bool) {
     while !condition() {
         tokio::task::yield_now().await;

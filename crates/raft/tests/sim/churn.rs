@@ -15,7 +15,7 @@ const IDS_MAX: u64 = 9;
 const LEARNERS_MAX: u64 = 2;
 
 impl World {
-    /// Requests a random change from `target` that is possible now.
+    /// Picks a random membership change that is currently possible, and asks `target` to make it.
     pub fn change_members(&mut self, target: u64) {
         let Some(membership) = self.committed.membership() else {
             return;
@@ -62,7 +62,9 @@ impl World {
         let Some((node, runtime)) = member.node().cloned().zip(member.runtime()) else {
             return;
         };
-        self.note(format_args!("member {target} is to change: {change:?}"));
+        self.note(format_args!(
+            "member {target} is asked for a membership change: {change:?}"
+        ));
         self.changed_at = self.now;
         let net = self.net.clone();
         runtime.spawn(async move {
@@ -71,7 +73,7 @@ impl World {
         });
     }
 
-    /// Starts a future member, which waits for messages from the leader.
+    /// Creates a joining member and schedules its start. It will wait for messages from the leader.
     pub fn join(&mut self, id: u64) {
         let rate = self.clock_rate();
         self.members.insert(id, Member::new(id, &[], rate));
@@ -93,10 +95,10 @@ impl World {
         }
         for id in self.members.keys().copied().collect::<Vec<_>>() {
             let removed = self.committed.has_removed(id);
-            let told = self.members[&id].was_told_of_removal();
-            if told && !removed {
+            let is_notified = self.members[&id].was_told_of_removal();
+            if is_notified && !removed {
                 return Err(format!(
-                    "member {id} was told that it is removed, and is not"
+                    "member {id} was notified of its removal, but no removal is committed"
                 ));
             }
             if removed && !self.removals.contains_key(&id) {
@@ -107,8 +109,8 @@ impl World {
                 .removals
                 .get(&id)
                 .is_some_and(|at| *at <= self.now || self.is_calm);
-            if removed && (told || due) {
-                self.note(format_args!("member {id} ends for good"));
+            if removed && (is_notified || due) {
+                self.note(format_args!("member {id} stops permanently"));
                 self.crash(id);
                 self.starts.remove(&id);
                 self.members.remove(&id);

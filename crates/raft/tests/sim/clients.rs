@@ -1,4 +1,4 @@
-//! The clients. Each of them has one request at a time, to a random member, and records the answer.
+//! The clients. Each sends one request at a time to a random member, and records the response.
 
 use crate::{
     chance::Chance,
@@ -172,7 +172,8 @@ impl World {
         membership.is_none_or(|membership| membership.get_node(&id).is_some())
     }
 
-    /// Whether the request was answered, or will never be.
+    /// Records the outcome of a request that was answered, lost or timed out. Any other request
+    /// stays in flight.
     fn check_on(&mut self, at: usize, flying: Flying) -> Checked {
         let answer = flying.answer.lock().take();
         let lost = Arc::strong_count(&flying.answer) == 1;
@@ -239,7 +240,7 @@ impl World {
         if let Known::Written(revision) = known {
             self.answers += 1;
             self.linearizable.written(at, floor, revision)?;
-            // The client reads its write on the same member at once, if that still runs.
+            // The client reads its write on the same member at once, if that member still runs.
             let member_is = self.members.get(&member);
             let node = member_is.and_then(Member::node);
             let view = node.map(|node| node.reads().view().revision());

@@ -28,9 +28,9 @@ enum Fault {
     Transfer,
     Stop,
     Change,
-    /// The disks of one member are copied.
+    /// Saves a copy of each member's disks, for a later `PutBack`.
     Copy,
-    /// One member starts on the copy.
+    /// Restarts one member from an old copy of its disks.
     PutBack,
     /// Members restart with empty volumes.
     LoseVolumes,
@@ -86,7 +86,7 @@ impl World {
         Ok(())
     }
 
-    /// A member that believes that it leads, or any member.
+    /// Picks the member for a fault, preferring members that consider themselves leader.
     fn target(&mut self) -> u64 {
         let ids: Vec<u64> = self.members.keys().copied().collect();
         let leads = |id: &u64| {
@@ -162,7 +162,8 @@ impl World {
                 }
             }
             Fault::Stop => self.stop(target),
-            // An operator who adds to the loss could destroy the quorum for good.
+            // While lost members are being replaced, these faults could destroy the quorum
+            // permanently.
             Fault::Change | Fault::PutBack | Fault::LoseVolumes if self.replacement.is_some() => {}
             Fault::LoseVolumes => self.lose_volumes(),
             Fault::Change => self.change_members(target),
@@ -206,7 +207,7 @@ impl World {
         ));
     }
 
-    /// Stops one member in an orderly way, if that succeeds within a while.
+    /// Begins a graceful shutdown of one member. The member is killed if it takes more than 3 s.
     fn stop(&mut self, id: u64) {
         let Some(process) = self
             .members

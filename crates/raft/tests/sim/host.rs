@@ -9,7 +9,7 @@ use std::{
     ffi::{c_int, c_uint, c_void},
 };
 
-/// Set to the seed in a process that simulates.
+/// The environment variable that passes the seed to a simulation process.
 pub const SEED: &str = "STERNPOST_SIMULATE";
 
 thread_local! {
@@ -19,7 +19,7 @@ thread_local! {
     static NOW: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// Whether this process simulates. Must not allocate.
+/// Whether this process runs a simulation. Must not allocate.
 fn simulates() -> bool {
     // SAFETY: the name ends with a zero, and the environment is not changed.
     !unsafe { libc::getenv(c"STERNPOST_SIMULATE".as_ptr()) }.is_null()
@@ -30,14 +30,14 @@ pub fn set_time(micros: u64) {
     NOW.set(Some(1_000_000_000 + micros * 1000));
 }
 
-/// Like the function of the C library.
+/// Replaces the libc function of the same name.
 ///
 /// # Safety
-/// `buffer` has room for `length` bytes.
+/// `buffer` must be valid for writes of `length` bytes.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn getrandom(buffer: *mut c_void, length: usize, flags: c_uint) -> isize {
     if !simulates() {
-        // SAFETY: the caller's promise is what the system call asks for.
+        // SAFETY: the caller upholds the requirements of the system call.
         return unsafe { libc::syscall(libc::SYS_getrandom, buffer, length, flags) as isize };
     }
     for at in 0..length {
@@ -55,21 +55,21 @@ pub fn seed_thread(seed: u64) {
     ENTROPY.set(seed);
 }
 
-/// Like the function of the C library.
+/// Replaces the libc function of the same name.
 ///
 /// # Safety
 /// `time` points to writable memory for the result.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::timespec) -> c_int {
     let Some(now) = NOW.get() else {
-        // SAFETY: the caller's promise is what the system call asks for.
+        // SAFETY: the caller upholds the requirements of the system call.
         return unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time) as c_int };
     };
     let now = libc::timespec {
         tv_sec: (now / 1_000_000_000) as libc::time_t,
         tv_nsec: (now % 1_000_000_000) as libc::c_long,
     };
-    // SAFETY: the caller promises that it may be written.
+    // SAFETY: the caller guarantees that `time` is writable.
     unsafe { time.write(now) };
     0
 }

@@ -12,7 +12,7 @@
 //!
 //! Each seed runs in a separate process, where random bytes and the time come from the simulation.
 //! So a seed is reproducible: two runs have the same trace (see
-//! `one_seed_twice_takes_the_same_way`).
+//! `the_same_seed_gives_the_same_trace`).
 #![allow(clippy::unwrap_used)]
 
 mod chance;
@@ -56,14 +56,14 @@ fn seeds_keep_every_promise() {
         runs.len(),
         wrong.len()
     );
-    assert!(wrong.is_empty(), "{} seeds went wrong", wrong.len());
+    assert!(wrong.is_empty(), "{} seeds failed", wrong.len());
     // A cluster that answers no requests would violate no invariant.
     let least = runs.len() as u64 * 20;
     assert!(answers >= least, "only {answers} answers");
 }
 
 #[test]
-fn one_seed_twice_takes_the_same_way() {
+fn the_same_seed_gives_the_same_trace() {
     let seeds: Vec<u64> = vec![1, 1, 7, 7, 23, 23];
     let runs = run_all(&seeds);
     for pair in runs.chunks(2) {
@@ -71,7 +71,7 @@ fn one_seed_twice_takes_the_same_way() {
         assert_eq!(
             (&first.trace, first.messages),
             (&second.trace, second.messages),
-            "seed {} took another way",
+            "seed {} gave two different traces",
             first.seed
         );
     }

@@ -61,7 +61,7 @@ pub struct Stuck {
 
 pub struct Member {
     pub id: u64,
-    /// The number of this start.
+    /// How many times the member has been started.
     pub life: u64,
     files: Forgetful,
     store: MemoryDisk,
@@ -72,10 +72,11 @@ pub struct Member {
     pub process: Option<Process>,
     /// The log when the process ended: its first index, and the terms from there on.
     pub left: (u64, Vec<u64>),
-    /// The member's term and its last entry at that time.
+    /// The member's term and last entry when the process ended.
     pub held: Held,
-    /// The same as `left` for the data that an older copy has replaced. It matters until the member
-    /// has received all of that data again, because it must not take part before.
+    /// The value of `left` before an older copy replaced the member's data. These entries still
+    /// count as durable until the member has received them again, because the member must not
+    /// participate until then.
     pub forgotten: (u64, Vec<u64>),
     pub paused_until: u64,
     /// The speed of the member's clock, in thousandths of the world's clock.
@@ -220,7 +221,7 @@ impl Member {
             .block_on(async move { sleep_until(until).await });
     }
 
-    /// The node, returned once, after it has been opened.
+    /// Returns the node on the first call after it has opened, and `None` on all other calls.
     pub fn opened(&mut self) -> Result<Option<RaftNode>, String> {
         let Some(process) = &mut self.process else {
             return Ok(None);
@@ -236,8 +237,8 @@ impl Member {
         Ok(Some(node))
     }
 
-    /// Cuts the power. `arrived` thousandths of the unsynced sectors survive. The store keeps the
-    /// state of its last flush, or its current state if `all` is set.
+    /// Cuts the power. Each unsynced sector survives with a probability of `arrived` / 1000. The
+    /// store keeps the state of its last flush, or its current state if `all` is set.
     pub fn crash(&mut self, net: &Net, chance: &mut Chance, arrived: u64, all: bool) {
         let Some(process) = self.process.take() else {
             return;
@@ -325,12 +326,14 @@ pub fn entries(log: &LogStore, range: std::ops::Range<u64>) -> Vec<Entry> {
 /// A term, and the last entry of a log.
 pub type Held = (u64, Option<LogId>);
 
-/// Everything that a member with this log can have acknowledged.
+/// The newest term and entry that a member with this log can have acknowledged.
 pub fn held(log: &LogStore) -> Held {
     let vote = log.clone().read_vote().now_or_never();
     let vote = vote.expect("a read of the vote does not wait").unwrap();
     let state = log.clone().get_log_state().now_or_never();
-    let state = state.expect("nor does one of its ends").unwrap();
+    let state = state
+        .expect("a read of the log state does not wait")
+        .unwrap();
     (
         vote.map_or(0, |vote| vote.leader_id.term),
         state.last_log_id,

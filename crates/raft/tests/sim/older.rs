@@ -1,8 +1,8 @@
 //! An operator restores an older copy of a member's data and starts the member with it.
 //!
 //! Every other voter runs at that time, or starts soon after, because only they can detect that the
-//! copy is old. No other fault is injected until the member was detected and removed, or has caught
-//! up with all that it had. There is one such member at a time.
+//! copy is old. No other fault is injected until the member has been detected and removed, or has
+//! received all of its lost entries again. Only one member at a time runs on an older copy.
 
 use crate::{
     member::{Held, Member, held},
@@ -13,9 +13,9 @@ use sternpost_raft::MembershipChange;
 
 /// The minimum number of voters, so that the others have a quorum without this one.
 const VOTERS_MIN: usize = 3;
-/// The time since the last membership change that must have passed.
+/// The minimum time between a membership change and this fault.
 const CHANGES_REST: u64 = 5_000_000;
-/// The other members start within this time after the member.
+/// All voters that are down start within this time after the copy is restored.
 const STARTS_WITHIN: u64 = 300_000;
 /// The time within which the member must have been removed or have caught up.
 const PATIENCE: u64 = 60_000_000;
@@ -46,7 +46,8 @@ fn was_found_out(member: &Member) -> bool {
     faults.iter().any(|fault| fault.contains(FOUND_OUT))
 }
 
-/// A newer term alone is not enough: the lost entries must be durable again, as applied ones are.
+/// Reaching the former term is not enough: the lost entries must be durable again. The check uses
+/// the applied position, because applied entries are always durable.
 fn has_caught_up(member: &Member, (term, last): Held) -> bool {
     let Some((process, node)) = member.process.as_ref().zip(member.node()) else {
         return false;
@@ -58,7 +59,8 @@ fn has_caught_up(member: &Member, (term, last): Held) -> bool {
 }
 
 impl World {
-    /// Restores the copy of `id`, if the cluster must survive that now.
+    /// Restores the older copy of member `id`, but only if the cluster is in a state in which it is
+    /// guaranteed to survive that.
     pub fn put_back(&mut self, id: u64) {
         let voters = self.committed.membership().map(|membership| {
             let voters: Vec<u64> = membership.voter_ids().collect();
@@ -75,7 +77,7 @@ impl World {
         if !self.members.get_mut(&id).is_some_and(Member::put_back) {
             return;
         }
-        self.note(format_args!("member {id} gets an older copy back"));
+        self.note(format_args!("member {id} is rolled back to an older copy"));
         for other in others {
             if all_restart {
                 self.crash(other);
@@ -116,7 +118,7 @@ impl World {
             _ => removed,
         };
         if is_over {
-            self.note(format_args!("member {id} is no older copy any more"));
+            self.note(format_args!("member {id} no longer runs on an older copy"));
             if let Some(member) = self.members.get_mut(&id) {
                 member.forgotten = Default::default();
             }
@@ -126,7 +128,7 @@ impl World {
         }
         if self.now > since + PATIENCE {
             return Err(format!(
-                "member {id} got an older copy back a minute ago, and is neither removed nor caught up"
+                "member {id} was rolled back to an older copy a minute ago, and is neither removed nor caught up"
             ));
         }
         if self.now > since + PATIENCE / 2 {
@@ -140,7 +142,8 @@ impl World {
         Ok(true)
     }
 
-    /// A voter whose addition is not committed counts for the quorum, so the operator has to start it.
+    /// A new voter counts for the quorum even before its addition is committed, so the operator has
+    /// to start it.
     fn start_added_members(&mut self) {
         let nodes = self.members.values().filter_map(Member::node);
         let mut listed = nodes.flat_map(|node| node.members()).map(|it| it.id);
@@ -173,7 +176,7 @@ impl World {
     /// Asks the leader to remove the member, after its process has ended.
     fn remove_older(&mut self, id: u64) {
         if self.members[&id].process.is_some() {
-            self.note(format_args!("member {id} is found out"));
+            self.note(format_args!("member {id}: its older copy is detected"));
             self.copies.found_out += 1;
             self.crash(id);
             self.starts.remove(&id);

@@ -29,14 +29,14 @@ pub struct Plan {
     pub crash_at_votes: u64,
 }
 
-/// The behaviour of the network without faults.
+/// The network's delays and error rates, which apply even while no link is cut.
 #[derive(Clone, Debug)]
 pub struct Wire {
     pub delay_min: u64,
     pub delay_max: u64,
     pub lost: u64,
     pub twice: u64,
-    /// How often a stream breaks at a message.
+    /// The probability that a message breaks its stream.
     pub breaks: u64,
 }
 
@@ -45,7 +45,8 @@ pub struct Wire {
 pub struct Disk {
     pub write_max: u64,
     pub apply_max: u64,
-    /// How often the store delays writers, and the log counts as slow.
+    /// The probability that the store or the log counts as busy, which disables inline writes to
+    /// it.
     pub busy: u64,
     /// How often an operation takes up to two more seconds.
     pub stalls: u64,

@@ -10,16 +10,16 @@ use sternpost_raft::{
     roster::{ListedMember, LivePeer, PeerPhase, Roster, Step},
 };
 
-/// The time since the last membership change that must have passed.
+/// The minimum time between a membership change and this fault.
 const CHANGES_REST: u64 = 5_000_000;
-/// How often leaders look at their rosters.
+/// How often leaders check their rosters.
 const ROUND: u64 = 100_000;
-/// Volumes without which there is no quorum come back after this time.
+/// If the lost volumes leave no quorum, they come back after this time.
 const BACK_AFTER: u64 = 4_000_000;
 
 /// Lost members that are not replaced yet.
 pub struct Replacement {
-    /// The old and the new ID of each.
+    /// The old and the new ID of each lost member.
     ids: Vec<(u64, u64)>,
     /// When the volumes come back, if there is no quorum without them.
     back_at: Option<u64>,
@@ -117,7 +117,7 @@ impl World {
                 && (replacement.back_at.is_some() || !replacement.is_lost(id))
             {
                 return Err(format!(
-                    "member {id} is retired without a quorum, or has its data"
+                    "member {id} is retired although there is no quorum or it still has its data"
                 ));
             }
             if let Some(change) = step.change() {

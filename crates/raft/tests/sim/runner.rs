@@ -1,6 +1,6 @@
-//! Runs seeds, each in a separate process. Some values are drawn once for each process, such as the
-//! order of hash maps and tokio's first random numbers. So they depend only on the seed, not on the
-//! seeds that ran before.
+//! Runs seeds, each in a separate process. Some random values are drawn once per process, such as
+//! the order of hash maps and tokio's first random numbers. In a fresh process these values depend
+//! only on the seed, not on the seeds that ran before.
 
 use crate::{host, trace::Shown, world::World};
 use parking_lot::Mutex;
@@ -54,7 +54,7 @@ fn shown() -> Shown {
     }
 }
 
-/// Runs the seed in a process that simulates, and prints the result.
+/// In a child process, runs the seed and prints the result. Does nothing in any other process.
 pub fn child() {
     let Ok(seed) = env::var(host::SEED) else {
         return;

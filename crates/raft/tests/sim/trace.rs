@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// The hash of all events so far (FNV-1a), and the text of the last ones.
+/// Hashes all events (FNV-1a), and prints them if requested.
 pub struct Trace {
     hash: u64,
     events: u64,
@@ -43,7 +43,7 @@ impl Trace {
         }
     }
 
-    /// Adds bytes that were sent to the hash.
+    /// Adds bytes to the hash.
     pub fn add(&mut self, bytes: &[u8]) {
         for byte in bytes {
             self.hash = (self.hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);

@@ -1,5 +1,5 @@
-//! The world: members, clients and the network between them, on one thread, which advances in
-//! steps.
+//! The world: members, clients and the network between them. Everything runs on one thread, and
+//! time advances in fixed steps.
 
 use crate::{
     chance::Chance,
@@ -34,7 +34,7 @@ pub struct World {
     pub quiet: bool,
     /// When stopped members start again.
     pub starts: BTreeMap<u64, u64>,
-    /// When removed members have to have ended.
+    /// When each removed member is stopped, unless it learns of its removal earlier.
     pub removals: BTreeMap<u64, u64>,
     pub highest_id: u64,
     /// The member that runs on an older copy of its data.
@@ -160,7 +160,7 @@ impl World {
     }
 
     /// Runs without further faults. Within ten election timeouts, the cluster must make progress
-    /// and all members must be equal.
+    /// and all members must reach the same state.
     fn calm_phase(&mut self) -> Checked {
         self.note(format_args!("calm"));
         self.net.heal(Wire {
@@ -299,10 +299,10 @@ impl World {
         self.chance.between(1000 - skew, 1000 + skew + 1)
     }
 
-    /// Checks the statements of members that were sent over the network.
+    /// Checks the leadership claims and votes that members have sent over the network.
     fn hear(&mut self) -> Checked {
-        for said in self.net.take_said() {
-            match said {
+        for event in self.net.take_said() {
+            match event {
                 Said::Leads { member, term } => self.lead(member, term)?,
                 Said::Granted { member, term, node } => {
                     self.note(format_args!(

@@ -303,7 +303,7 @@ impl Cluster {
         running.node.shutdown().await;
     }
 
-    /// Stops all.
+    /// Stops all running members.
     pub async fn stop_all(mut self) {
         for id in 1..=self.running.len() as u64 {
             if self.running[id as usize - 1].is_some() {

@@ -55,13 +55,13 @@ fn sync(number: libc::c_long, file: c_int) -> c_int {
     result
 }
 
-/// Like the function of the C library.
+/// Replaces the libc function of the same name.
 #[unsafe(no_mangle)]
 pub extern "C" fn fsync(file: c_int) -> c_int {
     sync(libc::SYS_fsync, file)
 }
 
-/// Like the function of the C library.
+/// Replaces the libc function of the same name.
 #[unsafe(no_mangle)]
 pub extern "C" fn fdatasync(file: c_int) -> c_int {
     sync(libc::SYS_fdatasync, file)
@@ -75,7 +75,7 @@ fn names<'a>(synced: &'a BTreeMap<PathBuf, Synced>, dir: &Path) -> &'a BTreeSet<
 }
 
 #[test]
-fn a_received_state_is_durable_before_it_counts() {
+fn a_received_snapshot_is_durable_before_it_is_acknowledged() {
     let dir = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         let (node, upload) = begin(dir.path()).await;

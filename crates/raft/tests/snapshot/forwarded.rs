@@ -78,7 +78,7 @@ impl PeerChannel for Silent {
     }
 }
 
-/// Makes the member a follower of the leader until it has forwarded a command.
+/// Acts as the leader: sends heartbeats to the member until the member forwards a command.
 async fn lead(
     node: &RaftNode,
     taken: &mut mpsc::UnboundedReceiver<pb::ForwardedProposals>,
@@ -89,8 +89,8 @@ async fn lead(
     };
     loop {
         let caller = caller();
-        let heard = node.endpoint().append_one(&caller, heartbeat.clone());
-        heard.await.unwrap();
+        let response = node.endpoint().append_one(&caller, heartbeat.clone());
+        response.await.unwrap();
         let patience = Duration::from_millis(50);
         if let Ok(taken) = tokio::time::timeout(patience, taken.recv()).await {
             return taken.unwrap();
@@ -101,7 +101,7 @@ async fn lead(
 /// The commands may or may not be among the entries that the snapshot covers. So their clients get
 /// an "outcome unknown" error at once, and the commands are not sent again.
 #[test]
-fn they_are_answered_once_and_never_sent_again() {
+fn commands_in_flight_fail_as_outcome_unknown_and_are_not_resent() {
     let dir = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         let mut upload = state_of_another(dir.path()).await;

@@ -1,4 +1,4 @@
-//! Invalid snapshot transfers. Nothing of them is installed, and the member continues to work.
+//! Invalid snapshot transfers. The member must install none of them, and must continue to work.
 
 use crate::nodes::{self, leading, put, runtime};
 use futures_util::{StreamExt as _, stream};
@@ -11,7 +11,7 @@ use sternpost_proto::internal::{
 use sternpost_raft::{NodeOptions, RaftNode, peer::Caller};
 use sternpost_storage::{StateMachine, StorageOptions};
 
-/// The leader, as far as the member knows.
+/// The ID under which the tests pose as the leader.
 pub const SENDER: u64 = 2;
 const KEYS: i64 = 40;
 
@@ -60,7 +60,7 @@ pub async fn begin(dir: &Path) -> (RaftNode, Upload) {
     (node, upload)
 }
 
-/// The vote of a leader that only the test simulates.
+/// The vote of the fake leader `SENDER` in `term`.
 pub fn leader(term: u64) -> pb::Vote {
     pb::Vote {
         term,
@@ -135,7 +135,7 @@ pub async fn outcome(node: &RaftNode, upload: &Upload) -> Result<pb::Vote, Strin
             Err(error) => return Err(error.to_string()),
         }
     }
-    panic!("it ended without a word")
+    panic!("the transfer ended without a result or an error")
 }
 
 type Spoil = fn(&mut Upload);
@@ -184,13 +184,13 @@ const SPOILS: [(&str, Spoil); 16] = [
 ];
 
 #[test]
-fn nothing_that_is_wrong_is_installed_and_the_member_goes_on() {
+fn invalid_transfers_are_refused_and_the_member_keeps_working() {
     let dir = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         let (node, upload) = begin(dir.path()).await;
         for (expected, spoil) in SPOILS {
             let error = outcome(&node, &upload.spoiled(spoil)).await.unwrap_err();
-            assert!(error.contains(expected), "{error}, expected was {expected}");
+            assert!(error.contains(expected), "{error}, expected: {expected}");
         }
         let cut = upload.spoiled(|upload| upload.ends = false);
         let error = outcome(&node, &cut).await.unwrap_err();
@@ -204,7 +204,7 @@ fn nothing_that_is_wrong_is_installed_and_the_member_goes_on() {
 }
 
 #[test]
-fn what_is_not_wanted_is_answered_with_the_vote() {
+fn an_outdated_snapshot_is_answered_with_the_current_vote() {
     let dir = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         let (node, upload) = begin(dir.path()).await;
@@ -241,7 +241,7 @@ fn what_is_not_wanted_is_answered_with_the_vote() {
 }
 
 #[test]
-fn the_newest_transfer_counts_and_what_arrived_before_is_kept() {
+fn a_new_transfer_replaces_a_stalled_one() {
     let dir = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         let (node, upload) = begin(dir.path()).await;
@@ -258,13 +258,13 @@ fn the_newest_transfer_counts_and_what_arrived_before_is_kept() {
                     return error.to_string();
                 }
             }
-            panic!("it ended without a word")
+            panic!("the transfer ended without a result or an error")
         };
         let (whole, replaced) = tokio::join!(whole, replaced);
         assert!(replaced.contains("a newer transfer"), "{replaced}");
         assert_eq!(whole.unwrap().node_id, SENDER);
         assert_eq!(node.reads().view().keys_total(), KEYS);
-        // The sender does not return. This member is a quorum without it.
+        // The sender stays silent from now on. This member is the only voter, so it elects itself.
         node.leadership()
             .wait_for(|leadership| leadership.leads)
             .await

@@ -1,5 +1,4 @@
-//! The files that a crash at each point of an installation leaves, and how the next start handles
-//! them.
+//! Tests how a member starts after a crash at each step of a snapshot installation.
 
 use crate::cluster::names;
 use crate::nodes::{self, leading, member, options, put, runtime};
@@ -42,8 +41,8 @@ async fn filled(dir: &Path, puts: i64) -> NodeOptions {
     options
 }
 
-/// A member that is behind, and a verified and marked copy of the state of one that is ahead, next
-/// to the member's store.
+/// Creates a member that is behind. Its `incoming` directory contains the state of a member that is
+/// ahead, already verified and marked for installation.
 async fn prepared(dir: &Path) -> (NodeOptions, PathBuf) {
     let ahead = filled(&dir.join("ahead"), AHEAD).await;
     let behind = filled(&dir.join("behind"), BEHIND).await;
@@ -80,7 +79,7 @@ async fn goes_on(options: &NodeOptions, keys: i64) {
 }
 
 #[test]
-fn before_the_copy_has_its_place_the_old_state_counts() {
+fn a_crash_before_the_rename_keeps_the_old_state() {
     let dir = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         let (options, incoming) = prepared(dir.path()).await;
@@ -93,7 +92,7 @@ fn before_the_copy_has_its_place_the_old_state_counts() {
 }
 
 #[test]
-fn once_the_copy_has_its_place_it_counts_and_the_log_goes_on_behind_it() {
+fn a_crash_after_the_rename_continues_from_the_new_state() {
     let dir = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         let (options, incoming) = prepared(dir.path()).await;
@@ -106,7 +105,7 @@ fn once_the_copy_has_its_place_it_counts_and_the_log_goes_on_behind_it() {
 }
 
 #[test]
-fn a_start_that_died_while_the_old_store_was_removed_goes_on() {
+fn a_crash_while_the_old_store_is_removed_is_harmless() {
     let dir = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         let (options, incoming) = prepared(dir.path()).await;
@@ -118,7 +117,7 @@ fn a_start_that_died_while_the_old_store_was_removed_goes_on() {
 }
 
 #[test]
-fn a_log_that_contradicts_the_installed_state_gives_way() {
+fn a_log_that_contradicts_the_installed_state_is_discarded() {
     let dir = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         // The member's own log is longer, but its entries are not the committed ones.
@@ -147,14 +146,14 @@ fn a_log_that_ends_too_early_is_refused_without_the_mark() {
         fs::remove_dir_all(&options.storage.path).unwrap();
         fs::rename(dir.path().join("ahead/db"), &options.storage.path).unwrap();
         let Err(OpenError::Identity(text)) = RaftNode::open(options).map(drop) else {
-            panic!("it was opened")
+            panic!("the member must refuse to start")
         };
         assert!(text.contains("the log has been replaced"), "{text}");
     });
 }
 
 #[test]
-fn an_installed_state_is_no_excuse_for_a_log_lost_later() {
+fn a_log_lost_after_an_installation_prevents_the_start() {
     let dir = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         let (options, incoming) = prepared(dir.path()).await;

@@ -79,7 +79,7 @@ impl Member {
 /// Entries are applied while a flush runs. A power cut removes them from the store, so the log must
 /// still contain them.
 #[test]
-fn what_was_applied_during_a_flush_stays_in_the_log() {
+fn entries_applied_during_a_flush_stay_in_the_log() {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .start_paused(true)

@@ -62,7 +62,7 @@ async fn open(may_write: &Arc<AtomicBool>) -> (RaftNode, LogTurns) {
     let parts = turns::open(options, ground).unwrap();
     tokio::spawn(write(parts.log.clone(), may_write.clone()));
     tokio::spawn(apply(parts.apply));
-    // Runs as long as the node.
+    // Keeps the housekeeper and the stop handle alive as long as the node runs.
     let (housekeeper, stop) = (parts.housekeeper, parts.stop);
     tokio::spawn(async move {
         let _kept = (housekeeper, stop);
@@ -113,10 +113,10 @@ fn offer(index: u64) -> SnapshotUpload {
     }
 }
 
-/// The leader concludes from the answer that the member would still have all entries after a power
-/// cut.
+/// The leader takes the response to the snapshot as proof that the member would still have all
+/// entries after a power cut.
 #[test]
-fn it_is_answered_once_the_log_is_durable() {
+fn an_unneeded_snapshot_is_acknowledged_only_once_the_log_is_durable() {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .start_paused(true)
@@ -150,7 +150,7 @@ fn it_is_answered_once_the_log_is_durable() {
             may_write.store(true, Ordering::Relaxed);
         });
         let Some(Step::Done(done)) = steps.next().await.unwrap().unwrap().step else {
-            panic!("it was wanted")
+            panic!("the member asked for the snapshot's files")
         };
         assert_eq!(done.vote, Some(leader(TERM)));
         assert_eq!(log.log().durable().index(), Some(2));

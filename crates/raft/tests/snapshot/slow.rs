@@ -9,18 +9,20 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The time limit for the snapshot to begin. The leader reacts after a few slow requests, so a limit
-/// for the number of entries would depend on the speed of the machine.
+/// The time limit for the snapshot to begin. The limit is a time and not a number of entries: the
+/// leader reacts after a few slow requests, and how many entries are written until then depends on
+/// the machine.
 const SNAPSHOT_WITHIN: Duration = Duration::from_secs(120);
 
 /// Proposals in flight at the same time.
 const BATCH: usize = 3_500;
 
-/// The delay of a request with a thousand entries. It is answered before its timeout, but the
-/// member falls behind.
+/// The delay of a request with a thousand entries. The delay is below the request timeout, but long
+/// enough to make the member fall behind.
 const APPEND_TAKES_MS: u64 = 2_000;
 
-/// More log than is kept after a small state while that is sent.
+/// Enough values to exceed the amount of log that the leader retains while it sends a small
+/// snapshot.
 const LARGE_VALUES: u64 = 1_400;
 const LARGE_BYTES: usize = 64 << 10;
 
@@ -56,7 +58,7 @@ fn a_member_that_takes_entries_too_slowly_gets_a_snapshot() {
 
 /// The installation would be useless: the member would need another snapshot at once.
 #[test]
-fn a_state_is_not_installed_once_the_log_behind_it_is_purged() {
+fn a_transfer_is_abandoned_if_the_entries_after_the_snapshot_are_purged() {
     let dir = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         let mut cluster = Cluster::start(dir.path(), 3);

@@ -1,4 +1,4 @@
-//! A member that was stopped for longer than the log reaches back.
+//! A member that was stopped for so long that the leader has purged entries that it needs.
 
 use crate::{
     cluster::{Cluster, names},
@@ -11,7 +11,7 @@ use std::{
 };
 use sternpost_raft::{ChangeItem, FeedItem, RaftNode};
 
-/// More entries than the log keeps: the batch of a purge, and the entries for slow followers.
+/// More entries than the log keeps, which is one purge batch plus the entries for slow followers.
 const AWAY_ENTRIES: usize = 1600;
 
 /// Proposes puts of incompressible values in batches, and waits until all are applied.
@@ -27,12 +27,12 @@ async fn fill(node: &RaftNode, entries: usize, bytes: usize) {
     }
 }
 
-/// Writes until the log of `leader` begins after the entries that `away` has.
+/// Writes until `leader` has purged the entry with index `away`, which the stopped member lacks.
 async fn purge_past(leader: &RaftNode, away: u64, bytes: usize) {
     fill(leader, AWAY_ENTRIES, bytes).await;
     let mut number = 0;
     while leader.log_range().start <= away {
-        // Give the housekeeper a few more entries each time that it checks.
+        // Keep writing, so that the housekeeper finds new entries at each check.
         number += 1;
         leader
             .propose(put(&format!("more-{number}"), "value"))
@@ -157,7 +157,7 @@ fn a_cut_transfer_is_resumed() {
         let spared = resumed.total() - resumed.sent;
         assert!(
             spared >= CUT_BYTES / 4,
-            "{spared} of {} were spared",
+            "only {spared} of {} bytes were reused",
             cut.sent
         );
         cluster.stop_all().await;
@@ -165,7 +165,7 @@ fn a_cut_transfer_is_resumed() {
 }
 
 #[test]
-fn whoever_follows_the_feed_is_told() {
+fn feed_readers_are_notified_of_an_installed_snapshot() {
     let dir = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         let (mut cluster, leader, away) = with_one_away(dir.path(), 100).await;
@@ -175,7 +175,7 @@ fn whoever_follows_the_feed_is_told() {
         let mut changes = node.feed().changes();
         assert!(
             view.applied().unwrap().index < away,
-            "it must come by the feed"
+            "the subscription must precede the installation"
         );
         let mut seen = view.revision();
         loop {
@@ -212,7 +212,7 @@ fn whoever_follows_the_feed_is_told() {
 }
 
 #[test]
-fn a_receiver_that_stops_in_the_middle_begins_anew() {
+fn a_receiver_that_restarts_during_a_transfer_catches_up() {
     let dir = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         let (mut cluster, _, _) = with_one_away(dir.path(), 4096).await;

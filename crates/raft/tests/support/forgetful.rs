@@ -1,7 +1,7 @@
 //! Files in memory that lose unsynced data at a power cut, and fail on demand.
 //!
-//! As on a real disk, any of the unsynced sectors may survive. As in a real kernel, data that a
-//! failed sync has not written is not written by the next one either.
+//! As on a real disk, any of the unsynced sectors may survive. As in a real kernel, the next sync
+//! doesn't retry the data of a failed sync.
 
 use parking_lot::Mutex;
 use std::{
@@ -45,7 +45,7 @@ struct Names {
 struct Faults {
     /// The next sync fails.
     sync: AtomicBool,
-    /// The next sync writes the data of the failed one.
+    /// A failed sync leaves its data dirty, so the following sync writes it.
     kept: AtomicBool,
     /// Syncs report success, but do nothing.
     lie: AtomicBool,
@@ -101,7 +101,7 @@ impl Bytes {
 
 impl Forgetful {
     /// Simulates a power cut. `arrived` decides for each unsynced sector whether it survives.
-    /// Unsynced names are lost.
+    /// Unsynced directory entries are lost.
     pub fn power_cut(&self, mut arrived: impl FnMut() -> bool) -> Forgetful {
         let names = self.disk.names.lock();
         let after = Forgetful::default();
@@ -177,8 +177,8 @@ impl Forgetful {
         self.disk.faults.sync.store(true, Ordering::SeqCst);
     }
 
-    /// Makes the next sync fail as if the process had ended before it: the sync after it writes
-    /// everything.
+    /// Makes the next sync fail as if the process had died just before the call. The data stays
+    /// dirty, so the following sync writes it.
     pub fn miss_next_sync(&self) {
         self.disk.faults.kept.store(true, Ordering::SeqCst);
         self.disk.faults.sync.store(true, Ordering::SeqCst);

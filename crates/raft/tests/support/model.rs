@@ -18,7 +18,7 @@ pub type Receiver = OneshotReceiverOf<TypeConfig, io::Result<()>>;
 /// One call on the log.
 #[derive(Clone, Debug)]
 pub enum Call {
-    /// Appends entries of this size, in a term that is newer by `newer`.
+    /// Appends `count` entries of `bytes` bytes. Their term is the last entry's term plus `newer`.
     Append {
         count: u64,
         bytes: usize,
@@ -30,7 +30,7 @@ pub enum Call {
     Purge { count: u64 },
     /// Removes all entries and skips this many indexes, as for an installed snapshot.
     PurgeBeyond { count: u64 },
-    /// Saves a vote in a term that is newer by this much.
+    /// Saves a vote whose term is the last vote's term plus `newer`.
     Vote { newer: u64 },
     /// Marks the last entry as committed.
     Committed,
@@ -60,7 +60,7 @@ impl Model {
         model
     }
 
-    /// The term and the length of each entry. Checks that its content matches them.
+    /// The term and the length of each entry. Also checks that each entry has the expected content.
     pub async fn of_entries(log: &mut LogStore) -> BTreeMap<u64, (u64, usize)> {
         let entries = log.try_get_log_entries(..).await.unwrap();
         let found = entries.iter().map(|found| {

@@ -1,5 +1,5 @@
 //! Power cuts at any moment. Afterwards, everything that was acknowledged is in the log, and the
-//! log has a state that it had before.
+//! recovered state is one that the log had before the power cut.
 
 use crate::support::{
     forgetful::Forgetful,
@@ -53,7 +53,7 @@ impl Story {
         let model = Model::of(&mut log).await;
         assert_eq!(found.last, model.last());
         let at = self.states.iter().rposition(|state| *state == model);
-        let at = at.unwrap_or_else(|| panic!("never was: {model:?}"));
+        let at = at.unwrap_or_else(|| panic!("the log never had this state: {model:?}"));
         assert!(
             at >= acknowledged,
             "state {at} came back, though {acknowledged} was acknowledged"
@@ -61,8 +61,8 @@ impl Story {
         at
     }
 
-    /// Opens the log, then the files that a power cut at any moment of that leaves, and then those
-    /// that a second power cut leaves.
+    /// Opens the log while simulating a power cut before each file operation. Then opens each
+    /// resulting disk image in the same way, up to two power cuts in a row.
     async fn check_openings(&self, files: Forgetful) {
         let acknowledged = self.acknowledged.load(Ordering::SeqCst);
         let mut images = vec![files];
@@ -78,14 +78,18 @@ impl Story {
                 let durable = image.power_cut(|| false);
                 log.close();
                 let at = self.check(acknowledged, &durable).await;
-                assert_eq!(self.states[at], found, "what was found did not stay");
+                assert_eq!(
+                    self.states[at], found,
+                    "the recovered state was not durable"
+                );
                 images.append(&mut left.lock());
             }
         }
     }
 }
 
-/// Passes the files that a power cut before each later operation would leave to `take`.
+/// Before each future file operation, calls `take` with the disk images that a power cut at that
+/// moment could leave.
 fn at_each_cut(files: &Forgetful, take: impl Fn(Forgetful) + Send + Sync + 'static) {
     files.watch(move |files| {
         for arrives in arrivals() {
@@ -109,7 +113,7 @@ fn arrivals() -> [fn(u64) -> bool; 4] {
 }
 
 #[test]
-fn before_every_single_operation() {
+fn log_survives_a_power_cut_before_each_operation() {
     let files = Forgetful::default();
     let mut story = Story::begin(files.clone());
     let images: Arc<Mutex<Vec<(usize, Forgetful)>>> = Arc::default();
@@ -142,7 +146,8 @@ fn before_every_single_operation() {
         append(5, 700, 0),
         append(40, 10, 0),
     ];
-    // Records that fill more than a sector and that no caller waits for, then a write.
+    // Purge records have no sync that a caller waits for. Write more than a sector of them,
+    // followed by an append.
     calls.extend((0..30).map(|_| Call::Purge { count: 1 }));
     calls.push(append(2, 900, 0));
     run(async {
@@ -186,7 +191,7 @@ proptest! {
     /// Alternates between sequences of calls and power cuts. Each sequence continues with the files
     /// that the previous one has left.
     #[test]
-    fn again_and_again(
+    fn log_survives_repeated_power_cuts(
         lives in prop::collection::vec(
             (prop::collection::vec((call(), any::<bool>()), 0..25), any::<u64>()),
             1..6,
@@ -220,11 +225,11 @@ proptest! {
     }
 }
 
-/// After an interrupted write, the same entry is sent again and written to the same place, before
-/// intact remains of the first attempt. This happens after the first start of a log, and after
-/// later ones.
+/// After an interrupted write, the same entry is sent again and written to the same place. Intact
+/// records of the first attempt follow it in the file, and must not become valid again. The test
+/// covers both a new log and a log that was reopened.
 #[test]
-fn leftovers_behind_the_same_bytes_stay_dead() {
+fn rewriting_an_entry_does_not_revive_later_records() {
     run(async {
         let mut files = Forgetful::default();
         let mut story = Story::begin(files.clone());
@@ -256,9 +261,9 @@ fn leftovers_behind_the_same_bytes_stay_dead() {
 
 /// A write is interrupted, because the process ends or because the disk could not sync it. Then the
 /// power fails at any moment while the log is opened, and again while it is opened after that. None
-/// of these cases counts as damage, and everything that a complete opening has found stays. After a
-/// failed fdatasync the kernel considers the data written, so a restart could count entries as
-/// durable that are only in memory.
+/// of these cases counts as damage, and once the log has opened successfully, everything in it must
+/// be durable. After a failed fdatasync the kernel considers the data written, so a restart could
+/// count entries as durable that are only in memory.
 #[test]
 fn a_power_cut_while_the_log_is_opened_again() {
     for bytes in [40, 900, 3000] {
@@ -283,7 +288,7 @@ fn a_power_cut_while_the_log_is_opened_again() {
 /// Data that is unsynced only because the process has died is made durable before a caller can read
 /// it.
 #[test]
-fn what_is_found_is_durable() {
+fn recovered_records_are_durable() {
     run(async {
         let files = Forgetful::default();
         let mut story = Story::begin(files.clone());
@@ -324,10 +329,10 @@ fn first_difference(left: &[u8], right: &[u8]) -> usize {
     left.iter().zip(right).position(|(l, r)| l != r).unwrap()
 }
 
-/// The file contains only zeros from any offset on. The log then contains a prefix of its entries,
-/// and continues from there.
+/// For each offset, zeroes the last segment from that offset on. The log must then contain a prefix
+/// of its entries, and accept new ones.
 #[test]
-fn a_last_segment_that_ends_anywhere() {
+fn a_last_segment_torn_at_any_offset_recovers_a_prefix() {
     run(async {
         let files = Forgetful::default();
         let mut story = Story::begin(files.clone());

@@ -162,7 +162,8 @@ fn a_stale_copy_of_a_segment() {
         let mut tried = 0;
         for (name, bytes) in copies {
             let whole = files.read(&name);
-            // A last segment that ends before its next record looks as if it never had that record.
+            // A stale copy of the last segment can't be detected: it looks as if the later records
+            // had never been written.
             let is_last = Some(&name) == names.last();
             let used = bytes.iter().rposition(|byte| *byte != 0).unwrap();
             if is_last || bytes == whole || whole[used + 1 + SEAL_LEN..].iter().all(|b| *b == 0) {

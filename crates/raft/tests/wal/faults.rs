@@ -51,7 +51,7 @@ fn with_and_without_peers(test: impl AsyncFn(Forgetful, LogStore, Arc<Witness>))
 }
 
 #[test]
-fn a_failed_sync_is_the_end() {
+fn a_failed_sync_is_fatal() {
     with_and_without_peers(async |files, mut log, witness| {
         append(&mut log, 0..1, 10).await.await.unwrap().unwrap();
         let mut durable = log.durable();
@@ -94,7 +94,7 @@ fn a_vote_that_could_not_be_synced_is_not_granted() {
 }
 
 #[test]
-fn all_who_wait_hear_of_the_failure() {
+fn a_failed_sync_fails_all_pending_appends() {
     run(async {
         let files = Forgetful::default();
         let (mut log, _) = open_with_witness(&files);
@@ -128,7 +128,7 @@ fn wait_refused(files: &Forgetful, more: u64) {
 }
 
 #[test]
-fn a_full_disk_only_delays() {
+fn a_full_disk_delays_appends_without_failing_them() {
     run(async {
         let files = Forgetful::default();
         let (mut log, witness) = open_with_witness(&files);
@@ -157,8 +157,8 @@ fn a_full_disk_only_delays() {
     });
 }
 
-/// Fills the disk while the log has several segments, and purges the first ones. There is no space
-/// for the purge record, which is queued after entries that have none either.
+/// Fills the disk while the log has several segments, and purges the first ones. The purge record
+/// can't be written, because it is queued behind entries that are waiting for space.
 async fn purge_on_a_full_disk(files: &Forgetful, log: &mut LogStore) {
     append(log, 0..80, 500).await.await.unwrap().unwrap();
     files.set_full(true);
@@ -166,12 +166,12 @@ async fn purge_on_a_full_disk(files: &Forgetful, log: &mut LogStore) {
     wait_refused(files, 2);
     log.purge(log_id(1, 79)).await.unwrap();
     let written = tokio::time::timeout(ROOM_WITHIN, done).await;
-    let written = written.expect("the purge makes room");
+    let written = written.expect("the purge frees space");
     written.unwrap().unwrap();
 }
 
 #[test]
-fn a_purge_makes_room_on_a_full_disk() {
+fn a_purge_frees_space_on_a_full_disk() {
     run(async {
         let files = Forgetful::default();
         let (mut log, witness) = open_with_witness(&files);
@@ -186,13 +186,13 @@ fn a_purge_makes_room_on_a_full_disk() {
         let left = files.list().unwrap();
         assert!(
             left.iter().all(|name| name.ends_with(".log")),
-            "the note of the purge is no longer needed: {left:?}"
+            "the purge's marker file must be removed: {left:?}"
         );
     });
 }
 
 #[test]
-fn the_power_may_go_while_a_purge_makes_room() {
+fn log_survives_a_power_cut_during_a_purge_on_a_full_disk() {
     run(async {
         let files = Forgetful::default();
         let (mut log, _) = open_with_witness(&files);
@@ -237,12 +237,15 @@ fn the_power_may_go_while_a_purge_makes_room() {
             log.close();
             assert_eq!(open_in(&image).0.range(), first..next + 1);
         }
-        assert!(noted > 0, "no power cut met the purge without its record");
+        assert!(
+            noted > 0,
+            "no power cut hit while the purge's marker file existed"
+        );
     });
 }
 
 #[test]
-fn a_write_that_finds_no_room_is_made_again() {
+fn a_write_that_fails_on_a_full_disk_is_retried() {
     with_and_without_peers(async |files, mut log, witness| {
         append(&mut log, 0..5, 100).await.await.unwrap().unwrap();
         files.set_no_writes(true);
@@ -260,7 +263,7 @@ fn a_write_that_finds_no_room_is_made_again() {
 }
 
 #[test]
-fn a_log_that_waits_for_room_can_be_closed() {
+fn a_log_that_waits_for_space_can_be_closed() {
     run(async {
         let files = Forgetful::default();
         let (mut log, witness) = open_with_witness(&files);

@@ -128,7 +128,7 @@ fn purged_segments_are_used_again() {
 }
 
 #[test]
-fn a_log_purged_beyond_its_end_goes_on_behind() {
+fn a_log_purged_beyond_its_end_continues_after_the_purged_index() {
     run(async {
         let dir = tempfile::tempdir().unwrap();
         let (mut log, _) = open(dir.path());
@@ -148,7 +148,7 @@ fn a_log_purged_beyond_its_end_goes_on_behind() {
 }
 
 #[test]
-fn a_reader_keeps_what_it_is_reading() {
+fn concurrent_reads_never_see_recycled_segments() {
     // Another thread reads while segments are purged and recycled. Each read returns intact
     // entries, or reports that they are gone.
     let dir = tempfile::tempdir().unwrap();

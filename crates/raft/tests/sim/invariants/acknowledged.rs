@@ -1,5 +1,5 @@
-//! An acknowledged write exists at the revision of the answer. A rejected write does not exist, and
-//! never will.
+//! An acknowledged write exists at the revision that its response reported. A rejected write does
+//! not exist, and never will.
 
 use super::{Checked, history::History};
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ impl Acknowledged {
         )
     }
 
-    /// Checks all writes at the end, when everything that could be applied is applied.
+    /// Checks all writes at the end, when no more entries can be applied.
     pub fn check(&self, history: &History) -> Checked {
         for (value, known) in &self.0 {
             let found = history.values.get(value).copied();

@@ -17,7 +17,7 @@ pub struct Fixed {
 pub struct Committed {
     log: Vec<Fixed>,
     memberships: BTreeMap<u64, Membership>,
-    /// Up to which index each member has been compared, by member and start.
+    /// The index up to which each log has been compared, keyed by member ID and start number.
     seen: BTreeMap<(u64, u64), u64>,
 }
 

@@ -1,5 +1,5 @@
-//! After a restart, the state machine is not ahead of the member's log, and no committed entry is
-//! missing that the member had held durably.
+//! After a restart, the state machine is not ahead of the member's log, and the log still contains
+//! every committed entry that was durable in it.
 
 use super::{Checked, committed::Committed};
 use crate::member::Member;
@@ -24,7 +24,7 @@ pub fn check(member: &Member, committed: &Committed) -> Checked {
     let held = held.count() as u64 + first;
     if held > end {
         return Err(format!(
-            "member {} held {held} committed entries for good, and starts with {end}",
+            "member {} had {held} committed entries on disk, but restarts with {end}",
             member.id
         ));
     }

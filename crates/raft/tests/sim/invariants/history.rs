@@ -18,7 +18,8 @@ pub struct History {
     pub revisions: BTreeMap<i64, Written>,
     /// The revision that wrote each value.
     pub values: BTreeMap<String, i64>,
-    /// Up to which revision each member has been compared, by member and start.
+    /// The revision up to which each history has been compared, keyed by member ID and start
+    /// number.
     seen: BTreeMap<(u64, u64), i64>,
 }
 

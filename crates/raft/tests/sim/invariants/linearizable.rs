@@ -20,12 +20,13 @@ pub struct Read {
 }
 
 impl Linearizable {
-    /// The revision that a request that begins now must see.
+    /// The lowest revision that a new request may observe.
     pub fn floor(&self) -> i64 {
         self.told
     }
 
-    /// Checks the answer to a write that began at `floor`.
+    /// Checks the response to a write. `floor` is the newest revision that any client had received
+    /// when the write began.
     pub fn written(&mut self, client: usize, floor: i64, revision: i64) -> Checked {
         if revision <= floor {
             return Err(format!(
@@ -36,7 +37,8 @@ impl Linearizable {
         Ok(())
     }
 
-    /// Checks the answer to a read that began at `floor`.
+    /// Checks the response to a read. `floor` is the newest revision that any client had received
+    /// when the read began.
     pub fn read(&mut self, floor: i64, read: Read) -> Checked {
         if read.revision < floor {
             return Err(format!(

@@ -27,7 +27,7 @@ pub fn check(members: &Members, committed: &Committed, fresh: Range<u64>) -> Che
             || coming(members, committed).iter().any(majority);
         if !sound {
             return Err(format!(
-                "entry {index} of term {term} is committed, but no majority of the voters holds it for good"
+                "entry {index} of term {term} is committed, but no majority of the voters has it on disk"
             ));
         }
     }

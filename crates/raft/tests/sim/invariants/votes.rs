@@ -1,4 +1,5 @@
-//! A vote survives restarts, unless the term has got another leader meanwhile.
+//! A vote survives restarts. Only a later term, or the elected leader of the same term, may replace
+//! it.
 
 use super::Checked;
 use crate::member::Member;

@@ -18,7 +18,7 @@ use tokio::{
 /// Messages of one stream that may be in flight.
 const WINDOW: usize = 32;
 
-/// The network connection of one start of one member.
+/// The transport of one member, valid until that member restarts.
 pub struct Wire {
     pub net: Net,
     pub life: u64,

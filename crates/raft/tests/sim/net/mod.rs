@@ -1,7 +1,7 @@
-//! The simulated network. It transfers encoded messages between members, loses, delays, repeats and
-//! reorders them, cuts links in one or both directions, and breaks streams.
+//! The simulated network. It carries encoded messages between members, and may lose, delay,
+//! duplicate or reorder them. It can also cut links in one or both directions, and break streams.
 //!
-//! Single calls behave like datagrams. The messages of a stream keep their order, as on a
+//! Unary calls behave like datagrams. The messages of a stream keep their order, as on a
 //! connection: a lost message is sent again and arrives late, and a stream without progress breaks
 //! at both ends after a while.
 
@@ -124,7 +124,7 @@ struct Host {
     endpoint: Endpoint,
 }
 
-/// Statements of members, which invariants check.
+/// A claim of leadership or a vote, as seen in a message. The invariants check these events.
 #[derive(Clone, Debug)]
 pub enum Said {
     /// This member leads this term.
@@ -145,7 +145,7 @@ pub struct Inner {
     serving: BTreeMap<u64, (Caller, mpsc::UnboundedSender<Body>)>,
     pipes: BTreeMap<(u64, bool), Pipe>,
     hosts: BTreeMap<u64, Host>,
-    /// The current start of each member. Packets of an earlier start are dropped.
+    /// The current start number of each member. Packets from before its last restart are dropped.
     lives: BTreeMap<u64, u64>,
     pub cut: BTreeSet<(u64, u64)>,
     /// Links on which nothing passes until the given time.
@@ -195,7 +195,8 @@ impl Net {
         self.0.lock().hosts.insert(member, host);
     }
 
-    /// Removes a member. Its own calls end at once, and those to it break sooner or later.
+    /// Removes a member. Its outgoing unary calls end at once, and its streams break after a random
+    /// delay.
     pub fn lose(&self, member: u64) {
         let mut dropped: Vec<Box<dyn Send>> = Vec::new();
         let mut inner = self.0.lock();
@@ -263,7 +264,7 @@ impl Net {
             }
             let ((due, _), event) = entry.remove_entry();
             inner.now = inner.now.max(due);
-            // The destructor may call this network again.
+            // Drop the result after unlocking, because its destructor may lock the network again.
             let dropped = inner.happen(self, event);
             drop(inner);
             drop(dropped);
@@ -296,7 +297,7 @@ impl Inner {
         self.cut.contains(&link) || self.clogs.get(&link).is_some_and(|until| *until > self.now)
     }
 
-    /// Sends one message of a single call.
+    /// Sends one message of a unary call.
     fn send(&mut self, packet: Packet) {
         serve::listen(&packet.caller, &packet.content, &mut self.said);
         let copies = 1 + u64::from(self.chance.permille(self.wire.twice));
@@ -404,7 +405,7 @@ impl Inner {
                     self.serving.insert(call, (caller, sender));
                 }
                 None => {
-                    let gone = Err(PeerError::Unreachable("nobody there".into()));
+                    let gone = Err(PeerError::Unreachable("no process is listening".into()));
                     let content = Content::Accept(gone);
                     self.push(Packet {
                         caller,
@@ -440,10 +441,13 @@ impl Inner {
         None
     }
 
-    /// No process listens there. The caller is notified only in some cases.
+    /// Handles a call to a member that is down. The caller gets an error in 70 % of the cases, and
+    /// no response otherwise.
     fn nobody(&mut self, caller: Caller, call: u64) {
         if self.chance.permille(700) {
-            let content = Content::Reply(Err(PeerError::Unreachable("nobody there".into())));
+            let content = Content::Reply(Err(PeerError::Unreachable(
+                "no process is listening".into(),
+            )));
             self.send(Packet {
                 caller,
                 call,

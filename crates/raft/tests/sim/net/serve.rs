@@ -17,7 +17,7 @@ fn encode<B: Message>(answer: Result<B, PeerError>) -> Body {
     answer.map(|answer| answer.encode_to_vec().into())
 }
 
-/// Answers a single call.
+/// Answers a unary call.
 pub(super) fn answer(
     net: Net,
     host: &Host,
@@ -107,7 +107,7 @@ fn incoming<A: Message + Default + 'static>(
     requests.boxed()
 }
 
-/// Extracts the statements that a message contains for the invariants.
+/// Records a claim of leadership for the invariants, if the message contains one.
 pub(super) fn listen(caller: &Caller, content: &Content, said: &mut Vec<Said>) {
     let bytes = match content {
         Content::Up(Some(bytes)) | Content::Request(Method::AppendOne, bytes) => bytes,
