@@ -92,7 +92,7 @@ mod tests {
         }
     }
 
-    /// One round of a candidate that sees only some processes.
+    /// Runs one survey round for a candidate that sees only some of the processes.
     fn round(
         all: &mut [PeerStatus],
         nth: usize,
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn candidates_with_partial_views_found_one_cluster() {
+    fn candidates_with_partial_views_bootstrap_only_one_cluster() {
         for seed in 0..600 {
             let all = (1..=3 + seed % 3).map(candidate).collect();
             assert_eq!(founders(all, seed), 1, "seed {seed}");
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quorum_is_not_enough_and_retired_data_prevents_it() {
+    fn bootstrap_needs_all_members_and_no_retired_data() {
         let mut all = vec![candidate(1), candidate(2)];
         assert_eq!(founders(all.clone(), 1), 0);
         all.push(PeerStatus {

@@ -18,7 +18,7 @@ pub struct PeerRoutes {
 }
 
 impl PeerRoutes {
-    /// The URL to dial instead of a listed one, if its member has moved.
+    /// The member's current URL, if the URL in the member list is outdated.
     pub fn redirect(&self, listed: &str) -> Option<String> {
         self.redirects.read().get(listed).cloned()
     }

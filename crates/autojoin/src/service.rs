@@ -35,7 +35,7 @@ pub enum Restart {
 pub struct JoinService {
     /// The parts of the status that don't come from the node.
     pub(crate) own: Mutex<PeerStatus>,
-    /// Notified when a caller waits for the leader to act.
+    /// Wakes the supervisor when a process is waiting to join or to leave.
     pub(crate) called: Notify,
     pub(crate) restart: watch::Sender<Option<Restart>>,
     /// `None` while the process is a candidate.

@@ -1,7 +1,7 @@
 //! The intended size of the cluster: a flag, or the replicas of a Kubernetes StatefulSet.
 //!
-//! A pod gets the same signal for a restart and for a scale-down. Only the StatefulSet tells them
-//! apart.
+//! A pod gets the same signal for a restart and for a scale-down. Only the StatefulSet's replica
+//! count distinguishes the two cases.
 
 use crate::survey::{ANSWER_MAX, Survey};
 use std::{env, fs, io, path::Path, sync::OnceLock};

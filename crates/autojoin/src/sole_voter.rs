@@ -26,8 +26,8 @@ pub fn check(
         .statuses()
         .filter(|it| it.member_id != own.member_id && !is_removed(it.member_id));
     let voters = |peer: &PeerStatus| peer.members.iter().filter(|it| !it.is_learner).count();
-    // A second voter alone proves nothing: a learner can receive its promotion before the leader
-    // has written that entry to its own log.
+    // A peer that lists two voters doesn't prove that our data is stale: a learner can receive its
+    // promotion before the leader has written that entry to its own log.
     let is_ahead = |it: &PeerStatus| it.leads || it.revision > own.revision || voters(it) > 2;
     let mut voting = others.filter(|it| {
         it.members.iter().any(|member| {

@@ -241,7 +241,7 @@ impl Supervisor {
         }
     }
 
-    /// Takes a step, and returns whether it has succeeded.
+    /// Executes one membership step, and returns whether it succeeded.
     async fn take(&self, step: &Step, roster: &Roster) -> bool {
         let taking = async {
             if let Step::Transfer(to) = step {

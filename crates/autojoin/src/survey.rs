@@ -35,7 +35,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(4);
 #[derive(Clone, Debug, Default)]
 pub struct Answer {
     pub status: PeerStatus,
-    /// The advertised URL at which it has answered, if any. A new DNS name may not resolve yet.
+    /// The advertised URL at which the process answered. `None` if it answered only at another
+    /// address, for example because its new DNS name doesn't resolve yet.
     pub reached_at: Option<String>,
     pub lists_us: bool,
     pub has_removed_us: bool,
@@ -56,7 +57,7 @@ impl Survey {
     }
 }
 
-/// One address of a URL.
+/// A URL, and one of the addresses that it resolves to.
 type Target = (Url, SocketAddr);
 
 /// Runs surveys, and keeps the connections open between rounds.

@@ -14,7 +14,8 @@ pub enum Provider {
     Azure,
 }
 
-/// Sets of variables, each of which is sufficient. Error messages suggest the first set.
+/// The accepted sets of environment variables. Any one complete set is enough. Error messages
+/// suggest the first set.
 fn sufficient(provider: Provider) -> &'static [&'static [&'static str]] {
     match provider {
         Provider::S3 => &[
@@ -57,7 +58,8 @@ pub fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-/// Fails if no set is complete. `is_set` tells whether a variable has a value.
+/// Fails unless the environment has a complete set of credentials. `is_set` returns whether a
+/// variable has a value.
 pub fn check(provider: Provider, is_set: impl Fn(&str) -> bool) -> Result<(), String> {
     let sets = sufficient(provider);
     match sets.iter().any(|set| set.iter().all(|name| is_set(name))) {
@@ -82,7 +84,7 @@ mod tests {
                 assert_eq!(check(provider, |name| set.contains(&name)), Ok(()));
             }
         }
-        // The library ignores half of a set, and would go on to the metadata service.
+        // `object_store` ignores an incomplete set, and would fall back to the metadata service.
         let half = |name: &str| name == "AWS_WEB_IDENTITY_TOKEN_FILE";
         assert!(check(Provider::S3, half).is_err());
     }

@@ -40,7 +40,7 @@ impl Description {
         Ok(Self::new(found, bytes, cluster_id, taken_at))
     }
 
-    /// Describes a snapshot of `bytes` bytes with this hash.
+    /// Describes a snapshot of `bytes` bytes whose HashKV is already known.
     #[must_use]
     pub fn new(
         found: HashKv,

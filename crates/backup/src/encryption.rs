@@ -199,7 +199,7 @@ mod tests {
             decrypt_file(&path, Some(identities)).unwrap();
             assert_eq!(fs::read(&path).unwrap(), data);
         }
-        // It is no longer encrypted.
+        // The file is now plaintext, so no key is needed.
         decrypt_file(&path, None).unwrap();
         assert!(other.1.decrypt(&encrypted, u64::MAX).is_err());
         fs::write(&path, &encrypted).unwrap();

@@ -19,7 +19,7 @@ mod tests {
 
     #[test]
     fn errors_contain_no_signatures() {
-        let told = without_queries("GET https://a/b?sig=secret in 1s, why? no");
-        assert_eq!(told, "GET https://a/b in 1s, why? no");
+        let actual = without_queries("GET https://a/b?sig=secret in 1s, why? no");
+        assert_eq!(actual, "GET https://a/b in 1s, why? no");
     }
 }

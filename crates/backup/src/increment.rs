@@ -142,7 +142,7 @@ mod tests {
         for at in 0..file.len() {
             let mut damaged = file.clone();
             damaged[at] ^= 1;
-            // A few bits of the header have no meaning.
+            // A few header bits are unused, so flipping them doesn't cause an error.
             let found = decode(&damaged);
             assert!(found.is_err() || found == Ok(increment()), "byte {at}");
             assert!(decode(&file[..at]).is_err());

@@ -17,7 +17,8 @@ const FORMS: &str = "a directory, file:///DIRECTORY, s3://BUCKET/FOLDER, gs://BU
 /// An open store.
 pub(crate) struct Store {
     pub(crate) objects: Arc<dyn ObjectStore>,
-    /// `objects` again, if the provider keeps unfinished uploads forever (Azure: only a week).
+    /// The same store as `objects`, with access to upload IDs. Set only for providers that keep
+    /// unfinished uploads forever; Azure deletes them after a week.
     pub(crate) bucket: Option<Arc<dyn Bucket>>,
 }
 

@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_moment_ends_an_increment() {
+    fn an_increment_is_cut_at_the_target_moment() {
         let times = [(5, 1000), (7, 1200), (9, 2000)];
         let increment = Increment {
             first_revision: 5,

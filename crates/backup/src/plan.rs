@@ -13,7 +13,7 @@ pub struct BackupPlan {
     pub schedule: Schedule,
     /// The number of full backups to keep.
     pub keep: usize,
-    /// The time within which changes are archived; `None` for never.
+    /// The maximum delay before a change is archived; `None` disables the archive.
     pub archive_every: Option<Duration>,
     /// The public keys to encrypt for; `None` for no encryption.
     pub recipients: Option<Recipients>,

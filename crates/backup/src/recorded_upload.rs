@@ -13,7 +13,7 @@ use object_store::{
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
-/// A store whose uploads have IDs.
+/// An object store that exposes the IDs of its multipart uploads.
 pub trait Bucket: ObjectStore + MultipartStore {}
 
 impl<T: ObjectStore + MultipartStore> Bucket for T {}

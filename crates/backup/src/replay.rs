@@ -91,7 +91,7 @@ impl Position {
 }
 
 impl Part {
-    /// The rows of these revisions.
+    /// The rows of `increment` whose revisions are in this range.
     pub fn rows<'i>(&self, increment: &'i Increment) -> impl Iterator<Item = &'i ArchivedRow> {
         let Self { first, last } = *self;
         let is_in = move |row: &&ArchivedRow| {
@@ -148,7 +148,8 @@ impl Replay {
             store.history_row(&row.key, &row.value).map_err(text)?;
         }
         match &increment.auth {
-            // Auth changes aren't ordered relative to key changes: apply them at the end only.
+            // Auth changes aren't ordered relative to key changes, so apply them only if the
+            // restore includes the end of this increment.
             Some(rows) if part.last == increment.last_revision => {
                 snapshot::import_auth_rows(rows, store)
             }

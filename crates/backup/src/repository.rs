@@ -164,13 +164,13 @@ impl Repository {
         })
     }
 
-    /// Uploads a snapshot file. `told` is called with the number of bytes sent so far.
+    /// Uploads a snapshot file. `on_progress` is called with the number of bytes sent so far.
     pub async fn save(
         &self,
         file: &std::path::Path,
         description: &Description,
         name: Name,
-        told: &mut (dyn FnMut(u64) + Send),
+        on_progress: &mut (dyn FnMut(u64) + Send),
     ) -> Result<Backup, String> {
         let read = |error: std::io::Error| format!("{}: {error}", file.display());
         let mut source = File::open(file).await.map_err(read)?;
@@ -186,7 +186,7 @@ impl Repository {
             if let Err(error) = upload.send(buffer.freeze()).await {
                 break Err(error);
             }
-            told(sent);
+            on_progress(sent);
         };
         if let Err(error) = copied {
             upload.abort().await;
@@ -249,13 +249,13 @@ impl Repository {
         serde_json::from_slice(&json).map_err(|error| format!("{path}: {error}"))
     }
 
-    /// Downloads the snapshot of a backup. `told` is called with the number of bytes received so
-    /// far.
+    /// Downloads the snapshot of a backup. `on_progress` is called with the number of bytes
+    /// received so far.
     pub async fn fetch(
         &self,
         backup: &Backup,
         to: &std::path::Path,
-        told: &mut (dyn FnMut(u64) + Send),
+        on_progress: &mut (dyn FnMut(u64) + Send),
     ) -> Result<(), String> {
         let path = self.path(&backup.cluster, &backup.name.to_string());
         let mut parts = self.store.get(&path).await.map_err(text)?.into_stream();
@@ -265,7 +265,7 @@ impl Repository {
         while let Some(part) = parts.try_next().await.map_err(text)? {
             file.write_all(&part).await.map_err(write)?;
             received += part.len() as u64;
-            told(received);
+            on_progress(received);
         }
         file.flush().await.map_err(write)?;
         encryption::decrypt_file(to, self.keys.identities.as_ref())

@@ -73,7 +73,7 @@ mod tests {
 
     #[test]
     fn each_cluster_keeps_its_newest_backups() {
-        // A restored cluster may have a lower revision than before: the time counts.
+        // A restored cluster may have a lower revision than before, so backups are ordered by time.
         let mut all: Vec<Backup> = (0..300).map(|number| backup("a", number)).collect();
         all.push(backup("b", 0));
         all.reverse();
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn increments_go_with_the_backups_before_them() {
+    fn increments_older_than_all_kept_backups_are_deleted() {
         let increment = |cluster: &str, hour: i64| {
             let mut it = backup(cluster, hour);
             it.name.first = 1;

@@ -48,9 +48,9 @@ mod tests {
         assert!(!due("00:00:01", "11:59:59"));
         assert!(due("00:00:01", "12:00:00"));
         assert!(!due("12:00:00", "12:00:00"));
-        // A slot that was missed is made up for.
+        // The backup of a missed slot is taken late.
         assert!(due("11:00:00", "15:00:00"));
-        // The last backup may have been taken by a member with another clock.
+        // The last backup may have been taken by a member whose clock is ahead.
         assert!(!due("12:00:03", "12:00:01"));
     }
 

@@ -4,7 +4,7 @@ use parking_lot::Mutex;
 use std::time::SystemTime;
 use sternpost_proto::internal::RevisionTime;
 
-/// If this many timestamps are waiting to be uploaded, every other one is dropped.
+/// If this many timestamps are waiting to be uploaded, every second one is dropped.
 const TIMES_MAX: usize = 50_000;
 
 /// The times of the revisions that are not archived yet.

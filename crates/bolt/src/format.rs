@@ -157,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn heads_and_metas_come_back() {
+    fn page_headers_and_meta_pages_round_trip() {
         let head = Head {
             page: 7,
             kind: LEAF,

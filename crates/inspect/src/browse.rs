@@ -8,7 +8,7 @@ use sternpost_storage::{ReadError, ReadView};
 
 const PAGE_ENTRIES: usize = 100;
 const PAGE_CHANGES: usize = 20;
-/// A page ends with the entry that reaches this size.
+/// A page takes no more entries once their total size reaches this limit.
 const PAGE_BYTES: usize = 1 << 20;
 
 /// The keys with a prefix, grouped at the next slash.

@@ -1,9 +1,9 @@
 //! Counts keys, revisions and bytes by prefix, in short steps.
 //!
-//! A first pass over the history selects the largest prefixes. If it had to drop some, a second
-//! pass counts the selected ones exactly. The last pass counts the current keys. The result is
-//! exact if all steps get the same view. Using a new view for each step instead avoids pinning old
-//! data.
+//! A first pass over the history selects the largest prefixes. If that pass had to drop some
+//! prefixes, a second pass counts the selected prefixes exactly. The last pass counts the current
+//! keys. The result is exact if all steps get the same view. Using a new view for each step instead
+//! avoids pinning old data.
 
 use crate::{frequent::FrequentPrefixes, prefix, unix_millis};
 use bytes::Bytes;
@@ -50,7 +50,7 @@ impl Census {
         }
     }
 
-    /// Takes one step. The last one returns the result.
+    /// Runs one step. Returns the result after the last step, and `None` before.
     pub fn step(&mut self, view: &Arc<ReadView>) -> Result<Option<UsageResponse>, ReadError> {
         let (to, first_key) = (self.result.revision, Bytes::from_static(b"\0"));
         self.pass = match &self.pass {
@@ -90,7 +90,8 @@ impl Census {
         }
     }
 
-    /// Adds a row to the two `fields` of each selected prefix.
+    /// Counts a row for each selected prefix of `key`. `fields` picks the row counter and the byte
+    /// counter to increase.
     fn count(
         &mut self,
         key: &[u8],

@@ -13,7 +13,8 @@ use std::{
 };
 use sternpost_proto::sternpostpb::ClientUsage;
 
-/// The table's capacity. To make room, the least active clients without an open call are evicted.
+/// The table's capacity. When the table is full, the least active clients without an open call are
+/// evicted.
 const CLIENTS_MAX: usize = 1024;
 
 #[derive(Clone, PartialEq, Eq, Hash)]

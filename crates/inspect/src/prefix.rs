@@ -50,7 +50,8 @@ pub(crate) fn resource(prefix: &[u8]) -> Option<String> {
     })
 }
 
-/// Whether a prefix is a Kubernetes resource, or else a first path segment. These never overlap.
+/// Whether a prefix is a group: a Kubernetes resource or, for other keys, the first path segment.
+/// Groups never overlap.
 pub(crate) fn is_group(prefix: &[u8]) -> bool {
     match prefix.starts_with(b"/registry/") {
         true => resource(prefix).is_some(),

@@ -232,7 +232,7 @@ mod tests {
     use std::cell::Cell;
 
     #[test]
-    fn members_and_probes_have_places_that_neither_clients_nor_files_take() {
+    fn slots_reserved_for_peers_and_probes_stay_available() {
         for limit in [LIMIT_MIN + 1, 256, 1024, 20_000, 1 << 20] {
             let [clients, probes, peers] = [
                 ListenerClass::Clients,
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_waits_for_a_descriptor() {
+    fn open_retries_until_a_descriptor_is_free() {
         let tries = Cell::new(0);
         let opened = retry_while_exhausted(|| {
             tries.set(tries.get() + 1);

@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_are_those_of_prost() {
+    fn the_encoding_matches_prost() {
         for levels in 0..8 {
             let header = CommandHeader {
                 id: 77,

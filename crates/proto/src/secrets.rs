@@ -1,6 +1,6 @@
-//! `Debug` for messages that contain a password, its hash, or a token: secret
-//! fields are redacted. `build.rs` lists these messages. A message that is
-//! listed there but not here doesn't compile.
+//! `Debug` for messages that contain a password, its hash, or a token: secret fields are redacted.
+//! `build.rs` lists these messages. The crate doesn't compile if a message is listed there but not
+//! here.
 
 use crate::{authpb, etcdserverpb as pb, internal};
 use std::fmt;
@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_tells_its_user_and_no_password() {
+    fn debug_output_shows_the_user_but_not_the_password() {
         let request = pb::AuthenticateRequest {
             name: "ann".to_owned(),
             password: "canary".to_owned(),

@@ -1,7 +1,7 @@
 //! Compares the API with that of etcd 3.7.4.
 //!
-//! `data/*.tsv` list every message, field, enum value, RPC and gateway path of
-//! etcd 3.7.4. Our descriptors must contain the same, no more and no less.
+//! `data/*.tsv` list every message, field, enum value, RPC and gateway path of etcd 3.7.4. Our
+//! descriptors must contain exactly these items.
 
 use prost::Message as _;
 use prost_types::{

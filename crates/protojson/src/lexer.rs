@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn broken_characters_are_refused_where_the_text_begins() {
+    fn invalid_characters_are_reported_at_the_start_of_the_string() {
         let refused = |json: &[u8]| text(json).unwrap_err();
         let utf8 = "proto: syntax error (line 2:3): invalid UTF-8 in string";
         assert_eq!(refused(b"\n  \"\xff\""), utf8);

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_whole_whatever_they_look_like() {
+    fn integers_are_recognised_in_any_notation() {
         for (number, whole) in [
             ("0", Some("0")),
             ("-0.0e99999999999", Some("0")),

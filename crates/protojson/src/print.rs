@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_as_protojson_writes_them_in_any_parts() {
+    fn output_matches_protojson_for_any_chunk_size() {
         let kv = |key: &'static str, value: &'static str| mvccpb::KeyValue {
             key: key.into(),
             value: value.into(),
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_and_texts_have_their_forms() {
+    fn numbers_and_strings_are_formatted_as_in_go() {
         let alarms = pb::AlarmResponse {
             alarms: [1, 9]
                 .map(|alarm| pb::AlarmMember {

@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_ends_where_it_does() {
+    fn the_end_of_a_value_is_found() {
         for (text, length) in [
             (r#" {"a":[1,{}],"b":"}\"\u00e9"} x"#, 29),
             ("[]]", 2),
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_are_go_s() {
+    fn error_messages_match_go() {
         for (text, refusal) in [
             ("x", "'x' looking for beginning of value"),
             ("{,", "',' looking for beginning of object key string"),

@@ -44,7 +44,7 @@ fn increment(first: i64, rows: Vec<ArchivedRow>) -> Increment {
     }
 }
 
-/// The keys and leases at a moment.
+/// Restores to `moment`, and returns the resulting keys and leases.
 fn restored(moment: Moment, increments: &[Increment]) -> (Vec<String>, Vec<(i64, i64)>) {
     let dir = tempfile::tempdir().unwrap();
     let mut store = Importer::create(&StorageOptions::at(dir.path())).unwrap();
@@ -103,7 +103,7 @@ fn increments_may_overlap_and_belong_to_other_histories() {
     foreign.history_id = 5;
     let all = [
         increment(2, vec![put(2, "2"), put(3, "3")]),
-        // Two members were both asked to take backups for a moment.
+        // This increment overlaps the previous one, as when two members briefly both archive.
         increment(3, vec![put(3, "3"), put(4, "4")]),
         foreign,
         increment(5, vec![put(5, "5")]),

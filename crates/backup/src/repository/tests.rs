@@ -25,18 +25,18 @@ async fn a_backup_comes_back_as_it_was_saved() {
     let dir = tempfile::tempdir().unwrap();
     let url = dir.path().join("new/backups").display().to_string();
     let backups = Repository::create(&Location::parse(&url).unwrap()).unwrap();
-    // More than one part.
+    // Large enough for an upload in several parts.
     let data: Vec<u8> = (0..crate::upload::PART_BYTES + 100)
         .map(|byte| byte as u8)
         .collect();
     let (file, copy) = (dir.path().join("snapshot"), dir.path().join("copy"));
     fs::write(&file, &data).unwrap();
     let description = description(data.len() as u64);
-    let mut told = 0;
-    let mut tell = |sent| told = sent;
-    let saved = backups.save(&file, &description, name(1000), &mut tell);
+    let mut reported = 0;
+    let mut on_progress = |sent| reported = sent;
+    let saved = backups.save(&file, &description, name(1000), &mut on_progress);
     let saved = saved.await.unwrap();
-    assert_eq!(told, data.len() as u64);
+    assert_eq!(reported, data.len() as u64);
 
     let found = backups.list(None).await.unwrap();
     assert_eq!(
@@ -49,7 +49,7 @@ async fn a_backup_comes_back_as_it_was_saved() {
 }
 
 #[tokio::test]
-async fn files_of_others_are_neither_listed_nor_deleted() {
+async fn unrelated_files_are_neither_listed_nor_deleted() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = dir.path().join(CLUSTER);
     fs::create_dir(&cluster).unwrap();

@@ -1,4 +1,5 @@
-//! Files survive a round trip, and damaged ones cause errors or other rows, never a panic.
+//! Files survive a round trip. A damaged file may cause an error or return wrong rows, but never
+//! causes a panic.
 
 use super::*;
 use crate::error::Error;
@@ -70,7 +71,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn files_come_back(buckets in any_buckets()) {
+    fn files_round_trip(buckets in any_buckets()) {
         prop_assert_eq!(read(written(&buckets)).unwrap(), buckets);
     }
 
@@ -99,7 +100,7 @@ proptest! {
 }
 
 #[test]
-fn trees_grow_upwards() {
+fn trees_with_several_levels_round_trip() {
     // Three levels of branches: a leaf takes 64 KiB of rows, a branch about 200 leaves.
     let long_keys: Rows = (0u32..60)
         .map(|number| {
@@ -119,7 +120,7 @@ fn trees_grow_upwards() {
 }
 
 #[test]
-fn a_page_that_leads_to_itself_ends_the_walk() {
+fn a_page_that_points_to_itself_ends_the_iteration() {
     let file = written(&Buckets::from([(b"b".to_vec(), numbered(20_000, 20))]));
     let is_branch = |page: &u64| {
         let head = &file[*page as usize * 4096..][..10];
@@ -149,7 +150,7 @@ fn the_older_meta_page_stands_in_for_a_damaged_one() {
 }
 
 #[test]
-fn a_bucket_may_lie_in_its_value() {
+fn inline_buckets_are_read() {
     // bbolt stores small buckets inline: a leaf without a page.
     let leaf = {
         let file = written(&Buckets::from([(b"x".to_vec(), numbered(2, 5))]));
@@ -190,7 +191,7 @@ fn rows_out_of_order_are_refused() {
 }
 
 #[test]
-fn another_second_pass_is_noticed() {
+fn different_rows_in_the_second_pass_are_detected() {
     let buckets = Buckets::from([(b"b".to_vec(), numbered(2, 20))]);
     let (layout, _) = pass(Writer::measuring(), &buckets);
     let mut writer = Writer::writing(layout);

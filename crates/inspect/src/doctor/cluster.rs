@@ -7,7 +7,7 @@ use sternpost_proto::sternpostpb::{Finding, MemberState};
 /// The threshold of etcd's clock drift warning.
 const SKEW_MILLIS_MAX: u64 = 1000;
 const LAG_MAX: u64 = 1000;
-/// Above the number of elections that a rolling update causes.
+/// The limit is high enough that a rolling update doesn't trigger the warning.
 const ELECTIONS_PER_HOUR_MAX: f64 = 6.;
 
 pub fn check(facts: &Facts<'_>) -> Vec<Finding> {
@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn another_version_is_found_but_one_slow_probe_is_not() {
+    fn a_version_mismatch_is_reported_but_one_slow_probe_is_not() {
         let old = MemberState {
             name: "a".to_owned(),
             is_reachable: true,

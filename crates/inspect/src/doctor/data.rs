@@ -6,11 +6,12 @@ use sternpost_proto::sternpostpb::Finding;
 use sternpost_storage::Fault;
 
 const QUOTA_PERCENT_MAX: u64 = 80;
-/// Below this, growth is usually history that the next compaction removes.
+/// The growth trend is checked only above this share of the quota. Below it, growth is usually
+/// history that the next compaction removes.
 const TREND_FROM_PERCENT: u64 = 50;
 const DAY_SECS: f64 = 86_400.;
 const OLD_REVISIONS_MAX: u64 = 100_000;
-/// Two thirds of the default request limit.
+/// Larger keys are reported. This is two thirds of the default request size limit.
 const KEY_BYTES_MAX: u64 = 1 << 20;
 const LEASE_SECS_MAX: i64 = 365 * 86_400;
 const CLIENT_ERRORS_MIN: u64 = 100;
@@ -106,7 +107,8 @@ fn quota(facts: &Facts<'_>) -> Option<Finding> {
 fn compaction(facts: &Facts<'_>) -> Option<Finding> {
     let all = facts.usage.prefixes.first()?;
     let old = all.revisions.saturating_sub(all.keys);
-    // A client such as Kubernetes may compact. Compaction times are only known since startup.
+    // Even without auto-compaction, a client such as Kubernetes may compact. The member knows only
+    // the times of compactions since its startup.
     let since_last = unix_millis() as f64 / 1000.
         - facts
             .now

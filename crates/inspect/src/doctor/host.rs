@@ -6,11 +6,13 @@ use sternpost_proto::sternpostpb::Finding;
 
 /// The limit for the mean fsync latency. Good disks take a few milliseconds at most.
 const SYNC_MICROS_MAX: u64 = 50_000;
-/// The mean since startup divides by at least this many syncs, so a few slow ones don't count.
+/// The total sync time since startup is divided by at least this number, so that a few slow syncs
+/// don't trigger a finding.
 const SYNCS_MIN: u64 = 100;
-/// Enough for a few log segments and flushes.
+/// Less free disk space is reported. This is enough for a few log segments and flushes.
 const FREE_BYTES_MIN: u64 = 512 << 20;
-/// Below the share of about 80 % at which new clients start to wait.
+/// The share of the descriptor limit that triggers a warning. New clients start to wait at about 80
+/// %.
 const DESCRIPTORS_SHARE_MAX: f64 = 0.7;
 const CERTIFICATE_DAYS_MIN: f64 = 14.;
 

@@ -167,7 +167,7 @@ mod tests {
         let descriptor = control[size_of::<libc::cmsghdr>()..].first_chunk().unwrap();
         // SAFETY: the kernel has just opened the descriptor for this process.
         let mut file = unsafe { File::from_raw_fd(i32::from_ne_bytes(*descriptor)) };
-        assert!(file.write_all(b"more").is_err(), "it is sealed");
+        assert!(file.write_all(b"more").is_err(), "the file must be sealed");
         file.seek(SeekFrom::Start(0)).unwrap();
         file.read_to_end(&mut data).unwrap();
         data
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_is_too_long_goes_as_a_file() {
+    fn a_line_too_long_for_a_datagram_is_sent_as_a_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("socket");
         let journald = UnixDatagram::bind(&path).unwrap();

@@ -369,7 +369,7 @@ mod tests {
     /// Operators read the last line to find out why a process has ended. Other threads notice the
     /// end microseconds later, and their messages must not follow the line with the cause.
     #[test]
-    fn levels_are_filtered_and_fatal_speaks_always_and_last() {
+    fn levels_are_filtered_and_fatal_is_always_logged_last() {
         let say = || {
             tracing::debug!("quiet");
             tracing::warn!("loud");

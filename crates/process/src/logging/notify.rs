@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_kinds_of_addresses_are_told() {
+    fn path_and_abstract_sockets_are_notified() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("notify");
         let name = format!("sternpost-test-{}", std::process::id());
@@ -75,9 +75,9 @@ mod tests {
         ];
         for (address, manager) in managers {
             send(&address, "READY=1\n").unwrap();
-            let mut heard = [0; 64];
-            let length = manager.unwrap().recv(&mut heard).unwrap();
-            assert_eq!(&heard[..length], b"READY=1\n", "{address:?}");
+            let mut received = [0; 64];
+            let length = manager.unwrap().recv(&mut received).unwrap();
+            assert_eq!(&received[..length], b"READY=1\n", "{address:?}");
         }
         assert!(send(OsStr::new("/nowhere"), "READY=1\n").is_err());
     }

@@ -3,7 +3,7 @@
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 
-/// About 200 lines.
+/// The size of the buffer, which holds about 200 lines.
 const BYTES_MAX: usize = 48 << 10;
 
 static LINES: Mutex<VecDeque<u8>> = Mutex::new(VecDeque::new());

@@ -97,7 +97,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn users_in_urls_are_left_out() {
+    fn passwords_in_urls_are_hidden() {
         let table = [
             ("http://a:1", "http://a:1"),
             ("ops@example", "ops@example"),

@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_file_is_put_aside() {
+    fn a_full_file_is_rotated() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("new/etcd.log");
         let mut log = Rotated::open(&path, RULES).unwrap();
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn old_files_go_and_others_are_packed() {
+    fn expired_files_are_deleted_and_the_rest_compressed() {
         let dir = tempfile::tempdir().unwrap();
         let place = LogFilePaths::new(&dir.path().join("a.log")).unwrap();
         for seconds in [100, 200, 300, 400] {

@@ -13,7 +13,7 @@ fn read<M: Message + Default>(path: &str, json: &str) -> Result<M, String> {
 }
 
 #[test]
-fn fields_go_by_both_names_and_unknown_ones_are_ignored() {
+fn both_field_names_are_accepted_and_unknown_ones_ignored() {
     let json = r#"{"key":"YQ==","rangeEnd":"Yg","sort_order":"DESCEND","sortTarget":3,
         "new":{"x":[{}, "}"]},"limit":"12","revision":1.5e1,"serializable":true,"keys_only":null,
         "max_mod_revision":"-3","min_mod_revision":0}"#;
@@ -53,7 +53,7 @@ fn messages_nest_and_zeros_count_in_choices() {
 }
 
 #[test]
-fn bytes_have_two_alphabets() {
+fn both_base64_alphabets_are_accepted() {
     let key =
         |text: &str| read::<pb::RangeRequest>("/v3/kv/range", &format!("{{\"key\":{text:?}}}"));
     for text in ["+/8=", "-_8=", "+/8", "-_8", "+/\n8=\r\n\n"] {
@@ -66,7 +66,7 @@ fn bytes_have_two_alphabets() {
 }
 
 #[test]
-fn refusals_are_go_s() {
+fn error_messages_match_go() {
     for (path, json, refusal) in [
         (
             "/v3/kv/range",
@@ -127,7 +127,7 @@ fn refusals_are_go_s() {
 }
 
 #[test]
-fn a_message_may_be_empty_and_there() {
+fn an_empty_nested_message_counts_as_present() {
     let resign = read::<v3electionpb::ResignRequest>("/v3/election/resign", r#"{"leader":{}}"#);
     assert_eq!(
         resign.unwrap().leader,
