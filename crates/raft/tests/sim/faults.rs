@@ -162,8 +162,7 @@ impl World {
                 }
             }
             Fault::Stop => self.stop(target),
-            // While lost members are being replaced, these faults could destroy the quorum
-            // permanently.
+            // During a replacement, these faults could destroy the quorum permanently.
             Fault::Change | Fault::PutBack | Fault::LoseVolumes if self.replacement.is_some() => {}
             Fault::LoseVolumes => self.lose_volumes(),
             Fault::Change => self.change_members(target),
