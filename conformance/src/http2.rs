@@ -8,7 +8,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 /// Timeout of reads and writes.
-const LIMIT: Duration = Duration::from_secs(20);
+const IO_TIMEOUT: Duration = Duration::from_secs(20);
 /// The connection preface, which every client sends first.
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// The default `SETTINGS_MAX_FRAME_SIZE`, which every server accepts.
@@ -105,8 +105,8 @@ impl Http2Connection {
     /// When the connection fails.
     pub fn connect(endpoint: &str, settings: &[(u16, u32)]) -> io::Result<Self> {
         let socket = TcpStream::connect(endpoint)?;
-        socket.set_read_timeout(Some(LIMIT))?;
-        socket.set_write_timeout(Some(LIMIT))?;
+        socket.set_read_timeout(Some(IO_TIMEOUT))?;
+        socket.set_write_timeout(Some(IO_TIMEOUT))?;
         socket.set_nodelay(true)?;
         let mut payload = Vec::new();
         for (name, value) in settings {
@@ -130,7 +130,7 @@ impl Http2Connection {
     ///
     /// # Panics
     /// When the process has no free file descriptors.
-    pub fn forget_answers(&self) {
+    pub fn discard_responses(&self) {
         let mut socket = self.socket.try_clone().expect("a descriptor is free");
         std::thread::spawn(move || io::copy(&mut socket, &mut io::sink()));
     }

@@ -30,7 +30,7 @@ pub struct LibraryServer {
 impl LibraryServer {
     /// Starts a server without TLS and authentication.
     #[must_use]
-    pub fn openly(kind: Kind) -> Self {
+    pub fn plaintext(kind: Kind) -> Self {
         let target = Target::fresh(kind);
         let variables = vec![("ETCDCTL_ENDPOINTS", url(&target))];
         Self {
@@ -60,7 +60,7 @@ impl LibraryServer {
 
     /// Starts a server with mutual TLS and password authentication.
     #[must_use]
-    pub fn securely(kind: Kind) -> Self {
+    pub fn with_tls(kind: Kind) -> Self {
         let files = Arc::new(Pki::new());
         // The JSON gateway rejects clients whose certificate has a common name, and Java rejects a
         // certificate without any name. This one has only a subject alternative name.

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 /// etcd metric families that Sternpost does not have to export, as name prefix and description.
-const NOT_OURS: [(&str, &str); 3] = [
+const NOT_EXPORTED: [(&str, &str); 3] = [
     ("go_", "of the Go runtime"),
     (
         "etcd_grpc_proxy_",
@@ -103,7 +103,10 @@ pub fn differences(
 ) -> Vec<String> {
     let mut wrong = Vec::new();
     for (name, wanted) in theirs {
-        if NOT_OURS.iter().any(|(prefix, _)| name.starts_with(prefix)) {
+        if NOT_EXPORTED
+            .iter()
+            .any(|(prefix, _)| name.starts_with(prefix))
+        {
             continue;
         }
         match ours.get(name) {

@@ -17,9 +17,9 @@ const START_LIMIT: Duration = Duration::from_secs(20);
 /// early.
 const START_TRIES: usize = 6;
 /// Time limit for an answer during the start.
-const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval between two readiness checks.
-const PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Each service with the first port of its range. Instances need different ports even on different
 /// addresses: SeaweedFS names its Unix sockets in `/tmp` after the ports, and would otherwise
 /// connect to the sockets of another instance.
@@ -134,7 +134,7 @@ impl ObjectStore {
                 let log = std::fs::read_to_string(&log).unwrap_or_default();
                 return Err(format!("{log}\nthe last answer was {answer:?}"));
             }
-            std::thread::park_timeout(PAUSE);
+            std::thread::park_timeout(POLL_INTERVAL);
         }
     }
 
@@ -186,7 +186,7 @@ impl ObjectStore {
 /// Requests the list of buckets without credentials, and returns the HTTP status.
 fn status(address: &str) -> io::Result<u16> {
     let stream = http::connect(address)?;
-    stream.set_read_timeout(Some(ANSWER_LIMIT))?;
+    stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
     let request = http::Request {
         host: address,
         method: "GET",

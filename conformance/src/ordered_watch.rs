@@ -89,7 +89,7 @@ impl OrderedWatch {
 /// # Panics
 /// When the connection fails.
 pub async fn small_window_client(endpoint: &str) -> WatchClient<Wire> {
-    let wire = narrow_wire(endpoint, &Credentials::default()).await;
+    let wire = small_window_wire(endpoint, &Credentials::default()).await;
     // Events that the watcher missed can arrive in a response of any size.
     WatchClient::new(wire.expect("the server listens")).max_decoding_message_size(1 << 30)
 }
@@ -98,7 +98,7 @@ pub async fn small_window_client(endpoint: &str) -> WatchClient<Wire> {
 ///
 /// # Errors
 /// When the connection fails.
-pub async fn narrow_wire(
+pub async fn small_window_wire(
     endpoint: &str,
     credentials: &Credentials,
 ) -> Result<Wire, tonic::transport::Error> {

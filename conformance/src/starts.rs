@@ -20,11 +20,11 @@ use std::time::{Duration, Instant};
 /// Time limit for a started server to become ready, allowing for a busy machine.
 const LIMIT: Duration = Duration::from_secs(30);
 /// Interval of checks whether the process has ended.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Name of the config file in the working directory.
 const FILE: &str = "file.yaml";
 /// Placeholders in the table for invisible characters.
-const UNSEEN: [(&str, &str); 3] = [("{BOM}", "\u{feff}"), ("{CR}", "\r"), ("{TAB}", "\t")];
+const PLACEHOLDERS: [(&str, &str); 3] = [("{BOM}", "\u{feff}"), ("{CR}", "\r"), ("{TAB}", "\t")];
 
 /// A row of the table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -47,9 +47,11 @@ pub fn read(table: &str) -> Vec<Start> {
     for line in table.lines() {
         if let (Some(line), Some(start)) = (line.strip_prefix("  "), starts.last_mut()) {
             start.file.push_str(
-                &UNSEEN.iter().fold(line.to_owned(), |line, (name, letter)| {
-                    line.replace(name, letter)
-                }),
+                &PLACEHOLDERS
+                    .iter()
+                    .fold(line.to_owned(), |line, (name, letter)| {
+                        line.replace(name, letter)
+                    }),
             );
             start.file.push('\n');
         } else if let Some(why) = line.strip_prefix("! ") {
@@ -121,7 +123,7 @@ impl Start {
         let notices = dir.path().join("notify");
         let notified = UnixDatagram::bind(&notices).expect("the socket path is short enough");
         notified
-            .set_read_timeout(Some(LOOK_EVERY))
+            .set_read_timeout(Some(POLL_INTERVAL))
             .expect("the timeout is not zero");
         let mut child = self.spawn(&kind.program(), dir.path(), &notices);
         let outcome = watch(&mut child, &notified);

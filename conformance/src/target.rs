@@ -40,7 +40,7 @@ pub struct Plan {
     wrapper: Vec<String>,
     flags: Vec<String>,
     environment: Vec<(String, PathBuf)>,
-    surroundings: Environment,
+    test_env: Environment,
     security: Option<Security>,
     data_dir: Option<PathBuf>,
     socket: Option<PathBuf>,
@@ -57,7 +57,7 @@ impl Plan {
             wrapper: Vec::new(),
             flags: Vec::new(),
             environment: Vec::new(),
-            surroundings: Environment::default(),
+            test_env: Environment::default(),
             security: None,
             data_dir: None,
             socket: None,
@@ -110,15 +110,15 @@ impl Plan {
 
     /// Runs the server in this test environment, with its background clients.
     #[must_use]
-    pub fn inside(mut self, surroundings: &Environment) -> Self {
-        self.surroundings = surroundings.clone();
+    pub fn inside(mut self, test_env: &Environment) -> Self {
+        self.test_env = test_env.clone();
         self
     }
 
     /// Uses these TLS and authentication settings instead of those of the test environment.
     #[must_use]
     pub fn secured(mut self, security: &Security) -> Self {
-        self.security = Some(security.anew());
+        self.security = Some(security.without_token());
         self
     }
 
@@ -161,20 +161,20 @@ impl Plan {
             .prefix("conformance-")
             .tempdir()
             .expect("the temporary directory is writable");
-        let surroundings = match self.data_dir {
+        let test_env = match self.data_dir {
             // A caller that chooses the data directory expects the raft log in it.
-            Some(_) => self.surroundings.without(Condition::LogVolume),
-            None => self.surroundings,
+            Some(_) => self.test_env.without(Condition::LogVolume),
+            None => self.test_env,
         };
         let data_dir = self.data_dir.unwrap_or_else(|| dir.path().join("data"));
-        let volume = LogVolume::mount(&surroundings, dir.path(), self.kind, &self.flags);
+        let volume = LogVolume::mount(&test_env, dir.path(), self.kind, &self.flags);
         let security = self.security;
-        let security = security.unwrap_or_else(|| Security::of(&surroundings, []));
+        let security = security.unwrap_or_else(|| Security::of(&test_env, []));
         let mut flags = self.flags;
         flags.extend(volume.as_ref().map(LogVolume::flag));
         flags.extend(security.flags.iter().cloned());
-        let ports = free_ports(surroundings.loopback());
-        let backups = OwnBackups::prepare(&surroundings);
+        let ports = free_ports(test_env.loopback());
+        let backups = OwnBackups::prepare(&test_env);
         let mut environment = self.environment;
         environment.extend(backups.iter().flat_map(OwnBackups::variables));
         let mut server = Server {
@@ -186,7 +186,7 @@ impl Plan {
             wrapper: self.wrapper,
             flags,
             environment,
-            surroundings,
+            test_env,
             security,
             dir,
             data_dir,
@@ -202,14 +202,14 @@ impl Plan {
             if attempt == START_TRIES || !log.contains("address already in use") {
                 return Err(log);
             }
-            server.ports = free_ports(server.surroundings.loopback());
+            server.ports = free_ports(server.test_env.loopback());
         }
         let endpoint = server.endpoint();
-        server.security.turn_on(&endpoint);
+        server.security.enable_auth(&endpoint);
         let credentials = server.security.credentials.clone();
         let endpoints = vec![endpoint.clone()];
         Ok(Target {
-            _company: BackgroundClients::come(&server.surroundings, endpoints, &credentials),
+            _company: BackgroundClients::start(&server.test_env, endpoints, &credentials),
             server: Some(server),
             endpoint,
             credentials,
@@ -228,7 +228,7 @@ struct Server {
     wrapper: Vec<String>,
     flags: Vec<String>,
     environment: Vec<(String, PathBuf)>,
-    surroundings: Environment,
+    test_env: Environment,
     security: Security,
     dir: TempDir,
     data_dir: PathBuf,
@@ -262,9 +262,9 @@ impl Server {
         words.push(self.program.display().to_string());
         words.extend(self.arguments());
         let program = words.remove(0);
-        let place = self.surroundings.place(None);
+        let isolation = self.test_env.isolation(None);
         Process::start_in(
-            place,
+            isolation,
             Path::new(&program),
             &words,
             &self.environment,
@@ -274,12 +274,12 @@ impl Server {
 
     /// `host:port` for clients.
     fn endpoint(&self) -> String {
-        format!("{}:{}", self.surroundings.loopback(), self.ports.0)
+        format!("{}:{}", self.test_env.loopback(), self.ports.0)
     }
 
     /// `host:port` for other members.
     fn peer_endpoint(&self) -> String {
-        format!("{}:{}", self.surroundings.loopback(), self.ports.1)
+        format!("{}:{}", self.test_env.loopback(), self.ports.1)
     }
 
     fn arguments(&self) -> Vec<String> {
@@ -386,8 +386,8 @@ impl Target {
     /// # Panics
     /// When this target is a given endpoint.
     #[must_use]
-    pub fn surroundings(&self) -> &Environment {
-        &self.own().surroundings
+    pub fn test_env(&self) -> &Environment {
+        &self.own().test_env
     }
 
     /// The data directory.

@@ -24,7 +24,7 @@ use tokio::task::JoinSet;
 const DENIED: &str = "PermissionDenied: etcdserver: permission denied";
 const WATCH_DENIED: &str =
     "refused: rpc error: code = PermissionDenied desc = etcdserver: permission denied";
-const NOBODY: &str = "InvalidArgument: etcdserver: user name is empty";
+const NO_USER: &str = "InvalidArgument: etcdserver: user name is empty";
 
 fn plan() -> Plan {
     let plan = Plan::new(Kind::Sternpost).without_fsync();
@@ -32,12 +32,14 @@ fn plan() -> Plan {
 }
 
 /// The outcome of a request by a user, or without credentials if the name is empty.
-async fn told(realm: &AuthServer, user: &'static str, method: &str, text: Value) -> String {
-    let proof = match user {
+async fn outcome_of(realm: &AuthServer, user: &'static str, method: &str, text: Value) -> String {
+    let credential = match user {
         "" => None,
         user => Some(("token", realm.token(user).to_owned())),
     };
-    let caller = realm.caller(user, &Credentials::default(), proof).await;
+    let caller = realm
+        .caller(user, &Credentials::default(), credential)
+        .await;
     let all = methods::all();
     let method = all.iter().find(|one| one.short() == method);
     let method = method.expect("there is such a method");
@@ -57,7 +59,7 @@ async fn ghsa_rfx7_8w68_q57q_nested_transactions_are_checked() {
     for inner in foreign {
         let mut txn = inner;
         for depth in 0..4 {
-            let outcome = told(&realm, "owner", "KV/Txn", txn.clone()).await;
+            let outcome = outcome_of(&realm, "owner", "KV/Txn", txn.clone()).await;
             assert_eq!(outcome, DENIED, "depth {depth}: {txn}");
             let branch = if depth % 2 == 0 { "success" } else { "failure" };
             txn = json!({branch: [{"request_txn": txn}]});
@@ -75,15 +77,15 @@ async fn cve_2026_44283_puts_in_transactions_need_all_their_rights() {
         ("owner", json!({"key": "k/1", "lease": 71})),
     ] {
         let txn = json!({"success": [{"request_put": put}]});
-        assert_eq!(told(&realm, user, "KV/Put", put).await, DENIED);
+        assert_eq!(outcome_of(&realm, user, "KV/Put", put).await, DENIED);
         let nested = json!({"success": [{"request_txn": txn}]});
         for txn in [txn, nested] {
-            assert_eq!(told(&realm, user, "KV/Txn", txn).await, DENIED);
+            assert_eq!(outcome_of(&realm, user, "KV/Txn", txn).await, DENIED);
         }
     }
     let allowed =
         json!({"success": [{"request_put": {"key": "k/1", "lease": 70, "prev_kv": true}}]});
-    assert_eq!(told(&realm, "owner", "KV/Txn", allowed).await, "OK");
+    assert_eq!(outcome_of(&realm, "owner", "KV/Txn", allowed).await, "OK");
 }
 
 /// A watch with the range end "\0" covers all keys from its start key on, so it needs permission
@@ -102,8 +104,8 @@ async fn ghsa_xg4h_6gfc_h4m8_a_watch_to_the_end_needs_the_end() {
         (json!({}), WATCH_DENIED),
     ] {
         let create = json!({"create_request": range});
-        let told = told(&realm, "other", "Watch/Watch", create).await;
-        assert_eq!(told, outcome, "{range}");
+        let outcome_of = outcome_of(&realm, "other", "Watch/Watch", create).await;
+        assert_eq!(outcome_of, outcome, "{range}");
     }
 }
 
@@ -122,14 +124,18 @@ async fn ghsa_q8m4_xhhv_38mg_nobody_is_served_without_a_login() {
         ("Lease/LeaseLeases", json!({})),
         ("KV/Compact", json!({"revision": 1})),
     ] {
-        assert_eq!(told(&realm, "", method, text).await, NOBODY, "{method}");
+        assert_eq!(
+            outcome_of(&realm, "", method, text).await,
+            NO_USER,
+            "{method}"
+        );
     }
 }
 
 /// Listing the keys of a lease needs read permission for them, and revoking it needs write
 /// permission.
 #[tokio::test]
-async fn cve_2023_32082_a_lease_tells_no_foreign_keys() {
+async fn cve_2023_32082_a_lease_reveals_no_foreign_keys() {
     let realm = AuthServer::create(plan().start()).await;
     for (method, text, outcome) in [
         (
@@ -148,8 +154,8 @@ async fn cve_2023_32082_a_lease_tells_no_foreign_keys() {
         ("Lease/LeaseKeepAlive", json!({"ID": 71}), DENIED),
         ("Lease/LeaseRevoke", json!({"ID": 70}), "OK"),
     ] {
-        let told = told(&realm, "owner", method, text.clone()).await;
-        assert_eq!(told, outcome, "{method} {text}");
+        let outcome_of = outcome_of(&realm, "owner", method, text.clone()).await;
+        assert_eq!(outcome_of, outcome, "{method} {text}");
     }
 }
 
@@ -183,8 +189,9 @@ async fn cve_2021_28235_logs_and_pages_contain_no_passwords_or_tokens() {
     let token = log_in(anonymous, "bird", CANARIES[1])
         .await
         .expect("the right one");
-    let bird = anonymous.with_token(&token);
-    bird.kv
+    let canary_user = anonymous.with_token(&token);
+    canary_user
+        .kv
         .clone()
         .range(pb::RangeRequest::default())
         .await
@@ -249,7 +256,7 @@ fn cve_2020_15113_directories_and_keys_are_private() {
         .secured(&security)
         .start();
     let mut keys = 0;
-    look(target.data_dir(), &mut |path, mode| {
+    visit_modes(target.data_dir(), &mut |path, mode| {
         let is_key = path.file_name().is_some_and(|name| name == "key.pem");
         keys += usize::from(is_key);
         if path.is_dir() || is_key {
@@ -259,7 +266,7 @@ fn cve_2020_15113_directories_and_keys_are_private() {
     assert_eq!(keys, 2, "one for clients and one for members");
 }
 
-fn look(path: &Path, each: &mut impl FnMut(&Path, u32)) {
+fn visit_modes(path: &Path, each: &mut impl FnMut(&Path, u32)) {
     let mode = fs::metadata(path)
         .expect("the server runs")
         .permissions()
@@ -267,7 +274,7 @@ fn look(path: &Path, each: &mut impl FnMut(&Path, u32)) {
     each(path, mode);
     if path.is_dir() {
         for entry in fs::read_dir(path).expect("it is ours") {
-            look(&entry.expect("it is ours").path(), each);
+            visit_modes(&entry.expect("it is ours").path(), each);
         }
     }
 }

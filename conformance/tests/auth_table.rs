@@ -17,7 +17,7 @@ use sternpost_conformance::tls::pki::Pki;
 use sternpost_proto::etcdserverpb as pb;
 
 /// Number of differences to print.
-const SHOWN: usize = 60;
+const PRINTED_MAX: usize = 60;
 /// Minimum number of distinct outcomes. Fewer would mean that the table compares next to nothing.
 const OUTCOMES_MIN: usize = 20;
 
@@ -32,8 +32,8 @@ async fn token_callers_get_the_same_results_as_on_etcd() {
         start_server(Kind::Etcd).await,
         start_server(Kind::Sternpost).await,
     ];
-    let ways = [CallVariant::Plain, CallVariant::Gzip, CallVariant::Gateway];
-    compare(realms, &ways, async |realm: &AuthServer| {
+    let variants = [CallVariant::Plain, CallVariant::Gzip, CallVariant::Gateway];
+    compare(realms, &variants, async |realm: &AuthServer| {
         let plain = Credentials::default();
         let token = |user| realm.token(user).to_owned();
         let mut callers = vec![
@@ -71,8 +71,8 @@ async fn certificate_callers_get_the_same_results_as_on_etcd() {
         start_server(Kind::Etcd).await,
         start_server(Kind::Sternpost).await,
     ];
-    let ways = [CallVariant::Plain, CallVariant::Gateway];
-    compare(realms, &ways, async |realm: &AuthServer| {
+    let variants = [CallVariant::Plain, CallVariant::Gateway];
+    compare(realms, &variants, async |realm: &AuthServer| {
         let unknown_user = files.client("nobody");
         let (root, nameless) = (files.client("root"), files.client(""));
         let mut callers = vec![
@@ -153,7 +153,7 @@ fn proof(token: &str) -> Option<(&'static str, String)> {
 /// invalidates the tokens, so `callers` is called again each time that happens.
 async fn compare(
     mut realms: [AuthServer; 2],
-    ways: &[CallVariant],
+    variants: &[CallVariant],
     callers: impl AsyncFn(&AuthServer) -> Vec<Caller>,
 ) {
     let [etcd, ours] = &realms;
@@ -162,8 +162,8 @@ async fn compare(
     let mut all_callers = [callers(etcd).await, callers(ours).await];
     let (mut outcomes, mut differences) = (BTreeMap::<String, usize>::new(), Vec::new());
     let trace = std::env::var_os("STERNPOST_TRACE").is_some();
-    for way in ways {
-        for nth in rows(*way, &tables[0]) {
+    for variant in variants {
+        for nth in rows(*variant, &tables[0]) {
             for realm in &realms {
                 let restored = restore(&realm.client("root")).await;
                 restored.unwrap_or_else(|status| panic!("{}: {status}", realm.target.name()));
@@ -171,10 +171,10 @@ async fn compare(
             for who in 0..all_callers[0].len() {
                 let [etcd, ours] = [0, 1].map(|side| (&all_callers[side][who], &tables[side][nth]));
                 let call = async |(caller, row): (&Caller, &Row)| {
-                    caller.call(*way, &row.method, &row.text).await
+                    caller.call(*variant, &row.method, &row.text).await
                 };
                 let (expected, outcome) = tokio::join!(call(etcd), call(ours));
-                let cell = format!("{way:?}, {}: {}", etcd.0.name, etcd.1.line);
+                let cell = format!("{variant:?}, {}: {}", etcd.0.name, etcd.1.line);
                 if trace {
                     println!("{cell}: {expected}; {outcome}");
                 }
@@ -196,7 +196,7 @@ async fn compare(
     println!("{cells} cells: {outcomes:#?}");
     assert!(outcomes.len() >= OUTCOMES_MIN, "too few outcomes");
     let count = differences.len();
-    differences.truncate(SHOWN);
+    differences.truncate(PRINTED_MAX);
     assert!(
         count == 0,
         "{count} cells differ:\n{}",
@@ -206,13 +206,13 @@ async fn compare(
 
 /// The indexes of the requests to send: all for plain gRPC, and only the first request of each
 /// method for gzip and the gateway.
-fn rows(way: CallVariant, table: &[Row]) -> Vec<usize> {
+fn rows(variant: CallVariant, table: &[Row]) -> Vec<usize> {
     let is_first = |nth: usize| {
         let mut before = table[..nth].iter();
         !before.any(|row| row.method == table[nth].method)
     };
     let all = 0..table.len();
-    all.filter(|nth| way == CallVariant::Plain || is_first(*nth))
+    all.filter(|nth| variant == CallVariant::Plain || is_first(*nth))
         .collect()
 }
 

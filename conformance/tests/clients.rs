@@ -54,7 +54,7 @@ fn the_calls_of_apisix_are_served() {
 /// Runs the program against etcd first: a failure there is a fault of the program.
 fn serve(library: &str) {
     for kind in [Kind::Etcd, Kind::Sternpost] {
-        LibraryServer::openly(kind).try_library(library);
-        LibraryServer::securely(kind).try_library(library);
+        LibraryServer::plaintext(kind).try_library(library);
+        LibraryServer::with_tls(kind).try_library(library);
     }
 }

@@ -15,7 +15,7 @@ const TEN_YEARS_SECS: i64 = 10 * 365 * 24 * 3600;
 const LONG_SECS: i64 = 3600;
 const SHORT_SECS: i64 = 3;
 /// Time limit for an expiry. The delay is normally half a second; the margin is for a busy machine.
-const LATE: Duration = Duration::from_secs(30);
+const EXPIRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[tokio::test]
 async fn lease_expiry_ignores_wall_clock_jumps() {
@@ -29,20 +29,20 @@ async fn lease_expiry_ignores_wall_clock_jumps() {
     let started = Instant::now();
     put_with_lease(&mut client, 2, SHORT_SECS).await;
     let year = year(&server);
-    clock.turn(TEN_YEARS_SECS);
-    gone(&mut client, 2).await;
+    clock.set_offset(TEN_YEARS_SECS);
+    wait_expired(&mut client, 2).await;
     let lived = started.elapsed();
     assert!(
         lived >= Duration::from_secs(SHORT_SECS as u64),
         "gone after {lived:?}"
     );
     assert!(has(&mut client, 1).await, "an hour is not over yet");
-    note(&mut client).await;
+    trigger_log_line(&mut client).await;
     assert!(year_is(&server, year + 9), "the clock did not jump");
 
     put_with_lease(&mut client, 3, SHORT_SECS).await;
-    clock.turn(-TEN_YEARS_SECS);
-    gone(&mut client, 3).await;
+    clock.set_offset(-TEN_YEARS_SECS);
+    wait_expired(&mut client, 3).await;
     assert!(has(&mut client, 1).await, "an hour is not over yet");
 }
 
@@ -71,9 +71,9 @@ async fn has(client: &mut Client, id: i64) -> bool {
 }
 
 /// Waits until the expiry of a lease has deleted its key.
-async fn gone(client: &mut Client, id: i64) {
+async fn wait_expired(client: &mut Client, id: i64) {
     let client = client.clone();
-    wait::until_async("the end of a lease", LATE, || {
+    wait::until_async("the end of a lease", EXPIRY_TIMEOUT, || {
         let mut client = client.clone();
         async move { (!has(&mut client, id).await).then_some(()) }
     })
@@ -81,7 +81,7 @@ async fn gone(client: &mut Client, id: i64) {
 }
 
 /// Makes the server write a log line.
-async fn note(client: &mut Client) {
+async fn trigger_log_line(client: &mut Client) {
     let request = pb::DefragmentRequest {};
     client
         .maintenance
@@ -98,7 +98,7 @@ fn year(server: &Target) -> i32 {
 }
 
 fn year_is(server: &Target, at_least: i32) -> bool {
-    wait::until("a line of the log", LATE, || {
+    wait::until("a line of the log", EXPIRY_TIMEOUT, || {
         (year(server) >= at_least).then_some(true)
     })
 }
@@ -114,7 +114,7 @@ impl Clock {
         let dir = tempfile::tempdir().expect("the temporary directory is writable");
         let library = preload::library("clock/clock.c", &[], dir.path());
         let clock = Self { dir, library };
-        clock.turn(0);
+        clock.set_offset(0);
         clock
     }
 
@@ -131,7 +131,7 @@ impl Clock {
     }
 
     /// Sets the offset from the real time, in seconds.
-    fn turn(&self, seconds: i64) {
+    fn set_offset(&self, seconds: i64) {
         let next = self.dir.path().join("next");
         fs::write(&next, seconds.to_string()).expect("the temporary directory is writable");
         fs::rename(next, self.dir.path().join("shift")).expect("the same directory");

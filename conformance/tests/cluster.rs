@@ -4,7 +4,7 @@
 use pb::watch_request::RequestUnion;
 use std::time::{Duration, Instant};
 use sternpost_conformance::client::Client;
-use sternpost_conformance::cluster::failover::Gaps;
+use sternpost_conformance::cluster::failover::FailoverTimes;
 use sternpost_conformance::cluster::{Addresses, Cluster, Plan};
 use sternpost_conformance::environment::{Condition, Environment};
 use sternpost_conformance::ledger::restarts::number;
@@ -26,7 +26,7 @@ const FAILOVERS_LONG: u64 = 20;
 const MARGIN: Duration = Duration::from_millis(100);
 /// Client timeout. A member without a quorum rejects writes after five seconds and two election
 /// timeouts, but doesn't reject reads.
-const PATIENCE: Duration = Duration::from_secs(9);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(9);
 /// Time limits for a busy machine.
 const REFUSED_WITHIN: Duration = Duration::from_secs(15);
 const HEALED_WITHIN: Duration = Duration::from_secs(30);
@@ -42,7 +42,8 @@ async fn failover_is_as_fast_as_etcds() {
     let rounds = number("STERNPOST_FAILOVERS", FAILOVERS);
     let environment = environment(0);
     let start = |kind| Plan::new(kind, 3).inside(&environment).start();
-    let mut sides = [Kind::Etcd, Kind::Sternpost].map(|kind| (start(kind), Gaps::default()));
+    let mut sides =
+        [Kind::Etcd, Kind::Sternpost].map(|kind| (start(kind), FailoverTimes::default()));
     for _ in 0..rounds {
         for (cluster, gaps) in &mut sides {
             gaps.kill_the_leader(cluster).await;
@@ -89,7 +90,7 @@ async fn responses_without_quorum(cluster: &mut Cluster, leads: bool) -> Vec<Str
     put(&cluster.client(left), "before")
         .await
         .expect("a quorum is there");
-    let stream = watch_while_led(&cluster.client(left)).await;
+    let stream = watch_requiring_leader(&cluster.client(left)).await;
     for nth in (0..3).filter(|nth| *nth != left) {
         cluster.kill(nth);
     }
@@ -127,7 +128,7 @@ async fn responses_without_quorum(cluster: &mut Cluster, leads: bool) -> Vec<Str
 }
 
 /// A watch that the server must close when there is no leader.
-async fn watch_while_led(client: &Client) -> Streaming<pb::WatchResponse> {
+async fn watch_requiring_leader(client: &Client) -> Streaming<pb::WatchResponse> {
     let create = pb::WatchRequest {
         request_union: Some(RequestUnion::CreateRequest(pb::WatchCreateRequest {
             key: "k".into(),
@@ -157,8 +158,8 @@ async fn close_reason(mut stream: Streaming<pb::WatchResponse>) -> String {
             }
         }
     };
-    let limited = tokio::time::timeout(HEALED_WITHIN, end).await;
-    limited.unwrap_or_else(|_| "not at all".to_owned())
+    let timed = tokio::time::timeout(HEALED_WITHIN, end).await;
+    timed.unwrap_or_else(|_| "not at all".to_owned())
 }
 
 /// The responses to concurrent requests that need a quorum.
@@ -170,7 +171,7 @@ async fn refusals(client: Client) -> Vec<String> {
             key: key.to_owned().into(),
             ..Default::default()
         };
-        async move { kv.range(limited(request)).await.map(|_| ()) }
+        async move { kv.range(timed(request)).await.map(|_| ()) }
     };
     let (mut kv, mut lease) = (client.kv.clone(), client.lease.clone());
     let (mut other, mut maintenance) = (client.kv.clone(), client.maintenance.clone());
@@ -183,11 +184,11 @@ async fn refusals(client: Client) -> Vec<String> {
     let (put, read, granted, compacted, moved, watched) = tokio::join!(
         put(&client, "alone"),
         range("k"),
-        async { lease.lease_grant(limited(grant)).await.map(|_| ()) },
-        async { kv.compact(limited(compaction)).await.map(|_| ()) },
-        async { maintenance.move_leader(limited(transfer)).await.map(|_| ()) },
+        async { lease.lease_grant(timed(grant)).await.map(|_| ()) },
+        async { kv.compact(timed(compaction)).await.map(|_| ()) },
+        async { maintenance.move_leader(timed(transfer)).await.map(|_| ()) },
         async {
-            let mut request = limited(pb::RangeRequest::default());
+            let mut request = timed(pb::RangeRequest::default());
             request
                 .metadata_mut()
                 .insert("hasleader", "true".parse().expect("it is ASCII"));
@@ -216,7 +217,7 @@ async fn put(client: &Client, value: &str) -> Result<(), Status> {
         value: value.to_owned().into(),
         ..Default::default()
     };
-    client.kv.clone().put(limited(request)).await.map(|_| ())
+    client.kv.clone().put(timed(request)).await.map(|_| ())
 }
 
 /// A member whose data was lost has forgotten its votes, so it must not rejoin under its old ID. It
@@ -280,7 +281,7 @@ async fn a_wiped_volume_with_stray_files_counts_as_empty() {
     wipe(&mut cluster, lost);
     cluster.spawn(lost);
     is_refused(&mut cluster, lost);
-    cluster.rejoins(lost).await;
+    cluster.prepare_rejoin(lost).await;
     cluster.spawn(lost);
     is_refused(&mut cluster, lost);
 }
@@ -327,14 +328,14 @@ async fn a_voter_wiped_while_its_peers_are_down_does_not_vote() {
         key: "k".into(),
         ..Default::default()
     };
-    let read = cluster.client(away).kv.range(limited(get)).await;
+    let read = cluster.client(away).kv.range(timed(get)).await;
     let kvs = read.expect("two are enough").into_inner().kvs;
     assert_eq!(kvs[0].value, "new");
 }
 
-fn limited<T>(message: T) -> Request<T> {
+fn timed<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
-    request.set_timeout(PATIENCE);
+    request.set_timeout(REQUEST_TIMEOUT);
     request
 }
 
@@ -459,7 +460,7 @@ fn a_leader_whose_messages_are_dropped_is_replaced() {
             put(&cluster.client(next), "without it")
                 .await
                 .expect("two are a quorum");
-            network.links().mend();
+            network.links().heal();
             cluster.wait_leader().await;
             cluster.wait_equal().await;
         });

@@ -89,7 +89,7 @@ async fn some_are_killed(size: usize, count: usize, test: u64) {
         for nth in &members {
             cluster.start(*nth);
         }
-        look(
+        verify(
             &mut run,
             &cluster,
             round,
@@ -117,7 +117,7 @@ async fn all_at_once(
         cluster.spawn(*nth);
     }
     cluster.wait_healthy_all();
-    look(
+    verify(
         run,
         cluster,
         round,
@@ -126,7 +126,7 @@ async fn all_at_once(
     .await;
 }
 
-async fn look(run: &mut Rounds, cluster: &Cluster, round: u64, what: &str) {
+async fn verify(run: &mut Rounds, cluster: &Cluster, round: u64, what: &str) {
     let checked = run.check_cluster(cluster).await;
     check::report(&format!("round {round}, {what}"), checked);
 }

@@ -19,11 +19,11 @@ use sternpost_proto::etcdserverpb::{
 /// publishing its attributes without a pause and may need more than a minute to catch up.
 const KEYS: u64 = 4000;
 /// Time limit for applying these entries on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Prefix of the metrics about other members.
-const OTHERS: &str = "etcd_network_";
-const NEAR: &str = "etcd_network_active_peers{";
-const LOST: &str = "etcd_network_disconnected_peers_total";
+const PEER_PREFIX: &str = "etcd_network_";
+const ACTIVE_PEERS: &str = "etcd_network_active_peers{";
+const DISCONNECTS: &str = "etcd_network_disconnected_peers_total";
 const SENT: &str = "etcd_network_snapshot_send_success";
 const RECEIVED: &str = "etcd_network_snapshot_receive_success";
 
@@ -42,7 +42,7 @@ const APPLIED: [&str; 11] = [
     "etcd_server_apply_duration_seconds",
 ];
 /// Metrics that are updated only on the member that receives the request.
-const ASKED: [&str; 8] = [
+const LOCAL_METRICS: [&str; 8] = [
     "etcd_server_request_duration_seconds",
     "etcd_server_range_duration_seconds",
     "etcd_server_client_requests_total",
@@ -78,16 +78,16 @@ async fn counted(kind: Kind) -> [BTreeMap<String, f64>; 2] {
     let cluster = Plan::new(kind, 3).without_fsync().start();
     let asked = cluster.wait_leader().await;
     let another = (asked + 1) % 3;
-    wait::until("members and version are known", PATIENCE, || {
+    wait::until("members and version are known", TIMEOUT, || {
         let known = |nth| page(&cluster, nth).contains("etcd_cluster_version{cluster_version=\"3.");
         (known(asked) && known(another)).then_some(())
     });
-    let names = [&APPLIED[..], &ASKED[..]].concat();
+    let names = [&APPLIED[..], &LOCAL_METRICS[..]].concat();
     let sample = |nth| metrics::samples(&page(&cluster, nth), &names);
     let before = [asked, another].map(sample);
     let last = requests(&mut cluster.client(asked)).await;
     let revision = format!("etcd_debugging_mvcc_current_revision {last}");
-    wait::until("another member has applied it all", PATIENCE, || {
+    wait::until("another member has applied it all", TIMEOUT, || {
         counts(&cluster, another, &revision).then_some(())
     });
     let mut after = [asked, another].map(sample);
@@ -191,30 +191,30 @@ async fn pages(kind: Kind) -> [Page; 2] {
         .start();
     let leader = cluster.wait_leader().await;
     let away = (leader + 1) % 3;
-    wait::until("the leader is connected to its peers", PATIENCE, || {
+    wait::until("the leader is connected to its peers", TIMEOUT, || {
         let page = page(&cluster, leader);
-        let near = |line: &&str| line.starts_with(NEAR) && line.ends_with(" 1");
+        let near = |line: &&str| line.starts_with(ACTIVE_PEERS) && line.ends_with(" 1");
         (page.lines().filter(near).count() == 2).then_some(())
     });
     cluster.kill(away);
     fill(&cluster, leader, KEYS, KEYS).await;
-    wait::until("the leader reports a lost connection", PATIENCE, || {
-        counts(&cluster, leader, LOST).then_some(())
+    wait::until("the leader reports a lost connection", TIMEOUT, || {
+        counts(&cluster, leader, DISCONNECTS).then_some(())
     });
     cluster.start(away);
-    wait::until("a snapshot was sent and received", PATIENCE, || {
+    wait::until("a snapshot was sent and received", TIMEOUT, || {
         let sent = counts(&cluster, leader, SENT);
         (sent && counts(&cluster, away, RECEIVED)).then_some(())
     });
     let about_others = |nth| {
         let mut families = metrics::families(&page(&cluster, nth));
-        families.retain(|name, _| name.starts_with(OTHERS));
+        families.retain(|name, _| name.starts_with(PEER_PREFIX));
         families
     };
     let (leads, mut follows) = (about_others(leader), about_others(away));
     // An etcd follower counts a disconnect when the leader reopens its connection, so ignore this
     // metric.
-    follows.remove(LOST);
+    follows.remove(DISCONNECTS);
     [leads, follows]
 }
 

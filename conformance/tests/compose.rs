@@ -45,11 +45,11 @@ fn make_cluster_starts_the_members_of_the_file() {
         let there = members.iter().all(|member| keys.contains(&member.name));
         assert!(there, "{}: {keys}", member.name);
     }
-    what_the_dashboard_shows_is_there(&endpoint(&members[0]));
+    assert_dashboard_metrics_exist(&endpoint(&members[0]));
 }
 
 /// A member exposes every metric that the dashboard uses. Some appear only after their first event.
-fn what_the_dashboard_shows_is_there(endpoint: &str) {
+fn assert_dashboard_metrics_exist(endpoint: &str) {
     let mut missing = named_metrics();
     missing.remove("up");
     let deadline = Instant::now() + READY_LIMIT;

@@ -70,7 +70,7 @@ async fn a_flipped_bit_is_never_served() {
                         wrong.push(format!("{what}: `check` reports no error, but {verdict}"));
                     }
                     println!("{what}: {verdict}");
-                    if !says_where(&verdict, file) {
+                    if !names_file(&verdict, file) {
                         wrong.push(format!("{what}: does not name the file: {verdict}"));
                     }
                     counts[kind(&verdict)] += 1;
@@ -299,7 +299,7 @@ async fn files_that_are_missing_swapped_or_old_are_never_served() {
 }
 
 /// Whether the last log line names the damaged file, or the manifest that lists it.
-fn says_where(verdict: &Verdict, file: &Path) -> bool {
+fn names_file(verdict: &Verdict, file: &Path) -> bool {
     let line = verdict.line();
     let current = name(file).ends_with("CURRENT") && line.contains("/member/state");
     matches!(verdict, Verdict::Harmless)

@@ -9,20 +9,20 @@ use sternpost_conformance::{http, wait};
 use sternpost_proto::etcdserverpb as pb;
 
 /// Number of idle connections above the limit.
-const BEYOND: u64 = 500;
+const EXCESS: u64 = 500;
 /// The store is flushed after this many puts. Each flush opens files.
 const FLUSH_EVERY: usize = 20;
 const PUTS: usize = 300;
 /// Time limit for operations that normally take about a second.
-const SOON: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A server with a descriptor limit and a separate metrics URL.
-struct Limited {
+struct LimitedServer {
     target: Target,
     metrics: String,
 }
 
-impl Limited {
+impl LimitedServer {
     fn start(soft: u64, hard: u64) -> Self {
         // The test process holds the other ends of the connections, so it needs the maximum.
         set_limit(0, u64::MAX);
@@ -58,9 +58,9 @@ impl Limited {
 async fn idle_connections_above_the_limit_do_not_block_writes() {
     // A low limit, and the default limit of most systems.
     for limit in [256, 1024] {
-        let server = Limited::start(limit, limit);
+        let server = LimitedServer::start(limit, limit);
         let mut client = server.target.client().await;
-        let idle = server.idle(limit + BEYOND);
+        let idle = server.idle(limit + EXCESS);
         put(&mut client, PUTS).await;
         assert_eq!(server.metric("process_max_fds "), limit);
         assert!(server.metric("process_open_fds ") < limit);
@@ -75,7 +75,7 @@ async fn idle_connections_above_the_limit_do_not_block_writes() {
 
 #[tokio::test]
 async fn the_soft_limit_is_raised_to_the_hard_limit() {
-    let server = Limited::start(300, 2000);
+    let server = LimitedServer::start(300, 2000);
     assert_eq!(server.metric("process_max_fds "), 2000);
 }
 
@@ -83,16 +83,16 @@ async fn the_soft_limit_is_raised_to_the_hard_limit() {
 /// must keep serving health checks and peers, or the member would appear to be down.
 #[tokio::test]
 async fn client_connections_are_closed_to_free_descriptors_for_files() {
-    let mut server = Limited::start(1024, 1024);
+    let mut server = LimitedServer::start(1024, 1024);
     let mut client = server.target.client().await;
     let idle = server.idle(400);
-    wait::until("all are accepted", SOON, || {
+    wait::until("all are accepted", TIMEOUT, || {
         (server.metric("process_open_fds ") > 400).then_some(())
     });
     // All descriptors are now above the limit, so a flush can't open its files.
     set_limit(server.target.pid(), 200);
     put(&mut client, PUTS).await;
-    wait::until("closed connections to free descriptors", SOON, || {
+    wait::until("closed connections to free descriptors", TIMEOUT, || {
         let log = server.target.log_text();
         log.contains("file descriptor limit reached").then_some(())
     });

@@ -17,7 +17,7 @@ use sternpost_conformance::tls::pki::Pki;
 
 /// Number of seeds that run concurrently. Concurrency helps because many operations only wait for a
 /// timer in a server.
-const LANES: usize = 2;
+const WORKERS: usize = 2;
 /// In a run with at least this many operations, every case in the coverage list must occur once.
 const ONCE_FROM: u64 = 100_000;
 /// In a run with at least this many operations, every case must occur `OFTEN` times.
@@ -73,9 +73,9 @@ fn compare(comparison: &Comparison) {
     let mut coverage = coverage(comparison);
     let mut reports = Vec::new();
     std::thread::scope(|scope| {
-        let lanes = [(); LANES].map(|()| scope.spawn(|| lane(comparison, &next)));
-        for lane in lanes {
-            let (counted, differences) = lane.join().expect("a lane does not panic");
+        let workers = [(); WORKERS].map(|()| scope.spawn(|| worker(comparison, &next)));
+        for worker in workers {
+            let (counted, differences) = worker.join().expect("a lane does not panic");
             coverage.add(counted);
             reports.extend(differences);
         }
@@ -104,7 +104,7 @@ fn coverage(comparison: &Comparison) -> Coverage {
 
 /// Runs one seed after the other. Each lane is a thread, because a server ends with the thread that
 /// started it.
-fn lane(comparison: &Comparison, next: &Mutex<RangeInclusive<u64>>) -> (Coverage, Vec<String>) {
+fn worker(comparison: &Comparison, next: &Mutex<RangeInclusive<u64>>) -> (Coverage, Vec<String>) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -116,7 +116,7 @@ fn lane(comparison: &Comparison, next: &Mutex<RangeInclusive<u64>>) -> (Coverage
         let (security, credentials) = match (comparison.users, seed % 2) {
             (false, _) => (Security::default(), BTreeMap::new()),
             (true, 0) => by_passwords(),
-            (true, _) => certified(),
+            (true, _) => by_certificates(),
         };
         let start = |kind| {
             let plan = Plan::new(kind).without_fsync();
@@ -150,7 +150,7 @@ fn by_passwords() -> (Security, BTreeMap<String, Credentials>) {
 }
 
 /// Servers with mutual TLS: every user has a certificate.
-fn certified() -> (Security, BTreeMap<String, Credentials>) {
+fn by_certificates() -> (Security, BTreeMap<String, Credentials>) {
     let files = Arc::new(Pki::new());
     let mut flags = files.mutual([]);
     flags.extend([files.tokens("1h"), "--bcrypt-cost=4".to_owned()]);

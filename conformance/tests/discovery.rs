@@ -71,7 +71,7 @@ impl Members {
     }
 
     /// Starts all members and waits until they form a cluster. Then restarts one member.
-    fn found_a_cluster(&self, hosts: [&str; 3]) {
+    fn form_cluster(&self, hosts: [&str; 3]) {
         let start = |number: usize| self.start(number, hosts[number - 1]);
         let mut processes = [1, 2, 3].map(start);
         let name = self.kind.name();
@@ -119,7 +119,7 @@ fn members_find_each_other_by_srv_records() {
             let _names = DnsServer::serve(records("_etcd-server-blue._tcp.cluster.test"))?;
             let flags = ["--discovery-srv=cluster.test", "--discovery-srv-name=blue"];
             let members = Members::new(kind, "http", flags.map(str::to_owned).into());
-            members.found_a_cluster(HOSTS);
+            members.form_cluster(HOSTS);
             Ok(())
         });
     }
@@ -149,7 +149,7 @@ fn srv_discovery_requires_certificates_for_the_domain() {
                 members
             };
             let [one, two, three] = HOSTS;
-            certified("good", &[DOMAIN, one, two, three]).found_a_cluster(HOSTS);
+            certified("good", &[DOMAIN, one, two, three]).form_cluster(HOSTS);
             let strange = certified("strange", &[one, two, three]);
             let processes = [1, 2].map(|number| strange.start(number, HOSTS[number - 1]));
             // Two of three members would be enough for a quorum if they trusted each other.
@@ -200,7 +200,7 @@ fn members_register_with_an_etcd_that_has_users() {
         let password = format!("--discovery-password={PASSWORD}");
         let flags = ["--discovery-user=root".to_owned(), password];
         let members = registered(Kind::Sternpost, "t", registry.endpoint(), &flags);
-        members.found_a_cluster(ADDRESSES);
+        members.form_cluster(ADDRESSES);
         // A fourth member is rejected, and so is one with an unknown token.
         for (token, why) in [("t", "cluster is full"), ("u", "size key not found")] {
             for kind in [Kind::Etcd, Kind::Sternpost] {
@@ -236,7 +236,7 @@ fn both_servers_register_with_a_sternpost_registry_over_tls() {
         for kind in [Kind::Etcd, Kind::Sternpost] {
             put_size(&registry, kind.name(), "3");
             let endpoint = format!("https://{}", registry.endpoint());
-            registered(kind, kind.name(), &endpoint, &flags).found_a_cluster(ADDRESSES);
+            registered(kind, kind.name(), &endpoint, &flags).form_cluster(ADDRESSES);
         }
         Ok(())
     });

@@ -20,13 +20,13 @@ const STATE: &str = "/member/state/";
 const LOG_LIMIT: Duration = Duration::from_secs(20);
 
 /// A server with fault injection, and the load for it.
-struct Scene {
+struct Fixture {
     faults: Faults,
     run: Rounds,
     target: Target,
 }
 
-impl Scene {
+impl Fixture {
     fn new() -> Self {
         let faults = Faults::new();
         // A short log, so that the store is flushed often.
@@ -42,7 +42,7 @@ impl Scene {
     }
 
     /// Injects a fault under load. The process must exit; returns its last log line.
-    async fn ends_by(&mut self, fault: Fault, part: &str) -> String {
+    async fn exits_on(&mut self, fault: Fault, part: &str) -> String {
         let faults = &self.faults;
         let mut last = None;
         let crash = async |target: &mut Target| {
@@ -58,7 +58,7 @@ impl Scene {
     }
 
     /// Restarts the server without the fault, and checks everything that was acknowledged.
-    async fn comes_back(&mut self) {
+    async fn recover(&mut self) {
         self.target.restart();
         check::report("after the fault", self.run.check(&self.target).await);
     }
@@ -74,36 +74,36 @@ fn assert_names(line: &str, file: &str, errno: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failed_log_sync_exits_the_process() {
-    let mut scene = Scene::new();
+    let mut scene = Fixture::new();
     for fault in [
         Fault::Sync(libc::EIO),
         Fault::Write(libc::EIO),
         Fault::Short(libc::EIO),
     ] {
-        let line = scene.ends_by(fault, LOG).await;
+        let line = scene.exits_on(fault, LOG).await;
         assert_names(&line, LOG, "Input/output error");
-        scene.comes_back().await;
+        scene.recover().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failed_state_flush_exits_the_process() {
-    let mut scene = Scene::new();
+    let mut scene = Fixture::new();
     for fault in [
         Fault::Sync(libc::EIO),
         Fault::Write(libc::EIO),
         Fault::Short(libc::EIO),
     ] {
-        let line = scene.ends_by(fault, STATE).await;
+        let line = scene.exits_on(fault, STATE).await;
         assert_names(&line, STATE, "Input/output error");
-        scene.comes_back().await;
+        scene.recover().await;
     }
 }
 
 /// A write is acknowledged only after its fsync has returned.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_sync_only_delays() {
-    let mut scene = Scene::new();
+    let mut scene = Fixture::new();
     let slow = Duration::from_secs(2);
     let (faults, ledger) = (&scene.faults, scene.run.ledger());
     let crash = async |target: &mut Target| {
@@ -120,7 +120,7 @@ async fn a_slow_sync_only_delays() {
     };
     scene.run.load_and_crash(&mut scene.target, crash).await;
     scene.faults.disarm();
-    scene.comes_back().await;
+    scene.recover().await;
 }
 
 /// While the directory `part` is full, writes must wait, the log must report the full disk, and
@@ -131,7 +131,7 @@ async fn a_full_disk_only_delays(
     check_recovery: impl AsyncFn(&mut Target, &Arc<Ledger>),
 ) {
     for fault in [Fault::Write(libc::ENOSPC), Fault::Short(libc::ENOSPC)] {
-        let mut scene = Scene::new();
+        let mut scene = Fixture::new();
         let (faults, ledger) = (&scene.faults, scene.run.ledger());
         let crash = async |target: &mut Target| {
             faults.arm(fault, part);
@@ -151,7 +151,7 @@ async fn a_full_disk_only_delays(
             target.kill();
         };
         scene.run.load_and_crash(&mut scene.target, crash).await;
-        scene.comes_back().await;
+        scene.recover().await;
     }
 }
 
@@ -176,7 +176,7 @@ async fn a_full_disk_under_the_log_only_delays() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_read_error_at_startup_names_the_file() {
-    let mut scene = Scene::new();
+    let mut scene = Fixture::new();
     // After a clean stop everything is in files.
     let stop = async |target: &mut Target| {
         target.stop();
@@ -191,25 +191,25 @@ async fn a_read_error_at_startup_names_the_file() {
         assert_names(&line, part, "Input/output error");
         scene.faults.disarm();
     }
-    scene.comes_back().await;
+    scene.recover().await;
 }
 
 /// A failed read of the store returns an error, never wrong data. If a write depends on the read,
 /// the process exits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_read_error_while_serving_returns_an_error() {
-    let mut scene = Scene::new();
+    let mut scene = Fixture::new();
     let stop = async |target: &mut Target| {
         target.stop();
     };
     scene.run.load_and_crash(&mut scene.target, stop).await;
-    scene.comes_back().await;
-    let before = everything(&scene.target).await.expect("all is well");
+    scene.recover().await;
+    let before = range_all(&scene.target).await.expect("all is well");
     // After the restart all data is in files, and nothing is cached.
     scene.target.stop();
     scene.target.restart();
     scene.faults.arm(Fault::Read(libc::EIO), STATE);
-    let status = everything(&scene.target)
+    let status = range_all(&scene.target)
         .await
         .expect_err("it can't be read");
     assert_eq!(status.code(), Code::Internal, "{status}");
@@ -226,25 +226,25 @@ async fn a_read_error_while_serving_returns_an_error() {
     });
     assert_names(&log_line, STATE, ".sst");
     scene.faults.disarm();
-    let after = everything(&scene.target).await.expect("the fault is gone");
+    let after = range_all(&scene.target).await.expect("the fault is gone");
     assert_eq!(after, before);
 
     scene.target.stop();
     scene.target.restart();
-    let line = scene.ends_by(Fault::Read(libc::EIO), STATE).await;
+    let line = scene.exits_on(Fault::Read(libc::EIO), STATE).await;
     assert_names(&line, STATE, "Input/output error");
-    scene.comes_back().await;
+    scene.recover().await;
 }
 
 /// A defragmentation that can't rewrite the files returns an error.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failed_defragmentation_returns_an_error() {
-    let mut scene = Scene::new();
+    let mut scene = Fixture::new();
     let stop = async |target: &mut Target| {
         target.stop();
     };
     scene.run.load_and_crash(&mut scene.target, stop).await;
-    scene.comes_back().await;
+    scene.recover().await;
     let mut client = scene.target.client().await;
     scene.faults.arm(Fault::Read(libc::EIO), STATE);
     let request = pb::DefragmentRequest {};
@@ -260,7 +260,7 @@ async fn a_failed_defragmentation_returns_an_error() {
     });
     scene.faults.disarm();
     scene.target.kill();
-    scene.comes_back().await;
+    scene.recover().await;
 }
 
 /// Writes until a put is rejected because no space is left.
@@ -299,7 +299,7 @@ async fn reads(target: &Target) {
     }
 }
 
-async fn everything(target: &Target) -> Result<Vec<KeyValue>, Status> {
+async fn range_all(target: &Target) -> Result<Vec<KeyValue>, Status> {
     let request = pb::RangeRequest {
         key: "\0".into(),
         range_end: "\0".into(),

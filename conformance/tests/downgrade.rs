@@ -12,7 +12,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 
 /// Sends a series of downgrade requests. Returns their responses, and the downgrade status at two
 /// points in the series.
-async fn story(clients: &[Client]) -> Vec<String> {
+async fn transcript(clients: &[Client]) -> Vec<String> {
     let mut responses = Vec::new();
     wait_versions(clients, "3.7.0").await;
     for (action, version) in [
@@ -28,12 +28,12 @@ async fn story(clients: &[Client]) -> Vec<String> {
         (1, "3.5"),
         (1, "3.6"),
     ] {
-        responses.push(ask(clients, action, version).await);
+        responses.push(send_downgrade(clients, action, version).await);
     }
     wait_versions(clients, "3.6.0").await;
     responses.push(format!("{:?}", status(&clients[0]).await.downgrade_info));
     for (action, version) in [(0, "3.6"), (0, "3.5"), (1, "3.5"), (2, ""), (2, "")] {
-        responses.push(ask(clients, action, version).await);
+        responses.push(send_downgrade(clients, action, version).await);
     }
     wait_versions(clients, "3.7.0").await;
     responses.push(format!("{:?}", status(&clients[0]).await.downgrade_info));
@@ -42,7 +42,7 @@ async fn story(clients: &[Client]) -> Vec<String> {
 
 /// The response to one request. The requests go to different members, because any member accepts
 /// them.
-async fn ask(clients: &[Client], action: i32, version: &str) -> String {
+async fn send_downgrade(clients: &[Client], action: i32, version: &str) -> String {
     let member = version.len() % clients.len();
     let request = pb::DowngradeRequest {
         action,
@@ -81,7 +81,7 @@ async fn downgrade_on_one_member_matches_etcd() {
     let mut transcripts = Vec::new();
     for kind in [Kind::Etcd, Kind::Sternpost] {
         let target = Plan::new(kind).without_fsync().start();
-        transcripts.push(story(&[target.client().await]).await);
+        transcripts.push(transcript(&[target.client().await]).await);
     }
     assert_eq!(transcripts[0], transcripts[1]);
 }
@@ -92,7 +92,7 @@ async fn downgrade_on_three_members_matches_etcd() {
     for kind in [Kind::Etcd, Kind::Sternpost] {
         let cluster = cluster::Plan::new(kind, 3).without_fsync().start();
         let clients = [0, 1, 2].map(|nth| cluster.client(nth));
-        transcripts.push(story(&clients).await);
+        transcripts.push(transcript(&clients).await);
     }
     assert_eq!(transcripts[0], transcripts[1]);
 }

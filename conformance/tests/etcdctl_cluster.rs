@@ -5,7 +5,7 @@ use sternpost_conformance::etcdctl::cluster::differences;
 use sternpost_conformance::target::Kind;
 
 #[test]
-fn members_come_and_go() {
+fn members_are_added_and_removed() {
     same(include_str!("../scripts/cluster/members.txt"));
 }
 

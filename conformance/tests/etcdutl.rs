@@ -57,7 +57,7 @@ nothing
 ";
 
 /// Commands whose help is compared. Help is requested with `--help`, `-h` and `help`.
-const HELPED: [&str; 9] = [
+const HELP_COMMANDS: [&str; 9] = [
     "",
     "snapshot",
     "snapshot status",
@@ -156,7 +156,7 @@ fn help_lists_every_etcdutl_flag_and_command() {
         let commands = commands.filter(|name| !name.contains(' '));
         flags.chain(commands).map(str::to_owned).collect()
     };
-    for command in HELPED {
+    for command in HELP_COMMANDS {
         for line in [
             format!("{command} --help"),
             format!("{command} -h"),

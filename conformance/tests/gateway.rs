@@ -22,7 +22,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 /// The bytes of a snapshot differ between the servers; `snapshots.rs` compares the content.
 const SNAPSHOT: &str = "/v3/maintenance/snapshot";
 /// Calls that may wait, or whose response stream doesn't end.
-const WAITING: [&str; 5] = [
+const BLOCKING_PATHS: [&str; 5] = [
     "/v3/watch",
     "/v3/lease/keepalive",
     "/v3/lock/lock",
@@ -147,9 +147,9 @@ fn both() -> [Target; 2] {
 fn compare(
     targets: &[Target; 2],
     what: &str,
-    ask: impl Fn(&Target) -> GatewayResponse,
+    send: impl Fn(&Target) -> GatewayResponse,
 ) -> Option<String> {
-    let [ours, theirs] = targets.each_ref().map(ask);
+    let [ours, theirs] = targets.each_ref().map(send);
     (ours != theirs).then(|| format!("{what}\n  ours:   {ours:?}\n  etcd's: {theirs:?}"))
 }
 
@@ -182,7 +182,7 @@ fn every_path_responds_like_etcd() {
     for (path, _) in ROUTES {
         check("GET", path, &[], "");
         check("PUT", path, &[], "");
-        let may_wait = WAITING.contains(path);
+        let may_wait = BLOCKING_PATHS.contains(path);
         if !may_wait || path.starts_with("/v3/lock") || path.ends_with("campaign") {
             BAD.iter().for_each(|body| check("POST", path, &[], body));
         }

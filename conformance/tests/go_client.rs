@@ -6,6 +6,6 @@ use sternpost_conformance::target::Kind;
 #[test]
 fn the_go_client_is_served() {
     for kind in [Kind::Sternpost, Kind::Etcd] {
-        LibraryServer::openly(kind).try_library("go");
+        LibraryServer::plaintext(kind).try_library("go");
     }
 }

@@ -29,14 +29,14 @@ fn value(cluster: &Cluster, key: &str) -> String {
 
 /// Runs one of the servers on the data directory of a single member while `work` runs.
 fn serve(cluster: &mut Cluster, kind: Kind, work: impl FnOnce(&Cluster)) {
-    cluster.turn_into(kind);
+    cluster.switch_to(kind);
     cluster.start(0);
     work(cluster);
     cluster.stop(0);
 }
 
 /// A single member whose data directory was created by etcd.
-fn begun(flags: &[String]) -> Cluster {
+fn created_by_etcd(flags: &[String]) -> Cluster {
     let plan = Plan::new(Kind::Etcd, 1).without_fsync();
     let plan = flags.iter().fold(plan, |plan, flag| plan.flag(flag));
     let mut cluster = plan.prepare();
@@ -48,7 +48,7 @@ fn begun(flags: &[String]) -> Cluster {
 
 /// Starts Sternpost, which must refuse the data, and returns its message.
 fn refusal(cluster: &mut Cluster) -> String {
-    cluster.turn_into(Kind::Sternpost);
+    cluster.switch_to(Kind::Sternpost);
     cluster.spawn(0);
     let (status, line) = cluster.wait_end(0);
     assert_eq!(status.code(), Some(1), "{line}");
@@ -57,7 +57,7 @@ fn refusal(cluster: &mut Cluster) -> String {
 
 /// Removes the file `member/handover`, as if the takeover had been done by an older Sternpost that
 /// didn't write it.
-fn forget_note(cluster: &Cluster) {
+fn remove_marker(cluster: &Cluster) {
     let note = cluster.member(0).data_dir().join("member/handover");
     fs::remove_file(note).expect("each takeover leaves a note");
 }
@@ -67,13 +67,13 @@ fn writes_by_etcd_after_a_trial_are_taken_over() {
     let log = tempfile::tempdir().expect("the temporary directory is writable");
     let elsewhere = format!("--wal-dir={}", log.path().join("wal").display());
     for (flags, has_note) in [(vec![], true), (vec![], false), (vec![elsewhere], true)] {
-        let mut cluster = begun(&flags);
+        let mut cluster = created_by_etcd(&flags);
         for round in 2..5 {
             serve(&mut cluster, Kind::Sternpost, |ours| {
                 assert_eq!(value(ours, "a"), (round - 1).to_string());
             });
             if !has_note {
-                forget_note(&cluster);
+                remove_marker(&cluster);
             }
             serve(&mut cluster, Kind::Etcd, |etcd| {
                 ctl(etcd, &format!("put a {round}"));
@@ -102,7 +102,7 @@ fn writes_by_etcd_after_a_trial_are_taken_over() {
 #[test]
 fn writes_on_both_sides_are_left_to_the_operator() {
     for (lease_only, has_note) in [(false, true), (true, true), (false, false)] {
-        let mut cluster = begun(&[]);
+        let mut cluster = created_by_etcd(&[]);
         serve(&mut cluster, Kind::Sternpost, |ours| {
             ctl(
                 ours,
@@ -114,7 +114,7 @@ fn writes_on_both_sides_are_left_to_the_operator() {
             );
         });
         if !has_note {
-            forget_note(&cluster);
+            remove_marker(&cluster);
         }
         serve(&mut cluster, Kind::Etcd, |etcd| {
             ctl(etcd, "put a theirs");
@@ -165,7 +165,7 @@ fn remove(dir: &Path, extension: &str) {
 /// data.
 #[test]
 fn an_etcd_without_clients_changes_nothing() {
-    let mut cluster = begun(&[]);
+    let mut cluster = created_by_etcd(&[]);
     serve(&mut cluster, Kind::Sternpost, |ours| {
         ctl(ours, "put a ours");
     });
@@ -183,7 +183,7 @@ fn an_etcd_without_clients_changes_nothing() {
 /// Sternpost's log. Sternpost must not replace its remaining data with the new cluster's.
 #[test]
 fn a_new_etcd_on_the_same_directory_replaces_nothing() {
-    let mut cluster = begun(&[]);
+    let mut cluster = created_by_etcd(&[]);
     serve(&mut cluster, Kind::Sternpost, |_| {});
     let member = cluster.member(0).data_dir().join("member");
     fs::remove_dir_all(member.join("snap")).expect("it is there");
@@ -206,7 +206,7 @@ fn three_members_switch_between_servers_under_load() {
     let plan = Plan::new(Kind::Sternpost, 3).flag("--snapshot-count=100");
     let mut cluster = plan.inside(&Environment::of_run(seed)).prepare();
     let times = usize::try_from(number("STERNPOST_HANDOVERS", TIMES)).expect("the number fits");
-    cluster.change_hands(times, seed);
+    cluster.alternate_servers(times, seed);
 }
 
 /// Two of three members go back to etcd after a trial of Sternpost. The third member is down
@@ -216,7 +216,7 @@ fn three_members_switch_between_servers_under_load() {
 fn a_member_that_missed_the_rollback_to_etcd_exits() {
     let mut cluster = Plan::new(Kind::Etcd, 3).without_fsync().prepare();
     let serve = |cluster: &mut Cluster, kind, members: &[usize], work: &dyn Fn(&Cluster)| {
-        cluster.turn_into(kind);
+        cluster.switch_to(kind);
         members.iter().for_each(|nth| cluster.spawn(*nth));
         cluster.wait_healthy_all();
         work(cluster);
@@ -236,7 +236,7 @@ fn a_member_that_missed_the_rollback_to_etcd_exits() {
     serve(&mut cluster, Kind::Etcd, &[0, 1], &|etcd| {
         ctl(etcd, "put a 2");
     });
-    cluster.turn_into(Kind::Sternpost);
+    cluster.switch_to(Kind::Sternpost);
     [2, 0, 1].iter().for_each(|nth| cluster.spawn(*nth));
     let (status, last) = cluster.wait_end(2);
     assert_eq!(status.code(), Some(1), "{last}");

@@ -86,8 +86,8 @@ fn pages_are_the_same() {
     for method in ["GET", "POST", "DELETE", "HEAD", "OPTIONS"] {
         for page in PAGES {
             assert_eq!(
-                look(&ours, method, page),
-                look(&reference, method, page),
+                fetch(&ours, method, page),
+                fetch(&reference, method, page),
                 "{method} {page}"
             );
         }
@@ -116,19 +116,21 @@ fn paths_are_normalized_as_in_etcd() {
     ours.0.wait_versions_of(&reference.0);
     let mut wrong = Vec::new();
     let mut compare = |method: &str, path: &str, addresses: [&str; 2]| {
-        let [ours, theirs] = addresses.map(|address| look_at(address, method, path));
+        let [ours, theirs] = addresses.map(|address| fetch_at(address, method, path));
         if ours != theirs {
             wrong.push(format!("{method} {path}\n  {ours:?}\n  {theirs:?}"));
         }
     };
     let clients = [ours.0.endpoint(), reference.0.endpoint()];
-    for face in [clients, [&ours.1, &reference.1]] {
+    for listeners in [clients, [&ours.1, &reference.1]] {
         for method in ["GET", "HEAD", "POST", "PUT", "OPTIONS", "CONNECT"] {
-            PATHS.iter().for_each(|path| compare(method, path, face));
+            PATHS
+                .iter()
+                .for_each(|path| compare(method, path, listeners));
         }
         // Not valid paths. HEAD is left out because etcd answers these HEAD requests with a body.
-        compare("GET", "/%zz", face);
-        compare("POST", "/%4", face);
+        compare("GET", "/%zz", listeners);
+        compare("POST", "/%4", listeners);
     }
     // Try only a few paths on the peer port: etcd may take five seconds to close each connection.
     let peers = [ours.0.peer_endpoint(), reference.0.peer_endpoint()];
@@ -154,8 +156,8 @@ fn the_metrics_url_serves_only_health_checks_and_metrics() {
     });
     for method in ["GET", "POST", "OPTIONS"] {
         for page in PAGES.into_iter().chain(["/debug/vars", "/v3/kv/range"]) {
-            let look = |address| look_at(address, method, page);
-            assert_eq!(look(&ours.1), look(&reference.1), "{method} {page}");
+            let fetch = |address| fetch_at(address, method, page);
+            assert_eq!(fetch(&ours.1), fetch(&reference.1), "{method} {page}");
         }
     }
     for (_, address) in [&ours, &reference] {
@@ -241,8 +243,8 @@ async fn an_alarm_shows_in_health_but_not_in_readyz() {
         "/readyz/data_corruption",
     ] {
         assert_eq!(
-            look(&ours, "GET", page),
-            look(&reference, "GET", page),
+            fetch(&ours, "GET", page),
+            fetch(&reference, "GET", page),
             "{page}"
         );
     }
@@ -297,11 +299,11 @@ async fn warm(target: &Target) {
 }
 
 /// Status, compared headers, and body.
-fn look(target: &Target, method: &str, page: &str) -> (u16, Vec<Option<String>>, String) {
-    look_at(target.endpoint(), method, page)
+fn fetch(target: &Target, method: &str, page: &str) -> (u16, Vec<Option<String>>, String) {
+    fetch_at(target.endpoint(), method, page)
 }
 
-fn look_at(address: &str, method: &str, page: &str) -> (u16, Vec<Option<String>>, String) {
+fn fetch_at(address: &str, method: &str, page: &str) -> (u16, Vec<Option<String>>, String) {
     let answer = http::request(address, method, page, "").expect("an HTTP answer");
     let headers = HEADERS.map(|name| answer.header(name).map(str::to_owned));
     (answer.status, headers.to_vec(), answer.body)

@@ -36,7 +36,7 @@ fn serve_pod(kind: Kind) {
     println!(
         "{}, set up as by kubeadm:\n{}",
         kind.name(),
-        use_it(&server, 100)
+        run_workload(&server, 100)
     );
     drop(server);
     pod.stop();
@@ -54,7 +54,7 @@ fn users_of_kubernetes_see_no_difference() {
             let url = store.credentials().url(store.endpoint());
             let server = ApiServer::start(&[format!("--etcd-servers={url}"), cache.to_owned()]);
             let before = usage::cpu_secs(store.pid());
-            let output = use_it(&server, objects);
+            let output = run_workload(&server, objects);
             let cpu_secs = usage::cpu_secs(store.pid()) - before;
             let writes = output.trim().rsplit(' ').next();
             let writes: f64 = writes
@@ -79,7 +79,7 @@ fn users_of_kubernetes_see_no_difference() {
 }
 
 /// Runs the users' workload with this number of objects, and returns its output.
-fn use_it(server: &ApiServer, objects: usize) -> String {
+fn run_workload(server: &ApiServer, objects: usize) -> String {
     let program = binaries::kube_apiserver().with_file_name("users");
     let output = Command::new(program)
         .arg(format!("--objects={objects}"))

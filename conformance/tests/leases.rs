@@ -25,11 +25,11 @@ const TTL: Duration = Duration::from_secs(4);
 const RENEWED_FOR: Duration = Duration::from_millis(4500);
 /// How long clients keep sending renewals to an isolated leader. This is longer than the leader is
 /// allowed to keep granting renewals.
-const ASKED_ALONE: Duration = Duration::from_secs(2);
+const ISOLATED_FOR: Duration = Duration::from_secs(2);
 /// Pause between two renewals of a lease.
-const ASK_EVERY: Duration = Duration::from_millis(50);
+const RENEW_EVERY: Duration = Duration::from_millis(50);
 /// Time limit for a response.
-const ANSWER_MAX: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time limit for the expiry of a lease.
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -79,7 +79,7 @@ impl RenewedLeases {
             while Instant::now() < until {
                 let client = self.clients[*turns.next().expect("there is a member")].clone();
                 let asked = Instant::now();
-                match timeout(ANSWER_MAX, renew(client, id)).await {
+                match timeout(RESPONSE_TIMEOUT, renew(client, id)).await {
                     Ok(Ok(0)) => assert!(
                         promised.is_none_or(|promised| promised + TTL <= Instant::now()),
                         "lease {id} expired too early"
@@ -87,7 +87,7 @@ impl RenewedLeases {
                     Ok(Ok(_)) => promised = Some(asked),
                     Ok(Err(_)) | Err(_) => {}
                 }
-                sleep(ASK_EVERY).await;
+                sleep(RENEW_EVERY).await;
             }
             promised
         });
@@ -95,7 +95,7 @@ impl RenewedLeases {
     }
 
     /// Waits until a member reports that a lease is gone, and returns the time.
-    async fn gone(&self, nth: usize, id: i64) -> Instant {
+    async fn expiry(&self, nth: usize, id: i64) -> Instant {
         wait::until_async("the end of a lease", LIMIT, || async {
             let request = pb::LeaseTimeToLiveRequest { id, keys: false };
             let mut client = self.clients[nth].lease.clone();
@@ -124,7 +124,7 @@ async fn shortest_lifetime(cluster: &mut Cluster, fault: LeaderFault, first: i64
                     .links()
                     .set_both(host(leader), host(*other), Rule::CUT);
             }
-            let alone = kept.renew_by(&[leader], ASKED_ALONE).await;
+            let alone = kept.renew_by(&[leader], ISOLATED_FOR).await;
             for (promised, later) in promised.iter_mut().zip(alone) {
                 *promised = later.or(*promised);
             }
@@ -132,8 +132,8 @@ async fn shortest_lifetime(cluster: &mut Cluster, fault: LeaderFault, first: i64
     }
     let next = (leader + 1) % SIZE;
     let lives = kept.ids.iter().zip(promised).map(|(&id, promised)| {
-        let gone = kept.gone(next, id);
-        async move { gone.await - promised.expect("it was renewed") }
+        let expiry = kept.expiry(next, id);
+        async move { expiry.await - promised.expect("it was renewed") }
     });
     let lives = futures_util::future::join_all(lives).await;
     match fault {
@@ -141,7 +141,7 @@ async fn shortest_lifetime(cluster: &mut Cluster, fault: LeaderFault, first: i64
         LeaderFault::Pause => cluster.resume(leader),
         LeaderFault::Cut => {
             let network = cluster.network().expect("a cut needs a network");
-            network.links().mend();
+            network.links().heal();
         }
     }
     cluster.wait_healthy_all();
@@ -164,7 +164,7 @@ fn check_lifetimes(addresses: &Addresses, faults: &[LeaderFault]) {
 /// The time of a lease's last renewal exists only in the leader's memory, so the next leader could
 /// expire the lease too early.
 #[test]
-fn the_next_leader_honours_what_the_last_one_promised() {
+fn a_new_leader_honours_renewals_by_the_old_one() {
     let faults = [LeaderFault::Kill, LeaderFault::Pause, LeaderFault::Cut];
     let tested = Network::run(Protocol::Ipv4, 3, 1, |network| {
         check_lifetimes(&Addresses::Network(Arc::clone(network)), &faults);
@@ -179,7 +179,7 @@ fn the_next_leader_honours_what_the_last_one_promised() {
 /// then queue up at the paused leader. When it resumes, it must answer them with the new leader's
 /// state.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_was_away_answers_what_the_next_one_says() {
+async fn a_deposed_leader_returns_no_stale_lease_state() {
     const LONG: Duration = Duration::from_secs(600);
     /// Time until the requests have reached the member's sockets.
     const SENT_WITHIN: Duration = Duration::from_millis(200);
@@ -259,10 +259,10 @@ impl GoKeepAlive {
 /// an error, or if a follower kept waiting for a paused leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_go_client_loses_no_lease_with_its_leader() {
-    const REST: Duration = Duration::from_secs(2);
+    const PAUSE: Duration = Duration::from_secs(2);
     let mut cluster = Plan::new(Kind::Sternpost, SIZE).without_fsync().start();
     cluster.wait_leader().await;
-    let keeper = GoKeepAlive::start(&cluster, number("STERNPOST_LEASES", 120));
+    let keep_alive = GoKeepAlive::start(&cluster, number("STERNPOST_LEASES", 120));
     let until = Instant::now() + Duration::from_secs(number("STERNPOST_LEASES_SECS", 12));
     let pause = Duration::from_millis(number("STERNPOST_PAUSE_MS", 5000));
     let mut faults = 0;
@@ -271,15 +271,15 @@ async fn the_go_client_loses_no_lease_with_its_leader() {
         cluster.pause(leader);
         sleep(pause).await;
         cluster.resume(leader);
-        sleep(REST).await;
+        sleep(PAUSE).await;
         let leader = cluster.wait_leader().await;
         cluster.kill(leader);
-        sleep(REST).await;
+        sleep(PAUSE).await;
         cluster.start(leader);
-        sleep(REST).await;
+        sleep(PAUSE).await;
         faults += 2;
     }
-    let lost = keeper.end();
+    let lost = keep_alive.end();
     println!("{faults} leaders paused or killed; lost: {lost:?}");
     assert!(lost.is_empty(), "lost:\n{lost}");
 }

@@ -27,7 +27,7 @@ const FLOOD_MS: u64 = 400;
 /// Limit for the memory that a flood may leave behind.
 const GROWTH_MAX_MIB: f64 = 64.0;
 /// Frames in one write.
-const TOGETHER: usize = 200;
+const FRAMES_PER_WRITE: usize = 200;
 
 /// Sends frames that are more expensive to process than to send.
 type Flood = fn(&mut Http2Connection) -> std::io::Result<()>;
@@ -35,7 +35,7 @@ type Flood = fn(&mut Http2Connection) -> std::io::Result<()>;
 const FLOODS: [(&str, Flood); 7] = [
     ("calls that are cancelled immediately", |client| {
         let mut frames = Vec::new();
-        for _ in 0..TOGETHER {
+        for _ in 0..FRAMES_PER_WRITE {
             let stream = client.stream();
             let call = http2::call("/etcdserverpb.KV/Range");
             frames.extend(frame(http2::HEADERS, http2::END_HEADERS, stream, &call));
@@ -44,34 +44,34 @@ const FLOODS: [(&str, Flood); 7] = [
         client.send(&frames)
     }),
     ("pings", |client| {
-        client.send(&frame(http2::PING, 0, 0, &[7; 8]).repeat(TOGETHER))
+        client.send(&frame(http2::PING, 0, 0, &[7; 8]).repeat(FRAMES_PER_WRITE))
     }),
     ("settings", |client| {
-        client.send(&frame(http2::SETTINGS, 0, 0, &[]).repeat(TOGETHER))
+        client.send(&frame(http2::SETTINGS, 0, 0, &[]).repeat(FRAMES_PER_WRITE))
     }),
     ("window updates of one byte", |client| {
         let more = frame(http2::WINDOW_UPDATE, 0, 0, &1_u32.to_be_bytes());
-        client.send(&more.repeat(TOGETHER))
+        client.send(&more.repeat(FRAMES_PER_WRITE))
     }),
     ("headers without an end", |client| {
         let stream = client.stream();
         let call = http2::call("/etcdserverpb.KV/Range");
         client.send(&frame(http2::HEADERS, 0, stream, &call))?;
         loop {
-            client.send(&frame(http2::CONTINUATION, 0, stream, &[]).repeat(TOGETHER))?;
+            client.send(&frame(http2::CONTINUATION, 0, stream, &[]).repeat(FRAMES_PER_WRITE))?;
         }
     }),
     ("data without any bytes", |client| {
         let stream = client.begin("/etcdserverpb.Watch/Watch")?;
         loop {
-            client.send(&frame(http2::DATA, 0, stream, &[]).repeat(TOGETHER))?;
+            client.send(&frame(http2::DATA, 0, stream, &[]).repeat(FRAMES_PER_WRITE))?;
         }
     }),
     ("calls that are refused", |client| {
         let call = http2::call("/nobody/answers");
         let flags = http2::END_HEADERS | http2::END_STREAM;
         let mut frames = Vec::new();
-        for _ in 0..TOGETHER {
+        for _ in 0..FRAMES_PER_WRITE {
             frames.extend(frame(http2::HEADERS, flags, client.stream(), &call));
         }
         client.send(&frames)
@@ -94,7 +94,7 @@ async fn floods_do_not_delay_other_clients() {
         let flooding = std::thread::spawn(move || {
             while !seen.load(Ordering::Relaxed) {
                 let mut client = Http2Connection::connect(&endpoint, &[]).expect("it listens");
-                client.forget_answers();
+                client.discard_responses();
                 // Reconnect when the server closes the connection.
                 while !seen.load(Ordering::Relaxed) && flood(&mut client).is_ok() {}
             }
@@ -118,7 +118,7 @@ const MEMORY_MIB: u64 = 1024;
 /// Limit for the server's peak memory: twice the clients' share, plus the server's own baseline.
 const PEAK_MAX_MIB: f64 = 800.0;
 /// Size of all requested responses together.
-const ASKED_MIB: usize = 1600;
+const REQUESTED_MIB: usize = 1600;
 const CONNECTION_MIB: usize = 32;
 /// Size of the value that the requests read.
 const VALUE_BYTES: usize = 1 << 20;
@@ -171,7 +171,7 @@ async fn memory_held_for_clients_is_bounded() {
         let done = over.clone();
         let greedy = tokio::task::spawn_blocking(move || {
             let mut connections = Vec::new();
-            for _ in 0..ASKED_MIB / CONNECTION_MIB {
+            for _ in 0..REQUESTED_MIB / CONNECTION_MIB {
                 let client = Http2Connection::connect(&endpoint, &[(http2::INITIAL_WINDOW, 0)]);
                 let mut client = client.expect("it listens");
                 // The server may close a connection meanwhile.
@@ -279,9 +279,9 @@ async fn idle_and_garbage_connections_do_not_affect_other_clients() {
     let garbage = std::thread::spawn(move || {
         let mut rng = StdRng::seed_from_u64(1);
         let connect = || TcpStream::connect(&endpoint).expect("the server listens");
-        let mut talkers: Vec<TcpStream> = (0..(idle / 50).max(4)).map(|_| connect()).collect();
+        let mut senders: Vec<TcpStream> = (0..(idle / 50).max(4)).map(|_| connect()).collect();
         while !seen.load(Ordering::Relaxed) {
-            for talker in &mut talkers {
+            for sender in &mut senders {
                 let mut garbage = vec![0; rng.random_range(1..2000)];
                 rng.fill_bytes(&mut garbage);
                 let preface = match rng.random_range(0..4) {
@@ -289,8 +289,8 @@ async fn idle_and_garbage_connections_do_not_affect_other_clients() {
                     _ => &[],
                 };
                 let bytes = [preface, &garbage].concat();
-                if talker.write_all(&bytes).is_err() {
-                    *talker = connect();
+                if sender.write_all(&bytes).is_err() {
+                    *sender = connect();
                 }
             }
             std::thread::sleep(Duration::from_millis(5));

@@ -24,10 +24,12 @@ const KINDS: [Kind; 2] = [Kind::Sternpost, Kind::Etcd];
 async fn a_message_over_the_limit_is_refused_alike() {
     let mut refusals = Vec::new();
     for kind in KINDS {
-        let target = fresh(kind);
+        let target = new_server(kind);
         let put = put_of("k", vec![b'x'; OVER_GRPC]);
         let refused = target.client().await.kv.put(put).await;
-        refusals.push(told(refused.expect_err("the message is too large")));
+        refusals.push(code_and_message(
+            refused.expect_err("the message is too large"),
+        ));
     }
     assert_eq!(refusals[0], refusals[1]);
     assert_eq!(refusals[0].0, Code::ResourceExhausted);
@@ -42,10 +44,10 @@ async fn unknown_methods_and_services_are_refused_alike() {
     ];
     let mut refusals = Vec::new();
     for kind in KINDS {
-        let target = fresh(kind);
+        let target = new_server(kind);
         let mut outcomes = Vec::new();
         for path in paths {
-            outcomes.push(told(
+            outcomes.push(code_and_message(
                 call(&target, path)
                     .await
                     .expect_err("the method is unknown"),
@@ -59,7 +61,7 @@ async fn unknown_methods_and_services_are_refused_alike() {
 #[tokio::test]
 async fn gzip_is_understood() {
     for kind in KINDS {
-        let target = fresh(kind);
+        let target = new_server(kind);
         let client = target.client().await;
         let mut kv = client
             .kv
@@ -81,7 +83,7 @@ async fn gzip_is_understood() {
 async fn an_expired_deadline_is_reported_as_in_etcd() {
     let mut outcomes = Vec::new();
     for kind in KINDS {
-        let target = fresh(kind);
+        let target = new_server(kind);
         let mut client = target.client().await;
         let mut request = Request::new(put_of("k", vec![]));
         request.set_timeout(Duration::from_nanos(1));
@@ -103,7 +105,7 @@ async fn an_expired_deadline_is_reported_as_in_etcd() {
 #[tokio::test]
 async fn large_revisions_come_in_fragments() {
     for kind in KINDS {
-        let target = fresh(kind);
+        let target = new_server(kind);
         let mut client = target.client().await;
         for round in 0..2 {
             let puts = (0..3).map(|number| pb::RequestOp {
@@ -130,7 +132,7 @@ async fn large_revisions_come_in_fragments() {
             fragment: true,
             ..Default::default()
         };
-        let (events, fragments) = whole(&mut client, create, 3).await;
+        let (events, fragments) = read_events(&mut client, create, 3).await;
         assert_eq!(events, 3, "{}", target.name());
         assert!(fragments > 1, "{}: {fragments} fragments", target.name());
     }
@@ -139,7 +141,7 @@ async fn large_revisions_come_in_fragments() {
 #[tokio::test]
 async fn a_half_closed_watch_still_delivers_events() {
     for kind in KINDS {
-        let target = fresh(kind);
+        let target = new_server(kind);
         let mut client = target.client().await;
         let create = watch_request(pb::WatchCreateRequest {
             key: "h".into(),
@@ -173,7 +175,7 @@ async fn a_half_closed_watch_still_delivers_events() {
 /// progress requests on its stream. Sternpost doesn't imitate that (docs/compat.md).
 #[tokio::test]
 async fn a_watch_that_a_compaction_canceled_is_gone() {
-    let target = fresh(Kind::Sternpost);
+    let target = new_server(Kind::Sternpost);
     let mut client = target.client().await;
     for _ in 0..5 {
         client
@@ -222,7 +224,7 @@ async fn a_watch_that_a_compaction_canceled_is_gone() {
 #[tokio::test]
 async fn an_expired_lease_deletes_its_keys_in_one_revision() {
     for kind in KINDS {
-        let target = fresh(kind);
+        let target = new_server(kind);
         let mut client = target.client().await;
         let grant = pb::LeaseGrantRequest { ttl: 1, id: 9 };
         client
@@ -263,7 +265,7 @@ async fn an_expired_lease_deletes_its_keys_in_one_revision() {
 }
 
 /// Reads until `count` events have arrived. Returns the numbers of events and of responses.
-async fn whole(
+async fn read_events(
     client: &mut Client,
     create: pb::WatchCreateRequest,
     count: usize,
@@ -323,10 +325,10 @@ fn put_of(key: &str, value: Vec<u8>) -> pb::PutRequest {
     }
 }
 
-fn told(status: Status) -> (Code, String) {
+fn code_and_message(status: Status) -> (Code, String) {
     (status.code(), status.message().to_owned())
 }
 
-fn fresh(kind: Kind) -> Target {
+fn new_server(kind: Kind) -> Target {
     Plan::new(kind).without_fsync().start()
 }

@@ -18,7 +18,7 @@ async fn an_idle_server_is_small() {
         ..Default::default()
     };
     kv.put(request).await.expect("a put is answered");
-    let own = usage::rss_own_mib(target.pid());
+    let own = usage::rss_anon_mib(target.pid());
     println!("{own:.1} MiB of private memory");
     assert!(own < OWN_MAX_MIB, "{own:.1} MiB of private memory");
 }

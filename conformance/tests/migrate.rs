@@ -46,7 +46,7 @@ const READY: &str = "ready to switch";
 /// A running `sternpost migrate`. Dropping it kills it.
 struct Migration {
     child: Child,
-    told: Arc<(Mutex<String>, Condvar)>,
+    captured: Arc<(Mutex<String>, Condvar)>,
     reader: Option<JoinHandle<()>>,
 }
 
@@ -62,8 +62,8 @@ impl Migration {
             .spawn()
             .expect("it starts");
         let errors = child.stderr.take().expect("it is piped");
-        let told: Arc<(Mutex<String>, Condvar)> = Arc::default();
-        let shared = Arc::clone(&told);
+        let captured: Arc<(Mutex<String>, Condvar)> = Arc::default();
+        let shared = Arc::clone(&captured);
         let reader = std::thread::spawn(move || {
             for line in BufReader::new(errors).lines().map_while(Result::ok) {
                 let mut text = shared.0.lock().expect("no holder panics");
@@ -73,16 +73,16 @@ impl Migration {
         });
         Self {
             child,
-            told,
+            captured,
             reader: Some(reader),
         }
     }
 
     fn wait_for_message(&self, words: &str) {
-        let text = self.told.0.lock().expect("no holder panics");
+        let text = self.captured.0.lock().expect("no holder panics");
         let is_missing = |text: &mut String| !text.contains(words) && !text.contains("Error: ");
         let limit = LIMIT + Duration::from_millis(number("STERNPOST_MIGRATE_KEYS", KEYS));
-        let waited = self.told.1.wait_timeout_while(text, limit, is_missing);
+        let waited = self.captured.1.wait_timeout_while(text, limit, is_missing);
         let (text, _) = waited.expect("no holder panics");
         assert!(text.contains(words), "{text}");
     }
@@ -105,7 +105,7 @@ impl Migration {
         let status = self.child.wait().expect("it is ours");
         let reader = self.reader.take().expect("it is joined only once");
         reader.join().expect("it does not panic");
-        let stderr = self.told.0.lock().expect("no holder panics").clone();
+        let stderr = self.captured.0.lock().expect("no holder panics").clone();
         (status.code().unwrap_or(-1), answer, stderr)
     }
 }
@@ -183,7 +183,7 @@ async fn change_unwatched_data(source: &Cluster, leases: [i64; 2], lines: [&str;
     }
 }
 
-async fn moves(kind: Kind) {
+async fn migrate_from(kind: Kind) {
     let source = source(kind, 1).start();
     let mut client = source.client(0);
     let keys = number("STERNPOST_MIGRATE_KEYS", KEYS);
@@ -241,12 +241,12 @@ async fn moves(kind: Kind) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_etcd_in_use_becomes_ours() {
-    moves(Kind::Etcd).await;
+    migrate_from(Kind::Etcd).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_live_sternpost_is_migrated() {
-    moves(Kind::Sternpost).await;
+    migrate_from(Kind::Sternpost).await;
 }
 
 /// Failures during a migration: the process is killed and restarted, the member that it reads from

@@ -50,9 +50,9 @@ fn every_header_names_the_bug_and_the_tests_that_catch_it() {
             mutant.diff.contains(&format!("mutant(\"{name}\")")),
             "{name}: not switched"
         );
-        for (rung, command) in &mutant.caught_by {
+        for (suite, command) in &mutant.caught_by {
             assert!(
-                !rung.is_empty() && command.contains("cargo test "),
+                !suite.is_empty() && command.contains("cargo test "),
                 "{name}: {command}"
             );
         }
@@ -64,8 +64,8 @@ fn product_sources_do_not_contain_the_switch() {
     for krate in ["crates", "server"] {
         for file in sources(&root().join(krate)) {
             let text = fs::read_to_string(&file).expect("a source is text");
-            let knows = text.contains("STERNPOST_MUTANT") || text.contains("mutant(");
-            assert!(!knows, "{} contains the switch", file.display());
+            let has_switch = text.contains("STERNPOST_MUTANT") || text.contains("mutant(");
+            assert!(!has_switch, "{} contains the switch", file.display());
         }
     }
 }
@@ -84,8 +84,8 @@ fn parse(path: &Path) -> Mutant {
         values.map(str::to_owned).collect()
     };
     let rules = field("Caught-by").into_iter().map(|rule| {
-        let (rung, command) = rule.split_once(": ").expect("rung: command");
-        (rung.to_owned(), command.to_owned())
+        let (suite, command) = rule.split_once(": ").expect("rung: command");
+        (suite.to_owned(), command.to_owned())
     });
     Mutant {
         file: path

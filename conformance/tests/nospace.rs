@@ -20,16 +20,16 @@ const KEYS: u64 = 8;
 const SHRINK_LIMIT: Duration = Duration::from_secs(60);
 
 #[tokio::test]
-async fn sternpost_fills_up_and_comes_back() {
-    fills_up_and_comes_back(Kind::Sternpost).await;
+async fn sternpost_recovers_from_nospace() {
+    recovers_from_nospace(Kind::Sternpost).await;
 }
 
 #[tokio::test]
-async fn the_reference_fills_up_and_comes_back() {
-    fills_up_and_comes_back(Kind::Etcd).await;
+async fn the_reference_recovers_from_nospace() {
+    recovers_from_nospace(Kind::Etcd).await;
 }
 
-async fn fills_up_and_comes_back(kind: Kind) {
+async fn recovers_from_nospace(kind: Kind) {
     let target = Plan::new(kind)
         .without_fsync()
         .flag(&format!("--quota-backend-bytes={QUOTA}"))

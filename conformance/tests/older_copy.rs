@@ -11,7 +11,7 @@ use sternpost_proto::etcdserverpb as pb;
 use tokio::task::JoinHandle;
 
 /// Time limit on a very busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Writes between two steps.
 const WRITES: u64 = 100;
 /// Maximum CPU usage of an idle member, as a share of a core.
@@ -59,7 +59,7 @@ impl Writer {
     /// Waits for `WRITES` more acknowledged writes.
     async fn wait_for_writes(&self) {
         let target = self.acknowledged.load(Ordering::Relaxed) + WRITES;
-        wait::until_async("more acknowledged writes", PATIENCE, || async {
+        wait::until_async("more acknowledged writes", TIMEOUT, || async {
             (self.acknowledged.load(Ordering::Relaxed) >= target).then_some(())
         })
         .await;
@@ -139,7 +139,7 @@ async fn a_member_on_an_older_copy_exits_until_it_is_added_again() {
     writer.wait_for_writes().await;
     cluster.stop(nth);
     writer.wait_for_writes().await;
-    cluster.put_back(&copied);
+    cluster.restore_data(&copied);
     assert_refuses_to_start(&mut cluster, nth, id);
     writer.wait_for_writes().await;
     // The member has recorded the problem, so it exits without asking the others.
@@ -165,7 +165,7 @@ async fn a_leader_on_an_older_copy_of_its_term_exits() {
     cluster.make_leader(leader).await;
     writer.wait_for_writes().await;
     cluster.kill(leader);
-    cluster.put_back(&copied);
+    cluster.restore_data(&copied);
     assert_refuses_to_start(&mut cluster, leader, id);
     writer.check(&cluster, (leader + 1) % 3).await;
 }
@@ -184,7 +184,7 @@ async fn nothing_is_lost_if_all_start_and_one_of_them_on_an_older_copy() {
     cluster.kill(behind);
     writer.wait_for_writes().await;
     cluster.kill_all();
-    cluster.put_back(&copied);
+    cluster.restore_data(&copied);
     for nth in [older, behind, leader] {
         cluster.spawn(nth);
     }

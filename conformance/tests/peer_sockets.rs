@@ -23,13 +23,13 @@ const LIMIT: Duration = Duration::from_secs(60);
 /// Number of writes, and how many are sent concurrently. The writes exceed what the log retains for
 /// a member that is down.
 const WRITES: usize = 4000;
-const AT_ONCE: usize = 64;
+const CONCURRENCY: usize = 64;
 /// The message that a member logs after it has received a snapshot.
 const INSTALLED: &str = "installed snapshot from leader";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_reach_each_other_over_socket_files() {
-    live_together("unix", &[]).await;
+    exercise_cluster("unix", &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -37,10 +37,10 @@ async fn members_reach_each_other_over_socket_files_with_tls() {
     let files = Pki::new();
     let mut flags = files.mutual([]);
     flags.retain(|flag| flag.starts_with("--peer"));
-    live_together("unixs", &flags).await;
+    exercise_cluster("unixs", &flags).await;
 }
 
-async fn live_together(scheme: &str, flags: &[String]) {
+async fn exercise_cluster(scheme: &str, flags: &[String]) {
     let dir = TempDir::new().expect("the temporary directory is writable");
     let mut members = members(&dir, scheme, flags);
     members.iter_mut().for_each(Member::start);
@@ -143,10 +143,10 @@ impl Member {
 
     async fn fill(&self) {
         let mut writers = JoinSet::new();
-        for first in 0..AT_ONCE {
+        for first in 0..CONCURRENCY {
             let mut kv = self.client.kv.clone();
             writers.spawn(async move {
-                for number in (first..WRITES).step_by(AT_ONCE) {
+                for number in (first..WRITES).step_by(CONCURRENCY) {
                     let put = pb::PutRequest {
                         key: number.to_string().into(),
                         ..Default::default()

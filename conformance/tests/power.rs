@@ -11,7 +11,7 @@ use sternpost_conformance::volume::power::Disk;
 
 const SEED: u64 = 5;
 /// Number of rounds within which a server that never syncs must be detected.
-const FOUND_OUT_WITHIN: u64 = 5;
+const DETECTION_ROUNDS: u64 = 5;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn power_loss_loses_nothing() {
@@ -30,7 +30,7 @@ async fn a_server_that_does_not_sync_is_detected() {
     // Sync the empty store, so that only acknowledged writes can be lost.
     plan(&disk).start().stop();
     let mut target = plan(&disk).without_fsync().start();
-    let found = lose_power(&disk, &mut target, FOUND_OUT_WITHIN).await;
+    let found = lose_power(&disk, &mut target, DETECTION_ROUNDS).await;
     let wrong = found.expect_err("a log that is not synced loses what was acknowledged");
     println!("detected: {}", wrong.join("\n"));
 }

@@ -18,7 +18,7 @@ use sternpost_conformance::ledger::restarts::number;
 use sternpost_conformance::network::{Network, Protocol};
 use sternpost_conformance::robustness::fault::{self, Fault};
 use sternpost_conformance::robustness::linearizable;
-use sternpost_conformance::robustness::run::{self, Course, MEMBERS, Seen};
+use sternpost_conformance::robustness::run::{self, MEMBERS, RunSettings, RunStats};
 use sternpost_conformance::target::Kind;
 
 /// The checker has to guess the order of requests without a response. A wrong guess could call a
@@ -50,7 +50,7 @@ fn client_guarantees_hold_under_random_faults() {
         let environment = Environment::of_run(seed);
         let protocol = network.is_ok().then(|| environment.protocol());
         let outcome = on_a_network(protocol, seed, |addresses| {
-            let course = Course {
+            let course = RunSettings {
                 kind: Kind::Sternpost,
                 checker: &checker,
                 addresses,
@@ -131,6 +131,6 @@ fn on_a_network<T: Send>(
     .expect("creating a network worked before")
 }
 
-fn report(seed: u64, faults: &[Fault], seen: &Seen) {
+fn report(seed: u64, faults: &[Fault], seen: &RunStats) {
     println!("seed {seed}: {faults:?}: {seen:?}");
 }

@@ -43,7 +43,7 @@ impl Manager {
     }
 
     /// Receives messages until the server reports that it is ready.
-    fn hear(&self) -> Vec<String> {
+    fn receive_until_ready(&self) -> Vec<String> {
         let mut messages = Vec::new();
         let mut message = [0; 4096];
         while !messages
@@ -75,7 +75,7 @@ async fn a_takeover_extends_the_timeout_and_resumes_after_a_kill() {
     let before = before.expect("a hash").into_inner();
     let mut cluster = etcd;
     cluster.stop(0);
-    cluster.turn_into(Kind::Sternpost);
+    cluster.switch_to(Kind::Sternpost);
     let manager = Manager::new("takeover");
     cluster.set_environment(0, manager.environment.clone());
     cluster.spawn(0);
@@ -90,7 +90,7 @@ async fn a_takeover_extends_the_timeout_and_resumes_after_a_kill() {
     cluster.start(0);
     let log = cluster.member(0).log_text();
     assert!(log.contains("resuming an interrupted takeover"), "{log}");
-    let messages = manager.hear();
+    let messages = manager.receive_until_ready();
     assert!(
         messages[0].starts_with("EXTEND_TIMEOUT_USEC="),
         "{messages:?}"

@@ -24,7 +24,7 @@ const MORE: u64 = 1000 * MIB;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_can_exceed_the_size_of_the_log_volume() {
-    let Some(space) = or_say(Space::create(LOG_SPACE)) else {
+    let Some(space) = ok_or_skip(Space::create(LOG_SPACE)) else {
         return;
     };
     let wal_dir = space.path().join("wal");
@@ -56,7 +56,7 @@ async fn writes_can_exceed_the_size_of_the_log_volume() {
 /// A flush that finds the disk full must not end the process: writes wait until there is space.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_state_volume_only_delays_writes() {
-    let Some(space) = or_say(Space::create(STATE_SPACE)) else {
+    let Some(space) = ok_or_skip(Space::create(STATE_SPACE)) else {
         return;
     };
     let log = tempfile::tempdir().expect("the temporary directory is writable");
@@ -93,17 +93,17 @@ async fn a_full_state_volume_only_delays_writes() {
         space.release();
     };
     run.load_and_crash(&mut target, crash).await;
-    comes_back(&mut target, &mut run).await;
+    recover(&mut target, &mut run).await;
 }
 
 /// The disk below the file system is full. When the file system can't store a write, the next fsync
 /// fails with an I/O error.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disk_that_loses_writes() {
-    let Some(space) = or_say(Space::create(MORE)) else {
+    let Some(space) = ok_or_skip(Space::create(MORE)) else {
         return;
     };
-    let Some(disk) = or_say(Disk::create_in(space.path())) else {
+    let Some(disk) = ok_or_skip(Disk::create_in(space.path())) else {
         return;
     };
     disk.write_by_pages();
@@ -130,10 +130,10 @@ async fn a_disk_that_loses_writes() {
     run.load_and_crash(&mut target, crash).await;
     space.release();
     disk.power_on();
-    comes_back(&mut target, &mut run).await;
+    recover(&mut target, &mut run).await;
 }
 
-async fn comes_back(target: &mut Target, run: &mut Rounds) {
+async fn recover(target: &mut Target, run: &mut Rounds) {
     target.restart();
     check::report("after the restart", run.check(target).await);
 }
@@ -158,7 +158,7 @@ async fn count(client: &mut Client) -> usize {
     usize::try_from(reply.into_inner().count).unwrap_or(0)
 }
 
-fn or_say<T>(made: Result<T, String>) -> Option<T> {
+fn ok_or_skip<T>(made: Result<T, String>) -> Option<T> {
     match made {
         Ok(made) => Some(made),
         Err(why) => {

@@ -13,7 +13,7 @@ use sternpost_conformance::wait;
 use tempfile::TempDir;
 
 /// Number of servers that are started concurrently. They spend most of their time waiting.
-const AT_ONCE: usize = 12;
+const CONCURRENCY: usize = 12;
 /// Time limit for a log line on a very busy machine.
 const LIMIT: Duration = Duration::from_secs(30);
 
@@ -24,7 +24,7 @@ fn startup_outcomes_match_etcd() {
     let starts = starts::read(include_str!("../starts/table.txt"));
     let (next, found) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
     std::thread::scope(|scope| {
-        for _ in 0..AT_ONCE {
+        for _ in 0..CONCURRENCY {
             scope.spawn(|| {
                 while let Some(start) = starts.get(next.fetch_add(1, Ordering::Relaxed)) {
                     let outcomes = [Kind::Etcd, Kind::Sternpost].map(|kind| start.run(kind));

@@ -8,7 +8,7 @@
 
 use std::os::unix::fs::symlink;
 use std::time::{Duration, Instant};
-use sternpost_conformance::cluster::steady::Steady;
+use sternpost_conformance::cluster::steady::SteadyLoad;
 use sternpost_conformance::cluster::{Cluster, Plan};
 use sternpost_conformance::disk::faults::{Fault, Faults};
 use sternpost_conformance::http;
@@ -33,10 +33,10 @@ const ROUNDS_LONG: u64 = 2;
 /// Time limit until the full disk blocks the leader and another member has taken over.
 const REPLACED_WITHIN: Duration = Duration::from_secs(60);
 /// Time limit until a member takes part again after its disk has recovered.
-const BACK_WITHIN: Duration = Duration::from_secs(60);
+const REJOIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The cluster counts as working once each of the other members has acknowledged this many more
 /// writes.
-const GOES_ON: usize = 50;
+const PROGRESS_WRITES: usize = 50;
 
 /// A disk that the test can fill.
 trait FillableDisk {
@@ -79,14 +79,14 @@ async fn a_leader_whose_log_is_full_is_replaced() {
     full(&mut cluster, &faults).await;
     // A member with a full disk can also be stopped and restarted.
     let leader = cluster.wait_leader().await;
-    let load = Steady::start(&cluster, "stopped", VALUE);
+    let load = SteadyLoad::start(&cluster, "stopped", VALUE);
     load.leave(leader);
     faults[leader].fill();
     is_replaced(&cluster, leader).await;
     cluster.stop(leader);
     faults[leader].release();
     cluster.start(leader);
-    comes_back(&cluster, load, Instant::now(), leader).await;
+    rejoins(&cluster, load, Instant::now(), leader).await;
 }
 
 /// The leader can't flush its store. Without a transfer of leadership it would accept commands of
@@ -123,7 +123,7 @@ async fn a_leader_whose_sync_hangs_is_replaced() {
     let mut gaps = Vec::new();
     for round in 0..number("STERNPOST_STUCK_ROUNDS", 1) {
         let leader = cluster.wait_leader().await;
-        let load = Steady::start(&cluster, &round.to_string(), VALUE);
+        let load = SteadyLoad::start(&cluster, &round.to_string(), VALUE);
         wait_for_writes(&load, leader).await;
         load.leave(leader);
         let from = Instant::now();
@@ -133,7 +133,7 @@ async fn a_leader_whose_sync_hangs_is_replaced() {
         is_replaced(&cluster, leader).await;
         assert_serves_reads(&cluster, leader).await;
         tokio::time::sleep(hangs.saturating_sub(from.elapsed())).await;
-        gaps.push(comes_back(&cluster, load, from, leader).await);
+        gaps.push(rejoins(&cluster, load, from, leader).await);
     }
     report("a sync that hangs", &gaps);
 }
@@ -143,7 +143,7 @@ async fn full(cluster: &mut Cluster, disks: &[impl FillableDisk]) {
     let mut gaps = Vec::new();
     for round in 0..number("STERNPOST_STUCK_ROUNDS", 1) {
         let leader = cluster.wait_leader().await;
-        let load = Steady::start(cluster, &round.to_string(), VALUE);
+        let load = SteadyLoad::start(cluster, &round.to_string(), VALUE);
         wait_for_writes(&load, leader).await;
         // Clients that get no response switch to another member.
         load.leave(leader);
@@ -154,10 +154,10 @@ async fn full(cluster: &mut Cluster, disks: &[impl FillableDisk]) {
         assert_serves_reads(cluster, leader).await;
         assert_reports_reason(cluster, leader);
         disks[leader].release();
-        if let Some(line) = cluster.wait_room(leader) {
+        if let Some(line) = cluster.wait_disk_recovery(leader) {
             println!("round {round}: the member was restarted: {line}");
         }
-        gaps.push(comes_back(cluster, load, from, leader).await);
+        gaps.push(rejoins(cluster, load, from, leader).await);
         clear(cluster).await;
     }
     report("a full disk", &gaps);
@@ -186,10 +186,10 @@ fn spaces(bytes: u64) -> Option<Vec<Space>> {
 }
 
 /// Waits until the other members have acknowledged more writes.
-async fn wait_for_writes(load: &Steady, without: usize) {
+async fn wait_for_writes(load: &SteadyLoad, without: usize) {
     let others = (0..3).filter(|nth| *nth != without);
     let enough: Vec<(usize, usize)> = others
-        .map(|nth| (nth, load.acked_through(nth) + GOES_ON))
+        .map(|nth| (nth, load.acked_through(nth) + PROGRESS_WRITES))
         .collect();
     wait::until_async("answers through the others", REPLACED_WITHIN, || async {
         let has = |(nth, enough): &(usize, usize)| load.acked_through(*nth) >= *enough;
@@ -239,9 +239,9 @@ fn assert_reports_reason(cluster: &Cluster, nth: usize) {
 
 /// Waits until the member takes part again, and checks that all members are equal and no
 /// acknowledged write is lost. Returns the longest write outage on the other members.
-async fn comes_back(cluster: &Cluster, load: Steady, from: Instant, nth: usize) -> Duration {
+async fn rejoins(cluster: &Cluster, load: SteadyLoad, from: Instant, nth: usize) -> Duration {
     let gap = load.longest_gap(from, nth);
-    wait::until_async("an answer through the member", BACK_WITHIN, || async {
+    wait::until_async("an answer through the member", REJOIN_TIMEOUT, || async {
         let request = pb::PutRequest {
             key: "back".into(),
             ..Default::default()

@@ -55,7 +55,7 @@ async fn three_members_are_taken_over_under_load() {
             has_quorum: false,
         };
         run.load_and_kill(&mut cluster, fault).await;
-        cluster.turn_into(Kind::Sternpost);
+        cluster.switch_to(Kind::Sternpost);
         for nth in 0..3 {
             cluster.spawn(nth);
         }
@@ -186,7 +186,7 @@ async fn a_restored_directory_is_taken_over() {
     save(etcd.endpoint(0), &file);
     let mut restored = Plan::new(Kind::Etcd, 3).without_fsync().prepare();
     restore(&restored, 0..3, &file, &[]);
-    restored.turn_into(Kind::Sternpost);
+    restored.switch_to(Kind::Sternpost);
     for nth in 0..3 {
         restored.spawn(nth);
     }

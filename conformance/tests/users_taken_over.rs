@@ -43,29 +43,29 @@ type Ledger = Arc<Mutex<AcknowledgedChanges>>;
 /// A user with a token, which is renewed when the server rejects it.
 struct User {
     name: &'static str,
-    anybody: Client,
+    anonymous: Client,
     client: Client,
 }
 
 impl User {
-    async fn at(anybody: Client, name: &'static str) -> Result<Self, Status> {
-        let client = anybody.with_token(&log_in(&anybody, name, name).await?);
+    async fn at(anonymous: Client, name: &'static str) -> Result<Self, Status> {
+        let client = anonymous.with_token(&log_in(&anonymous, name, name).await?);
         Ok(Self {
             name,
-            anybody,
+            anonymous,
             client,
         })
     }
 
-    async fn ask<T, F>(&mut self, call: impl Fn(Client) -> F) -> Result<T, Status>
+    async fn request<T, F>(&mut self, call: impl Fn(Client) -> F) -> Result<T, Status>
     where
         F: Future<Output = Result<tonic::Response<T>, Status>>,
     {
         loop {
             match call(self.client.clone()).await {
                 Err(status) if LOGGED_OUT.iter().any(|why| status.message().contains(why)) => {
-                    let token = log_in(&self.anybody, self.name, self.name).await?;
-                    self.client = self.anybody.with_token(&token);
+                    let token = log_in(&self.anonymous, self.name, self.name).await?;
+                    self.client = self.anonymous.with_token(&token);
                 }
                 answer => return answer.map(tonic::Response::into_inner),
             }
@@ -82,7 +82,7 @@ async fn write(mut user: User, prefix: &'static str, ledger: Ledger) {
             value: "v".into(),
             ..Default::default()
         };
-        let answer = user.ask(|mut client| {
+        let answer = user.request(|mut client| {
             let put = put.clone();
             async move { client.kv.put(put).await }
         });
@@ -105,7 +105,7 @@ async fn add_users(mut root: User, ledger: Ledger) {
             password: name.clone(),
             ..Default::default()
         };
-        let added = root.ask(|mut client| {
+        let added = root.request(|mut client| {
             let add = add.clone();
             async move { client.auth.user_add(add).await }
         });
@@ -121,7 +121,7 @@ async fn add_users(mut root: User, ledger: Ledger) {
             user: name.clone(),
             role: "reader".to_owned(),
         };
-        let granted = root.ask(|mut client| {
+        let granted = root.request(|mut client| {
             let grant = grant.clone();
             async move { client.auth.user_grant_role(grant).await }
         });
@@ -174,13 +174,13 @@ fn refusal<T: std::fmt::Debug>(answer: Result<T, Status>) -> String {
     answer.expect_err("it is refused").message().to_owned()
 }
 
-async fn check(anybody: &Client, acked: &AcknowledgedChanges) {
+async fn check(anonymous: &Client, acked: &AcknowledgedChanges) {
     let denied = "etcdserver: permission denied";
-    let anonymous_error = refusal(get(anybody, "k/1").await);
+    let anonymous_error = refusal(get(anonymous, "k/1").await);
     assert_eq!(anonymous_error, "etcdserver: user name is empty");
     let [root, writer, owner, other] =
         ["root", "writer", "owner", "other"].map(|name| async move {
-            let user = User::at(anybody.clone(), name).await;
+            let user = User::at(anonymous.clone(), name).await;
             user.expect("the password is the name").client
         });
     let (root, writer, owner, other) = tokio::join!(root, writer, owner, other);
@@ -195,18 +195,18 @@ async fn check(anybody: &Client, acked: &AcknowledgedChanges) {
     assert_eq!(refusal(get(&writer, "k/1").await), denied);
     assert_eq!(refusal(get(&other, "k/1").await), denied);
     for (name, may_read) in &acked.users {
-        let token = log_in(anybody, name, name).await;
+        let token = log_in(anonymous, name, name).await;
         let token = token.unwrap_or_else(|status| panic!("{name} can't log in: {status}"));
-        let read = get(&anybody.with_token(&token), "k/1").await;
+        let read = get(&anonymous.with_token(&token), "k/1").await;
         // The last role may have been granted without an acknowledgement.
         assert!(read.is_ok() || !may_read, "{name}: {read:?}");
-        log_in(anybody, name, "wrong")
+        log_in(anonymous, name, "wrong")
             .await
             .expect_err("the password is wrong");
     }
 }
 
-async fn go_on(security: &Security) {
+async fn run_takeover(security: &Security) {
     let mut random = StdRng::seed_from_u64(number("STERNPOST_SEED", SEED));
     let plan = Plan::new(Kind::Etcd, 3).flag("--bcrypt-cost=4");
     let mut cluster = plan.secured(security).start();
@@ -214,7 +214,7 @@ async fn go_on(security: &Security) {
         .await
         .expect("there are no users yet");
     let acked = work_and_kill(&mut cluster, &mut random).await;
-    cluster.turn_into(Kind::Sternpost);
+    cluster.switch_to(Kind::Sternpost);
     (0..3).for_each(|nth| cluster.spawn(nth));
     cluster.wait_healthy_all();
     for nth in 0..3 {
@@ -224,12 +224,12 @@ async fn go_on(security: &Security) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn users_with_simple_tokens_survive_a_takeover() {
-    go_on(&Security::default()).await;
+    run_takeover(&Security::default()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn users_with_signed_tokens_survive_a_takeover() {
     let files = Arc::new(Pki::new());
     let flags = vec![files.tokens("24h")];
-    go_on(&Security::by(&files, flags, Credentials::default())).await;
+    run_takeover(&Security::by(&files, flags, Credentials::default())).await;
 }

@@ -16,9 +16,9 @@ use tokio_stream::wrappers::ReceiverStream;
 
 const WATCHES: u64 = 3000;
 /// Watch requests sent while the server is paused.
-const ASKED: u64 = 60_000;
+const REQUESTS: u64 = 60_000;
 /// Time limit until the sockets accept no more requests, on a busy machine.
-const STILL_LIMIT: Duration = Duration::from_secs(60);
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Size of all missed events: far more than the server may buffer for a client that doesn't read.
 const MISSED_MIB: u64 = 128;
 const VALUE_BYTES: u64 = 64 << 10;
@@ -83,8 +83,8 @@ async fn a_burst_of_small_requests_does_not_close_the_connection() {
     let asked = Arc::new(AtomicU64::new(1));
     let counter = Arc::clone(&asked);
     signal(&target, libc::SIGSTOP);
-    let ask = tokio::spawn(async move {
-        for number in 1..ASKED {
+    let sender = tokio::spawn(async move {
+        for number in 1..REQUESTS {
             let sent = requests.send(create(number)).await;
             sent.expect("the stream is open");
             counter.fetch_add(1, Ordering::Relaxed);
@@ -95,23 +95,23 @@ async fn a_burst_of_small_requests_does_not_close_the_connection() {
     let mut last = 0;
     let has_stalled = || {
         let now = asked.load(Ordering::Relaxed);
-        let still = now == ASKED || now == std::mem::replace(&mut last, now);
+        let still = now == REQUESTS || now == std::mem::replace(&mut last, now);
         async move {
             tokio::time::sleep(Duration::from_millis(200)).await;
             still.then_some(())
         }
     };
-    wait::until_async("the sender to finish or stall", STILL_LIMIT, has_stalled).await;
+    wait::until_async("the sender to finish or stall", STALL_TIMEOUT, has_stalled).await;
     println!(
         "sent {} requests to the paused server",
         asked.load(Ordering::Relaxed)
     );
     signal(&target, libc::SIGCONT);
-    for _ in 0..ASKED {
+    for _ in 0..REQUESTS {
         let answer = answers.message().await.expect("the stream stays open");
         assert!(answer.expect("each create is answered").created);
     }
-    let _open = ask.await.expect("all were sent");
+    let _open = sender.await.expect("all were sent");
 }
 
 /// A minimal create request.

@@ -108,7 +108,7 @@ impl Actor {
     pub fn check_permission<E>(
         &self,
         view: &ReadView,
-        ask: impl FnOnce(&Rights<'_>) -> Result<(), E>,
+        check: impl FnOnce(&Rights<'_>) -> Result<(), E>,
     ) -> Result<(), ApiError>
     where
         ApiError: From<E>,
@@ -118,7 +118,7 @@ impl Actor {
                 client.credentials.as_deref(),
                 Credentials::authenticate,
                 view,
-                ask,
+                check,
             ),
             _ => Ok(()),
         }
@@ -148,20 +148,23 @@ impl Actor {
 }
 
 impl Principal {
-    /// Runs the permission check `ask` with the caller's rights in `view`. Everything is
+    /// Runs the permission check `check` with the caller's rights in `view`. Everything is
     /// permitted while authentication is disabled.
     pub fn check_permission<E>(
         &self,
         view: &ReadView,
-        ask: impl FnOnce(&Rights<'_>) -> Result<(), E>,
+        check: impl FnOnce(&Rights<'_>) -> Result<(), E>,
     ) -> Result<(), ApiError>
     where
         ApiError: From<E>,
     {
         match self {
-            Self::Client(credentials) if view.auth().is_enabled() => {
-                check_with_rights(credentials.as_deref(), Credentials::authenticate, view, ask)
-            }
+            Self::Client(credentials) if view.auth().is_enabled() => check_with_rights(
+                credentials.as_deref(),
+                Credentials::authenticate,
+                view,
+                check,
+            ),
             _ => Ok(()),
         }
     }
@@ -171,7 +174,7 @@ impl Principal {
     pub fn recheck_permission<E>(
         &self,
         view: &ReadView,
-        ask: impl FnOnce(&Rights<'_>) -> Result<(), E>,
+        check: impl FnOnce(&Rights<'_>) -> Result<(), E>,
     ) -> Result<(), ApiError>
     where
         ApiError: From<E>,
@@ -181,7 +184,7 @@ impl Principal {
                 credentials.as_deref(),
                 Credentials::authenticate_ongoing,
                 view,
-                ask,
+                check,
             ),
             _ => Ok(()),
         }
@@ -194,7 +197,7 @@ fn check_with_rights<E>(
     credentials: Option<&Credentials>,
     login: impl FnOnce(&Credentials, &AuthStore) -> Result<AuthenticatedUser, ApiError>,
     view: &ReadView,
-    ask: impl FnOnce(&Rights<'_>) -> Result<(), E>,
+    check: impl FnOnce(&Rights<'_>) -> Result<(), E>,
 ) -> Result<(), ApiError>
 where
     ApiError: From<E>,
@@ -202,13 +205,13 @@ where
     let login = credentials
         .map(|credentials| login(credentials, view.auth()))
         .transpose()?;
-    let who = login
+    let auth_info = login
         .as_ref()
         .map_or(AuthInfo::default(), |login| AuthInfo {
             user: &login.user,
             revision: login.revision,
         });
-    Ok(ask(&view.rights(who))?)
+    Ok(check(&view.rights(auth_info))?)
 }
 
 /// The form used in log messages.
@@ -249,9 +252,9 @@ mod tests {
     use crate::credentials::{RawCredential, TokenVerifier};
 
     /// Accepts every token and uses its text as the user name.
-    struct Believes;
+    struct AcceptAllTokens;
 
-    impl TokenVerifier for Believes {
+    impl TokenVerifier for AcceptAllTokens {
         fn login(&self, token: &str, auth: &AuthStore) -> Result<AuthenticatedUser, ApiError> {
             Ok(AuthenticatedUser {
                 user: token.into(),
@@ -269,29 +272,31 @@ mod tests {
             by_gateway: false,
             audit: None,
         };
-        let shown = |client: &Client| Actor::Client(client.clone()).to_string();
-        assert_eq!(shown(&client), "a local socket");
+        let displayed = |client: &Client| Actor::Client(client.clone()).to_string();
+        assert_eq!(displayed(&client), "a local socket");
         client.connection.remote = Some(([10, 0, 0, 1], 5000).into());
-        assert_eq!(shown(&client), "10.0.0.1:5000");
+        assert_eq!(displayed(&client), "10.0.0.1:5000");
         client.connection.certificate = Some("ops".into());
         let credentials = Arc::new(Credentials::new(
             RawCredential::Token("root".into()),
-            Arc::new(Believes),
+            Arc::new(AcceptAllTokens),
         ));
         client.credentials = Some(credentials.clone());
         client.by_gateway = true;
         assert_eq!(
-            shown(&client),
+            displayed(&client),
             "10.0.0.1:5000, certificate ops, by the gateway",
             "the user is not resolved yet"
         );
         credentials.authenticate(&AuthStore::default()).unwrap();
         assert_eq!(
-            shown(&client),
+            displayed(&client),
             "10.0.0.1:5000, user root, certificate ops, by the gateway"
         );
-        let credentials =
-            Credentials::new(RawCredential::Token("canary".into()), Arc::new(Believes));
+        let credentials = Credentials::new(
+            RawCredential::Token("canary".into()),
+            Arc::new(AcceptAllTokens),
+        );
         assert!(!format!("{credentials:?}").contains("canary"));
     }
 }

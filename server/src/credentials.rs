@@ -38,26 +38,26 @@ pub enum RawCredential {
 
 /// A client's credential and the verifier that resolves it to a user.
 pub struct Credentials {
-    shown: RawCredential,
-    authority: Arc<dyn TokenVerifier>,
+    credential: RawCredential,
+    verifier: Arc<dyn TokenVerifier>,
     /// The user that the first successful resolution returned.
     known: OnceLock<Arc<str>>,
 }
 
 impl Credentials {
     /// Stores a credential without resolving it.
-    pub fn new(shown: RawCredential, authority: Arc<dyn TokenVerifier>) -> Self {
+    pub fn new(credential: RawCredential, verifier: Arc<dyn TokenVerifier>) -> Self {
         Self {
-            shown,
-            authority,
+            credential,
+            verifier,
             known: OnceLock::new(),
         }
     }
 
     /// Resolves the credential to a user.
     pub fn authenticate(&self, auth: &AuthStore) -> Result<AuthenticatedUser, ApiError> {
-        let login = match &self.shown {
-            RawCredential::Token(token) => self.authority.login(token, auth)?,
+        let login = match &self.credential {
+            RawCredential::Token(token) => self.verifier.login(token, auth)?,
             RawCredential::Certificate(name) => AuthenticatedUser {
                 user: name.clone(),
                 revision: auth.revision(),
@@ -81,7 +81,7 @@ impl Credentials {
 
     /// The token; `None` for a certificate.
     pub fn token(&self) -> Option<&str> {
-        match &self.shown {
+        match &self.credential {
             RawCredential::Token(token) => Some(token),
             RawCredential::Certificate(_) => None,
         }
@@ -96,12 +96,12 @@ impl Credentials {
 /// Omits the token, so that it never reaches a log.
 impl fmt::Debug for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let kind = match &self.shown {
+        let kind = match &self.credential {
             RawCredential::Token(_) => "token",
             RawCredential::Certificate(_) => "certificate",
         };
         f.debug_struct("Credentials")
-            .field("shown", &kind)
+            .field("credential", &kind)
             .field("known", &self.known.get())
             .finish()
     }

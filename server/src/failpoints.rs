@@ -35,7 +35,7 @@ const ADDRESS: &str = "GOFAIL_HTTP";
 const TERMS_BYTES_MAX: usize = 4096;
 
 /// Requests are served one at a time, so each has a time limit.
-const CALL_MAX: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Pause after a failed `accept`, so that the loop doesn't spin.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
@@ -122,7 +122,7 @@ async fn serve(listener: net::TcpListener) {
             .keep_alive(false)
             .serve_connection(TokioIo::new(stream), service.clone());
         // Errors and timeouts are ignored: the caller is gone or too slow to read a response.
-        let _ = tokio::time::timeout(CALL_MAX, call).await;
+        let _ = tokio::time::timeout(REQUEST_TIMEOUT, call).await;
     }
 }
 

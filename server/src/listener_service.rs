@@ -70,7 +70,7 @@ impl ListenerService {
     /// The service of one connection.
     pub fn for_connection(&self, connection: Connection) -> ConnectionService {
         ConnectionService {
-            front: self.clone(),
+            service: self.clone(),
             connection,
         }
     }
@@ -156,7 +156,7 @@ fn refused_type<B>(request: &Request<B>) -> Option<Response<ResponseBody>> {
 
 /// The HTTP service of one connection.
 pub struct ConnectionService {
-    front: ListenerService,
+    service: ListenerService,
     connection: Connection,
 }
 
@@ -180,6 +180,6 @@ where
     >;
 
     fn call(&self, request: Request<B>) -> Self::Future {
-        self.front.answer(request, &self.connection).map(Ok)
+        self.service.answer(request, &self.connection).map(Ok)
     }
 }

@@ -24,8 +24,8 @@ use std::{
 };
 use tokio::sync::Notify;
 
-/// Connections may hold `1 / SHARE` of the available memory.
-const SHARE: u64 = 4;
+/// Connections may hold `1 / BUDGET_DIVISOR` of the available memory.
+const BUDGET_DIVISOR: u64 = 4;
 /// Lower and upper bounds of the budget.
 const BYTES_MIN: u64 = 64 << 20;
 const BYTES_MAX: u64 = 768 << 20;
@@ -33,24 +33,24 @@ const BYTES_MAX: u64 = 768 << 20;
 pub const CALL_BYTES: usize = 2 << 10;
 /// A connection reports to the shared budget only when its memory has changed by this much.
 /// Otherwise all threads would contend for the budget's counter on every call.
-const TOLD_BYTES: u64 = 16 << 10;
+const REPORT_THRESHOLD_BYTES: u64 = 16 << 10;
 /// A connection that holds less than this is never throttled.
 const SMALL_BYTES: u64 = 1 << 20;
-/// The memory watchdog checks for stalled connections once `1 / LOOK_FROM` of the budget is in use.
-const LOOK_FROM: u64 = 2;
+/// The memory watchdog checks for stalled connections once `1 / PRESSURE_DIVISOR` of the budget is in use.
+const PRESSURE_DIVISOR: u64 = 2;
 
 /// The memory budget that all connections share.
 pub struct MemoryBudget {
     bytes: AtomicU64,
     bytes_max: u64,
-    crowded: Notify,
+    pressure: Notify,
 }
 
 impl MemoryBudget {
     /// A budget that fits the memory of this machine.
     pub fn new() -> Arc<Self> {
-        let may_take = memory_bytes().map_or(BYTES_MAX, |bytes| bytes / SHARE);
-        Self::with(may_take.clamp(BYTES_MIN, BYTES_MAX))
+        let budget = memory_bytes().map_or(BYTES_MAX, |bytes| bytes / BUDGET_DIVISOR);
+        Self::with(budget.clamp(BYTES_MIN, BYTES_MAX))
     }
 
     /// A budget of this many bytes.
@@ -58,7 +58,7 @@ impl MemoryBudget {
         Arc::new(Self {
             bytes: AtomicU64::new(0),
             bytes_max,
-            crowded: Notify::new(),
+            pressure: Notify::new(),
         })
     }
 
@@ -67,7 +67,7 @@ impl MemoryBudget {
         ConnectionMemory(Some(Arc::new(Entry {
             budget: self.clone(),
             bytes: AtomicU64::new(0),
-            told: AtomicU64::new(0),
+            reported: AtomicU64::new(0),
             moved: AtomicU64::new(0),
         })))
     }
@@ -75,13 +75,13 @@ impl MemoryBudget {
     /// Waits until the memory watchdog has to check the connections.
     pub async fn wait_for_pressure(&self) {
         while !self.is_under_pressure() {
-            self.crowded.notified().await;
+            self.pressure.notified().await;
         }
     }
 
     /// Whether the memory watchdog has to check the connections.
     pub fn is_under_pressure(&self) -> bool {
-        self.bytes() > self.bytes_max / LOOK_FROM
+        self.bytes() > self.bytes_max / PRESSURE_DIVISOR
     }
 
     /// Bytes in use above the budget.
@@ -97,7 +97,7 @@ impl MemoryBudget {
     fn add(&self, change: u64) {
         self.bytes.fetch_add(change, Ordering::Relaxed);
         if self.is_under_pressure() {
-            self.crowded.notify_one();
+            self.pressure.notify_one();
         }
     }
 }
@@ -106,7 +106,7 @@ struct Entry {
     budget: Arc<MemoryBudget>,
     bytes: AtomicU64,
     /// The number of bytes last reported to the shared budget.
-    told: AtomicU64,
+    reported: AtomicU64,
     /// Bytes sent and received since the connection was opened.
     moved: AtomicU64,
 }
@@ -115,20 +115,20 @@ impl Entry {
     fn add(&self, change: u64) {
         let before = self.bytes.fetch_add(change, Ordering::Relaxed);
         let now = before.wrapping_add(change);
-        if now.abs_diff(self.told.load(Ordering::Relaxed)) >= TOLD_BYTES {
-            self.tell(now);
+        if now.abs_diff(self.reported.load(Ordering::Relaxed)) >= REPORT_THRESHOLD_BYTES {
+            self.report(now);
         }
     }
 
-    fn tell(&self, now: u64) {
-        let reported = self.told.swap(now, Ordering::Relaxed);
+    fn report(&self, now: u64) {
+        let reported = self.reported.swap(now, Ordering::Relaxed);
         self.budget.add(now.wrapping_sub(reported));
     }
 }
 
 impl Drop for Entry {
     fn drop(&mut self) {
-        self.tell(0);
+        self.report(0);
     }
 }
 
@@ -205,7 +205,7 @@ impl MemoryReservation {
     }
 
     /// See [`ConnectionMemory::is_over_limit`]. An empty reservation is never rejected.
-    pub fn is_overdrawn(&self) -> bool {
+    pub fn is_over_limit(&self) -> bool {
         self.bytes > 0 && self.account.is_over_limit()
     }
 }
@@ -271,13 +271,13 @@ mod tests {
         let (greedy, modest) = (budget.account(), budget.account());
         assert!(budget.wait_for_pressure().now_or_never().is_none());
         let small = modest.charge(SMALL_BYTES as usize);
-        let mut large = greedy.charge((BOUND / LOOK_FROM) as usize);
+        let mut large = greedy.charge((BOUND / PRESSURE_DIVISOR) as usize);
         assert!(budget.wait_for_pressure().now_or_never().is_some());
         assert_eq!(budget.excess(), 0);
         large.set(BOUND as usize);
         assert_eq!(budget.excess(), SMALL_BYTES);
-        assert!(large.is_overdrawn() && !small.is_overdrawn());
-        assert!(!greedy.charge(0).is_overdrawn());
+        assert!(large.is_over_limit() && !small.is_over_limit());
+        assert!(!greedy.charge(0).is_over_limit());
     }
 
     #[test]

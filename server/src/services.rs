@@ -102,7 +102,10 @@ impl Services {
         let all = self.clone();
         self.spawn(async move {
             let election_timeout = all.member.config.election_timeout;
-            all.member.leadership.watch_absence(election_timeout).await;
+            all.member
+                .leadership
+                .watch_leader_loss(election_timeout)
+                .await;
         });
         let all = self.clone();
         self.spawn(async move { all.streams.follow_compactions().await });

@@ -28,7 +28,7 @@ const MESSAGE_BYTES: usize = 32 << 10;
 /// The maximum number of concurrent snapshots. Each needs a few MiB of memory and pins a view.
 const SNAPSHOTS_MAX: usize = 8;
 /// How long a client may stop reading before the snapshot is aborted.
-const TAKEN_WITHIN: Duration = Duration::from_secs(300);
+const READ_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The next messages, or the error that ends the stream.
 type Ready = Result<Vec<pb::SnapshotResponse>, Status>;
@@ -37,8 +37,8 @@ type Ready = Result<Vec<pb::SnapshotResponse>, Status>;
 pub struct Snapshots {
     reader: Arc<Reader>,
     free: Arc<Semaphore>,
-    /// How long a client may stop reading: [`TAKEN_WITHIN`], except in tests.
-    taken_within: Duration,
+    /// How long a client may stop reading: [`READ_TIMEOUT`], except in tests.
+    read_timeout: Duration,
 }
 
 impl Snapshots {
@@ -47,7 +47,7 @@ impl Snapshots {
         Self {
             reader,
             free: Arc::new(Semaphore::new(SNAPSHOTS_MAX)),
-            taken_within: TAKEN_WITHIN,
+            read_timeout: READ_TIMEOUT,
         }
     }
 
@@ -57,25 +57,25 @@ impl Snapshots {
         actor: &Actor,
     ) -> Result<impl Stream<Item = Result<pb::SnapshotResponse, Status>> + Send + use<>, ApiError>
     {
-        let place = self.free.clone().try_acquire_owned();
-        let place = place.map_err(|_| ApiError::RequestTooManyRequests)?;
+        let permit = self.free.clone().try_acquire_owned();
+        let permit = permit.map_err(|_| ApiError::RequestTooManyRequests)?;
         let (sender, receiver) = mpsc::channel(1);
         let sending = SnapshotTask {
             reader: self.reader.clone(),
             by: actor.to_string(),
-            taken_within: self.taken_within,
+            read_timeout: self.read_timeout,
             sender,
-            _place: place,
+            _permit: permit,
         };
-        let taking = SnapshotReceiver {
+        let receiving = SnapshotReceiver {
             receiver,
             ready: Vec::new().into_iter(),
-            is_over: false,
+            is_done: false,
             _task: AbortOnDropHandle::new(tokio::spawn(sending.run())),
         };
-        Ok(stream::unfold(taking, |mut taking| async move {
-            let next = taking.next().await?;
-            Some((next, taking))
+        Ok(stream::unfold(receiving, |mut receiving| async move {
+            let next = receiving.next().await?;
+            Some((next, receiving))
         }))
     }
 }
@@ -85,7 +85,7 @@ struct SnapshotReceiver {
     receiver: mpsc::Receiver<Ready>,
     ready: vec::IntoIter<pb::SnapshotResponse>,
     /// Whether the digest or an error was returned, which ends the stream.
-    is_over: bool,
+    is_done: bool,
     _task: AbortOnDropHandle<()>,
 }
 
@@ -93,18 +93,18 @@ impl SnapshotReceiver {
     async fn next(&mut self) -> Option<Result<pb::SnapshotResponse, Status>> {
         loop {
             if let Some(message) = self.ready.next() {
-                self.is_over = message.remaining_bytes == 0 && message.blob.len() == DIGEST_BYTES;
+                self.is_done = message.remaining_bytes == 0 && message.blob.len() == DIGEST_BYTES;
                 return Some(Ok(message));
             }
-            if self.is_over {
+            if self.is_done {
                 return None;
             }
             match self.receiver.recv().await {
                 Some(Ok(messages)) => self.ready = messages.into_iter(),
                 ended => {
-                    self.is_over = true;
-                    let given_up = || Status::aborted("snapshot aborted: client stopped reading");
-                    return Some(Err(ended.and_then(Result::err).unwrap_or_else(given_up)));
+                    self.is_done = true;
+                    let aborted = || Status::aborted("snapshot aborted: client stopped reading");
+                    return Some(Err(ended.and_then(Result::err).unwrap_or_else(aborted)));
                 }
             }
         }
@@ -119,9 +119,9 @@ const DIGEST_BYTES: usize = 32;
 struct SnapshotTask {
     reader: Arc<Reader>,
     by: String,
-    taken_within: Duration,
+    read_timeout: Duration,
     sender: mpsc::Sender<Ready>,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl SnapshotTask {
@@ -176,9 +176,9 @@ impl SnapshotTask {
             }
             let messages = match is_last {
                 true => vec![message(data, 0)],
-                false => cut(data, export.bytes(), &mut sent),
+                false => split_into_messages(data, export.bytes(), &mut sent),
             };
-            match timeout(self.taken_within, self.sender.send(Ok(messages))).await {
+            match timeout(self.read_timeout, self.sender.send(Ok(messages))).await {
                 Ok(Ok(())) if is_last => return Ok(Some(sent)),
                 Ok(Ok(())) => {}
                 _ => return Ok(None),
@@ -194,8 +194,8 @@ pub async fn next_piece(
 ) -> Result<(Export, Piece), ApiError> {
     let own = reader.clone();
     let next = move || -> Result<_, ApiError> {
-        let mut pace = Throttle::new(&own);
-        let piece = export.next(&mut || pace.pause())?;
+        let mut throttle = Throttle::new(&own);
+        let piece = export.next(&mut || throttle.pause())?;
         Ok((export, piece))
     };
     reader.pool.run(ReadClass::Snapshots, next).await?
@@ -212,7 +212,7 @@ fn message(blob: Bytes, remaining_bytes: u64) -> pb::SnapshotResponse {
 
 /// Splits data into messages. `bytes` is the length of the file, and `sent` counts the bytes sent
 /// so far.
-fn cut(mut data: Bytes, bytes: u64, sent: &mut u64) -> Vec<pb::SnapshotResponse> {
+fn split_into_messages(mut data: Bytes, bytes: u64, sent: &mut u64) -> Vec<pb::SnapshotResponse> {
     let mut messages = Vec::with_capacity(data.len().div_ceil(MESSAGE_BYTES));
     while !data.is_empty() {
         let blob = data.split_to(data.len().min(MESSAGE_BYTES));

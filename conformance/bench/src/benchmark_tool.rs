@@ -87,9 +87,9 @@ fn measure(case: &'static Workload, rounds: usize) -> Measured {
     }
     Measured {
         case,
-        etcd: middle(&samples[0]),
-        ours: middle(&samples[1]),
-        floor: (!floors.is_empty()).then(|| middle(&floors)),
+        etcd: median_of(&samples[0]),
+        ours: median_of(&samples[1]),
+        floor: (!floors.is_empty()).then(|| median_of(&floors)),
     }
 }
 
@@ -178,16 +178,16 @@ fn millis(text: &str) -> f64 {
 }
 
 /// Medians of the samples, taken for each field separately.
-pub(super) fn middle(samples: &[Sample]) -> Sample {
-    let middle = |of: fn(&Sample) -> f64| median(&samples.iter().map(of).collect::<Vec<_>>());
+pub(super) fn median_of(samples: &[Sample]) -> Sample {
+    let median_of = |of: fn(&Sample) -> f64| median(&samples.iter().map(of).collect::<Vec<_>>());
     Sample {
-        per_sec: middle(|sample| sample.per_sec),
-        p50: middle(|sample| sample.p50),
-        p99: middle(|sample| sample.p99),
-        p999: middle(|sample| sample.p999),
-        cpu_us: middle(|sample| sample.cpu_us),
-        rss_mib: middle(|sample| sample.rss_mib),
-        disk_mib: middle(|sample| sample.disk_mib),
+        per_sec: median_of(|sample| sample.per_sec),
+        p50: median_of(|sample| sample.p50),
+        p99: median_of(|sample| sample.p99),
+        p999: median_of(|sample| sample.p999),
+        cpu_us: median_of(|sample| sample.cpu_us),
+        rss_mib: median_of(|sample| sample.rss_mib),
+        disk_mib: median_of(|sample| sample.disk_mib),
     }
 }
 

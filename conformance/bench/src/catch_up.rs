@@ -26,7 +26,7 @@ const LIMIT: Duration = Duration::from_secs(600);
 const CONNECTIONS: usize = 10;
 
 /// How the follower catches up, and the flag that forces both servers to do it that way.
-const WAYS: [(&str, &str); 2] = [
+const MODES: [(&str, &str); 2] = [
     ("log", "--snapshot-count=10000000"),
     ("snapshot", "--snapshot-count=10000"),
 ];
@@ -57,14 +57,14 @@ pub async fn section(options: &Options) -> Section {
         options.rate.unwrap_or(RATE)
     );
     let (mut rows, mut checks) = (Vec::new(), Vec::new());
-    for (way, flag) in WAYS {
+    for (mode, flag) in MODES {
         let etcd = measure(Kind::Etcd, flag, options).await;
         let ours = measure(Kind::Sternpost, flag, options).await;
         for (name, side) in [("etcd", etcd), ("sternpost", ours)] {
-            println!("catch-up by {way}, {name}: {side:.2?}");
+            println!("catch-up by {mode}, {name}: {side:.2?}");
             let _ = writeln!(
                 text,
-                "| {way} | {name} | {:.1} | {:.2} | {:.1} | {:.2} | {:.0} | {:.0} |",
+                "| {mode} | {name} | {:.1} | {:.2} | {:.1} | {:.2} | {:.0} | {:.0} |",
                 side.took_secs,
                 side.p99_ms,
                 side.max_ms,
@@ -74,7 +74,7 @@ pub async fn section(options: &Options) -> Section {
             );
         }
         // The summary shows only catch-up by snapshot, which both servers use with default flags.
-        if way == "snapshot" {
+        if mode == "snapshot" {
             rows.push(Row {
                 name: "catch-up",
                 load: "Puts while a follower receives 200,000 missed ones".to_owned(),
@@ -84,7 +84,7 @@ pub async fn section(options: &Options) -> Section {
                 ..Row::default()
             });
         }
-        let name = |what: &str| format!("catch-up by {way}: {what}");
+        let name = |what: &str| format!("catch-up by {mode}: {what}");
         checks.push(Check::ratio(
             &name("p99"),
             ours.p99_ms,

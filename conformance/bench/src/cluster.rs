@@ -73,20 +73,23 @@ pub async fn section(options: &Options) -> Section {
             }
         }
     }
-    let middle = |samples: &[Vec<Sample>; 2]| {
+    let median_of = |samples: &[Vec<Sample>; 2]| {
         let [etcd, ours] = samples;
-        (benchmark_tool::middle(etcd), benchmark_tool::middle(ours))
+        (
+            benchmark_tool::median_of(etcd),
+            benchmark_tool::median_of(ours),
+        )
     };
-    let middles: Vec<(Sample, Sample)> = samples.iter().map(middle).collect();
+    let medians: Vec<(Sample, Sample)> = samples.iter().map(median_of).collect();
     Section {
         title: "Three members".to_owned(),
-        text: table(&middles, rounds),
+        text: table(&medians, rounds),
         rows: CLUSTER_WORKLOADS
             .iter()
-            .zip(&middles)
+            .zip(&medians)
             .filter_map(|(line, (etcd, ours))| Some(ours.compared(etcd, "cluster", line.load?)))
             .collect(),
-        checks: checks(&middles),
+        checks: checks(&medians),
     }
 }
 
@@ -108,9 +111,9 @@ fn measure(cluster: &Cluster, leader: usize, line: &ClusterWorkload) -> Sample {
     }
 }
 
-fn checks(middles: &[(Sample, Sample)]) -> Vec<Check> {
+fn checks(medians: &[(Sample, Sample)]) -> Vec<Check> {
     let mut checks = Vec::new();
-    for (line, (etcd, ours)) in CLUSTER_WORKLOADS.iter().zip(middles) {
+    for (line, (etcd, ours)) in CLUSTER_WORKLOADS.iter().zip(medians) {
         let name = |what: &str| format!("three members, {}: {what}", line.name);
         let ratio = |what: &str, ours, etcd, limit| Check::ratio(&name(what), ours, etcd, limit);
         let least = if line.name == "put-1000" { 1.2 } else { 1.0 };
@@ -131,13 +134,13 @@ fn checks(middles: &[(Sample, Sample)]) -> Vec<Check> {
     checks
 }
 
-fn table(middles: &[(Sample, Sample)], rounds: usize) -> String {
+fn table(medians: &[(Sample, Sample)], rounds: usize) -> String {
     let mut text = format!(
         "Three members on one machine, each server in turn, {rounds} rounds, medians. CPU and memory are those of \
          all three members; puts go to all of them, reads to the two followers.\n\n\
          | line | server | ops/s | p50 ms | p99 ms | CPU us/op | RSS MiB |\n|---|---|---|---|---|---|---|\n"
     );
-    for (line, (etcd, ours)) in CLUSTER_WORKLOADS.iter().zip(middles) {
+    for (line, (etcd, ours)) in CLUSTER_WORKLOADS.iter().zip(medians) {
         for (name, sample) in [("etcd", etcd), ("sternpost", ours)] {
             let _ = writeln!(
                 text,

@@ -27,7 +27,7 @@ const WINDOW_SECS: u64 = 10;
 /// Minimum length of a window, to have enough puts.
 const WINDOW_MIN: Duration = Duration::from_secs(3);
 /// Pause before each window.
-const REST: Duration = Duration::from_secs(3);
+const PAUSE: Duration = Duration::from_secs(3);
 /// Keys that are overwritten before a compaction, so that it has a million old revisions to remove.
 const OVERWRITTEN_KEYS: u64 = 10_000;
 const OVERWRITTEN_BYTES: usize = 100;
@@ -198,13 +198,13 @@ impl MaintenanceRun {
         if work == MaintenanceOperation::Compact {
             self.overwrite().await;
         }
-        tokio::time::sleep(REST).await;
+        tokio::time::sleep(PAUSE).await;
         let _before = self.sampler.take_peak_mib();
         let from = Instant::now();
         let times = self.work(work).await;
         tokio::time::sleep(WINDOW_MIN.saturating_sub(from.elapsed())).await;
         let busy = self.window(from, Instant::now()).await;
-        tokio::time::sleep(REST).await;
+        tokio::time::sleep(PAUSE).await;
         let _before = self.sampler.take_peak_mib();
         let from = Instant::now();
         let to = from + Duration::from_secs_f64(busy.secs);

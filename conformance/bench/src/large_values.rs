@@ -27,7 +27,7 @@ const ROUNDS: usize = 3;
 /// Pause before each server is started: cloud disks are slower for some seconds after heavy writes.
 const SETTLE: Duration = Duration::from_secs(15);
 /// Delay between the start of a load and the start of its measurement window.
-const REST: Duration = Duration::from_secs(2);
+const PAUSE: Duration = Duration::from_secs(2);
 
 /// A value size to measure.
 pub struct Size {
@@ -137,7 +137,8 @@ impl Size {
     }
 
     fn row(&self, etcd: &[Round], ours: &[Round]) -> Row {
-        let both = |of: ReadValue<Round>, unit| compare(middle(etcd, of), middle(ours, of), unit);
+        let both =
+            |of: ReadValue<Round>, unit| compare(median_of(etcd, of), median_of(ours, of), unit);
         let name = self.title.trim_start_matches("Large values: ");
         Row {
             name: self.name,
@@ -161,7 +162,7 @@ impl Size {
             ));
         };
         if !etcd.is_empty() {
-            let rate = |rounds| middle(rounds, |r| r.mib_per_sec);
+            let rate = |rounds| median_of(rounds, |r| r.mib_per_sec);
             check(
                 "loading rate compared with etcd",
                 rate(ours) / rate(etcd),
@@ -171,7 +172,7 @@ impl Size {
         for (load, background) in [(STEADY, "a steady load"), (FULL, "a full load")] {
             for (call, what) in CALLS.into_iter().enumerate() {
                 let p99 = |r: &Round| r.small[load][call].p99;
-                let alone = middle(ours, |r| p99(r) / r.small[QUIET][call].p99);
+                let alone = median_of(ours, |r| p99(r) / r.small[QUIET][call].p99);
                 let text =
                     format!("p99 of small {what} during {background}, compared with no load");
                 check(&text, alone, Limit::AtMost(1.5));
@@ -180,7 +181,7 @@ impl Size {
                         format!("p99 of small {what} during {background}, compared with etcd");
                     check(
                         &text,
-                        middle(ours, p99) / middle(etcd, p99),
+                        median_of(ours, p99) / median_of(etcd, p99),
                         Limit::AtMost(1.0),
                     );
                 }
@@ -201,7 +202,7 @@ impl Size {
         let mut round = Round::default();
         for (load, rate) in [(QUIET, None), (STEADY, Some(steady)), (FULL, None)] {
             let loading = (load != QUIET).then(|| Loading::start(&target, self.bytes, rate));
-            tokio::time::sleep(REST).await;
+            tokio::time::sleep(PAUSE).await;
             let sampler = Sampler::start(target.pid());
             let mib = || loading.as_ref().map_or(0.0, Loading::mib);
             let (cpu, loaded) = (usage::cpu_secs(target.pid()), mib());
@@ -233,7 +234,7 @@ fn tables<'a>(
 ) {
     *text += "| full load | MiB/s | server CPU, ms a MiB | RSS peak, MiB |\n|---|---:|---:|---:|\n";
     for (server, rounds) in servers.clone() {
-        let cell = |of: fn(&Round) -> f64| number(middle(rounds, of));
+        let cell = |of: fn(&Round) -> f64| number(median_of(rounds, of));
         let (rate, cpu) = (cell(|r| r.mib_per_sec), cell(|r| r.cpu_ms_per_mib));
         let _ = writeln!(
             text,
@@ -247,7 +248,7 @@ fn tables<'a>(
             let _ = write!(text, "| {name}, {server} |");
             for load in [QUIET, STEADY, FULL] {
                 let cell = |of: fn(&SmallCallLatencies) -> f64| {
-                    number(middle(rounds, |r| of(&r.small[load][call])))
+                    number(median_of(rounds, |r| of(&r.small[load][call])))
                 };
                 let (p50, p99) = (cell(|s| s.p50), cell(|s| s.p99));
                 let _ = write!(text, " {p50} / {p99} / {} |", cell(|s| s.longest));
@@ -283,7 +284,7 @@ async fn start_small_calls(target: &Target, rate: u64) -> [OpenLoopLoad; 2] {
     ]
 }
 
-fn middle(rounds: &[Round], of: impl Fn(&Round) -> f64) -> f64 {
+fn median_of(rounds: &[Round], of: impl Fn(&Round) -> f64) -> f64 {
     match rounds {
         [] => f64::NAN,
         _ => median(&rounds.iter().map(of).collect::<Vec<_>>()),

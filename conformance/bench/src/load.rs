@@ -158,8 +158,8 @@ impl SharedProgress {
 
 /// Waits until the server is idle: no CPU time used, and no change in the size of its data.
 pub async fn settle(target: &Target) {
-    const LOOK_EVERY: Duration = Duration::from_secs(1);
-    const QUIET_LOOKS: u32 = 3;
+    const POLL_INTERVAL: Duration = Duration::from_secs(1);
+    const IDLE_POLLS: u32 = 3;
     const LIMIT: Duration = Duration::from_secs(120);
     let start = Instant::now();
     let sample = || {
@@ -169,8 +169,8 @@ pub async fn settle(target: &Target) {
         )
     };
     let (mut last, mut quiet) = (sample(), 0);
-    while quiet < QUIET_LOOKS && start.elapsed() < LIMIT {
-        tokio::time::sleep(LOOK_EVERY).await;
+    while quiet < IDLE_POLLS && start.elapsed() < LIMIT {
+        tokio::time::sleep(POLL_INTERVAL).await;
         let now = sample();
         let is_idle = now.0 - last.0 < 0.05 && (now.1 - last.1).abs() < 1.0;
         quiet = if is_idle { quiet + 1 } else { 0 };

@@ -21,7 +21,7 @@ const RATE: u64 = 200;
 const WINDOW_SECS: u64 = 10;
 const ALTERNATIONS: usize = 3;
 /// Pause before each window, and between the first calls and the window.
-const REST: Duration = Duration::from_secs(1);
+const PAUSE: Duration = Duration::from_secs(1);
 
 /// A kind of request that the measured clients send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ const CALLS: [Call; 3] = [Call::Get, Call::List, Call::Put];
 const PUT: usize = 2;
 
 impl Call {
-    fn made(self) -> Calls {
+    fn to_calls(self) -> Calls {
         let key = |number| format!("small-{:03}", number % LISTED).into();
         match self {
             Self::Get => Calls::Ranges(
@@ -155,10 +155,10 @@ impl Table {
     /// Adds a summary row for the puts. etcd is measured first, so its results are saved until
     /// Sternpost's are known.
     fn summarize(&mut self, kind: Kind, work: &str, pairs: &[Pair]) {
-        let middle = |of: fn(&Pair) -> f64| median(&pairs.iter().map(of).collect::<Vec<_>>());
+        let median_of = |of: fn(&Pair) -> f64| median(&pairs.iter().map(of).collect::<Vec<_>>());
         let figures = [
-            middle(|pair| pair.busy[PUT][1]),
-            middle(|pair| pair.rss_peak),
+            median_of(|pair| pair.busy[PUT][1]),
+            median_of(|pair| pair.rss_peak),
         ];
         if kind == Kind::Etcd {
             self.reference.push((work.to_owned(), figures));
@@ -219,13 +219,13 @@ pub async fn measure_pairs(
     let sampler = Sampler::start(target.pid());
     let mut pairs = Vec::new();
     for _ in 0..options.rounds.unwrap_or(ALTERNATIONS) {
-        tokio::time::sleep(REST).await;
+        tokio::time::sleep(PAUSE).await;
         let _before = sampler.take_peak_mib();
         let stop = begin().await;
         let busy = measure_calls(target, rate, window).await;
         let rss_peak = sampler.take_peak_mib();
         stop.await;
-        tokio::time::sleep(REST).await;
+        tokio::time::sleep(PAUSE).await;
         let quiet = measure_calls(target, rate, window).await;
         pairs.push(Pair {
             busy,
@@ -243,7 +243,7 @@ async fn txn(target: &Target) -> StopWork {
     let request = framed(&huge_txn());
     let call = tokio::spawn(async move {
         // Send it in the middle of the first second of the window.
-        tokio::time::sleep(REST + Duration::from_millis(500)).await;
+        tokio::time::sleep(PAUSE + Duration::from_millis(500)).await;
         client.call("Txn", request).await.expect("it is answered")
     });
     Box::pin(async {
@@ -260,11 +260,11 @@ async fn measure_calls(target: &Target, rate: u64, window: Duration) -> Window {
             target.kind(),
             connections,
             rate,
-            call.made(),
+            call.to_calls(),
         ));
     }
     // Don't measure the time for connecting.
-    tokio::time::sleep(REST).await;
+    tokio::time::sleep(PAUSE).await;
     let (from, to) = (Instant::now(), Instant::now() + window);
     tokio::time::sleep(window).await;
     let mut figures = Window::default();

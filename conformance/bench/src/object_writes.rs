@@ -64,8 +64,8 @@ pub async fn section(options: &Options) -> Section {
             }
         }
     }
-    let middles = samples.map(|sides| sides.map(|samples| middle(&samples)));
-    report(&middles, rounds)
+    let medians = samples.map(|sides| sides.map(|samples| median_of(&samples)));
+    report(&medians, rounds)
 }
 
 /// Runs one step with all clients. `revisions` holds the revision of each object, by client.
@@ -164,22 +164,22 @@ fn object(revision: i64) -> Bytes {
     text.into()
 }
 
-fn middle(samples: &[Figures]) -> Option<Figures> {
-    let middle = |of: ReadValue<Figures>| median(&samples.iter().map(of).collect::<Vec<_>>());
+fn median_of(samples: &[Figures]) -> Option<Figures> {
+    let median_of = |of: ReadValue<Figures>| median(&samples.iter().map(of).collect::<Vec<_>>());
     (!samples.is_empty()).then(|| Figures {
-        per_sec: middle(|figures| figures.per_sec),
-        cpu_us: middle(|figures| figures.cpu_us),
-        p99: middle(|figures| figures.p99),
+        per_sec: median_of(|figures| figures.per_sec),
+        cpu_us: median_of(|figures| figures.cpu_us),
+        p99: median_of(|figures| figures.p99),
     })
 }
 
-fn report(middles: &[[Option<Figures>; 2]], rounds: usize) -> Section {
+fn report(medians: &[[Option<Figures>; 2]], rounds: usize) -> Section {
     let mut text = format!(
         "{CLIENTS} clients on one connection, objects of {OBJECT_BYTES} bytes, medians of {rounds} rounds.\n\n\
          | transactions | server | ops/s | CPU us/op | p99 ms |\n|---|---|---:|---:|---:|\n"
     );
     let (mut rows, mut checks) = (Vec::new(), Vec::new());
-    for ((_, name), [etcd, ours]) in STEPS.iter().zip(middles) {
+    for ((_, name), [etcd, ours]) in STEPS.iter().zip(medians) {
         for (server, figures) in [("etcd", etcd), ("Sternpost", ours)] {
             let Some(figures) = figures else { continue };
             let _ = writeln!(

@@ -11,7 +11,7 @@ use sternpost_conformance::work::content::{Content, Kind as Values};
 const QUOTA_MIB: u64 = 128;
 const CLIENTS: usize = 100;
 /// Sternpost is filled with at most this many times the number of puts that etcd accepted.
-const ENOUGH: u64 = 2;
+const FILL_FACTOR_MAX: u64 = 2;
 
 /// The data sets. Each is written until a put is rejected. Fields: description, value size, number
 /// of keys (`None`: each put creates a key).
@@ -30,7 +30,7 @@ pub async fn section(options: &Options) -> Section {
     let quota_mib = options.keys.unwrap_or(QUOTA_MIB);
     let mut text = format!(
         "Random values are put with `--quota-backend-bytes` of {quota_mib} MiB until the first is rejected, or until Sternpost accepted \
-         {ENOUGH} times as many as etcd.\n\n| filled with | etcd accepted | at dbSize, MiB | Sternpost accepted | at dbSize, MiB | ratio \
+         {FILL_FACTOR_MAX} times as many as etcd.\n\n| filled with | etcd accepted | at dbSize, MiB | Sternpost accepted | at dbSize, MiB | ratio \
          |\n|---|---:|---:|---:|---:|---:|\n"
     );
     let (mut rows, mut checks) = (Vec::new(), Vec::new());
@@ -41,7 +41,14 @@ pub async fn section(options: &Options) -> Section {
             seed: 3,
         };
         let etcd = fill(Kind::Etcd, content, keys, u64::MAX / 2, quota_mib).await;
-        let ours = fill(Kind::Sternpost, content, keys, etcd.0 * ENOUGH, quota_mib).await;
+        let ours = fill(
+            Kind::Sternpost,
+            content,
+            keys,
+            etcd.0 * FILL_FACTOR_MAX,
+            quota_mib,
+        )
+        .await;
         #[allow(clippy::cast_precision_loss)]
         let (accepted, theirs) = (ours.0 as f64, etcd.0 as f64);
         let ratio = accepted / theirs;

@@ -80,7 +80,7 @@ pub fn compare(etcd: f64, ours: f64, unit: &str) -> String {
 /// When the file cannot be written.
 pub fn write(file: &Path, rows: &[Row], run: &str) {
     let page = fs::read_to_string(file).unwrap_or_default();
-    fs::write(file, renewed(&page, rows, run)).expect("--out can be written");
+    fs::write(file, update_page(&page, rows, run)).expect("--out can be written");
 }
 
 /// All rows with the same name, and the run that measured them.
@@ -90,7 +90,7 @@ struct Entry {
     rows: Vec<String>,
 }
 
-fn renewed(page: &str, rows: &[Row], run: &str) -> String {
+fn update_page(page: &str, rows: &[Row], run: &str) -> String {
     let (before, inside, after) = parts(page);
     let mut entries = parse(inside);
     for entry in &mut entries {
@@ -187,9 +187,9 @@ mod tests {
     #[test]
     fn a_section_replaces_only_its_own_rows() {
         let old = [row("put", "1"), row("load", "2"), row("load", "3")];
-        let page = renewed("", &old, "Monday");
-        let page = renewed(&page, &[row("quota", "4")], "Tuesday");
-        let page = renewed(&page, &[row("load", "5")], "Tuesday");
+        let page = update_page("", &old, "Monday");
+        let page = update_page(&page, &[row("quota", "4")], "Tuesday");
+        let page = update_page(&page, &[row("load", "5")], "Tuesday");
         let expected = format!(
             "# Benchmarks\n\n<!-- bench: begin -->\n- Monday: `put`\n- Tuesday: `load`, `quota`\n\n{HEAD}\
              | `put` | | 1 | | | |\n| `load` | | 5 | | | |\n| `quota` | | 4 | | | |\n<!-- bench: end -->\n"
@@ -200,7 +200,7 @@ mod tests {
     #[test]
     fn text_around_the_marks_is_kept() {
         let old = "top\n<!-- bench: begin -->\nforeign\n<!-- bench: end -->\n\nbottom\n";
-        let new = renewed(old, &[row("put", "1")], "Monday");
+        let new = update_page(old, &[row("put", "1")], "Monday");
         assert!(new.starts_with("top\n<!-- bench: begin -->\n- Monday: `put`\n\n| section"));
         assert!(new.ends_with("| `put` | | 1 | | | |\n<!-- bench: end -->\n\nbottom\n"));
     }
@@ -210,7 +210,7 @@ mod tests {
     #[test]
     fn docs_page_has_the_generated_format() {
         let page = include_str!("../../../docs/benchmarks.md");
-        assert_eq!(renewed(page, &[], "Monday"), page);
+        assert_eq!(update_page(page, &[], "Monday"), page);
     }
 
     #[test]

@@ -30,7 +30,7 @@ const RATE: u64 = 200;
 const LISTS: usize = 200;
 const ROUNDS: usize = 3;
 /// Pause after loading.
-const REST: Duration = Duration::from_secs(1);
+const PAUSE: Duration = Duration::from_secs(1);
 
 /// The names of the measurements. All times are in milliseconds.
 const ROWS: [&str; 5] = [
@@ -59,16 +59,16 @@ pub async fn section(options: &Options) -> Section {
          them are put and deleted, and nothing is compacted. {LISTS} lists one after the other; medians of {rounds} rounds, servers in \
          turn.\n\n| | etcd p50, ms | p99 | Sternpost p50, ms | p99 |\n|---|---:|---:|---:|---:|\n"
     );
-    let middle = |all: &[Figures], of: &dyn Fn(&Figures) -> f64| match all {
+    let median_of = |all: &[Figures], of: &dyn Fn(&Figures) -> f64| match all {
         [] => f64::NAN,
         _ => median(&all.iter().map(of).collect::<Vec<_>>()),
     };
     let (mut rows, mut checks) = (Vec::new(), Vec::new());
     for (row, name) in ROWS.into_iter().enumerate() {
-        let theirs = middle(&etcd, &|figures| figures[row].0);
-        let their_p99 = middle(&etcd, &|figures| figures[row].1);
-        let own = middle(&ours, &|figures| figures[row].0);
-        let own_p99 = middle(&ours, &|figures| figures[row].1);
+        let theirs = median_of(&etcd, &|figures| figures[row].0);
+        let their_p99 = median_of(&etcd, &|figures| figures[row].1);
+        let own = median_of(&ours, &|figures| figures[row].0);
+        let own_p99 = median_of(&ours, &|figures| figures[row].1);
         let _ = writeln!(
             text,
             "| {name} | {} | {} | {} | {} |",
@@ -108,7 +108,7 @@ async fn measure(kind: Kind, options: &Options) -> Figures {
     let target = Plan::new(kind).flag(load::QUOTA_FLAG).start();
     let mut client = target.client().await;
     prepare(&mut client).await;
-    tokio::time::sleep(REST).await;
+    tokio::time::sleep(PAUSE).await;
     let all = pb::RangeRequest {
         key: "m/".into(),
         range_end: "m0".into(),

@@ -133,7 +133,7 @@ async fn measure(secs: u64, rate: u64) -> Figures {
     for _ in 0..OTHERS {
         let watch = target.client().await.watch;
         let reader = OrderedWatch::open(watch, b"event-", b"event.").await;
-        others.push(tokio::spawn(read_along(reader, Arc::clone(&shared))));
+        others.push(tokio::spawn(record_latencies(reader, Arc::clone(&shared))));
     }
     let mut slow = OrderedWatch::open(
         ordered_watch::small_window_client(target.endpoint()).await,
@@ -208,7 +208,7 @@ impl ReaderState {
 }
 
 /// Records latencies until the last put, which has no value.
-async fn read_along(mut reader: OrderedWatch, shared: Arc<ReaderState>) -> OrderedWatch {
+async fn record_latencies(mut reader: OrderedWatch, shared: Arc<ReaderState>) -> OrderedWatch {
     loop {
         let answer = reader.next().await;
         let now = Instant::now();

@@ -22,7 +22,7 @@ const VALUE_BYTES: usize = 1024;
 const RATE: u64 = 500;
 const ROUNDS: usize = 5;
 /// Pause before each window.
-const REST: Duration = Duration::from_secs(3);
+const PAUSE: Duration = Duration::from_secs(3);
 /// Niceness of the thread that reads the snapshot. It stands for a client on another machine, so it
 /// must not take CPU time from the server.
 const SAVING_NICE: libc::c_int = 10;
@@ -54,7 +54,7 @@ pub async fn section(options: &Options) -> Section {
     let etcd = measure(Kind::Etcd, options).await;
     let ours = measure(Kind::Sternpost, options).await;
     for (name, all) in [("etcd", &etcd), ("Sternpost", &ours)] {
-        let of = |number: fn(&Sample) -> f64| middle(all, number);
+        let of = |number: fn(&Sample) -> f64| median_of(all, number);
         let _ = writeln!(
             text,
             "| {name} | {:.0} | {:.1} | {:.0} | {:.2} | {:.1} | {:.2} | {:.1} | {:.0} |",
@@ -68,9 +68,9 @@ pub async fn section(options: &Options) -> Section {
             of(|one| one.more_mib),
         );
     }
-    let during = middle(&ours, |one| one.p99_ms / one.quiet_p99_ms);
-    let rate = middle(&ours, per_sec) / middle(&etcd, per_sec);
-    let both = |of, unit| compare(middle(&etcd, of), middle(&ours, of), unit);
+    let during = median_of(&ours, |one| one.p99_ms / one.quiet_p99_ms);
+    let rate = median_of(&ours, per_sec) / median_of(&etcd, per_sec);
+    let both = |of, unit| compare(median_of(&etcd, of), median_of(&ours, of), unit);
     Section {
         title: "Puts during a snapshot".to_owned(),
         text,
@@ -97,7 +97,7 @@ pub async fn section(options: &Options) -> Section {
             ),
             Check::absolute(
                 "snapshot: growth of memory",
-                middle(&ours, |one| one.more_mib),
+                median_of(&ours, |one| one.more_mib),
                 " MiB",
                 Limit::AtMost(64.0),
             ),
@@ -109,7 +109,7 @@ fn per_sec(sample: &Sample) -> f64 {
     sample.mib / sample.secs
 }
 
-fn middle(samples: &[Sample], of: fn(&Sample) -> f64) -> f64 {
+fn median_of(samples: &[Sample], of: fn(&Sample) -> f64) -> f64 {
     median(&samples.iter().map(of).collect::<Vec<_>>())
 }
 
@@ -145,7 +145,7 @@ async fn measure(kind: Kind, options: &Options) -> Vec<Sample> {
 }
 
 async fn round(target: &Target, paced: &OpenLoopLoad) -> Sample {
-    tokio::time::sleep(REST).await;
+    tokio::time::sleep(PAUSE).await;
     let before = usage::rss_mib(target.pid());
     let sampler = Sampler::start(target.pid());
     let (begun, endpoint) = (Instant::now(), target.endpoint().to_owned());
@@ -154,7 +154,7 @@ async fn round(target: &Target, paced: &OpenLoopLoad) -> Sample {
     let took = begun.elapsed();
     let mut busy = paced.window(begun, begun + took).await;
     let peak = sampler.take_peak_mib();
-    tokio::time::sleep(REST).await;
+    tokio::time::sleep(PAUSE).await;
     let from = Instant::now();
     tokio::time::sleep(took).await;
     let mut quiet = paced.window(from, from + took).await;

@@ -155,7 +155,7 @@ impl StatefulSet {
                 .set_both(self.pods[&ordinal].host, host, Rule::CUT);
         }
         self.run_for(time);
-        self.network.links().mend();
+        self.network.links().heal();
     }
 
     /// Whether a pod passes its `readinessProbe` or `livenessProbe`.

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 /// Timeout of reads and writes.
-const LIMIT: Duration = Duration::from_secs(20);
+const IO_TIMEOUT: Duration = Duration::from_secs(20);
 /// The chunk that ends a chunked body.
 const LAST_CHUNK: &[u8] = b"0\r\n\r\n";
 
@@ -100,8 +100,8 @@ pub fn open(
 /// When the connection fails.
 pub fn connect(address: &str) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(LIMIT))?;
-    stream.set_write_timeout(Some(LIMIT))?;
+    stream.set_read_timeout(Some(IO_TIMEOUT))?;
+    stream.set_write_timeout(Some(IO_TIMEOUT))?;
     stream.set_nodelay(true)?;
     Ok(stream)
 }
@@ -144,7 +144,7 @@ impl Request<'_> {
         loop {
             let length = stream.read(&mut piece)?;
             raw.extend_from_slice(&piece[..length]);
-            if let Some(answer) = begun(&raw, length == 0) {
+            if let Some(answer) = parse_partial(&raw, length == 0) {
                 return Ok(answer);
             }
             if length == 0 {
@@ -174,7 +174,7 @@ impl Request<'_> {
 }
 
 /// Parses a response of which at least one chunk, or the whole body, has arrived.
-fn begun(raw: &[u8], ended: bool) -> Option<HttpResponse> {
+fn parse_partial(raw: &[u8], ended: bool) -> Option<HttpResponse> {
     let closed = parse(&[raw, LAST_CHUNK].concat());
     let chunks = closed.filter(|answer| {
         answer.header("transfer-encoding") == Some("chunked") && !answer.body.is_empty()
@@ -240,12 +240,17 @@ mod tests {
     #[test]
     fn streamed_response_is_parsed_after_its_first_chunk() {
         let head = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n".to_vec();
-        assert_eq!(begun(&head, false), None);
+        assert_eq!(parse_partial(&head, false), None);
         let raw = [&head[..], b"3\r\nabc\r\n"].concat();
-        assert_eq!(begun(&raw, false).unwrap().body, "abc");
-        assert_eq!(begun(&raw[..raw.len() - 3], true), None);
+        assert_eq!(parse_partial(&raw, false).unwrap().body, "abc");
+        assert_eq!(parse_partial(&raw[..raw.len() - 3], true), None);
         let raw = b"HTTP/1.1 403 No\r\nContent-Length: 2\r\n\r\na";
-        assert_eq!(begun(raw, false), None);
-        assert_eq!(begun(&[&raw[..], b"b"].concat(), false).unwrap().body, "ab");
+        assert_eq!(parse_partial(raw, false), None);
+        assert_eq!(
+            parse_partial(&[&raw[..], b"b"].concat(), false)
+                .unwrap()
+                .body,
+            "ab"
+        );
     }
 }

@@ -38,7 +38,7 @@ impl ProcessIsolation {
     fn enter(self) -> io::Result<()> {
         if let Some(network) = self.network {
             // SAFETY: the call affects only this process.
-            done(unsafe { libc::setns(network, libc::CLONE_NEWNET) })?;
+            check_errno(unsafe { libc::setns(network, libc::CLONE_NEWNET) })?;
         }
         match self.descriptors {
             Some((soft, hard)) => limit_descriptors(soft, hard),
@@ -47,7 +47,7 @@ impl ProcessIsolation {
     }
 }
 
-fn done(result: libc::c_int) -> io::Result<()> {
+fn check_errno(result: libc::c_int) -> io::Result<()> {
     match result {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),
@@ -59,9 +59,9 @@ fn done(result: libc::c_int) -> io::Result<()> {
 ///
 /// # Errors
 /// When the process lacks the privilege. The call requires root.
-pub fn new_pids() -> io::Result<()> {
+pub fn unshare_pids() -> io::Result<()> {
     // SAFETY: the call only changes the PID namespace of this thread's future children.
-    done(unsafe { libc::unshare(libc::CLONE_NEWPID) })
+    check_errno(unsafe { libc::unshare(libc::CLONE_NEWPID) })
 }
 
 /// Sets the soft and the hard limit of this process for open file descriptors.
@@ -74,7 +74,7 @@ pub fn limit_descriptors(soft: u64, hard: u64) -> io::Result<()> {
         rlim_max: hard,
     };
     // SAFETY: the structure outlives the call.
-    done(unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) })
+    check_errno(unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) })
 }
 
 /// Raises the soft limit for open file descriptors to the hard limit, for tests that hold the
@@ -155,7 +155,7 @@ impl Process {
     /// When the program can't be started.
     #[must_use]
     pub fn start_in(
-        place: ProcessIsolation,
+        isolation: ProcessIsolation,
         program: &Path,
         flags: &[String],
         environment: &[(String, PathBuf)],
@@ -175,7 +175,7 @@ impl Process {
                 // With a umask of 0, files are private only if the server sets their permissions
                 // explicitly.
                 libc::umask(0);
-                place.enter()
+                isolation.enter()
             });
         }
         let file = File::options()
@@ -198,7 +198,11 @@ impl Process {
         // `PR_SET_PDEATHSIG` kills a process when the thread that started it ends. The log reader
         // therefore starts the process: it runs until the process closes its log.
         let reader = std::thread::spawn(move || {
-            let pids = if place.is_pid_one { new_pids() } else { Ok(()) };
+            let pids = if isolation.is_pid_one {
+                unshare_pids()
+            } else {
+                Ok(())
+            };
             let mut child = pids.and_then(|()| command.spawn());
             let stderr = child.as_mut().map(|child| child.stderr.take());
             let stderr = stderr.ok().flatten();

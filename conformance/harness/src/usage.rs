@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// A server that uses more memory than this is killed, to protect other processes on the machine.
 const MEMORY_MAX_MIB: f64 = 10.0 * 1024.0;
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// CPU seconds, user and system, since the start of the process.
 ///
@@ -47,7 +47,7 @@ pub fn rss_mib(pid: u32) -> f64 {
 /// # Panics
 /// When the process does not exist.
 #[must_use]
-pub fn rss_own_mib(pid: u32) -> f64 {
+pub fn rss_anon_mib(pid: u32) -> f64 {
     memory(pid, "RssAnon:").expect("a running process has RssAnon")
 }
 
@@ -114,7 +114,7 @@ impl Sampler {
                 }
                 #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
                 peak.fetch_max((mib * 1024.0) as u64, Ordering::Relaxed);
-                std::thread::park_timeout(LOOK_EVERY);
+                std::thread::park_timeout(POLL_INTERVAL);
             }
         });
         Self {

@@ -4,20 +4,20 @@ use std::future::Future;
 use std::time::{Duration, Instant};
 
 /// Interval between two checks.
-const PAUSE: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Calls `look` until it returns a value. `what` describes the condition in the panic message.
+/// Calls `check` until it returns a value. `what` describes the condition in the panic message.
 ///
 /// # Panics
 /// When the condition is not met within `limit`.
-pub fn until<T>(what: &str, limit: Duration, mut look: impl FnMut() -> Option<T>) -> T {
+pub fn until<T>(what: &str, limit: Duration, mut check: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + limit;
     loop {
-        if let Some(found) = look() {
+        if let Some(found) = check() {
             return found;
         }
         assert!(Instant::now() < deadline, "not within {limit:?}: {what}");
-        std::thread::park_timeout(PAUSE);
+        std::thread::park_timeout(POLL_INTERVAL);
     }
 }
 
@@ -43,16 +43,16 @@ pub fn block_on<F: Future<Output: Send>>(work: impl FnOnce() -> F + Send) -> F::
 ///
 /// # Panics
 /// When the condition is not met within `limit`.
-pub async fn until_async<T, F>(what: &str, limit: Duration, mut look: impl FnMut() -> F) -> T
+pub async fn until_async<T, F>(what: &str, limit: Duration, mut check: impl FnMut() -> F) -> T
 where
     F: Future<Output = Option<T>>,
 {
     let deadline = Instant::now() + limit;
     loop {
-        if let Some(found) = look().await {
+        if let Some(found) = check().await {
             return found;
         }
         assert!(Instant::now() < deadline, "not within {limit:?}: {what}");
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

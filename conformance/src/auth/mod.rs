@@ -33,7 +33,7 @@ const ROLES: [(&str, Type, &str); 3] = [
 const LEASES: [(i64, Option<&str>); 3] =
     [(70, Some("k/leased")), (71, Some("x/leased")), (72, None)];
 /// A lease TTL in seconds that exceeds the length of every run.
-const LONG: i64 = 100_000;
+const LONG_TTL: i64 = 100_000;
 
 /// Creates the users and roles, and enables authentication. No user is logged in afterwards.
 ///
@@ -41,12 +41,12 @@ const LONG: i64 = 100_000;
 /// With the server's error.
 pub async fn set_up(client: &Client) -> Result<(), Status> {
     let mut auth = client.auth.clone();
-    for (name, right, prefix) in ROLES {
+    for (name, perm_kind, prefix) in ROLES {
         let role = pb::AuthRoleAddRequest {
             name: name.to_owned(),
         };
         auth.role_add(role).await?;
-        grant(client, name, right, prefix, &after(prefix)).await?;
+        grant(client, name, perm_kind, prefix, &after(prefix)).await?;
     }
     for (name, roles) in USERS {
         let user = pb::AuthUserAddRequest {
@@ -74,12 +74,12 @@ pub async fn set_up(client: &Client) -> Result<(), Status> {
 pub async fn grant(
     client: &Client,
     role: &str,
-    right: Type,
+    perm_kind: Type,
     key: &str,
     range_end: &str,
 ) -> Result<(), Status> {
     let perm = authpb::Permission {
-        perm_type: right as i32,
+        perm_type: perm_kind as i32,
         key: key.to_owned().into(),
         range_end: range_end.to_owned().into(),
     };
@@ -111,7 +111,7 @@ pub async fn log_in(client: &Client, name: &str, password: &str) -> Result<Strin
 pub async fn restore(root: &Client) -> Result<(), Status> {
     let mut client = root.clone();
     for (id, key) in LEASES {
-        let grant = pb::LeaseGrantRequest { id, ttl: LONG };
+        let grant = pb::LeaseGrantRequest { id, ttl: LONG_TTL };
         match client.lease.lease_grant(grant).await {
             Err(status) if !status.message().contains("already exists") => return Err(status),
             _ => {}

@@ -15,11 +15,11 @@ const LIMIT: Duration = Duration::from_secs(60);
 
 /// The times from the death of a leader to the next acknowledged write.
 #[derive(Debug, Default)]
-pub struct Gaps {
+pub struct FailoverTimes {
     took: Vec<Duration>,
 }
 
-impl Gaps {
+impl FailoverTimes {
     /// Kills the leader, waits for an acknowledged write, and restarts the member.
     ///
     /// # Panics
@@ -50,7 +50,7 @@ impl Gaps {
     }
 }
 
-impl fmt::Display for Gaps {
+impl fmt::Display for FailoverTimes {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let shortest = self.took.iter().min().copied().unwrap_or_default();
         write!(

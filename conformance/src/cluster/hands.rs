@@ -29,7 +29,7 @@ impl Cluster {
     ///
     /// # Panics
     /// When a member does not start, or an acknowledged write is missing.
-    pub fn change_hands(&mut self, times: usize, seed: u64) {
+    pub fn alternate_servers(&mut self, times: usize, seed: u64) {
         self.take_turns(times, seed, Item::Key);
     }
 
@@ -37,24 +37,24 @@ impl Cluster {
     /// Clients write only leases, so that the suite finds an empty store at its first revision.
     ///
     /// # Panics
-    /// As [`Self::change_hands`].
-    pub(super) fn change_hands_first(&mut self) {
-        if self.surroundings().has(Condition::ChangedHands) {
+    /// As [`Self::alternate_servers`].
+    pub(super) fn alternate_servers_first(&mut self) {
+        if self.test_env().has(Condition::ChangedHands) {
             self.take_turns(TIMES, 0, Item::Lease);
         }
     }
 
-    /// Revokes the leases that [`Self::change_hands_first`] left behind. The cluster must be
+    /// Revokes the leases that [`Self::alternate_servers_first`] left behind. The cluster must be
     /// running.
     ///
     /// # Panics
     /// When a request fails.
-    pub(super) fn revoke_leases_of_hands(&self) {
-        if !self.surroundings().has(Condition::ChangedHands) {
+    pub(super) fn revoke_leftover_leases(&self) {
+        if !self.test_env().has(Condition::ChangedHands) {
             return;
         }
         let client = Client::lazy(self.endpoint(0), self.credentials());
-        let revoked = apart(async move {
+        let revoked = spawn_thread(async move {
             let mut client = client.lease;
             let leases = client.lease_leases(pb::LeaseLeasesRequest {}).await;
             for lease in leases.expect("the cluster serves").into_inner().leases {
@@ -73,7 +73,7 @@ impl Cluster {
             .collect();
         for _ in 0..times {
             for kind in [Kind::Etcd, Kind::Sternpost] {
-                self.turn_into(kind);
+                self.switch_to(kind);
                 (0..self.size()).for_each(|nth| self.spawn(nth));
                 self.wait_healthy_all();
                 self.check_written(&all);
@@ -101,7 +101,7 @@ impl Cluster {
     fn check_written(&self, all: &[Arc<Acked>]) {
         let endpoints = self.endpoints();
         let (credentials, by, all) = (self.credentials().clone(), self.name(), all.to_vec());
-        apart(async move {
+        spawn_thread(async move {
             for endpoint in endpoints.split(',') {
                 let mut client = Client::lazy(endpoint, &credentials);
                 for acked in &all {
@@ -128,7 +128,7 @@ impl Cluster {
             }
         });
         let writers: Vec<_> = writers.collect();
-        let writing = apart(async move {
+        let writing = spawn_thread(async move {
             let tasks: Vec<_> = writers.into_iter().map(tokio::spawn).collect();
             for task in tasks {
                 task.await.expect("a writer never panics");
@@ -143,6 +143,6 @@ impl Cluster {
 }
 
 /// Runs a future on a separate thread while the caller goes on.
-fn apart(work: impl Future<Output = ()> + Send + 'static) -> std::thread::JoinHandle<()> {
+fn spawn_thread(work: impl Future<Output = ()> + Send + 'static) -> std::thread::JoinHandle<()> {
     std::thread::spawn(|| wait::block_on(|| work))
 }

@@ -9,7 +9,7 @@ use sternpost_proto::etcdserverpb as pb;
 use tonic::Status;
 
 /// Time limit of a status request. A member that takes longer counts as unavailable.
-const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The state that all members must agree on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,7 +27,7 @@ impl Cluster {
     pub async fn status(&self, nth: usize) -> Option<pb::StatusResponse> {
         let mut client = self.client(nth);
         let answer = client.maintenance.status(pb::StatusRequest::default());
-        let answer = tokio::time::timeout(ANSWER_LIMIT, answer).await.ok()?;
+        let answer = tokio::time::timeout(REQUEST_TIMEOUT, answer).await.ok()?;
         Some(answer.ok()?.into_inner())
     }
 
@@ -162,7 +162,7 @@ impl Cluster {
             }
         })
         .await;
-        self.rejoins(nth).await;
+        self.prepare_rejoin(nth).await;
         self.spawn(nth);
     }
 
@@ -208,7 +208,7 @@ impl Cluster {
 async fn digest(client: &mut Client) -> Result<Digest, Status> {
     let request = pb::HashKvRequest { revision: 0 };
     let mut request = tonic::Request::new(request);
-    request.set_timeout(ANSWER_LIMIT * 5);
+    request.set_timeout(REQUEST_TIMEOUT * 5);
     let reply = client.maintenance.hash_kv(request).await?.into_inner();
     Ok(Digest {
         revision: reply.hash_revision,

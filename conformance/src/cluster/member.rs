@@ -17,7 +17,7 @@ pub const CLIENT_PORT: u16 = 12379;
 pub const PEER_PORT: u16 = 12380;
 
 /// Maximum number of members in a test.
-pub const MOST: usize = 9;
+pub const MEMBERS_MAX: usize = 9;
 
 /// The value of `--initial-cluster-state`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -210,7 +210,7 @@ impl Member {
     }
 
     /// Starts the program. etcd gets no `--sternpost-` flags, because it rejects unknown ones.
-    pub(super) fn spawn(&mut self, program: &Path, kind: Kind, place: ProcessIsolation) {
+    pub(super) fn spawn(&mut self, program: &Path, kind: Kind, isolation: ProcessIsolation) {
         self.process = None;
         self.paused = false;
         std::fs::create_dir_all(&self.dir).expect("the temporary directory is writable");
@@ -221,7 +221,7 @@ impl Member {
             arguments.retain(|argument| !argument.starts_with("--sternpost-"));
         }
         self.process = Some(Process::start_in(
-            place,
+            isolation,
             program,
             &arguments,
             &variables,
@@ -273,7 +273,7 @@ impl Member {
         }
     }
 
-    pub(super) fn rejoins(&mut self, initial_cluster: String) {
+    pub(super) fn prepare_rejoin(&mut self, initial_cluster: String) {
         self.start = Start::Existing;
         self.initial_cluster = initial_cluster;
     }

@@ -57,7 +57,7 @@ const SLOW_DISK_BYTES_PER_SEC: u64 = 4 << 20;
 const CLUSTER_PORTS: u16 = 20;
 /// A process reserves the addresses of a cluster by listening on this port. For IPv4, it listens on
 /// the last host of the cluster's subnet. For `[::1]`, it adds the cluster's number to the port.
-const CLAIMS: u16 = 31_000;
+const CLAIM_PORT: u16 = 31_000;
 
 /// The addresses on which the members of a cluster listen.
 #[derive(Clone)]
@@ -78,7 +78,8 @@ impl Addresses {
     #[must_use]
     pub fn loopback() -> Self {
         let mut networks = numbers(254 * 256).map(|number| (1 + number / 256, number % 256));
-        let is_ours = |(two, three): &(u32, u32)| claim(&format!("127.{two}.{three}.254"), CLAIMS);
+        let is_ours =
+            |(two, three): &(u32, u32)| claim(&format!("127.{two}.{three}.254"), CLAIM_PORT);
         let (two, three) = networks.find(is_ours).expect("clusters are few");
         Self::Loopback(format!("127.{two}.{three}"))
     }
@@ -90,7 +91,7 @@ impl Addresses {
     #[must_use]
     pub fn loopback_ipv6() -> Self {
         let mut ranges = numbers(IPV6_CLUSTERS).map(|number| number as u16);
-        let is_ours = |number: &u16| claim("[::1]", CLAIMS + number);
+        let is_ours = |number: &u16| claim("[::1]", CLAIM_PORT + number);
         let number = ranges.find(is_ours).expect("clusters are few");
         Self::LoopbackIpv6(IPV6_PORTS + number * CLUSTER_PORTS)
     }
@@ -143,7 +144,7 @@ pub struct Plan {
     size: usize,
     flags: Vec<String>,
     environment: Vec<(String, PathBuf)>,
-    surroundings: Environment,
+    test_env: Environment,
     security: Option<Security>,
     addresses: Option<Addresses>,
     parent: Option<PathBuf>,
@@ -159,7 +160,7 @@ impl Plan {
             size,
             flags: Vec::new(),
             environment: Vec::new(),
-            surroundings: Environment::default(),
+            test_env: Environment::default(),
             security: None,
             addresses: None,
             parent: None,
@@ -202,15 +203,15 @@ impl Plan {
 
     /// Runs the members in this environment.
     #[must_use]
-    pub fn inside(mut self, surroundings: &Environment) -> Self {
-        self.surroundings = surroundings.clone();
+    pub fn inside(mut self, test_env: &Environment) -> Self {
+        self.test_env = test_env.clone();
         self
     }
 
     /// Uses these security settings instead of those of the environment.
     #[must_use]
     pub fn secured(mut self, security: &Security) -> Self {
-        self.security = Some(security.anew());
+        self.security = Some(security.without_token());
         self
     }
 
@@ -228,14 +229,14 @@ impl Plan {
     #[must_use]
     pub fn start(self) -> Cluster {
         let mut cluster = self.prepare();
-        cluster.change_hands_first();
+        cluster.alternate_servers_first();
         for nth in 0..cluster.size() {
             cluster.spawn(nth);
         }
         cluster.wait_healthy_all();
-        cluster.revoke_leases_of_hands();
+        cluster.revoke_leftover_leases();
         cluster.restore_older_copy();
-        cluster.security.turn_on(cluster.endpoint(0));
+        cluster.security.enable_auth(cluster.endpoint(0));
         cluster.change_members_early();
         let endpoints = cluster
             .members
@@ -243,7 +244,7 @@ impl Plan {
             .map(|member| member.endpoint().to_owned());
         let endpoints = endpoints.collect();
         cluster.company =
-            BackgroundClients::come(&cluster.surroundings, endpoints, cluster.credentials());
+            BackgroundClients::start(&cluster.test_env, endpoints, cluster.credentials());
         cluster
     }
 
@@ -253,23 +254,23 @@ impl Plan {
     /// When their directories can't be created.
     #[must_use]
     pub fn prepare(mut self) -> Cluster {
-        let only_ipv6 = self.surroundings.protocol() == Protocol::Ipv6;
+        let only_ipv6 = self.test_env.protocol() == Protocol::Ipv6;
         let addresses = match self.addresses {
             None | Some(Addresses::Loopback(_)) if only_ipv6 => Addresses::loopback_ipv6(),
             None => Addresses::loopback(),
             Some(addresses) => addresses,
         };
         if self.parent.is_some() {
-            self.surroundings = self.surroundings.without(Condition::LogVolume);
+            self.test_env = self.test_env.without(Condition::LogVolume);
         }
         let dir = tempfile::Builder::new()
             .prefix("cluster-")
             .tempdir_in(self.parent.unwrap_or_else(std::env::temp_dir))
             .expect("the temporary directory is writable");
-        let hosts = (0..member::MOST).map(|nth| addresses.host(nth));
+        let hosts = (0..member::MEMBERS_MAX).map(|nth| addresses.host(nth));
         let security = self.security;
-        let security = security.unwrap_or_else(|| Security::of(&self.surroundings, hosts));
-        let backups = OwnBackups::prepare(&self.surroundings);
+        let security = security.unwrap_or_else(|| Security::of(&self.test_env, hosts));
+        let backups = OwnBackups::prepare(&self.test_env);
         let variables = backups.iter().flat_map(OwnBackups::variables);
         self.environment.extend(variables);
         let mut cluster = Cluster {
@@ -277,7 +278,7 @@ impl Plan {
             program: self.program.unwrap_or_else(|| self.kind.program()),
             flags: self.flags,
             environment: self.environment,
-            surroundings: self.surroundings,
+            test_env: self.test_env,
             security,
             addresses,
             company: None,
@@ -299,7 +300,7 @@ pub struct Cluster {
     program: PathBuf,
     flags: Vec<String>,
     environment: Vec<(String, PathBuf)>,
-    surroundings: Environment,
+    test_env: Environment,
     security: Security,
     addresses: Addresses,
     company: Option<BackgroundClients>,
@@ -333,8 +334,8 @@ impl Cluster {
 
     /// The environment of the members.
     #[must_use]
-    pub fn surroundings(&self) -> &Environment {
-        &self.surroundings
+    pub fn test_env(&self) -> &Environment {
+        &self.test_env
     }
 
     /// The credentials that the suite's clients use.
@@ -358,7 +359,7 @@ impl Cluster {
     /// The number of the member with this name, even if it does not exist yet; 0 for other names.
     #[must_use]
     pub fn position(&self, name: &str) -> usize {
-        let all = 0..member::MOST;
+        let all = 0..member::MEMBERS_MAX;
         let mut named = all.filter(|nth| member::name(*nth) == name);
         named.next().unwrap_or(0)
     }
@@ -401,7 +402,7 @@ impl Cluster {
     }
 
     /// Switches all members to this server from their next start on. Flags and data stay the same.
-    pub fn turn_into(&mut self, kind: Kind) {
+    pub fn switch_to(&mut self, kind: Kind) {
         self.program = kind.program();
         self.kind = kind;
     }
@@ -417,8 +418,8 @@ impl Cluster {
             let number = u8::try_from(nth + 1).expect("members are few");
             network.namespace(number)
         });
-        let place = self.surroundings.place(namespace);
-        self.members[nth].spawn(&self.program, self.kind, place);
+        let isolation = self.test_env.isolation(namespace);
+        self.members[nth].spawn(&self.program, self.kind, isolation);
     }
 
     /// Starts a member and waits until it is healthy.
@@ -509,7 +510,7 @@ impl Cluster {
     ///
     /// # Panics
     /// When the member neither recovers nor exits in time.
-    pub fn wait_room(&mut self, nth: usize) -> Option<String> {
+    pub fn wait_disk_recovery(&mut self, nth: usize) -> Option<String> {
         let member = &self.members[nth];
         let ended = wait::until("the member is healthy again, or exits", START_LIMIT, || {
             let ended = member.has_ended();
@@ -546,9 +547,9 @@ impl Cluster {
     ///
     /// # Panics
     /// When no member returns a member list.
-    pub async fn rejoins(&mut self, nth: usize) {
+    pub async fn prepare_rejoin(&mut self, nth: usize) {
         let initial = self.known_cluster(nth, true).await;
-        self.members[nth].rejoins(initial);
+        self.members[nth].prepare_rejoin(initial);
     }
 
     fn add(&mut self, start: Start, initial_cluster: String) {
@@ -556,8 +557,8 @@ impl Cluster {
         let name = member::name(nth);
         let dir = self.dir.path().join(&name);
         let mut flags = self.flags.clone();
-        let volume = LogVolume::mount(&self.surroundings, &dir, self.kind, &flags);
-        let is_slow = self.surroundings.has(Condition::SlowFollower) && nth == SLOW_MEMBER;
+        let volume = LogVolume::mount(&self.test_env, &dir, self.kind, &flags);
+        let is_slow = self.test_env.has(Condition::SlowFollower) && nth == SLOW_MEMBER;
         flags.extend(volume.as_ref().map(LogVolume::flag));
         flags.extend(self.security.flags.iter().cloned());
         let member = Member::new(name, self.addresses.endpoints(nth), dir, start);

@@ -48,7 +48,7 @@ impl Cluster {
     ///
     /// # Panics
     /// When a file can't be replaced.
-    pub fn put_back(&mut self, copied: &DataCopy) {
+    pub fn restore_data(&mut self, copied: &DataCopy) {
         self.kill(copied.nth);
         self.empty(copied.nth);
         let member = &self.members[copied.nth];
@@ -64,7 +64,7 @@ impl Cluster {
     /// # Panics
     /// When the member does not exit, or can't be replaced.
     pub(super) fn restore_older_copy(&mut self) {
-        let has = self.surroundings().has(Condition::OlderCopy);
+        let has = self.test_env().has(Condition::OlderCopy);
         // etcd does not detect an older copy: the member catches up or panics, depending on its
         // log.
         if !has || self.kind() != Kind::Sternpost || self.size() < MEMBERS_MIN {
@@ -78,7 +78,7 @@ impl Cluster {
         let id = self.id(nth).await;
         let copied = self.copy_data(nth);
         self.write_leases(nth).await;
-        self.put_back(&copied);
+        self.restore_data(&copied);
         self.spawn(nth);
         let (status, last) = self.wait_end(nth);
         let ended = status.code() == Some(1) && last.contains("holds an older copy");

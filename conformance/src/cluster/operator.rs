@@ -11,7 +11,7 @@ use tonic::Status;
 
 /// Time after a start by which the cluster must accept a membership change, according to etcd's
 /// documentation.
-const MANUAL_WAITS: Duration = Duration::from_secs(5);
+const DOCUMENTED_DELAY: Duration = Duration::from_secs(5);
 /// Minimum cluster size. Smaller clusters are skipped, because adding a member that does not run
 /// can leave them without a quorum.
 const MEMBERS_MIN: usize = 3;
@@ -26,21 +26,22 @@ impl Cluster {
         let whole = self.running().len() == self.size();
         // Until the added member is removed, a quorum is three of four members and must include the
         // slow member. Its disk is still busy with the writes from its startup.
-        let needs_slow =
-            self.size() == MEMBERS_MIN && self.surroundings().has(Condition::SlowFollower);
-        let has = self.surroundings().has(Condition::EarlyChanges);
+        let needs_slow = self.size() == MEMBERS_MIN && self.test_env().has(Condition::SlowFollower);
+        let has = self.test_env().has(Condition::EarlyChanges);
         if !has || !whole || needs_slow || self.size() < MEMBERS_MIN {
             return;
         }
-        std::thread::sleep(MANUAL_WAITS);
-        let url = self.urls(member::MOST - 1).0;
+        std::thread::sleep(DOCUMENTED_DELAY);
+        let url = self.urls(member::MEMBERS_MAX - 1).0;
         let changed = wait::block_on(|| async {
             let client = Client::lazy(self.endpoint(0), self.credentials());
             add_and_remove(client, url).await
         });
         if let Err(status) = changed {
             let name = self.name();
-            panic!("{name} rejects a membership change {MANUAL_WAITS:?} after a start: {status}");
+            panic!(
+                "{name} rejects a membership change {DOCUMENTED_DELAY:?} after a start: {status}"
+            );
         }
     }
 }

@@ -22,13 +22,13 @@ struct Ack {
 }
 
 /// A running load. Dropping it ends the load.
-pub struct Steady {
+pub struct SteadyLoad {
     acks: Arc<Mutex<Vec<Ack>>>,
     members: JoinSet<()>,
     clients: Vec<AbortHandle>,
 }
 
-impl Steady {
+impl SteadyLoad {
     /// Starts to put new keys through every member. `name` distinguishes the keys of several loads.
     #[must_use]
     pub fn start(cluster: &Cluster, name: &str, value_bytes: usize) -> Self {

@@ -20,7 +20,7 @@ use pb::watch_request::RequestUnion;
 /// How long to wait for a response.
 const LIMIT: Duration = Duration::from_secs(15);
 /// Interval at which a progress request is repeated, because the server may drop it.
-const ASK_AGAIN: Duration = Duration::from_millis(120);
+const RETRY_INTERVAL: Duration = Duration::from_millis(120);
 
 /// An open watch stream. Dropping it closes the stream.
 pub struct WatchStream {
@@ -66,7 +66,7 @@ impl Drop for WatchStream {
 /// Responses of a stream that the test has not consumed yet.
 #[derive(Default)]
 pub struct Inbox {
-    mail: Mutex<InboxState>,
+    state: Mutex<InboxState>,
     arrived: Notify,
 }
 
@@ -89,7 +89,7 @@ impl Inbox {
     /// # Errors
     /// When no response arrives before the limit, or the stream has ended.
     pub async fn control(&self) -> Result<pb::WatchResponse, tonic::Status> {
-        self.wait("a watch response", |mail| mail.controls.pop_front())
+        self.wait("a watch response", |state| state.controls.pop_front())
             .await
     }
 
@@ -106,9 +106,9 @@ impl Inbox {
         let deadline = Instant::now() + LIMIT;
         loop {
             ask();
-            let again = Instant::now() + ASK_AGAIN;
-            let found = self.wait_until(again, "progress", |mail| {
-                let reply = mail.progress.pop_front()?;
+            let again = Instant::now() + RETRY_INTERVAL;
+            let found = self.wait_until(again, "progress", |state| {
+                let reply = state.progress.pop_front()?;
                 let at = reply.header.as_ref().map_or(0, |header| header.revision);
                 (at >= revision).then_some(reply)
             });
@@ -123,9 +123,9 @@ impl Inbox {
     /// Returns the events of a watch as soon as there are `count` of them. On a timeout, returns
     /// the events received so far.
     pub async fn events(&self, watch_id: i64, count: usize) -> Vec<Event> {
-        let enough = |mail: &mut InboxState| {
-            let there = mail.events.get(&watch_id).map_or(0, Vec::len);
-            (there >= count).then(|| mail.events.remove(&watch_id).unwrap_or_default())
+        let enough = |state: &mut InboxState| {
+            let there = state.events.get(&watch_id).map_or(0, Vec::len);
+            (there >= count).then(|| state.events.remove(&watch_id).unwrap_or_default())
         };
         self.take(watch_id, enough).await
     }
@@ -133,10 +133,10 @@ impl Inbox {
     /// Returns the events of a watch as soon as they reach `revision`. On a timeout, returns the
     /// events received so far.
     pub async fn events_up_to(&self, watch_id: i64, revision: i64) -> Vec<Event> {
-        let enough = |mail: &mut InboxState| {
-            let last = mail.events.get(&watch_id)?.last()?;
+        let enough = |state: &mut InboxState| {
+            let last = state.events.get(&watch_id)?.last()?;
             (revision_of(last) >= revision)
-                .then(|| mail.events.remove(&watch_id).unwrap_or_default())
+                .then(|| state.events.remove(&watch_id).unwrap_or_default())
         };
         self.take(watch_id, enough).await
     }
@@ -144,7 +144,7 @@ impl Inbox {
     /// Returns the violated guarantees since the last call.
     #[must_use]
     pub fn violations(&self) -> Vec<String> {
-        std::mem::take(&mut self.mail().violations)
+        std::mem::take(&mut self.state().violations)
     }
 
     async fn take(
@@ -155,9 +155,9 @@ impl Inbox {
         match self.wait("events", enough).await {
             Ok(events) => events,
             Err(status) => {
-                let mut mail = self.mail();
-                mail.violations.push(status.to_string());
-                mail.events.remove(&watch_id).unwrap_or_default()
+                let mut state = self.state();
+                state.violations.push(status.to_string());
+                state.events.remove(&watch_id).unwrap_or_default()
             }
         }
     }
@@ -165,27 +165,27 @@ impl Inbox {
     async fn wait<T>(
         &self,
         what: &str,
-        look: impl FnMut(&mut InboxState) -> Option<T>,
+        check: impl FnMut(&mut InboxState) -> Option<T>,
     ) -> Result<T, tonic::Status> {
-        self.wait_until(Instant::now() + LIMIT, what, look).await
+        self.wait_until(Instant::now() + LIMIT, what, check).await
     }
 
     async fn wait_until<T>(
         &self,
         deadline: Instant,
         what: &str,
-        mut look: impl FnMut(&mut InboxState) -> Option<T>,
+        mut check: impl FnMut(&mut InboxState) -> Option<T>,
     ) -> Result<T, tonic::Status> {
         loop {
             let arrived = self.arrived.notified();
             tokio::pin!(arrived);
             arrived.as_mut().enable();
             {
-                let mut mail = self.mail();
-                if let Some(found) = look(&mut mail) {
+                let mut state = self.state();
+                if let Some(found) = check(&mut state) {
                     return Ok(found);
                 }
-                if let Some(status) = &mail.ended {
+                if let Some(status) = &state.ended {
                     return Err(status.clone());
                 }
             }
@@ -197,8 +197,8 @@ impl Inbox {
         }
     }
 
-    fn mail(&self) -> MutexGuard<'_, InboxState> {
-        self.mail.lock().expect("no holder panics")
+    fn state(&self) -> MutexGuard<'_, InboxState> {
+        self.state.lock().expect("no holder panics")
     }
 }
 
@@ -211,19 +211,19 @@ async fn read(
     let mut replies = match client.watch.watch(requests).await {
         Ok(replies) => replies.into_inner(),
         Err(status) => {
-            inbox.mail().ended = Some(status);
+            inbox.state().ended = Some(status);
             inbox.arrived.notify_waiters();
             return;
         }
     };
     loop {
         match replies.message().await {
-            Ok(Some(reply)) => inbox.mail().sort(reply),
-            Ok(None) => inbox.mail().ended = Some(tonic::Status::ok("the stream ended")),
-            Err(status) => inbox.mail().ended = Some(status),
+            Ok(Some(reply)) => inbox.state().sort(reply),
+            Ok(None) => inbox.state().ended = Some(tonic::Status::ok("the stream ended")),
+            Err(status) => inbox.state().ended = Some(status),
         }
         inbox.arrived.notify_waiters();
-        if inbox.mail().ended.is_some() {
+        if inbox.state().ended.is_some() {
             return;
         }
     }
@@ -268,11 +268,11 @@ impl InboxState {
         }
         let first = reply.events.first().map_or(0, revision_of);
         let last = reply.events.last().map_or(0, revision_of);
-        let (before, goes_on) = self
+        let (before, continues) = self
             .last
             .insert(id, (last, reply.fragment))
             .unwrap_or((0, false));
-        if first < before || (first == before && !goes_on) {
+        if first < before || (first == before && !continues) {
             self.violations
                 .push(format!("watch {id}: revision {first} after {before}"));
         }

@@ -46,9 +46,9 @@ pub async fn revision(
     client.kv.delete_range(delete).await?;
     loop {
         let response = next(&mut responses).await?;
-        let goes_on = response.fragment;
+        let continues = response.fragment;
         seen.push(response);
-        if !goes_on {
+        if !continues {
             return Ok(seen);
         }
     }

@@ -38,7 +38,7 @@ pub struct Difference {
     seed: u64,
     number: usize,
     test: &'static str,
-    who: CallerIdentity,
+    caller: CallerIdentity,
     op: Op,
     replies: [(&'static str, Reply); 2],
 }
@@ -52,13 +52,13 @@ impl Difference {
             self.seed,
             self.number,
             self.op.kind(),
-            self.who,
-            cut(&format!("{:#?}", self.op))
+            self.caller,
+            truncated(&format!("{:#?}", self.op))
         );
         let [(one, left), (other, right)] = &self.replies;
-        let (left, right) = shown(left, right);
-        let _ = writeln!(text, "--- {one} returns:\n{}", cut(&left));
-        let _ = writeln!(text, "--- {other} returns:\n{}", cut(&right));
+        let (left, right) = format_replies(left, right);
+        let _ = writeln!(text, "--- {one} returns:\n{}", truncated(&left));
+        let _ = writeln!(text, "--- {other} returns:\n{}", truncated(&right));
         let _ = write!(
             text,
             "--- repeat with: STERNPOST_SEEDS={} STERNPOST_OPS={} cargo test -p sternpost-conformance --test differential -- --nocapture {}",
@@ -143,12 +143,15 @@ struct Run<'c> {
 impl Run<'_> {
     /// Executes an operation on both servers concurrently and compares the responses.
     async fn step(&mut self, op: Op) -> Result<(), Box<Difference>> {
-        let who = self.generator.who(&op);
+        let caller = self.generator.caller(&op);
         let [one, other] = &mut self.sessions;
-        let (left, right) = tokio::join!(one.run(&who, &op), other.run(&who, &op));
+        let (left, right) = tokio::join!(one.run(&caller, &op), other.run(&caller, &op));
         let (left, right) = (mask::apply(&op, left), mask::apply(&op, right));
         if self.trace {
-            println!("{} {} {who:?} {op:?} => {left:?}", self.seed, self.number);
+            println!(
+                "{} {} {caller:?} {op:?} => {left:?}",
+                self.seed, self.number
+            );
         }
         let broken =
             |reply: &Reply| matches!(reply, Reply::Settled(_, broken) if !broken.is_empty());
@@ -157,13 +160,13 @@ impl Run<'_> {
                 seed: self.seed,
                 number: self.number,
                 test: self.test,
-                who,
+                caller,
                 op,
                 replies: [(self.names[0], left), (self.names[1], right)],
             }));
         }
         let now = self.generator.now();
-        self.coverage.count(&who, &op, &left, now);
+        self.coverage.count(&caller, &op, &left, now);
         self.generator.observe(&op, &left);
         self.number += 1;
         Ok(())
@@ -178,29 +181,29 @@ async fn open(target: &Target, certificates: &BTreeMap<String, Credentials>) -> 
 }
 
 /// Formats two responses. For lists of events, includes only the events that differ.
-fn shown(left: &Reply, right: &Reply) -> (String, String) {
+fn format_replies(left: &Reply, right: &Reply) -> (String, String) {
     let (Reply::Settled(one, broken_one), Reply::Settled(other, broken_other)) = (left, right)
     else {
         return (format!("{left:#?}"), format!("{right:#?}"));
     };
     let mut texts = (format!("{broken_one:#?}\n"), format!("{broken_other:#?}\n"));
     for (mine, theirs) in one.iter().zip(other) {
-        for place in 0..mine.events.len().max(theirs.events.len()) {
-            let (left, right) = (mine.events.get(place), theirs.events.get(place));
+        for index in 0..mine.events.len().max(theirs.events.len()) {
+            let (left, right) = (mine.events.get(index), theirs.events.get(index));
             if left != right {
-                let place = format!(
-                    "stream {} watch {} event {place}",
+                let index = format!(
+                    "stream {} watch {} event {index}",
                     mine.stream, mine.watch_id
                 );
-                let _ = writeln!(texts.0, "{place}: {left:?}");
-                let _ = writeln!(texts.1, "{place}: {right:?}");
+                let _ = writeln!(texts.0, "{index}: {left:?}");
+                let _ = writeln!(texts.1, "{index}: {right:?}");
             }
         }
     }
     texts
 }
 
-fn cut(text: &str) -> String {
+fn truncated(text: &str) -> String {
     if text.len() <= PRINT_MAX {
         return text.to_owned();
     }

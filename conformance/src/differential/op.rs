@@ -8,7 +8,7 @@ use sternpost_proto::mvccpb::Event;
 
 /// One RPC of each streaming kind, to test a check that runs before the method's handler.
 #[derive(Clone, Copy, Debug)]
-pub enum Guarded {
+pub enum RpcKind {
     /// Unary.
     Range,
     /// Server streaming.
@@ -35,7 +35,7 @@ pub enum Op {
     /// KV.Compact.
     Compact(pb::CompactionRequest),
     /// A call with a `client-api-version` that is not UTF-8.
-    BadClientVersion(Guarded, pb::RangeRequest),
+    BadClientVersion(RpcKind, pb::RangeRequest),
     /// KV.Range with the metadata that makes it fail without a leader.
     RequireLeader(pb::RangeRequest),
     /// Lease.LeaseGrant with an id that the client chooses.

@@ -1,7 +1,7 @@
 //! Executes operations on one server.
 
 use super::large;
-use super::op::{Guarded, Op, Reply};
+use super::op::{Op, Reply, RpcKind};
 use super::users::{CallerClients, CallerIdentity};
 use super::watch::WatchStreams;
 use crate::client::Client;
@@ -23,7 +23,7 @@ const LIMIT: Duration = Duration::from_secs(30);
 pub struct Session {
     /// The client of the current caller.
     client: Client,
-    people: CallerClients,
+    callers: CallerClients,
     watches: WatchStreams,
     /// The newest revision in any response.
     revision: i64,
@@ -34,20 +34,20 @@ impl Session {
     ///
     /// # Errors
     /// When the server rejects a watch stream.
-    pub async fn open(people: CallerClients) -> Result<Self, Status> {
-        let client = people.client(&CallerIdentity::InitialConnection);
+    pub async fn open(callers: CallerClients) -> Result<Self, Status> {
+        let client = callers.client(&CallerIdentity::InitialConnection);
         let watches = WatchStreams::open(&client).await?;
         Ok(Self {
             client,
-            people,
+            callers,
             watches,
             revision: 1,
         })
     }
 
     /// Executes an operation as the given caller and returns the response.
-    pub async fn run(&mut self, who: &CallerIdentity, op: &Op) -> Reply {
-        self.client = self.people.client(who);
+    pub async fn run(&mut self, caller: &CallerIdentity, op: &Op) -> Reply {
+        self.client = self.callers.client(caller);
         let reply = match tokio::time::timeout(LIMIT, self.call(op)).await {
             Ok(Ok(reply)) => reply,
             Ok(Err(status)) => refusal(&status),
@@ -56,7 +56,7 @@ impl Session {
             ))),
         };
         if let (Op::Authenticate(request), Reply::Authenticate(reply)) = (op, &reply) {
-            self.people.store_token(&request.name, &reply.token);
+            self.callers.store_token(&request.name, &reply.token);
         }
         self.revision = self.revision.max(reply.revision().unwrap_or(0));
         reply
@@ -116,7 +116,7 @@ impl Session {
                 )
                 .await
             }
-            Op::Users(ask) => Ok(Reply::Users(ask.send(&self.client).await?)),
+            Op::Users(auth_op) => Ok(Reply::Users(auth_op.send(&self.client).await?)),
             Op::Members(linearizable) => {
                 let request = pb::MemberListRequest {
                     linearizable: *linearizable,
@@ -243,27 +243,27 @@ impl Session {
 
     async fn bad_client_version(
         &mut self,
-        call: Guarded,
+        call: RpcKind,
         request: &pb::RangeRequest,
     ) -> Result<Reply, Status> {
         let client = &mut self.client;
         match call {
-            Guarded::Range => {
+            RpcKind::Range => {
                 let request = with_bad_version(request.clone())?;
                 plain(client.kv.range(request), Reply::Range).await
             }
-            Guarded::RangeStream => {
+            RpcKind::RangeStream => {
                 let request = with_bad_version(request.clone())?;
                 let mut replies = client.kv.range_stream(request).await?.into_inner();
                 let first = replies.message().await?;
                 Ok(Reply::RangeStream(first.into_iter().collect()))
             }
-            Guarded::Watch => {
+            RpcKind::Watch => {
                 let request = with_bad_version(tokio_stream::pending())?;
                 let mut replies = client.watch.watch(request).await?.into_inner();
                 Ok(Reply::Watch(replies.message().await?.into_iter().collect()))
             }
-            Guarded::KeepAlive => {
+            RpcKind::KeepAlive => {
                 let request = with_bad_version(tokio_stream::pending())?;
                 let mut replies = client.lease.lease_keep_alive(request).await?.into_inner();
                 Ok(Reply::KeepAlive(

@@ -15,22 +15,22 @@ use pb::response_op::Response;
 pub fn normalize(op: &Op, reply: &mut Reply) {
     match (op, reply) {
         (Op::Range(request) | Op::RequireLeader(request), Reply::Range(reply)) => {
-            level_range(request, reply)
+            normalize_range(request, reply)
         }
         (Op::RangeStream(request), Reply::RangeStream(chunks)) => {
             for reply in chunks
                 .iter_mut()
                 .filter_map(|chunk| chunk.range_response.as_mut())
             {
-                level_range(request, reply);
+                normalize_range(request, reply);
             }
         }
-        (Op::Txn(request), Reply::Txn(reply)) => level_txn(request, reply),
+        (Op::Txn(request), Reply::Txn(reply)) => normalize_txn(request, reply),
         _ => {}
     }
 }
 
-fn level_txn(request: &pb::TxnRequest, reply: &mut pb::TxnResponse) {
+fn normalize_txn(request: &pb::TxnRequest, reply: &mut pb::TxnResponse) {
     let branch = if reply.succeeded {
         &request.success
     } else {
@@ -39,17 +39,17 @@ fn level_txn(request: &pb::TxnRequest, reply: &mut pb::TxnResponse) {
     for (op, response) in branch.iter().zip(&mut reply.responses) {
         match (&op.request, &mut response.response) {
             (Some(Request::RequestRange(op)), Some(Response::ResponseRange(reply))) => {
-                level_range(op, reply);
+                normalize_range(op, reply);
             }
             (Some(Request::RequestTxn(op)), Some(Response::ResponseTxn(reply))) => {
-                level_txn(op, reply);
+                normalize_txn(op, reply);
             }
             _ => {}
         }
     }
 }
 
-fn level_range(request: &pb::RangeRequest, reply: &mut pb::RangeResponse) {
+fn normalize_range(request: &pb::RangeRequest, reply: &mut pb::RangeResponse) {
     let Ok(target) = SortTarget::try_from(request.sort_target) else {
         return;
     };

@@ -9,7 +9,7 @@ use sternpost_proto::etcdserverpb as pb;
 use tonic::{Response, Status};
 
 /// A well-formed token that no server has issued.
-const STRANGE_TOKEN: &str = "ABCDEFGHIJKLMNOP.1";
+const UNKNOWN_TOKEN: &str = "ABCDEFGHIJKLMNOP.1";
 
 /// The name under which the credentials of unauthenticated callers are stored.
 pub const ANONYMOUS: &str = "";
@@ -60,12 +60,12 @@ impl CallerClients {
     /// # Panics
     /// When there are no credentials for the caller.
     #[must_use]
-    pub fn client(&self, who: &CallerIdentity) -> Client {
+    pub fn client(&self, caller: &CallerIdentity) -> Client {
         let anonymous = || &self.others[ANONYMOUS];
-        match who {
+        match caller {
             CallerIdentity::InitialConnection => self.own.clone(),
             CallerIdentity::Anonymous => anonymous().clone(),
-            CallerIdentity::InvalidToken => anonymous().with_token(STRANGE_TOKEN),
+            CallerIdentity::InvalidToken => anonymous().with_token(UNKNOWN_TOKEN),
             CallerIdentity::Token(name) => match self.tokens.get(name) {
                 Some(token) => anonymous().with_token(token),
                 None => anonymous().clone(),

@@ -175,8 +175,8 @@ impl WatchStreams {
     /// Waits until each watcher has received its events up to `revision`. Returns these events and
     /// a list of violated guarantees.
     pub async fn settle(&mut self, revision: i64) -> (Vec<Delivery>, Vec<String>) {
-        let mut broken = Vec::new();
-        self.follow_everything(revision, &mut broken).await;
+        let mut violations = Vec::new();
+        self.follow_everything(revision, &mut violations).await;
         let mut deliveries = vec![];
         for (&(stream, watch_id), watcher) in &mut self.watchers {
             let expected = wanted(watcher, &self.history, revision);
@@ -188,7 +188,7 @@ impl WatchStreams {
             let events = inbox.events(watch_id, count).await;
             let mut may_be = least.iter().chain([&expected]);
             if !may_be.any(|all| same_changes(&events, all)) {
-                broken.push(format!(
+                violations.push(format!(
                     "stream {stream} watch {watch_id} of {watcher:?}: expected {:?}, received {:?}",
                     brief(&expected),
                     brief(&events)
@@ -201,19 +201,19 @@ impl WatchStreams {
             });
         }
         for stream in self.streams.iter().chain([&self.all]) {
-            broken.extend(stream.inbox.violations());
+            violations.extend(stream.inbox.violations());
         }
-        (deliveries, broken)
+        (deliveries, violations)
     }
 
-    async fn follow_everything(&mut self, revision: i64, broken: &mut Vec<String>) {
+    async fn follow_everything(&mut self, revision: i64, violations: &mut Vec<String>) {
         let seen = |events: &[Event]| events.last().map_or(1, revision_of);
         if seen(&self.history) >= revision {
             return;
         }
         let events = self.all.inbox.events_up_to(0, revision).await;
         if seen(&events) != revision {
-            broken.push(format!(
+            violations.push(format!(
                 "the watcher of all keys ends at revision {} instead of {revision}",
                 seen(&events)
             ));

@@ -107,16 +107,16 @@ async fn leases(client: &mut Client) -> Result<String, Status> {
 /// With the first response that is wrong.
 pub fn compare(found: &Answers, right: &Answers, ended: bool) -> Result<usize, String> {
     let mut errors = 0;
-    for (question, answer) in found {
-        match (answer, &right[question]) {
+    for (query, answer) in found {
+        match (answer, &right[query]) {
             (Ok(actual), Ok(right)) if actual == right => {}
             (Ok(actual), right) => {
-                return Err(format!("{question}: got {}", difference(actual, right)));
+                return Err(format!("{query}: got {}", difference(actual, right)));
             }
             (Err(status), _) => {
                 let gone = ended && matches!(status.code(), Code::Unavailable | Code::Unknown);
                 if status.message() != DAMAGED && !gone {
-                    return Err(format!("{question}: {status}"));
+                    return Err(format!("{query}: {status}"));
                 }
                 errors += 1;
             }

@@ -81,8 +81,8 @@ impl Dataset {
         }
         let last = revisions.pop().expect("there were sessions");
         let right = read_all(&mut target.client().await, &revisions, last).await;
-        for (question, answer) in &right {
-            assert!(answer.is_ok(), "{question}: {answer:?}");
+        for (query, answer) in &right {
+            assert!(answer.is_ok(), "{query}: {answer:?}");
         }
         let everything = pb::RangeRequest {
             key: "\0".into(),

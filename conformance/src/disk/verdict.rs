@@ -70,9 +70,9 @@ pub async fn judge(dataset: &Dataset, copy: &DataDirCopy) -> Result<Verdict, Str
     }
     let mut right = dataset.expected().clone();
     let mut second = dataset.read(&target).await;
-    for question in CHANGING {
-        right.remove(question);
-        second.remove(question);
+    for query in CHANGING {
+        right.remove(query);
+        second.remove(query);
     }
     let verdict = judge_answers(&second, &right, &mut target)?;
     Ok(verdict.unwrap_or(Verdict::Harmless))

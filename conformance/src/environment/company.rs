@@ -24,27 +24,27 @@ const UNREAD: usize = 16;
 /// Interval between two requests whose responses are not read.
 const UNREAD_EVERY: Duration = Duration::from_millis(100);
 /// Time limit of a request, after which it is sent again.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a failed request.
-const BREATH: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Number of idle connections to each member.
 const IDLE: usize = 1000;
 /// Number of idle connections to a member that is limited to 256 descriptors. etcd then accepts
 /// only 106 connections, and the suite needs some of them.
-const IDLE_OF_FEW: usize = 50;
+const IDLE_REDUCED: usize = 50;
 /// Interval between two checks of the idle connections.
-const IDLE_LOOK: Duration = Duration::from_secs(1);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The client preface of HTTP/2, with an empty SETTINGS frame.
-const GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 /// The type of a GOAWAY frame.
 const GO_AWAY: u8 = 7;
 /// Size of the read buffer for an idle connection. A server sends less than this on such a
 /// connection.
-const TOLD_MAX: usize = 1024;
+const READ_BUFFER_BYTES: usize = 1024;
 
 /// Clients that run until this value is dropped. They reconnect to restarted members.
 pub struct BackgroundClients {
-    stay: Option<oneshot::Sender<()>>,
+    shutdown: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -52,7 +52,7 @@ impl BackgroundClients {
     /// Starts the clients that the environment requires, for each endpoint. Returns `None` if it
     /// requires none.
     #[must_use]
-    pub fn come(
+    pub fn start(
         environment: &Environment,
         endpoints: Vec<String>,
         credentials: &Credentials,
@@ -69,7 +69,7 @@ impl BackgroundClients {
             return None;
         }
         let (environment, credentials) = (environment.clone(), credentials.clone());
-        let (stay, dropped) = oneshot::channel();
+        let (shutdown, dropped) = oneshot::channel();
         // The clients need a separate thread, because a suite's runtime can end earlier.
         let thread = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread()
@@ -78,26 +78,26 @@ impl BackgroundClients {
             runtime.expect("a runtime starts").block_on(async {
                 let mut all = JoinSet::new();
                 for endpoint in endpoints {
-                    let guest = Guest {
+                    let config = ClientConfig {
                         endpoint,
                         credentials: credentials.clone(),
                     };
                     if environment.has(Condition::NeverReads) {
-                        all.spawn(never_reads(guest.clone()));
+                        all.spawn(never_reads(config.clone()));
                     }
                     if environment.has(Condition::ListsAll) {
-                        all.spawn(lists_all(guest.clone()));
+                        all.spawn(lists_all(config.clone()));
                     }
                     if environment.has(Condition::IdleConnections) {
                         let few = environment.has(Condition::FewDescriptors);
-                        all.spawn(idle(guest, if few { IDLE_OF_FEW } else { IDLE }));
+                        all.spawn(idle(config, if few { IDLE_REDUCED } else { IDLE }));
                     }
                 }
                 let _ = dropped.await;
             });
         });
         Some(Self {
-            stay: Some(stay),
+            shutdown: Some(shutdown),
             thread: Some(thread),
         })
     }
@@ -105,7 +105,7 @@ impl BackgroundClients {
 
 impl Drop for BackgroundClients {
     fn drop(&mut self) {
-        self.stay = None;
+        self.shutdown = None;
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }
@@ -114,19 +114,19 @@ impl Drop for BackgroundClients {
 
 /// The endpoint of a background client, and its credentials.
 #[derive(Clone)]
-struct Guest {
+struct ClientConfig {
     endpoint: String,
     credentials: Credentials,
 }
 
 /// Requests all keys and a watch of all keys, and never reads a response.
-async fn never_reads(guest: Guest) {
+async fn never_reads(config: ClientConfig) {
     loop {
-        let connected = ordered_watch::narrow_wire(&guest.endpoint, &guest.credentials);
-        if let Ok(Ok(wire)) = timeout(PATIENCE, connected).await {
+        let connected = ordered_watch::small_window_wire(&config.endpoint, &config.credentials);
+        if let Ok(Ok(wire)) = timeout(REQUEST_TIMEOUT, connected).await {
             let _ = leave_unread(wire).await;
         }
-        sleep(BREATH).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
@@ -146,10 +146,10 @@ async fn leave_unread(wire: Wire) -> Result<(), Status> {
     let _ = requests.send(create).await;
     let mut watch = pb::watch_client::WatchClient::new(wire.clone());
     let watch = watch.watch(ReceiverStream::new(queue));
-    let _changes = timeout(PATIENCE, watch).await.map_err(late)??;
+    let _changes = timeout(REQUEST_TIMEOUT, watch).await.map_err(late)??;
     let mut unread = VecDeque::new();
     loop {
-        let answer = timeout(PATIENCE, begin_range(wire.clone()));
+        let answer = timeout(REQUEST_TIMEOUT, begin_range(wire.clone()));
         unread.push_back(answer.await.map_err(late)??);
         if unread.len() > UNREAD {
             unread.pop_front();
@@ -170,12 +170,12 @@ async fn begin_range(wire: Wire) -> Result<Streaming<pb::RangeResponse>, Status>
     Ok(answer.await?.into_inner())
 }
 
-async fn lists_all(guest: Guest) {
-    let mut client = Client::lazy(&guest.endpoint, &guest.credentials);
+async fn lists_all(config: ClientConfig) {
+    let mut client = Client::lazy(&config.endpoint, &config.credentials);
     loop {
-        let answer = timeout(PATIENCE, client.kv.range(everything())).await;
+        let answer = timeout(REQUEST_TIMEOUT, client.kv.range(everything())).await;
         if !answer.is_ok_and(|answer| answer.is_ok()) {
-            sleep(BREATH).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 }
@@ -189,43 +189,43 @@ fn everything() -> pb::RangeRequest {
 }
 
 /// Keeps `count` idle connections open. Replaces those that the member has closed.
-async fn idle(guest: Guest, count: usize) {
+async fn idle(config: ClientConfig, count: usize) {
     let mut open: Vec<Stream> = Vec::new();
     loop {
-        open.retain_mut(is_welcome);
+        open.retain_mut(is_usable);
         while open.len() < count {
-            match timeout(PATIENCE, greet(&guest)).await {
+            match timeout(REQUEST_TIMEOUT, connect_idle(&config)).await {
                 Ok(Ok(stream)) => open.push(stream),
                 _ => break,
             }
         }
-        sleep(IDLE_LOOK).await;
+        sleep(IDLE_POLL_INTERVAL).await;
     }
 }
 
 /// Whether the connection is still usable: the server has not closed it and has not sent GOAWAY.
-fn is_welcome(stream: &mut Stream) -> bool {
-    let mut buffer = [0; TOLD_MAX];
+fn is_usable(stream: &mut Stream) -> bool {
+    let mut buffer = [0; READ_BUFFER_BYTES];
     // Without `unconstrained`, Tokio's cooperative budget would make the reads return pending after
     // the first few connections.
     let read = coop::unconstrained(stream.read(&mut buffer)).now_or_never();
     match read {
         None => true,
-        Some(Ok(length)) => length > 0 && !is_farewell(&buffer[..length]),
+        Some(Ok(length)) => length > 0 && !has_goaway(&buffer[..length]),
         Some(Err(_)) => false,
     }
 }
 
 /// Connects and sends the HTTP/2 preface. etcd waits for the preface, even during a shutdown.
-async fn greet(guest: &Guest) -> std::io::Result<Stream> {
-    let mut stream = guest.credentials.dial(&guest.endpoint).await?;
-    stream.write_all(GREETING).await?;
+async fn connect_idle(config: &ClientConfig) -> std::io::Result<Stream> {
+    let mut stream = config.credentials.dial(&config.endpoint).await?;
+    stream.write_all(PREFACE).await?;
     stream.flush().await?;
     Ok(stream)
 }
 
 /// Whether the frames include a GOAWAY frame.
-fn is_farewell(mut frames: &[u8]) -> bool {
+fn has_goaway(mut frames: &[u8]) -> bool {
     while let [one, two, three, kind, rest @ ..] = frames {
         if *kind == GO_AWAY {
             return true;
@@ -247,8 +247,8 @@ mod tests {
         let goaway = [
             0, 0, 8, GO_AWAY, 0, 0, 0, 0, 0, 127, 255, 255, 255, 0, 0, 0, 0,
         ];
-        assert!(!is_farewell(&settings));
-        assert!(is_farewell(&goaway));
-        assert!(is_farewell(&[&settings[..], &goaway[..]].concat()));
+        assert!(!has_goaway(&settings));
+        assert!(has_goaway(&goaway));
+        assert!(has_goaway(&[&settings[..], &goaway[..]].concat()));
     }
 }

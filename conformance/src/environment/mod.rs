@@ -87,9 +87,9 @@ const ALL: [Condition; 14] = [
 ];
 /// Maximum number of conditions in an environment. Seeds `3n`, `3n + 1` and `3n + 2` together cover
 /// all conditions.
-const TOGETHER: usize = 5;
+const CONDITIONS_MAX: usize = 5;
 /// The name of an environment without conditions.
-const TIDY: &str = "Tidy";
+const NO_CONDITIONS: &str = "Tidy";
 /// The default soft limit of descriptors on Linux.
 const USUAL_DESCRIPTORS: u64 = 1024;
 /// The limit of [`Condition::FewDescriptors`]. etcd reserves 150 descriptors for itself, so a limit
@@ -144,11 +144,15 @@ impl Environment {
 
     /// Draws conditions from the seed alone. All are equally frequent.
     fn draw(seed: u64) -> Self {
-        let groups = ALL.len().div_ceil(TOGETHER);
+        let groups = ALL.len().div_ceil(CONDITIONS_MAX);
         let group = usize::try_from(seed % groups as u64).expect("there are few groups");
         let mut all = ALL;
         all.shuffle(&mut StdRng::seed_from_u64(seed / groups as u64));
-        Self::with(all.into_iter().skip(group * TOGETHER).take(TOGETHER))
+        Self::with(
+            all.into_iter()
+                .skip(group * CONDITIONS_MAX)
+                .take(CONDITIONS_MAX),
+        )
     }
 
     fn named(names: &str) -> Self {
@@ -157,7 +161,7 @@ impl Environment {
             *found.unwrap_or_else(|| panic!("unknown condition {name}; the conditions are {ALL:?}"))
         };
         let names = names.split(',').map(str::trim);
-        let environment = Self::with(names.filter(|name| *name != TIDY).map(find));
+        let environment = Self::with(names.filter(|name| *name != NO_CONDITIONS).map(find));
         for condition in &environment.conditions {
             if let Err(why) = condition.prepare() {
                 panic!("{condition:?} is impossible here: {why}");
@@ -172,9 +176,9 @@ impl Environment {
             let Err(why) = condition.prepare() else {
                 return true;
             };
-            let required = condition
-                .knob()
-                .is_some_and(|knob| std::env::var(knob).is_ok_and(|word| word == "required"));
+            let required = condition.required_by().is_some_and(|required_by| {
+                std::env::var(required_by).is_ok_and(|word| word == "required")
+            });
             assert!(!required, "{condition:?} is required: {why}");
             println!("NOT TESTED: {condition:?}: {why}");
             false
@@ -215,7 +219,7 @@ impl Environment {
 
     /// The namespaces and limits for a server's process, given its network namespace.
     #[must_use]
-    pub fn place(&self, network: Option<RawFd>) -> ProcessIsolation {
+    pub fn isolation(&self, network: Option<RawFd>) -> ProcessIsolation {
         let descriptors = if self.has(Condition::FewDescriptors) {
             Some((FEW_DESCRIPTORS, FEW_DESCRIPTORS))
         } else if self.has(Condition::IdleConnections) {
@@ -239,7 +243,7 @@ impl fmt::Display for Environment {
             .map(|one| format!("{one:?}"))
             .collect();
         match names.is_empty() {
-            true => formatter.write_str(TIDY),
+            true => formatter.write_str(NO_CONDITIONS),
             false => formatter.write_str(&names.join(",")),
         }
     }
@@ -252,7 +256,7 @@ impl Condition {
         match self {
             Self::LogVolume => Space::create(1 << 20).map(drop),
             Self::FirstProcess => {
-                let tried = std::thread::spawn(process::new_pids).join();
+                let tried = std::thread::spawn(process::unshare_pids).join();
                 let tried = tried.map_err(|_| "the probing thread panicked".to_owned())?;
                 tried.map_err(|error| format!("PID namespace: {error}"))
             }
@@ -260,13 +264,13 @@ impl Condition {
                 let bound = TcpListener::bind((Ipv6Addr::LOCALHOST, 0));
                 bound.map(drop).map_err(|error| format!("[::1]: {error}"))
             }
-            Self::IdleConnections => room_for_idle(),
+            Self::IdleConnections => raise_descriptor_limit(),
             _ => Ok(()),
         }
     }
 
     /// The environment variable that makes the condition mandatory if its value is `required`.
-    fn knob(self) -> Option<&'static str> {
+    fn required_by(self) -> Option<&'static str> {
         match self {
             Self::LogVolume => Some("STERNPOST_POWER"),
             Self::FirstProcess | Self::OnlyIpv6 => Some("STERNPOST_NETWORK"),
@@ -276,7 +280,7 @@ impl Condition {
 }
 
 /// Raises the descriptor limit of the test process for idle connections.
-fn room_for_idle() -> Result<(), String> {
+fn raise_descriptor_limit() -> Result<(), String> {
     let (soft, hard) = process::descriptors();
     if hard < DESCRIPTORS {
         return Err(format!("a hard limit of {hard} descriptors is too low"));

@@ -48,7 +48,7 @@ impl Security {
 
     /// Copies the settings for another server. The copy has no authentication token.
     #[must_use]
-    pub fn anew(&self) -> Self {
+    pub fn without_token(&self) -> Self {
         Self {
             credentials: self.credentials.without_token(),
             ..self.clone()
@@ -106,7 +106,7 @@ impl Security {
     ///
     /// # Panics
     /// When a request fails.
-    pub fn turn_on(&self, endpoint: &str) {
+    pub fn enable_auth(&self, endpoint: &str) {
         if !self.has_users || self.credentials.token().is_some() {
             return;
         }

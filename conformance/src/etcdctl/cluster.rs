@@ -199,7 +199,7 @@ impl<'a> Side<'a> {
                 self.cluster.spawn(nth);
             }
             "rejoin" => {
-                self.runtime.block_on(self.cluster.rejoins(nth));
+                self.runtime.block_on(self.cluster.prepare_rejoin(nth));
                 self.cluster.spawn(nth);
             }
             "caught-up" => self.runtime.block_on(self.wait_caught_up(nth)),

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 /// Fields with ids, terms, sizes and URLs of a server.
-const OWN: [&str; 13] = [
+const SERVER_SPECIFIC: [&str; 13] = [
     "cluster_id",
     "member_id",
     "memberID",
@@ -44,7 +44,7 @@ pub fn mask(value: Value) -> Value {
 
 fn field(name: &str, value: Value) -> Value {
     let number = value.as_str().and_then(|text| text.parse::<i128>().ok());
-    if OWN.contains(&name) && !value.is_object() {
+    if SERVER_SPECIFIC.contains(&name) && !value.is_object() {
         return "own".into();
     }
     if name == TIME_LEFT && number.is_some_and(|left| left > 0) {

@@ -19,7 +19,7 @@ pub type Changes = Vec<Event>;
 /// compacted, every watcher must receive the same changes for it.
 #[derive(Clone, Default)]
 pub struct History {
-    told: Arc<Mutex<BTreeMap<i64, (Changes, Instant)>>>,
+    recorded: Arc<Mutex<BTreeMap<i64, (Changes, Instant)>>>,
 }
 
 /// The reason why a watch ended early.
@@ -35,7 +35,7 @@ impl History {
     /// The newest recorded revision.
     #[must_use]
     pub fn last(&self) -> i64 {
-        self.told()
+        self.recorded()
             .last_key_value()
             .map_or(1, |(revision, _)| *revision)
     }
@@ -43,7 +43,7 @@ impl History {
     /// The oldest recorded revision that is not compacted.
     #[must_use]
     pub fn first(&self) -> i64 {
-        self.told()
+        self.recorded()
             .first_key_value()
             .map_or(2, |(revision, _)| *revision)
     }
@@ -51,14 +51,14 @@ impl History {
     /// The recorded changes after `revision`.
     #[must_use]
     pub fn since(&self, revision: i64) -> BTreeMap<i64, (Changes, Instant)> {
-        let recorded = self.told();
+        let recorded = self.recorded();
         let newer = recorded.range(revision + 1..);
         newer.map(|(at, changes)| (*at, changes.clone())).collect()
     }
 
     /// Removes revisions before `oldest`, which have been compacted.
     pub fn forget_before(&self, oldest: i64) {
-        let mut recorded = self.told();
+        let mut recorded = self.recorded();
         *recorded = recorded.split_off(&oldest);
     }
 
@@ -93,11 +93,11 @@ impl History {
             .await
             .map_err(WatchEnd::Broken)?;
         let mut replies = replies.into_inner();
-        let mut wrong = Vec::new();
+        let mut violations = Vec::new();
         let mut next = start;
         loop {
             if end.is_some_and(|end| next > end) {
-                return Ok(wrong);
+                return Ok(violations);
             }
             let reply = replies.message().await.map_err(WatchEnd::Broken)?;
             let Some(mut reply) = reply else {
@@ -114,32 +114,32 @@ impl History {
                 .events
                 .chunk_by(|one, other| revision(one) == revision(other))
             {
-                next = self.add(changes, next, &mut wrong);
+                next = self.add(changes, next, &mut violations);
             }
         }
     }
 
     /// Records or compares the changes of a revision. Returns the revision that must come next.
-    fn add(&self, changes: &[Event], expected: i64, wrong: &mut Vec<String>) -> i64 {
+    fn add(&self, changes: &[Event], expected: i64, violations: &mut Vec<String>) -> i64 {
         let at = revision(&changes[0]);
         if at != expected {
-            wrong.push(format!("expected revision {expected}, received {at}"));
+            violations.push(format!("expected revision {expected}, received {at}"));
         }
         let known = self
-            .told()
+            .recorded()
             .entry(at)
             .or_insert_with(|| (changes.to_vec(), Instant::now()))
             .0
             .clone();
         if known != changes {
-            wrong.push(format!(
+            violations.push(format!(
                 "revision {at} has changed: first {known:?}, now {changes:?}"
             ));
         }
         at + 1
     }
 
-    fn told(&self) -> MutexGuard<'_, BTreeMap<i64, (Changes, Instant)>> {
-        self.told.lock().expect("no holder panics")
+    fn recorded(&self) -> MutexGuard<'_, BTreeMap<i64, (Changes, Instant)>> {
+        self.recorded.lock().expect("no holder panics")
     }
 }

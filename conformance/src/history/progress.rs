@@ -44,7 +44,7 @@ mod tests {
     use super::*;
     use sternpost_proto::mvccpb::KeyValue;
 
-    fn told(revisions: &[i64]) -> Vec<Event> {
+    fn events_at(revisions: &[i64]) -> Vec<Event> {
         let event = |at: &i64| Event {
             kv: Some(KeyValue {
                 mod_revision: *at,
@@ -59,13 +59,13 @@ mod tests {
     fn gaps_are_filled_by_events_from_other_watchers() {
         let mut together = CombinedProgress::default();
         assert_eq!(together.last(), 1);
-        together.add_events(&told(&[2, 3, 3]));
+        together.add_events(&events_at(&[2, 3, 3]));
         assert_eq!(together.last(), 3);
-        together.add_events(&told(&[6, 7]));
+        together.add_events(&events_at(&[6, 7]));
         assert_eq!(together.last(), 3, "4 and 5 are missing");
-        together.add_events(&told(&[2, 3, 4]));
+        together.add_events(&events_at(&[2, 3, 4]));
         assert_eq!(together.last(), 4, "5 is missing");
-        together.add_events(&told(&[5, 6]));
+        together.add_events(&events_at(&[5, 6]));
         assert_eq!(together.last(), 7);
         assert!(together.beyond.is_empty());
     }

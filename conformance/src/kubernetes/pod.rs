@@ -80,8 +80,8 @@ impl Pod {
 pub fn certificates() -> Pki {
     let files = Pki::new();
     let hosts = ["node-1", "localhost", NODE, "127.0.0.1", "::1"].map(str::to_owned);
-    let member = Subject::member("node-1", &hosts).keyed(Key::Rsa);
-    let client = |name| Subject::client(name).keyed(Key::Rsa);
+    let member = Subject::member("node-1", &hosts).with_key(Key::Rsa);
+    let client = |name| Subject::client(name).with_key(Key::Rsa);
     for (name, subject) in [
         ("server", member.clone()),
         ("peer", member),

@@ -88,8 +88,8 @@ impl Write {
                     changes.push((key.clone(), Some((value.clone(), *lease))));
                 }
                 Op::Delete(from, to) => {
-                    let mut there: Vec<&String> = rows.keys().collect();
-                    there.extend(changes.iter().filter(|c| c.1.is_some()).map(|c| &c.0));
+                    let mut existing: Vec<&String> = rows.keys().collect();
+                    existing.extend(changes.iter().filter(|c| c.1.is_some()).map(|c| &c.0));
                     let meant = |key: &&String| match to {
                         None => *key == from,
                         Some(to) => *key >= from && *key < to,
@@ -98,10 +98,11 @@ impl Write {
                         let newest = changes.iter().rev().find(|change| change.0 == **key);
                         newest.is_some_and(|change| change.1.is_none())
                     };
-                    there.retain(|key| meant(key) && !gone(key));
-                    there.sort_unstable();
-                    there.dedup();
-                    let deleted: Vec<Change> = there.iter().map(|k| ((*k).clone(), None)).collect();
+                    existing.retain(|key| meant(key) && !gone(key));
+                    existing.sort_unstable();
+                    existing.dedup();
+                    let deleted: Vec<Change> =
+                        existing.iter().map(|k| ((*k).clone(), None)).collect();
                     changes.extend(deleted);
                 }
             }
@@ -226,12 +227,12 @@ mod tests {
             otherwise: Vec::new(),
             shape: Shape::Flat,
         };
-        let there = rows(&["a", "b", "c"]);
-        let changes = write.changes(&there);
+        let existing = rows(&["a", "b", "c"]);
+        let changes = write.changes(&existing);
         let keys: Vec<&str> = changes.iter().map(|change| change.0.as_str()).collect();
         assert_eq!(keys, ["x", "a", "b", "c", "x"]);
         write.guard = Some(("b".into(), 0));
-        assert!(write.changes(&there).is_empty());
+        assert!(write.changes(&existing).is_empty());
         assert!(write.succeeds(&rows(&["a"])));
     }
 }

@@ -38,11 +38,11 @@ pub struct CheckStats {
 /// With all violations that the check has found.
 pub fn report(when: &str, checked: Result<CheckStats, Vec<String>>) -> CheckStats {
     match checked {
-        Ok(seen) => {
-            println!("{when}: {seen:?}");
-            seen
+        Ok(stats) => {
+            println!("{when}: {stats:?}");
+            stats
         }
-        Err(wrong) => panic!("{when}:\n{}", wrong.join("\n")),
+        Err(violations) => panic!("{when}:\n{}", violations.join("\n")),
     }
 }
 
@@ -57,26 +57,26 @@ pub async fn check(
     history: &History,
     model: &mut Model,
 ) -> Result<CheckStats, Vec<String>> {
-    let mut wrong = ledger.broken();
-    let mut seen = CheckStats::default();
-    let looked = look(client, ledger, history, model, &mut wrong, &mut seen).await;
-    if let Err(status) = looked {
-        wrong.push(format!("a request of the check failed: {status}"));
+    let mut violations = ledger.broken();
+    let mut stats = CheckStats::default();
+    let compared = compare_all(client, ledger, history, model, &mut violations, &mut stats).await;
+    if let Err(status) = compared {
+        violations.push(format!("a request of the check failed: {status}"));
     }
-    if wrong.is_empty() {
-        return Ok(seen);
+    if violations.is_empty() {
+        return Ok(stats);
     }
-    wrong.truncate(REPORTS_MAX);
-    Err(wrong)
+    violations.truncate(REPORTS_MAX);
+    Err(violations)
 }
 
-async fn look(
+async fn compare_all(
     client: &mut Client,
     ledger: &Ledger,
     history: &History,
     model: &mut Model,
-    wrong: &mut Vec<String>,
-    seen: &mut CheckStats,
+    violations: &mut Vec<String>,
+    stats: &mut CheckStats,
 ) -> Result<(), Status> {
     // A lease can expire during the check. The comparison is repeated if the revision has changed
     // meanwhile.
@@ -84,32 +84,32 @@ async fn look(
         let (current, _) = everything(client).await?;
         let last_received = history.last();
         if current < last_received {
-            wrong.push(format!(
+            violations.push(format!(
                 "revisions lost: the store is at {current}, a watcher received {last_received}"
             ));
             return Ok(());
         }
-        seen.revisions += read_back(client, history, current, wrong).await?;
+        stats.revisions += read_back(client, history, current, violations).await?;
         let changes = history.since(model.revision);
-        let found = model.replay(&ledger.settle(), &changes, current, wrong);
-        seen.found.acked += found.acked;
-        seen.found.unknown_done += found.unknown_done;
-        seen.found.expired += found.expired;
+        let found = model.replay(&ledger.settle(), &changes, current, violations);
+        stats.found.acked += found.acked;
+        stats.found.unknown_done += found.unknown_done;
+        stats.found.expired += found.expired;
         let (now, kvs) = everything(client).await?;
-        let mut unlike = Vec::new();
-        newest_state(&kvs, model, &mut unlike);
-        let there = leases(client, model, &mut unlike).await?;
+        let mut mismatches = Vec::new();
+        newest_state(&kvs, model, &mut mismatches);
+        let existing = leases(client, model, &mut mismatches).await?;
         let (after, _) = everything(client).await?;
         if (now, after) == (current, current) {
-            wrong.append(&mut unlike);
-            seen.leases = there.len();
-            model.settle_leases(&there);
+            violations.append(&mut mismatches);
+            stats.leases = existing.len();
+            model.settle_leases(&existing);
             break;
         }
     }
-    hashes(client, ledger, wrong, seen).await?;
+    hashes(client, ledger, violations, stats).await?;
     let last = sample(client, model.revision).await?;
-    ledger.note_hash(last);
+    ledger.record_hash(last);
     history.forget_before(last.compacted.max(2));
     Ok(())
 }
@@ -131,7 +131,7 @@ async fn read_back(
     client: &mut Client,
     history: &History,
     current: i64,
-    wrong: &mut Vec<String>,
+    violations: &mut Vec<String>,
 ) -> Result<usize, Status> {
     let mut start = history.first();
     loop {
@@ -139,18 +139,18 @@ async fn read_back(
         match tokio::time::timeout(WATCH_LIMIT, watch).await {
             Err(_) => {
                 let last = history.last();
-                wrong.push(format!(
+                violations.push(format!(
                     "incomplete watch from {start}: ended at {last} instead of {current}"
                 ));
                 return Ok(0);
             }
-            Ok(Ok(unlike)) => {
-                wrong.extend(unlike);
+            Ok(Ok(mismatches)) => {
+                violations.extend(mismatches);
                 return Ok(usize::try_from(current - start + 1).unwrap_or(0));
             }
             Ok(Err(WatchEnd::Compacted(compacted))) if compacted > start => start = compacted,
             Ok(Err(WatchEnd::Compacted(compacted))) => {
-                wrong.push(format!("a watch from {start} is compacted at {compacted}"));
+                violations.push(format!("a watch from {start} is compacted at {compacted}"));
                 return Ok(0);
             }
             Ok(Err(WatchEnd::Broken(status))) => return Err(status),
@@ -170,7 +170,7 @@ async fn sample(client: &mut Client, revision: i64) -> Result<HashSample, Status
 }
 
 /// Compares the server's current keys with the keys in the model.
-fn newest_state(kvs: &[KeyValue], model: &Model, wrong: &mut Vec<String>) {
+fn newest_state(kvs: &[KeyValue], model: &Model, violations: &mut Vec<String>) {
     let found = kvs.iter().map(|kv| {
         let row = Row {
             value: values::short(&kv.value),
@@ -190,7 +190,7 @@ fn newest_state(kvs: &[KeyValue], model: &Model, wrong: &mut Vec<String>) {
             .zip(&found)
             .position(|(made, found)| made != found);
         let at = at.unwrap_or(made.len().min(found.len()));
-        wrong.push(format!(
+        violations.push(format!(
             "wrong key or value: found {:?}, expected {:?}",
             found.get(at),
             made.get(at)
@@ -202,23 +202,23 @@ fn newest_state(kvs: &[KeyValue], model: &Model, wrong: &mut Vec<String>) {
 async fn leases(
     client: &mut Client,
     model: &Model,
-    wrong: &mut Vec<String>,
+    violations: &mut Vec<String>,
 ) -> Result<BTreeSet<i64>, Status> {
     let list = client.lease.lease_leases(pb::LeaseLeasesRequest {}).await?;
     let list = list.into_inner().leases;
-    let there: BTreeSet<i64> = list.iter().map(|lease| lease.id).collect();
-    let must = model.leases.iter().filter(|(_, lease)| lease.sure);
+    let existing: BTreeSet<i64> = list.iter().map(|lease| lease.id).collect();
+    let must = model.leases.iter().filter(|(_, lease)| lease.must_exist);
     let lost: Vec<i64> = must
         .map(|(id, _)| *id)
-        .filter(|id| !there.contains(id))
+        .filter(|id| !existing.contains(id))
         .collect();
     let may = |id: &&i64| !model.leases.contains_key(id);
-    let invented: Vec<&i64> = there.iter().filter(may).collect();
-    if !lost.is_empty() || !invented.is_empty() {
-        wrong.push(format!("leases lost: {lost:?}, unexpected: {invented:?}"));
+    let unexpected: Vec<&i64> = existing.iter().filter(may).collect();
+    if !lost.is_empty() || !unexpected.is_empty() {
+        violations.push(format!("leases lost: {lost:?}, unexpected: {unexpected:?}"));
     }
-    let there_too = model.leases.iter().filter(|(id, _)| there.contains(id));
-    for (id, lease) in there_too {
+    let surviving = model.leases.iter().filter(|(id, _)| existing.contains(id));
+    for (id, lease) in surviving {
         let request = pb::LeaseTimeToLiveRequest {
             id: *id,
             keys: true,
@@ -231,15 +231,15 @@ async fn leases(
         // The reference returns the keys in random order.
         keys.sort_unstable();
         let is_valid = response.granted_ttl == lease.ttl && response.ttl <= lease.ttl;
-        let ended = response.ttl < 0 && !lease.sure;
+        let ended = response.ttl < 0 && !lease.must_exist;
         if !ended && (!is_valid || keys != model.keys_of(*id)) {
-            wrong.push(format!(
+            violations.push(format!(
                 "lease {id} {lease:?}: expected keys {:?}, found {response:?}",
                 model.keys_of(*id)
             ));
         }
     }
-    Ok(there)
+    Ok(existing)
 }
 
 /// Compares hashes with those recorded earlier, if the compacted revision is still the same. The
@@ -248,8 +248,8 @@ async fn leases(
 async fn hashes(
     client: &mut Client,
     ledger: &Ledger,
-    wrong: &mut Vec<String>,
-    seen: &mut CheckStats,
+    violations: &mut Vec<String>,
+    stats: &mut CheckStats,
 ) -> Result<(), Status> {
     for sample in ledger.hashes(HASHES) {
         let request = pb::HashKvRequest {
@@ -261,9 +261,9 @@ async fn hashes(
             Err(status) => return Err(status),
         };
         if reply.compact_revision == sample.compacted {
-            seen.hashes += 1;
+            stats.hashes += 1;
             if reply.hash != sample.hash {
-                wrong.push(format!("{sample:?}, now {}", reply.hash));
+                violations.push(format!("{sample:?}, now {}", reply.hash));
             }
         }
     }

@@ -13,9 +13,9 @@ use std::time::Duration;
 /// Time limit for a round to collect enough acknowledgements, allowing for a busy machine.
 const LOAD_LIMIT: Duration = Duration::from_secs(90);
 /// Number of writes that must be acknowledged while some members are down.
-const GOES_ON: usize = 150;
+const ACKS_DURING_FAULT: usize = 150;
 /// Time limit for a restarted member to accept a write.
-const PART_LIMIT: Duration = Duration::from_secs(60);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A fault that interrupts the load.
 pub struct MemberFault<'a, F> {
@@ -39,7 +39,7 @@ impl Rounds {
     {
         let clients: Vec<Client> = (0..cluster.size()).map(|nth| cluster.client(nth)).collect();
         let ledger = self.ledger();
-        self.configure_values(cluster.surroundings());
+        self.configure_values(cluster.test_env());
         let stop = Arc::new(AtomicBool::new(false));
         // A member that is not affected provides the history.
         let unaffected = (0..cluster.size()).find(|nth| !fault.members.contains(nth));
@@ -52,10 +52,10 @@ impl Rounds {
             })
             .collect();
         let enough = ledger.acked() + self.draw(200..800);
-        answers(&ledger, enough).await;
+        wait_acked(&ledger, enough).await;
         (fault.crash)(cluster);
         if fault.has_quorum {
-            answers(&ledger, ledger.acked() + GOES_ON).await;
+            wait_acked(&ledger, ledger.acked() + ACKS_DURING_FAULT).await;
         }
         stop.store(true, Ordering::Relaxed);
         for worker in workers {
@@ -81,7 +81,7 @@ impl Rounds {
         for nth in cluster.running() {
             let value = format!("{}-part-{nth}", self.number());
             let mut tries = 0;
-            wait::until_async("the member accepts a write", PART_LIMIT, || {
+            wait::until_async("the member accepts a write", WRITE_TIMEOUT, || {
                 tries += 1;
                 let (value, ledger) = (format!("{value}-{tries}"), Arc::clone(&ledger));
                 let mut client = cluster.client(nth);
@@ -91,13 +91,13 @@ impl Rounds {
         }
         cluster.wait_equal().await;
         let nth = self.draw(0..cluster.size());
-        let seen = self.check_with(&mut cluster.client(nth)).await?;
+        let stats = self.check_with(&mut cluster.client(nth)).await?;
         cluster.wait_equal().await;
-        Ok(seen)
+        Ok(stats)
     }
 }
 
-async fn answers(ledger: &super::Ledger, enough: usize) {
+async fn wait_acked(ledger: &super::Ledger, enough: usize) {
     wait::until_async("enough writes are acknowledged", LOAD_LIMIT, || async {
         (ledger.acked() >= enough).then_some(())
     })

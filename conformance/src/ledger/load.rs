@@ -24,7 +24,7 @@ const SHORT_TTL: i64 = 2;
 const KEEP: i64 = 300;
 
 /// Pause before a client tries the next member after an error.
-const BREATH: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// Whether the lease with this id outlives the run.
 #[must_use]
@@ -118,14 +118,14 @@ impl Worker {
             if self.step().await.is_err() {
                 nth = (nth + 1) % members.len();
                 self.client = members[nth].clone();
-                tokio::time::sleep(BREATH).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
     }
 
     /// Starts the operation that the crash is meant to interrupt. The operation rarely completes.
-    pub async fn upkeep(mut self, moment: ConcurrentOperation) {
-        match moment {
+    pub async fn upkeep(mut self, operation: ConcurrentOperation) {
+        match operation {
             ConcurrentOperation::LoadOnly => {}
             ConcurrentOperation::Defragment => {
                 let _ = self.defragment().await;
@@ -316,7 +316,7 @@ impl Worker {
         match self.client.maintenance.hash_kv(request).await {
             Ok(reply) => {
                 let reply = reply.into_inner();
-                self.ledger.note_hash(HashSample {
+                self.ledger.record_hash(HashSample {
                     revision,
                     compacted: reply.compact_revision,
                     hash: reply.hash,

@@ -170,7 +170,7 @@ impl Ledger {
     }
 
     /// Records a hash.
-    pub fn note_hash(&self, sample: HashSample) {
+    pub fn record_hash(&self, sample: HashSample) {
         self.state().hashes.push(sample);
     }
 

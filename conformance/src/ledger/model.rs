@@ -22,7 +22,7 @@ pub struct Lease {
     /// renewal.
     pub renewed: Instant,
     /// Whether the lease must exist. Otherwise it may have expired or been revoked.
-    pub sure: bool,
+    pub must_exist: bool,
 }
 
 /// The expected state of the store.
@@ -47,14 +47,14 @@ pub struct ReplayStats {
     pub expired: usize,
 }
 
-/// A revision that no acknowledged write accounts for. `makers` holds the unanswered operations
+/// A revision that no acknowledged write accounts for. `candidates` holds the unanswered operations
 /// that may have created it.
 struct Orphan<'a> {
     revision: i64,
     changes: &'a Changes,
-    makers: BTreeSet<usize>,
+    candidates: BTreeSet<usize>,
     lease: Option<i64>,
-    told: Instant,
+    received_at: Instant,
 }
 
 impl Model {
@@ -69,10 +69,10 @@ impl Model {
 
     /// Removes the leases that no longer exist on the server. The remaining long leases must exist
     /// from now on.
-    pub fn settle_leases(&mut self, there: &BTreeSet<i64>) {
-        self.leases.retain(|id, _| there.contains(id));
+    pub fn settle_leases(&mut self, existing: &BTreeSet<i64>) {
+        self.leases.retain(|id, _| existing.contains(id));
         for lease in self.leases.values_mut() {
-            lease.sure = lease.ttl >= LONG_TTL;
+            lease.must_exist = lease.ttl >= LONG_TTL;
         }
     }
 
@@ -82,16 +82,16 @@ impl Model {
         entries: &[Entry],
         history: &BTreeMap<i64, (Changes, Instant)>,
         to: i64,
-        wrong: &mut Vec<String>,
+        violations: &mut Vec<String>,
     ) -> ReplayStats {
         let mut found = ReplayStats::default();
         self.begin_leases(entries);
-        let by_revision = self.promised(entries, to, wrong);
+        let by_revision = self.group_acked(entries, to, violations);
         let mut orphans = Vec::new();
-        self.without_effect(&by_revision, self.revision, entries, wrong);
+        self.check_no_ops(&by_revision, self.revision, entries, violations);
         for revision in self.revision + 1..=to {
             let Some((changes, at)) = history.get(&revision) else {
-                wrong.push(format!(
+                violations.push(format!(
                     "revision {revision} is missing from the watch events"
                 ));
                 return found;
@@ -100,37 +100,37 @@ impl Model {
             match by_revision.get(&(revision, true)).map(Vec::as_slice) {
                 Some([number]) => {
                     found.acked += 1;
-                    self.promise(&entries[*number], revision, &made, wrong);
+                    self.check_acked(&entries[*number], revision, &made, violations);
                 }
-                Some(more) => wrong.push(format!(
+                Some(more) => violations.push(format!(
                     "revision {revision} was acknowledged for several operations: {more:?}"
                 )),
                 None => orphans.push(Orphan {
                     revision,
                     changes,
-                    makers: self.makers(entries, &made),
+                    candidates: self.candidates(entries, &made),
                     lease: self.ended_lease(&made),
-                    told: *at,
+                    received_at: *at,
                 }),
             }
             for event in changes {
-                self.take_in(event, wrong);
+                self.apply_event(event, violations);
             }
             self.revision = revision;
-            self.without_effect(&by_revision, revision, entries, wrong);
+            self.check_no_ops(&by_revision, revision, entries, violations);
         }
-        self.end_leases(entries, &mut orphans, &mut found, wrong);
-        assign(orphans, &mut found, wrong);
+        self.end_leases(entries, &mut orphans, &mut found, violations);
+        assign(orphans, &mut found, violations);
         found
     }
 
     /// Groups the acknowledged writes by the revision in their response, and by whether they
     /// created that revision.
-    fn promised(
+    fn group_acked(
         &self,
         entries: &[Entry],
         to: i64,
-        wrong: &mut Vec<String>,
+        violations: &mut Vec<String>,
     ) -> BTreeMap<(i64, bool), Vec<usize>> {
         let mut all: BTreeMap<(i64, bool), Vec<usize>> = BTreeMap::new();
         for (number, entry) in entries.iter().enumerate() {
@@ -138,11 +138,11 @@ impl Model {
                 continue;
             };
             if ack.revision > to {
-                wrong.push(format!(
+                violations.push(format!(
                     "acknowledged write lost, the store is at revision {to}: {entry:?}"
                 ));
             } else if ack.revision < self.revision || (ack.made && ack.revision == self.revision) {
-                wrong.push(format!("a revision was assigned twice: {entry:?}"));
+                violations.push(format!("a revision was assigned twice: {entry:?}"));
             } else {
                 all.entry((ack.revision, ack.made))
                     .or_default()
@@ -154,52 +154,58 @@ impl Model {
 
     /// Checks that a revision contains exactly the changes of the write that was acknowledged for
     /// it.
-    fn promise(&self, entry: &Entry, revision: i64, made: &[Change], wrong: &mut Vec<String>) {
+    fn check_acked(
+        &self,
+        entry: &Entry,
+        revision: i64,
+        made: &[Change],
+        violations: &mut Vec<String>,
+    ) {
         let (Action::Write(write), Outcome::Acked(ack)) = (&entry.action, &entry.outcome) else {
             return;
         };
         let expected = write.changes(&self.rows);
         if expected != made {
-            wrong.push(format!(
+            violations.push(format!(
                 "revision {revision}: expected {expected:?}, found {made:?}: {entry:?}"
             ));
         }
-        self.condition(write.succeeds(&self.rows), *ack, entry, wrong);
+        self.condition(write.succeeds(&self.rows), *ack, entry, violations);
     }
 
-    fn condition(&self, holds: bool, ack: Ack, entry: &Entry, wrong: &mut Vec<String>) {
+    fn condition(&self, holds: bool, ack: Ack, entry: &Entry, violations: &mut Vec<String>) {
         if holds != ack.succeeded {
-            wrong.push(format!(
+            violations.push(format!(
                 "wrong result of a condition, expected {holds}: {entry:?}"
             ));
         }
     }
 
     /// Checks the writes that were acknowledged at this revision without having changed anything.
-    fn without_effect(
+    fn check_no_ops(
         &self,
         by_revision: &BTreeMap<(i64, bool), Vec<usize>>,
         revision: i64,
         entries: &[Entry],
-        wrong: &mut Vec<String>,
+        violations: &mut Vec<String>,
     ) {
         for number in by_revision.get(&(revision, false)).into_iter().flatten() {
             let entry = &entries[*number];
             if let (Action::Write(write), Outcome::Acked(ack)) = (&entry.action, &entry.outcome) {
                 let changes = write.changes(&self.rows);
                 if !changes.is_empty() {
-                    wrong.push(format!(
+                    violations.push(format!(
                         "no changes acknowledged at {revision}, expected {changes:?}: {entry:?}"
                     ));
                 }
-                self.condition(write.succeeds(&self.rows), *ack, entry, wrong);
+                self.condition(write.succeeds(&self.rows), *ack, entry, violations);
             }
         }
     }
 
     /// The operations without a response that would make exactly these changes to the current
     /// state.
-    fn makers(&self, entries: &[Entry], made: &[Change]) -> BTreeSet<usize> {
+    fn candidates(&self, entries: &[Entry], made: &[Change]) -> BTreeSet<usize> {
         let makes = |entry: &Entry| match (&entry.action, &entry.outcome) {
             (Action::Write(write), Outcome::Unknown) => write.changes(&self.rows) == made,
             (Action::Revoke(id), Outcome::Unknown) => self.ended_lease(made) == Some(*id),
@@ -228,13 +234,13 @@ impl Model {
     }
 
     /// Applies an event. Its version and creation revision must follow from the earlier events.
-    fn take_in(&mut self, event: &Event, wrong: &mut Vec<String>) {
+    fn apply_event(&mut self, event: &Event, violations: &mut Vec<String>) {
         let kv = event.kv.clone().unwrap_or_default();
         let (key, put) = change_of(event);
         let before = self.rows.remove(&key);
         let Some((value, lease)) = put else {
             if before.is_none() {
-                wrong.push(format!("delete event for a missing key: {event:?}"));
+                violations.push(format!("delete event for a missing key: {event:?}"));
             }
             return;
         };
@@ -246,7 +252,7 @@ impl Model {
             version: before.as_ref().map_or(1, |row| row.version + 1),
         };
         if (kv.create_revision, kv.version) != (row.created, row.version) {
-            wrong.push(format!(
+            violations.push(format!(
                 "wrong version or creation revision: {event:?}, expected {row:?}"
             ));
         }
@@ -257,11 +263,11 @@ impl Model {
         for entry in entries {
             match (&entry.action, &entry.outcome) {
                 (Action::Grant(id, ttl), Outcome::Acked(_) | Outcome::Unknown) => {
-                    let sure = *ttl >= LONG_TTL && entry.outcome != Outcome::Unknown;
+                    let must_exist = *ttl >= LONG_TTL && entry.outcome != Outcome::Unknown;
                     let lease = Lease {
                         ttl: *ttl,
                         renewed: entry.at,
-                        sure,
+                        must_exist,
                     };
                     self.leases.insert(*id, lease);
                 }
@@ -281,7 +287,7 @@ impl Model {
         entries: &[Entry],
         orphans: &mut Vec<Orphan<'_>>,
         found: &mut ReplayStats,
-        wrong: &mut Vec<String>,
+        violations: &mut Vec<String>,
     ) {
         let mut revoked = BTreeSet::new();
         for entry in entries {
@@ -291,7 +297,7 @@ impl Model {
                 }
                 (Action::Revoke(id), Outcome::Unknown) => {
                     if let Some(lease) = self.leases.get_mut(id) {
-                        lease.sure = false;
+                        lease.must_exist = false;
                     }
                 }
                 _ => {}
@@ -315,12 +321,12 @@ impl Model {
                 self.leases.remove(&id);
                 return false;
             }
-            if lease.ttl >= LONG_TTL || !orphan.makers.is_empty() {
+            if lease.ttl >= LONG_TTL || !orphan.candidates.is_empty() {
                 return true;
             }
-            let lived = orphan.told - lease.renewed;
+            let lived = orphan.received_at - lease.renewed;
             if lived < Duration::from_secs(lease.ttl.unsigned_abs()) {
-                wrong.push(format!(
+                violations.push(format!(
                     "lease {id} expired early: {lived:?} after its last renewal"
                 ));
             }
@@ -333,7 +339,7 @@ impl Model {
             // A key that is still attached to a revoked lease should have been deleted with it.
             let left = self.keys_of(*id);
             if !left.is_empty() {
-                wrong.push(format!(
+                violations.push(format!(
                     "lease {id} was revoked but still has keys: {left:?}"
                 ));
             }
@@ -343,22 +349,22 @@ impl Model {
 
 /// Assigns an operation without a response to each remaining revision, starting with revisions that
 /// have only one candidate.
-fn assign(mut orphans: Vec<Orphan<'_>>, found: &mut ReplayStats, wrong: &mut Vec<String>) {
+fn assign(mut orphans: Vec<Orphan<'_>>, found: &mut ReplayStats, violations: &mut Vec<String>) {
     for choices in [1, usize::MAX] {
         while let Some(at) = orphans
             .iter()
-            .position(|orphan| (1..=choices).contains(&orphan.makers.len()))
+            .position(|orphan| (1..=choices).contains(&orphan.candidates.len()))
         {
             let orphan = orphans.swap_remove(at);
-            let maker = orphan.makers.first().copied().expect("there is one");
+            let candidate = orphan.candidates.first().copied().expect("there is one");
             for other in &mut orphans {
-                other.makers.remove(&maker);
+                other.candidates.remove(&candidate);
             }
             found.unknown_done += 1;
         }
     }
     for orphan in orphans {
-        wrong.push(format!(
+        violations.push(format!(
             "no operation explains revision {}: {:?}",
             orphan.revision, orphan.changes
         ));

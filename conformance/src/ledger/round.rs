@@ -25,9 +25,9 @@ const LONG_ROUNDS: u32 = 8;
 /// Time limit for leases with a TTL of two seconds to expire, allowing for a busy machine.
 const EXPIRY_LIMIT: Duration = Duration::from_secs(60);
 /// Maximum delay between starting a defragmentation or compaction and crashing the server.
-const UNDER_WAY: Duration = Duration::from_millis(30);
+const CRASH_DELAY_MAX: Duration = Duration::from_millis(30);
 /// Approximate startup time. `kill_starts` kills the server at a random moment within this time.
-const STARTING: Duration = Duration::from_millis(300);
+const STARTUP_TIME: Duration = Duration::from_millis(300);
 
 /// A sequence of rounds on one server or cluster.
 pub struct Rounds {
@@ -83,7 +83,7 @@ impl Rounds {
         crash: impl AsyncFnOnce(&mut Target),
     ) {
         let client = target.client().await;
-        self.configure_values(target.surroundings());
+        self.configure_values(target.test_env());
         let answers = match self.brief {
             true => 20..200,
             false => 50..1500,
@@ -105,15 +105,17 @@ impl Rounds {
             (over || done).then_some(())
         })
         .await;
-        let moments = [
+        let operations = [
             ConcurrentOperation::LoadOnly,
             ConcurrentOperation::Defragment,
             ConcurrentOperation::Compaction,
         ];
-        let moment = moments[self.rng.random_range(0..moments.len())];
-        if moment != ConcurrentOperation::LoadOnly {
-            workers.push(tokio::spawn(self.worker(&client, CLIENTS).upkeep(moment)));
-            tokio::time::sleep(self.moment_in(UNDER_WAY)).await;
+        let operation = operations[self.rng.random_range(0..operations.len())];
+        if operation != ConcurrentOperation::LoadOnly {
+            workers.push(tokio::spawn(
+                self.worker(&client, CLIENTS).upkeep(operation),
+            ));
+            tokio::time::sleep(self.random_delay(CRASH_DELAY_MAX)).await;
         }
         self.round += 1;
         crash(target).await;
@@ -124,8 +126,8 @@ impl Rounds {
     }
 
     /// Configures the values of the load for this test environment.
-    pub(super) fn configure_values(&self, surroundings: &Environment) {
-        let any_length = surroundings.has(Condition::AnyLength);
+    pub(super) fn configure_values(&self, test_env: &Environment) {
+        let any_length = test_env.has(Condition::AnyLength);
         self.ledger.values.set_any_length(any_length);
     }
 
@@ -186,7 +188,7 @@ impl Rounds {
     /// Starts the server up to two times and kills it before it is ready.
     pub fn kill_starts(&mut self, target: &mut Target) {
         for _ in 0..self.rng.random_range(0..3) {
-            let after = self.moment_in(STARTING);
+            let after = self.random_delay(STARTUP_TIME);
             target.kill_while_starting(after);
         }
     }
@@ -203,9 +205,9 @@ impl Rounds {
         &mut self,
         client: &mut Client,
     ) -> Result<CheckStats, Vec<String>> {
-        let seen = check::check(client, &self.ledger, &self.history, &mut self.model).await?;
+        let stats = check::check(client, &self.ledger, &self.history, &mut self.model).await?;
         self.leases = self.model.leases.keys().copied().collect();
-        Ok(seen)
+        Ok(stats)
     }
 
     /// The number of the current round.
@@ -231,7 +233,7 @@ impl Rounds {
 
     /// A random fraction of `span`. Crashes are timed at random, not triggered by an event, so that
     /// they can hit any step.
-    fn moment_in(&mut self, span: Duration) -> Duration {
+    fn random_delay(&mut self, span: Duration) -> Duration {
         span.mul_f64(self.rng.random_range(0.0..1.0))
     }
 }

@@ -48,8 +48,8 @@ pub struct Caller {
 impl Caller {
     /// Calls a method with a message in JSON. Returns `OK`, or the code and message of the error.
     /// Only the first response is considered.
-    pub async fn call(&self, way: CallVariant, method: &Method, text: &Value) -> String {
-        let outcome = match way {
+    pub async fn call(&self, variant: CallVariant, method: &Method, text: &Value) -> String {
+        let outcome = match variant {
             CallVariant::Plain => self.grpc(method, text, false).await,
             CallVariant::Gzip => self.grpc(method, text, true).await,
             CallVariant::Gateway => return self.gateway(method, text).await,

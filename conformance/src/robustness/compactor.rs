@@ -16,9 +16,9 @@ use tokio::time::Instant;
 /// Pause between two compactions.
 const PAUSE_MS: std::ops::Range<u64> = 100..200;
 /// Time limit of a request. The workers use the same limit.
-const PATIENCE: Duration = Duration::from_millis(600);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(600);
 /// A request for an already compacted revision goes at most this far below the last compaction.
-const AGAIN: i64 = 20;
+const LOOKBACK_MAX: i64 = 20;
 /// How far beyond the current revision a compaction of a future revision points. No run gets that
 /// far, so even a delayed request is rejected. Otherwise it could compact revisions before any
 /// watcher has received them.
@@ -26,7 +26,7 @@ const FUTURE: i64 = 1_000_000;
 /// Time limit for the last compaction, allowing for a very busy machine.
 const LAST_LIMIT: Duration = Duration::from_secs(60);
 /// Interval between two checks whether the watchers have received enough for the last compaction.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The compactor's client number, which is mixed into its random seed. Workers have smaller
 /// numbers, so no worker gets the same seed.
 const NUMBER: u64 = u32::MAX as u64;
@@ -72,15 +72,15 @@ impl Compactor {
     pub async fn last(mut self) -> Result<i64, String> {
         let deadline = Instant::now() + LAST_LIMIT;
         let highest = self.highest;
-        while self.record.told_together() <= highest {
+        while self.record.received_through() <= highest {
             if Instant::now() > deadline {
                 return Err(format!(
                     "the watchers received nothing after revision {highest}"
                 ));
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        let received = self.record.told_together();
+        let received = self.record.received_through();
         let revision = self.rng.random_range(highest + 1..=received);
         // If a request without a response was executed, the next one is rejected as already
         // compacted.
@@ -101,12 +101,12 @@ impl Compactor {
 
     /// The next revision to request, or `None` if there is no suitable one yet.
     fn draw(&mut self) -> Option<i64> {
-        let received = self.record.told_together();
+        let received = self.record.received_through();
         let highest = self.highest;
         match self.rng.random_range(0..100) {
             0..75 if received > highest => Some(self.rng.random_range(highest + 1..=received)),
             75..90 if highest > 0 => {
-                let behind = self.rng.random_range(0..AGAIN);
+                let behind = self.rng.random_range(0..LOOKBACK_MAX);
                 Some((highest - behind).max(1))
             }
             90.. => Some(received + FUTURE),
@@ -120,7 +120,7 @@ impl Compactor {
         let call = self.record.now();
         let request = pb::CompactionRequest { revision, physical };
         let answer = self.clients[member].kv.compact(request);
-        let outcome = match tokio::time::timeout(PATIENCE, answer).await {
+        let outcome = match tokio::time::timeout(REQUEST_TIMEOUT, answer).await {
             Ok(Ok(reply)) => {
                 let header = reply.into_inner().header;
                 Outcome::Done(header.map_or(0, |header| header.revision))

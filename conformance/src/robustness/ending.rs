@@ -1,10 +1,10 @@
 //! Final requests to every member after the traffic. By then the correct responses are known: the
 //! newest revision, the events and revisions that remain, and errors for compacted ones.
 
-use super::operation::{Ask, Refusal, Told};
+use super::operation::{OpRequest, OpResult, Refusal};
 use super::record::Record;
 use super::traffic::Worker;
-use super::watch::{Watch, Wish};
+use super::watch::{Watch, WatchOptions};
 use super::watching;
 use crate::cluster::Cluster;
 use crate::cluster::look::Digest;
@@ -16,14 +16,14 @@ use std::time::Duration;
 use sternpost_proto::etcdserverpb as pb;
 
 /// Time limit of a request, allowing for a very busy machine.
-const ANSWER_LIMIT: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for a watch of all remaining events.
-const WHOLE_LIMIT: Duration = Duration::from_secs(60);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(60);
 /// Approximate number of remaining revisions to read.
 const READS: usize = 20;
 
 /// The final state of the cluster.
-pub struct Ending {
+pub struct FinalState {
     /// Revision, hash and compact revision, which are equal on all members.
     pub digest: Digest,
     /// The revision of the last compaction, if the run had any.
@@ -37,7 +37,7 @@ pub struct Ending {
 pub async fn last_write(cluster: &Cluster) -> i64 {
     let mut last = 0;
     for nth in 0..cluster.size() {
-        let answer = wait::until_async("the last write", ANSWER_LIMIT, || async {
+        let answer = wait::until_async("the last write", REQUEST_TIMEOUT, || async {
             let request = pb::PutRequest {
                 key: format!("last{nth}").into(),
                 ..Default::default()
@@ -51,7 +51,7 @@ pub async fn last_write(cluster: &Cluster) -> i64 {
     last
 }
 
-impl Ending {
+impl FinalState {
     /// Checks every member and returns a description of each error. The responses are also
     /// recorded, so that the other checks include them.
     ///
@@ -72,14 +72,14 @@ impl Ending {
             ));
         }
         for nth in 0..cluster.size() {
-            wrong.extend(self.whole(cluster, nth, record).await);
+            wrong.extend(self.check_full_watch(cluster, nth, record).await);
             let compacted = self.compacted.unwrap_or(0);
             if compacted > 1 {
                 let below = rng.random_range(1..compacted);
-                wrong.extend(gone(cluster, nth, [below, compacted - 1], record).await);
+                wrong.extend(check_compacted(cluster, nth, [below, compacted - 1], record).await);
                 wrong.extend(behind(cluster, nth, compacted, record).await);
             }
-            wrong.extend(self.left(cluster, nth, record).await);
+            wrong.extend(self.check_readable(cluster, nth, record).await);
         }
         wrong
     }
@@ -89,13 +89,18 @@ impl Ending {
     }
 
     /// A watch must deliver every remaining event.
-    async fn whole(&self, cluster: &Cluster, nth: usize, record: &Record) -> Option<String> {
+    async fn check_full_watch(
+        &self,
+        cluster: &Cluster,
+        nth: usize,
+        record: &Record,
+    ) -> Option<String> {
         let end = self.digest.revision;
         let who = format!("final watch of {}", cluster.member(nth).name());
-        let wish = Wish::everything(self.first());
+        let options = WatchOptions::everything(self.first());
         let enough = |watch: &Watch| watch.due() > end;
-        let watched = watching::watch(cluster.client(nth), &who, &wish, record, enough);
-        let Ok(number) = tokio::time::timeout(WHOLE_LIMIT, watched).await else {
+        let watched = watching::watch(cluster.client(nth), &who, &options, record, enough);
+        let Ok(number) = tokio::time::timeout(WATCH_TIMEOUT, watched).await else {
             return Some(format!("{who}: events are missing after the time limit"));
         };
         let due = record.watches()[number].due();
@@ -103,7 +108,12 @@ impl Ending {
     }
 
     /// The compact revision and all later revisions must be readable.
-    async fn left(&self, cluster: &Cluster, nth: usize, record: &Arc<Record>) -> Vec<String> {
+    async fn check_readable(
+        &self,
+        cluster: &Cluster,
+        nth: usize,
+        record: &Arc<Record>,
+    ) -> Vec<String> {
         let revisions = self.first()..=self.digest.revision;
         let step = (revisions.clone().count() / READS).max(1);
         let mut wrong = Vec::new();
@@ -121,7 +131,7 @@ impl Ending {
 }
 
 /// Reads of compacted revisions must be rejected.
-async fn gone(
+async fn check_compacted(
     cluster: &Cluster,
     nth: usize,
     revisions: [i64; 2],
@@ -148,11 +158,11 @@ async fn behind(cluster: &Cluster, nth: usize, compacted: i64, record: &Record) 
         "watch of {} from a compacted revision",
         cluster.member(nth).name()
     );
-    let wish = Wish::everything(compacted - 1);
+    let options = WatchOptions::everything(compacted - 1);
     let has_events = |watch: &Watch| watch.events().next().is_some();
-    let number = wait::until_async("a cancelled watch", ANSWER_LIMIT, || async {
+    let number = wait::until_async("a cancelled watch", REQUEST_TIMEOUT, || async {
         let client = cluster.client(nth);
-        let number = watching::watch(client, &who, &wish, record, has_events).await;
+        let number = watching::watch(client, &who, &options, record, has_events).await;
         let watch = &record.watches()[number];
         (watch.behind.is_some() || has_events(watch)).then_some(number)
     })
@@ -169,11 +179,11 @@ async fn read(
     revision: i64,
     local: bool,
     record: &Arc<Record>,
-) -> Told {
+) -> OpResult {
     let client = cluster.client(nth);
-    wait::until_async("a read of the past", ANSWER_LIMIT, || async {
+    wait::until_async("a read of the past", REQUEST_TIMEOUT, || async {
         let mut worker = Worker::new(client.clone(), nth, 0, Arc::clone(record));
-        let response = worker.ask(Ask::Past(revision), local).await;
+        let response = worker.ask(OpRequest::Past(revision), local).await;
         response.known.then_some(response)
     })
     .await

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Duration of a fault: longer than an election.
-const LASTS_MS: std::ops::Range<u64> = 1200..3000;
+const DURATION_MS: std::ops::Range<u64> = 1200..3000;
 /// Duration of an fsync on a slow disk: longer than the shortest election timeout.
 const SLOW_SYNC: Duration = Duration::from_millis(400);
 /// Bytes per second on a slow link.
@@ -27,62 +27,62 @@ pub async fn happen(fault: Fault, cluster: &mut Cluster, disk: &Faults, rng: &mu
     let leader = cluster.wait_leader().await;
     let others: Vec<usize> = (0..cluster.size()).filter(|nth| *nth != leader).collect();
     let other = *others.choose(rng).expect("a cluster has followers");
-    let lasts = Duration::from_millis(rng.random_range(LASTS_MS));
+    let duration = Duration::from_millis(rng.random_range(DURATION_MS));
     match fault {
-        Fault::KillLeader => kill(cluster, &[leader], lasts).await,
-        Fault::KillFollower => kill(cluster, &[other], lasts).await,
-        Fault::KillTwo => kill(cluster, &[leader, other], lasts).await,
+        Fault::KillLeader => kill(cluster, &[leader], duration).await,
+        Fault::KillFollower => kill(cluster, &[other], duration).await,
+        Fault::KillTwo => kill(cluster, &[leader, other], duration).await,
         Fault::KillAll => kill(cluster, &[leader, others[0], others[1]], Duration::ZERO).await,
         Fault::StopLeader => {
             cluster.stop(leader);
-            tokio::time::sleep(lasts).await;
+            tokio::time::sleep(duration).await;
             cluster.spawn(leader);
         }
-        Fault::PauseLeader => pause(cluster, leader, lasts).await,
-        Fault::PauseFollower => pause(cluster, other, lasts).await,
-        Fault::MoveLeader => move_leader(cluster, lasts).await,
+        Fault::PauseLeader => pause(cluster, leader, duration).await,
+        Fault::PauseFollower => pause(cluster, other, duration).await,
+        Fault::MoveLeader => move_leader(cluster, duration).await,
         Fault::Replace => replace(cluster, other).await,
         Fault::SlowDisk => {
             let nth = rng.random_range(0..cluster.size());
             let dir = cluster.member(nth).dir();
             disk.arm(faults::Fault::Slow(SLOW_SYNC), &dir.display().to_string());
-            tokio::time::sleep(lasts).await;
+            tokio::time::sleep(duration).await;
             disk.disarm();
         }
         Fault::FullLog | Fault::FullState | Fault::HangingLog => {
-            stuck::stick(fault, cluster, disk, leader, lasts).await;
+            stuck::inject(fault, cluster, disk, leader, duration).await;
         }
         _ => {
             let network = cluster
                 .network()
                 .expect("link faults are only drawn with a network");
             cut(fault, &network, leader, other);
-            tokio::time::sleep(lasts).await;
-            network.links().mend();
+            tokio::time::sleep(duration).await;
+            network.links().heal();
         }
     }
     // All members must recover without further help.
     cluster.wait_healthy_all();
 }
 
-async fn kill(cluster: &mut Cluster, members: &[usize], lasts: Duration) {
+async fn kill(cluster: &mut Cluster, members: &[usize], duration: Duration) {
     for nth in members {
         cluster.kill(*nth);
     }
-    tokio::time::sleep(lasts).await;
+    tokio::time::sleep(duration).await;
     for nth in members {
         cluster.spawn(*nth);
     }
 }
 
-async fn pause(cluster: &mut Cluster, nth: usize, lasts: Duration) {
+async fn pause(cluster: &mut Cluster, nth: usize, duration: Duration) {
     cluster.pause(nth);
-    tokio::time::sleep(lasts).await;
+    tokio::time::sleep(duration).await;
     cluster.resume(nth);
 }
 
-async fn move_leader(cluster: &Cluster, lasts: Duration) {
-    let until = tokio::time::Instant::now() + lasts;
+async fn move_leader(cluster: &Cluster, duration: Duration) {
+    let until = tokio::time::Instant::now() + duration;
     while tokio::time::Instant::now() < until {
         let next = cluster.follower().await;
         cluster.make_leader(next).await;
@@ -144,7 +144,7 @@ fn everywhere(fault: Fault) -> Rule {
     match fault {
         Fault::Loss => Rule {
             loss_percent: 25,
-            twice_percent: 10,
+            duplicate_percent: 10,
             ..Rule::default()
         },
         Fault::Delay => Rule {

@@ -1,8 +1,8 @@
 //! Checks the recorded operations for linearizability with Porcupine, in a Go program
 //! (`conformance/porcupine`).
 
-use super::operation::{Ask, Operation, Recorded};
-use super::story::Story;
+use super::operation::{OpRequest, Operation, Recorded};
+use super::story::ChangeLog;
 use crate::binaries;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -46,11 +46,11 @@ fn go(arguments: &[&str]) -> PathBuf {
 pub fn check(
     checker: &Path,
     operations: &[Operation],
-    story: &Story,
+    story: &ChangeLog,
     dir: &Path,
 ) -> Result<String, String> {
     let checked = |one: &&Operation| {
-        let of_keys = !matches!(one.ask, Ask::Grant(_) | Ask::Past(_));
+        let of_keys = !matches!(one.ask, OpRequest::Grant(_) | OpRequest::Past(_));
         of_keys && !one.local && one.told.refusal.is_none()
     };
     let end = story.traffic_end();

@@ -67,7 +67,7 @@ pub enum Refusal {
 /// A request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "kind", rename_all = "lowercase")]
-pub enum Ask {
+pub enum OpRequest {
     /// Reads a key, or all keys with a prefix.
     Read {
         /// The key or the prefix.
@@ -90,7 +90,7 @@ pub enum Ask {
     },
 }
 
-impl Ask {
+impl OpRequest {
     /// The past revision that the request reads, if any.
     #[must_use]
     pub fn past(&self) -> Option<i64> {
@@ -104,7 +104,7 @@ impl Ask {
 
 /// The response to a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Told {
+pub struct OpResult {
     /// Whether there was a response. Without one, the request may or may not have been executed.
     pub known: bool,
     /// The revision in the response header.
@@ -120,7 +120,7 @@ pub struct Told {
     pub refusal: Option<Refusal>,
 }
 
-impl Told {
+impl OpResult {
     /// The response to a rejected request.
     #[must_use]
     pub fn refused(refusal: Refusal) -> Self {
@@ -149,9 +149,9 @@ pub struct Operation {
     #[serde(rename = "return")]
     pub back: u64,
     /// The request.
-    pub ask: Ask,
+    pub ask: OpRequest,
     /// The response.
-    pub told: Told,
+    pub told: OpResult,
 }
 
 /// The input of the linearizability checker, as JSON.

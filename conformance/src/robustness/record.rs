@@ -2,7 +2,7 @@
 
 use super::operation::Compaction;
 use super::operation::Operation;
-use super::watch::{Watch, Wish};
+use super::watch::{Watch, WatchOptions};
 use crate::environment::values::Values;
 use crate::history::progress::CombinedProgress;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, Ordering};
@@ -69,7 +69,7 @@ impl Record {
     }
 
     /// Notes that a client has received this revision.
-    pub fn tell(&self, revision: i64) {
+    pub fn observe_revision(&self, revision: i64) {
         self.newest.fetch_max(revision, Ordering::Relaxed);
     }
 
@@ -85,16 +85,16 @@ impl Record {
     /// # Panics
     /// Never.
     #[must_use]
-    pub fn told_together(&self) -> i64 {
+    pub fn received_through(&self) -> i64 {
         self.together.lock().expect("no holder panics").last()
     }
 
     /// Adds a watch and returns its index.
-    pub fn begin(&self, who: &str, wish: &Wish) -> usize {
+    pub fn begin(&self, who: &str, options: &WatchOptions) -> usize {
         let mut watches = self.watches();
         watches.push(Watch {
             who: who.to_owned(),
-            wish: wish.clone(),
+            options: options.clone(),
             ..Watch::default()
         });
         watches.len() - 1
@@ -110,7 +110,7 @@ impl Record {
         let watch = &mut watches[number];
         let before = watch.responses.len();
         watch.take_in(answer, now);
-        if watch.wish.is_whole() {
+        if watch.options.is_whole() {
             let mut together = self.together.lock().expect("no holder panics");
             for response in &watch.responses[before..] {
                 together.add_events(&response.events);

@@ -1,6 +1,6 @@
 //! Converts recorded operations to gRPC requests, and gRPC responses to recorded ones.
 
-use super::operation::{Ask, Change, Put, Refusal, Row, Told};
+use super::operation::{Change, OpRequest, OpResult, Put, Refusal, Row};
 use super::watch::range;
 use crate::environment::values;
 use sternpost_proto::etcdserverpb as pb;
@@ -17,8 +17,8 @@ const FUTURE: &str = "etcdserver: mvcc: required revision is a future revision";
 /// Whether an error proves that the request had no effect and needs no check, for example because
 /// its lease no longer exists. `InvalidArgument` and `NotFound` are wrong for a read of a past
 /// revision, so these responses are recorded and checked.
-pub fn nothing_happened(ask: &Ask, status: &Status) -> bool {
-    let is_read = matches!(ask, Ask::Past(_));
+pub fn had_no_effect(ask: &OpRequest, status: &Status) -> bool {
+    let is_read = matches!(ask, OpRequest::Past(_));
     let code = status.code();
     matches!(code, Code::InvalidArgument | Code::NotFound) && !is_read
         || code == Code::FailedPrecondition
@@ -37,12 +37,12 @@ pub fn refusal(status: &Status) -> Option<Refusal> {
     }
 }
 
-pub fn told(header: Option<pb::ResponseHeader>) -> Told {
-    Told {
+pub fn told(header: Option<pb::ResponseHeader>) -> OpResult {
+    OpResult {
         known: true,
         revision: header.map_or(0, |header| header.revision),
         succeeded: true,
-        ..Told::default()
+        ..OpResult::default()
     }
 }
 
@@ -112,8 +112,8 @@ pub fn transaction(change: &Change, prefix: &str) -> pb::TxnRequest {
     }
 }
 
-pub fn of_transaction(reply: &pb::TxnResponse) -> Told {
-    let mut told = Told {
+pub fn of_transaction(reply: &pb::TxnResponse) -> OpResult {
+    let mut told = OpResult {
         succeeded: reply.succeeded,
         ..told(reply.header)
     };
@@ -144,7 +144,7 @@ mod tests {
         ] {
             let refusal = refusal(&other);
             assert!(matches!(refusal, Some(Refusal::Unknown(_))), "{refusal:?}");
-            assert!(!nothing_happened(&Ask::Past(1), &other));
+            assert!(!had_no_effect(&OpRequest::Past(1), &other));
         }
         assert_eq!(refusal(&Status::unavailable(COMPACTED)), None);
     }

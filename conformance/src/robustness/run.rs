@@ -3,15 +3,15 @@
 
 use super::checks::History;
 use super::compactor::Compactor;
-use super::ending::{self, Ending};
+use super::ending::{self, FinalState};
 use super::fault::Fault;
 use super::happen;
 use super::linearizable;
 use super::operation::{Outcome, PREFIX};
 use super::record::Record;
-use super::story::Story;
+use super::story::ChangeLog;
 use super::traffic::Worker;
-use super::watch::Wish;
+use super::watch::WatchOptions;
 use super::watching;
 use crate::cluster::{Addresses, Cluster, Plan};
 use crate::disk::faults::Faults;
@@ -33,17 +33,17 @@ pub const MEMBERS: usize = 3;
 /// Clients that read and write through each member.
 const CLIENTS: usize = 3;
 /// Operations that must be answered before the first fault, and after the last one.
-const AT_WORK: usize = 100;
-/// Time limit for [`AT_WORK`] operations, allowing for a very busy machine.
-const WORK_LIMIT: Duration = Duration::from_secs(60);
+const MIN_OPS: usize = 100;
+/// Time limit for [`MIN_OPS`] operations, allowing for a very busy machine.
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause between two faults.
-const REST_MS: std::ops::Range<u64> = 200..600;
+const PAUSE_MS: std::ops::Range<u64> = 200..600;
 /// One run in this many has no compactions. In such a run, the members have to handle a long
 /// history when they come back after a fault.
-const ALL_KEPT_RATIO: u32 = 4;
+const NO_COMPACTION_RATIO: u32 = 4;
 
 /// The settings of a run.
-pub struct Course<'a> {
+pub struct RunSettings<'a> {
     /// The server under test.
     pub kind: Kind,
     /// The program that checks linearizability.
@@ -62,7 +62,7 @@ pub struct Course<'a> {
 
 /// Statistics of a successful run.
 #[derive(Debug, Default)]
-pub struct Seen {
+pub struct RunStats {
     /// Operations with a response.
     pub answered: usize,
     /// Operations without a response. Their outcome is unknown.
@@ -104,7 +104,7 @@ pub fn draw(kinds: &[Fault], count: usize, seed: u64) -> Vec<Fault> {
 ///
 /// # Panics
 /// When a member does not recover, or the cluster no longer answers.
-pub async fn run(settings: &Course<'_>, seed: u64) -> Result<Seen, Vec<String>> {
+pub async fn run(settings: &RunSettings<'_>, seed: u64) -> Result<RunStats, Vec<String>> {
     let mut rng = StdRng::seed_from_u64(seed);
     let mut cluster = plan(settings, &mut rng).start();
     let record = Arc::new(Record::default());
@@ -117,17 +117,17 @@ pub async fn run(settings: &Course<'_>, seed: u64) -> Result<Seen, Vec<String>> 
         let client = cluster.client(member);
         workers.spawn(Worker::new(client, member, seed, Arc::clone(&record)).run());
     }
-    let compactor = (!rng.random_ratio(1, ALL_KEPT_RATIO)).then(|| {
+    let compactor = (!rng.random_ratio(1, NO_COMPACTION_RATIO)).then(|| {
         let clients = (0..MEMBERS).map(|nth| cluster.client(nth)).collect();
         tokio::spawn(Compactor::new(clients, seed, Arc::clone(&record)).run())
     });
-    at_work(&record).await;
+    wait_progress(&record).await;
     for fault in &settings.faults {
         happen::happen(*fault, &mut cluster, settings.disk, &mut rng).await;
-        let rest = rng.random_range(REST_MS);
+        let rest = rng.random_range(PAUSE_MS);
         tokio::time::sleep(Duration::from_millis(rest)).await;
     }
-    at_work(&record).await;
+    wait_progress(&record).await;
     record.stop.store(true, Ordering::Relaxed);
     while let Some(worker) = workers.join_next().await {
         worker.expect("a worker never panics");
@@ -153,7 +153,7 @@ pub async fn run(settings: &Course<'_>, seed: u64) -> Result<Seen, Vec<String>> 
     }
     match compacted {
         Ok(compacted) => {
-            let ending = Ending { digest, compacted };
+            let ending = FinalState { digest, compacted };
             wrong.extend(ending.look(&cluster, &mut rng, &record).await);
         }
         Err(why) => wrong.push(format!("the last compaction: {why}")),
@@ -163,15 +163,15 @@ pub async fn run(settings: &Course<'_>, seed: u64) -> Result<Seen, Vec<String>> 
 }
 
 fn judge(
-    settings: &Course<'_>,
+    settings: &RunSettings<'_>,
     record: &Record,
     mut wrong: Vec<String>,
-) -> Result<Seen, Vec<String>> {
+) -> Result<RunStats, Vec<String>> {
     let watches = std::mem::take(&mut *record.watches());
     let operations = std::mem::take(&mut *record.operations.lock().expect("no holder panics"));
     let compactions = std::mem::take(&mut *record.compactions.lock().expect("no holder panics"));
-    let mut story = Story::default();
-    for watch in watches.iter().filter(|watch| watch.wish.is_whole()) {
+    let mut story = ChangeLog::default();
+    for watch in watches.iter().filter(|watch| watch.options.is_whole()) {
         let events: Vec<_> = watch.events().cloned().collect();
         wrong.extend(story.take_in(&watch.who, &events).into_iter().take(3));
     }
@@ -190,12 +190,12 @@ fn judge(
     if wrong.is_empty() {
         return Ok(seen);
     }
-    write_down(&history, settings.dir);
+    dump_history(&history, settings.dir);
     Err(wrong)
 }
 
 /// Writes everything that was recorded to `record.txt`, one line each, for debugging.
-fn write_down(history: &History<'_>, dir: &Path) {
+fn dump_history(history: &History<'_>, dir: &Path) {
     let compactions = history.compactions.iter().map(|one| format!("{one:?}"));
     let operations = history.operations.iter().map(|one| format!("{one:?}"));
     let watches = history.watches.iter().map(|one| format!("{one:?}"));
@@ -204,7 +204,7 @@ fn write_down(history: &History<'_>, dir: &Path) {
     std::fs::write(file, lines.join("\n")).expect("the run's directory is writable");
 }
 
-fn seen(history: &History<'_>) -> Seen {
+fn seen(history: &History<'_>) -> RunStats {
     let operations = history.operations.iter();
     let answered = operations.clone().filter(|one| one.told.known);
     let past = operations.filter(|one| one.told.known && one.ask.past().is_some());
@@ -217,7 +217,7 @@ fn seen(history: &History<'_>) -> Seen {
         .clone()
         .filter(|one| one.told.refusal.is_some())
         .count();
-    Seen {
+    RunStats {
         answered,
         open: history.operations.len() - answered,
         past: (past.count() - refused_reads, refused_reads),
@@ -239,7 +239,7 @@ fn seen(history: &History<'_>) -> Seen {
 
 /// Draws the raft settings: short logs, so that members that fall behind need a snapshot, and
 /// different election timeouts.
-fn plan(settings: &Course<'_>, rng: &mut StdRng) -> Plan {
+fn plan(settings: &RunSettings<'_>, rng: &mut StdRng) -> Plan {
     let times = [(100, 1000), (50, 500), (30, 300)];
     let (heartbeat, election) = times[rng.random_range(0..times.len())];
     let entries = [50, 200, 10_000][rng.random_range(0..3)];
@@ -264,36 +264,36 @@ fn plan(settings: &Course<'_>, rng: &mut StdRng) -> Plan {
 fn watchers(cluster: &Cluster, seed: u64, record: &Arc<Record>) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     for nth in 0..cluster.size() {
-        let wishes = [
-            Wish::everything(1),
-            Wish {
+        let all_options = [
+            WatchOptions::everything(1),
+            WatchOptions {
                 prefix: format!("{PREFIX}{nth}"),
-                ..Wish::default()
+                ..WatchOptions::default()
             },
-            Wish {
+            WatchOptions {
                 no_puts: true,
                 previous: true,
-                ..Wish::default()
+                ..WatchOptions::default()
             },
         ];
         let name = cluster.member(nth).name();
-        for (number, wish) in wishes.into_iter().enumerate() {
+        for (number, options) in all_options.into_iter().enumerate() {
             let who = format!("watch {number} of {name}");
             let client = cluster.client(nth);
-            tasks.spawn(watching::follow(client, who, wish, Arc::clone(record)));
+            tasks.spawn(watching::follow(client, who, options, Arc::clone(record)));
         }
         let who = format!("repeated watch of {name}");
         let rng = StdRng::seed_from_u64(seed ^ ((nth as u64 + 1) << 48));
         let client = cluster.client(nth);
-        tasks.spawn(watching::look_back(client, who, rng, Arc::clone(record)));
+        tasks.spawn(watching::watch_past(client, who, rng, Arc::clone(record)));
     }
     tasks
 }
 
-/// Waits until [`AT_WORK`] more operations have been answered.
-async fn at_work(record: &Record) {
-    let enough = record.answered() + AT_WORK;
-    wait::until_async("operations are answered", WORK_LIMIT, || async {
+/// Waits until [`MIN_OPS`] more operations have been answered.
+async fn wait_progress(record: &Record) {
+    let enough = record.answered() + MIN_OPS;
+    wait::until_async("operations are answered", PROGRESS_TIMEOUT, || async {
         (record.answered() >= enough).then_some(())
     })
     .await;

@@ -8,11 +8,11 @@ use sternpost_proto::mvccpb::Event;
 
 /// All changes by revision. Every watcher must have received the same ones.
 #[derive(Default)]
-pub struct Story {
+pub struct ChangeLog {
     revisions: BTreeMap<i64, Vec<Event>>,
 }
 
-impl Story {
+impl ChangeLog {
     /// Adds the events of a watcher of all keys. Returns a description of each revision that
     /// differs from what other watchers received.
     pub fn take_in(&mut self, who: &str, events: &[Event]) -> Vec<String> {

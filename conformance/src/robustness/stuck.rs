@@ -5,28 +5,28 @@ use crate::cluster::Cluster;
 use crate::disk::faults::{self, Faults};
 use std::time::Duration;
 
-/// Injects the fault for the duration `lasts`, then waits until the member has recovered.
+/// Injects the fault for the duration `duration`, then waits until the member has recovered.
 ///
 /// # Panics
 /// When the member does not recover.
-pub async fn stick(
+pub async fn inject(
     fault: Fault,
     cluster: &mut Cluster,
     disk: &Faults,
     leader: usize,
-    lasts: Duration,
+    duration: Duration,
 ) {
     let full = faults::Fault::Write(libc::ENOSPC);
     let member = cluster.member(leader);
     let (fault, dir) = match fault {
         Fault::FullLog => (full, member.wal_dir()),
         Fault::FullState => (full, member.data_dir().join("member").join("state")),
-        _ => (faults::Fault::Slow(lasts), member.wal_dir()),
+        _ => (faults::Fault::Slow(duration), member.wal_dir()),
     };
     disk.arm(fault, &dir.display().to_string());
-    tokio::time::sleep(lasts).await;
+    tokio::time::sleep(duration).await;
     disk.disarm();
-    if let Some(line) = cluster.wait_room(leader) {
+    if let Some(line) = cluster.wait_disk_recovery(leader) {
         println!("the member had exited and was restarted: {line}");
     }
 }

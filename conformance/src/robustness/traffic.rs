@@ -1,6 +1,6 @@
 //! The workers: clients that read and write, one operation at a time, and record the responses.
 
-use super::operation::{Ask, Change, Guard, Operation, PREFIX, Put, Told};
+use super::operation::{Change, Guard, OpRequest, OpResult, Operation, PREFIX, Put};
 use super::record::Record;
 use super::requests;
 use crate::client::Client;
@@ -15,7 +15,7 @@ use tonic::Status;
 /// Number of keys: few, so that clients conflict.
 const KEYS: u32 = 8;
 /// Time limit of an operation. After that, its outcome stays unknown.
-const PATIENCE: Duration = Duration::from_millis(600);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(600);
 /// Maximum pause between two operations.
 const PAUSE_MS: u64 = 25;
 /// Time to live of a lease in seconds. It is longer than a run, so that no lease expires.
@@ -81,15 +81,19 @@ impl Worker {
     ///
     /// # Panics
     /// Never.
-    pub async fn ask(&mut self, ask: Ask, local: bool) -> Told {
+    pub async fn ask(&mut self, ask: OpRequest, local: bool) -> OpResult {
         let call = self.record.now();
-        let answer = tokio::time::timeout(PATIENCE, self.send(&ask, local)).await;
+        let answer = tokio::time::timeout(REQUEST_TIMEOUT, self.send(&ask, local)).await;
         let told = match answer {
             Ok(Ok(told)) => told,
             // The request had no effect, and the response needs no check.
-            Ok(Err(status)) if requests::nothing_happened(&ask, &status) => return Told::default(),
-            Ok(Err(status)) => requests::refusal(&status).map_or_else(Told::default, Told::refused),
-            Err(_) => Told::default(),
+            Ok(Err(status)) if requests::had_no_effect(&ask, &status) => {
+                return OpResult::default();
+            }
+            Ok(Err(status)) => {
+                requests::refusal(&status).map_or_else(OpResult::default, OpResult::refused)
+            }
+            Err(_) => OpResult::default(),
         };
         self.learn(&ask, &told);
         let back = if told.known { self.record.now() } else { 0 };
@@ -112,21 +116,21 @@ impl Worker {
         told
     }
 
-    fn draw(&mut self) -> (Ask, bool) {
+    fn draw(&mut self) -> (OpRequest, bool) {
         self.drawn += 1;
         let nth = self.rng.random_range(0..KEYS);
         let key = name(nth);
         match self.rng.random_range(0..111) {
-            0..22 => (Ask::Read { key, prefix: false }, false),
+            0..22 => (OpRequest::Read { key, prefix: false }, false),
             22..30 => (
-                Ask::Read {
+                OpRequest::Read {
                     key: PREFIX.into(),
                     prefix: true,
                 },
                 false,
             ),
             30..42 => (
-                Ask::Read {
+                OpRequest::Read {
                     key: PREFIX.into(),
                     prefix: true,
                 },
@@ -144,21 +148,21 @@ impl Worker {
                 (self.write(None, others, gone, None), false)
             }
             90..94 => (self.write(None, Vec::new(), vec![key], None), false),
-            94..98 => (Ask::Past(self.past()), false),
-            98..103 => (Ask::Past(self.past()), true),
+            94..98 => (OpRequest::Past(self.past()), false),
+            98..103 => (OpRequest::Past(self.past()), true),
             103..105 => {
                 let past = Some(self.past());
                 (self.write(None, vec![nth], Vec::new(), past), false)
             }
             105..108 => {
                 self.leases += 1;
-                (Ask::Grant(self.leases), false)
+                (OpRequest::Grant(self.leases), false)
             }
             _ if self.lease != 0 => {
                 let lease = std::mem::take(&mut self.lease);
-                (Ask::Revoke { lease }, false)
+                (OpRequest::Revoke { lease }, false)
             }
-            _ => (Ask::Read { key, prefix: false }, false),
+            _ => (OpRequest::Read { key, prefix: false }, false),
         }
     }
 
@@ -168,7 +172,7 @@ impl Worker {
         puts: Vec<u32>,
         deletes: Vec<String>,
         past: Option<i64>,
-    ) -> Ask {
+    ) -> OpRequest {
         let leased = self.rng.random_ratio(1, 4);
         let (number, drawn, lease) = (self.number, self.drawn, self.lease);
         let mut put = |nth: &u32| {
@@ -179,7 +183,7 @@ impl Worker {
                 lease: if leased { lease } else { 0 },
             }
         };
-        Ask::Write(Change {
+        OpRequest::Write(Change {
             guard,
             puts: puts.iter().map(&mut put).collect(),
             deletes,
@@ -196,9 +200,9 @@ impl Worker {
         (newest - self.rng.random_range(0..PAST)).max(1)
     }
 
-    fn learn(&mut self, ask: &Ask, response: &Told) {
-        self.record.tell(response.revision);
-        if let (Ask::Grant(lease), true) = (ask, response.known) {
+    fn learn(&mut self, ask: &OpRequest, response: &OpResult) {
+        self.record.observe_revision(response.revision);
+        if let (OpRequest::Grant(lease), true) = (ask, response.known) {
             self.lease = *lease;
         }
         if ask.past().is_some() {
@@ -215,41 +219,43 @@ impl Worker {
         }
     }
 
-    async fn send(&mut self, ask: &Ask, local: bool) -> Result<Told, Status> {
+    async fn send(&mut self, ask: &OpRequest, local: bool) -> Result<OpResult, Status> {
         match ask {
-            Ask::Read { key, prefix } => self.read(requests::read(key, *prefix, 0), local).await,
-            Ask::Past(revision) => {
+            OpRequest::Read { key, prefix } => {
+                self.read(requests::read(key, *prefix, 0), local).await
+            }
+            OpRequest::Past(revision) => {
                 let request = requests::read(PREFIX, true, *revision);
                 self.read(request, local).await
             }
-            Ask::Grant(id) => {
+            OpRequest::Grant(id) => {
                 let request = pb::LeaseGrantRequest { ttl: TTL, id: *id };
                 let reply = self.client.lease.lease_grant(request).await?.into_inner();
                 Ok(requests::told(reply.header))
             }
-            Ask::Revoke { lease } => {
+            OpRequest::Revoke { lease } => {
                 let request = pb::LeaseRevokeRequest { id: *lease };
                 let reply = self.client.lease.lease_revoke(request).await?.into_inner();
                 Ok(requests::told(reply.header))
             }
-            Ask::Write(change) => self.change(change).await,
+            OpRequest::Write(change) => self.change(change).await,
         }
     }
 
-    async fn read(&mut self, request: pb::RangeRequest, local: bool) -> Result<Told, Status> {
+    async fn read(&mut self, request: pb::RangeRequest, local: bool) -> Result<OpResult, Status> {
         let request = pb::RangeRequest {
             serializable: local,
             ..request
         };
         let reply = self.client.kv.range(request).await?.into_inner();
-        Ok(Told {
+        Ok(OpResult {
             rows: requests::rows(&reply),
             ..requests::told(reply.header)
         })
     }
 
     /// Sends a put or a delete request if that is sufficient, otherwise a transaction.
-    async fn change(&mut self, change: &Change) -> Result<Told, Status> {
+    async fn change(&mut self, change: &Change) -> Result<OpResult, Status> {
         let kv = &mut self.client.kv;
         let plain = change.guard.is_none() && change.past.is_none();
         match (&change.puts[..], &change.deletes[..]) {
@@ -259,7 +265,7 @@ impl Worker {
             }
             ([], [key]) if plain => {
                 let reply = kv.delete_range(requests::delete(key)).await?.into_inner();
-                Ok(Told {
+                Ok(OpResult {
                     deleted: reply.deleted,
                     ..requests::told(reply.header)
                 })

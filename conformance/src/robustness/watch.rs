@@ -7,7 +7,7 @@ use sternpost_proto::mvccpb::Event;
 
 /// The options of a watch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Wish {
+pub struct WatchOptions {
     /// The prefix of the watched keys. If it is empty, all keys are watched.
     pub prefix: String,
     /// The start revision, or 0 for new events only.
@@ -18,7 +18,7 @@ pub struct Wish {
     pub no_puts: bool,
 }
 
-impl Wish {
+impl WatchOptions {
     /// All events of all keys from a revision on, with `prev_kv`.
     #[must_use]
     pub fn everything(start: i64) -> Self {
@@ -56,7 +56,7 @@ pub struct Response {
 
 /// The cancellation of a watch that needs compacted events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Behind {
+pub struct Cancellation {
     /// The compact revision in the response.
     pub compacted: i64,
     /// The time of the response, in nanoseconds since the start of the run.
@@ -69,13 +69,13 @@ pub struct Watch {
     /// The name of the watch in reports.
     pub who: String,
     /// The options.
-    pub wish: Wish,
+    pub options: WatchOptions,
     /// The header revision of the `created` response, or 0 if that response never arrived.
     pub created: i64,
     /// The responses after the `created` response.
     pub responses: Vec<Response>,
     /// Set if a compaction cancelled the watch.
-    pub behind: Option<Behind>,
+    pub behind: Option<Cancellation>,
 }
 
 impl Watch {
@@ -87,7 +87,7 @@ impl Watch {
     /// The first revision whose events the watch must receive.
     #[must_use]
     pub fn first(&self) -> i64 {
-        match self.wish.start {
+        match self.options.start {
             0 => self.created + 1,
             start => start,
         }
@@ -120,7 +120,7 @@ impl Watch {
         let revision = answer.header.map_or(0, |header| header.revision);
         if answer.canceled {
             let compacted = answer.compact_revision;
-            self.behind = (compacted > 0).then_some(Behind { compacted, at });
+            self.behind = (compacted > 0).then_some(Cancellation { compacted, at });
         } else if answer.created {
             self.created = revision;
         } else {
@@ -139,7 +139,7 @@ impl Watch {
     pub fn next(&self) -> i64 {
         match self.behind {
             Some(behind) => behind.compacted,
-            None if self.wish.start == 0 && self.created == 0 => 0,
+            None if self.options.start == 0 && self.created == 0 => 0,
             None => self.due(),
         }
     }
@@ -211,7 +211,7 @@ mod tests {
             ..Default::default()
         };
         watch.take_in(end, 4);
-        let behind = Behind {
+        let behind = Cancellation {
             compacted: 15,
             at: 4,
         };

@@ -1,7 +1,7 @@
 //! The watchers: some follow new events, others watch from a recent revision repeatedly.
 
 use super::record::Record;
-use super::watch::{Watch, Wish, range};
+use super::watch::{Watch, WatchOptions, range};
 use crate::client::Client;
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -18,35 +18,35 @@ use pb::watch_request::RequestUnion;
 /// Interval between requests for progress notifications.
 const PROGRESS_EVERY: Duration = Duration::from_millis(150);
 /// After this time without a response, a watcher closes the stream and creates the watch again.
-const SILENCE: Duration = Duration::from_secs(2);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause before a watch is created again, in case the member rejects it at once.
-const BREATH: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Pause between two watches that start at a past revision.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const PAST_WATCH_INTERVAL: Duration = Duration::from_millis(250);
 /// A watch of past events starts at most this far back from the newest revision. Some of the
 /// revisions in that range are compacted.
-const BACK: i64 = 100;
+const LOOKBACK_MAX: i64 = 100;
 /// Capacity of the request queue of a stream.
 const REQUESTS: usize = 4;
 
 /// Watches a member until the task is aborted. After a broken stream, it resumes after the last
 /// event.
-pub async fn follow(client: Client, who: String, mut wish: Wish, record: Arc<Record>) {
+pub async fn follow(client: Client, who: String, mut options: WatchOptions, record: Arc<Record>) {
     loop {
-        let number = watch(client.clone(), &who, &wish, &record, |_| false).await;
-        wish.start = record.watches()[number].next();
-        tokio::time::sleep(BREATH).await;
+        let number = watch(client.clone(), &who, &options, &record, |_| false).await;
+        options.start = record.watches()[number].next();
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
 /// Repeatedly watches all keys from a recent revision to the newest, until the task is aborted.
-pub async fn look_back(client: Client, who: String, mut rng: StdRng, record: Arc<Record>) {
+pub async fn watch_past(client: Client, who: String, mut rng: StdRng, record: Arc<Record>) {
     loop {
         let newest = record.newest();
-        let wish = Wish::everything((newest - rng.random_range(0..BACK)).max(1));
+        let options = WatchOptions::everything((newest - rng.random_range(0..LOOKBACK_MAX)).max(1));
         let enough = |watch: &Watch| watch.last() >= newest;
-        watch(client.clone(), &who, &wish, &record, enough).await;
-        tokio::time::sleep(LOOK_EVERY).await;
+        watch(client.clone(), &who, &options, &record, enough).await;
+        tokio::time::sleep(PAST_WATCH_INTERVAL).await;
     }
 }
 
@@ -55,37 +55,37 @@ pub async fn look_back(client: Client, who: String, mut rng: StdRng, record: Arc
 pub async fn watch(
     client: Client,
     who: &str,
-    wish: &Wish,
+    options: &WatchOptions,
     record: &Record,
     enough: impl Fn(&Watch) -> bool,
 ) -> usize {
-    let number = record.begin(who, wish);
+    let number = record.begin(who, options);
     let note = |answer| {
         record.take_in(number, answer);
         !enough(&record.watches()[number])
     };
-    one_stream(client, wish, note).await;
+    one_stream(client, options, note).await;
     number
 }
 
 /// Executes one watch until its stream breaks or stalls, or `note` returns false.
 async fn one_stream(
     mut client: Client,
-    wish: &Wish,
+    options: &WatchOptions,
     mut note: impl FnMut(pb::WatchResponse) -> bool,
 ) {
     let (requests, receiver) = mpsc::channel(REQUESTS);
-    let create = RequestUnion::CreateRequest(create(wish));
+    let create = RequestUnion::CreateRequest(create(options));
     if requests.send(request(create)).await.is_err() {
         return;
     }
     let answer = client.watch.watch(ReceiverStream::new(receiver));
-    let Ok(Ok(answer)) = tokio::time::timeout(SILENCE, answer).await else {
+    let Ok(Ok(answer)) = tokio::time::timeout(IDLE_TIMEOUT, answer).await else {
         return;
     };
     let mut answers = answer.into_inner();
     let mut progress = tokio::time::interval(PROGRESS_EVERY);
-    let mut silent_at = Instant::now() + SILENCE;
+    let mut silent_at = Instant::now() + IDLE_TIMEOUT;
     loop {
         tokio::select! {
             _ = progress.tick() => {
@@ -94,7 +94,7 @@ async fn one_stream(
             }
             answer = answers.message() => {
                 let Ok(Some(answer)) = answer else { return };
-                silent_at = Instant::now() + SILENCE;
+                silent_at = Instant::now() + IDLE_TIMEOUT;
                 let canceled = answer.canceled;
                 if !note(answer) || canceled {
                     return;
@@ -105,14 +105,14 @@ async fn one_stream(
     }
 }
 
-fn create(wish: &Wish) -> pb::WatchCreateRequest {
-    let (key, range_end) = range(&wish.prefix);
+fn create(options: &WatchOptions) -> pb::WatchCreateRequest {
+    let (key, range_end) = range(&options.prefix);
     pb::WatchCreateRequest {
         key: key.into(),
         range_end: range_end.into(),
-        start_revision: wish.start,
-        prev_kv: wish.previous,
-        filters: match wish.no_puts {
+        start_revision: options.start,
+        prev_kv: options.previous,
+        filters: match options.no_puts {
             true => vec![FilterType::Noput as i32],
             false => Vec::new(),
         },

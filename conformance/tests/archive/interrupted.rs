@@ -2,7 +2,7 @@
 //! one backup must exist.
 
 use super::status::{Status, cluster_status};
-use super::{EVERY, LIMIT};
+use super::{INTERVAL_FLAG, LIMIT};
 use std::path::Path;
 use sternpost_conformance::backup_tool::{BackupTool, restore_with_etcdutl};
 use sternpost_conformance::cluster::{self, Cluster};
@@ -45,7 +45,7 @@ async fn the_schedule_changes() {
 async fn during_upload(event: impl AsyncFnOnce(&mut Cluster, usize, &Path)) {
     let dir = TempDir::new().expect("the temporary directory is writable");
     let plan = cluster::Plan::new(Kind::Sternpost, 3);
-    let mut cluster = plan.flag(EVERY).flag(BANDWIDTH).start();
+    let mut cluster = plan.flag(INTERVAL_FLAG).flag(BANDWIDTH).start();
     for number in 0..KEYS {
         let put = pb::PutRequest {
             key: format!("key{number}").into(),

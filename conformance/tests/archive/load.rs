@@ -17,7 +17,7 @@ const TASKS: usize = 50;
 /// The interval between the writes of a task, for 500 writes a second in all.
 const WRITE_EVERY: Duration = Duration::from_millis(100);
 /// Maximum error of the archive's timestamps on a busy machine.
-const EXACTNESS: Duration = Duration::from_secs(1);
+const TIME_TOLERANCE: Duration = Duration::from_secs(1);
 
 /// A write.
 #[derive(Clone, Debug)]
@@ -114,10 +114,10 @@ impl Load {
             sent.iter().max().expect("any"),
         );
         let whole = last.duration_since(*first).expect("the clock goes forward");
-        let first = *first + EXACTNESS;
+        let first = *first + TIME_TOLERANCE;
         first
             + whole
-                .saturating_sub(EXACTNESS)
+                .saturating_sub(TIME_TOLERANCE)
                 .mul_f64(random.random_range(0.0..1.0))
     }
 
@@ -125,7 +125,7 @@ impl Load {
     pub fn revisions_at(&self, at: SystemTime) -> RangeInclusive<i64> {
         let all = self.all();
         let acked = all.iter().filter_map(|write| write.acked);
-        let surely = acked.filter(|(time, _)| *time < at - EXACTNESS);
+        let surely = acked.filter(|(time, _)| *time < at - TIME_TOLERANCE);
         let surely = surely.map(|(_, revision)| revision).max().unwrap_or(1);
         let maybe = all.iter().filter(|write| write.sent_at <= at);
         let maybe = maybe.filter_map(|write| Some(write.acked?.1)).max();

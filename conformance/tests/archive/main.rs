@@ -25,10 +25,10 @@ use tempfile::TempDir;
 /// Time limit for steps that take seconds on an idle machine.
 const LIMIT: Duration = Duration::from_secs(90);
 /// The archive's interval in these tests.
-const EVERY: &str = "--sternpost-backup-archive-interval=1s";
+const INTERVAL_FLAG: &str = "--sternpost-backup-archive-interval=1s";
 /// The schedule for tests that count backups. The default schedule would add a backup at noon and
 /// at midnight.
-const RARELY: &str = "--sternpost-backup-schedule=@yearly";
+const YEARLY_FLAG: &str = "--sternpost-backup-schedule=@yearly";
 /// Writes that were acknowledged this long before a disaster must be archived, with default flags.
 const LOST_MAX: Duration = Duration::from_secs(10);
 const URL: &str = "s3://backups/etcd";
@@ -40,8 +40,8 @@ async fn any_moment_can_be_restored() {
     let backups = format!("--sternpost-backup-url={url}");
     let target = Plan::new(Kind::Sternpost)
         .flag(&backups)
-        .flag(EVERY)
-        .flag(RARELY)
+        .flag(INTERVAL_FLAG)
+        .flag(YEARLY_FLAG)
         .start();
     wait_archived(&target, 0);
     let load = Load::start(&[target.client().await]);
@@ -189,8 +189,8 @@ async fn another_member_takes_over_backups_after_a_crash() {
     let url = dir.path().display().to_string();
     let mut cluster = cluster::Plan::new(Kind::Sternpost, 3)
         .flag(&format!("--sternpost-backup-url={url}"))
-        .flag(EVERY)
-        .flag(RARELY)
+        .flag(INTERVAL_FLAG)
+        .flag(YEARLY_FLAG)
         .start();
     let active = |cluster: &cluster::Cluster| {
         let all = cluster_status(cluster);
@@ -237,7 +237,7 @@ async fn a_failing_store_delays_only_the_backups() {
     let target = Plan::new(Kind::Sternpost)
         .flag(&format!("--sternpost-backup-url={URL}"))
         .flag(&format!("--sternpost-backup-recipients={public}"))
-        .flag(EVERY)
+        .flag(INTERVAL_FLAG)
         .environment(store.server_variables(faulty.address()))
         .start();
     wait_archived(&target, 0);
@@ -296,7 +296,7 @@ async fn users_are_archived_while_no_key_changes() {
     let backups = format!("--sternpost-backup-url={url}");
     let target = Plan::new(Kind::Sternpost)
         .flag(&backups)
-        .flag(EVERY)
+        .flag(INTERVAL_FLAG)
         .start();
     wait_archived(&target, 0);
     let etcdctl = |target: &Target, line: &str| {

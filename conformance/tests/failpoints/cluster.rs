@@ -63,7 +63,7 @@ const CHANGED: &str = "afterApplyOneConfChange";
 const RETRY_EVERY: Duration = Duration::from_millis(100);
 
 /// A cluster with failpoints, and its load.
-struct Scene {
+struct Fixture {
     cluster: Cluster,
     points: Vec<Failpoints>,
     run: Rounds,
@@ -89,7 +89,7 @@ pub fn members(flags: &[&str]) -> (Cluster, Vec<Failpoints>) {
     (cluster, points)
 }
 
-impl Scene {
+impl Fixture {
     fn new() -> Self {
         let (cluster, points) = members(&[]);
         Self {
@@ -101,10 +101,10 @@ impl Scene {
 
     /// Asserts that a member exits at the failpoint under load. The remaining members must keep
     /// serving if they form a quorum.
-    async fn dies_at(&mut self, point: &'static str, who: AffectedMember) {
+    async fn dies_at(&mut self, point: &'static str, affected: AffectedMember) {
         let leader = self.cluster.wait_leader().await;
         let follower = self.cluster.follower().await;
-        let (dying, hit): (usize, &[usize]) = match who {
+        let (dying, hit): (usize, &[usize]) = match affected {
             AffectedMember::Leader => (leader, &[leader]),
             AffectedMember::Follower => (follower, &[follower]),
             AffectedMember::Candidate => (follower, &[leader, follower]),
@@ -115,23 +115,23 @@ impl Scene {
             members: hit,
             crash: |cluster: &mut Cluster| {
                 points.arm_fatal(point, "panic");
-                if who == AffectedMember::Candidate {
+                if affected == AffectedMember::Candidate {
                     cluster.kill(leader);
                 }
                 end = Some(cluster.wait_end(dying));
             },
-            has_quorum: who != AffectedMember::Candidate,
+            has_quorum: affected != AffectedMember::Candidate,
         };
         self.run.load_and_kill(&mut self.cluster, fault).await;
         assert_ended_at(point, end.expect("the process was waited for"));
         for nth in hit {
             self.cluster.spawn(*nth);
         }
-        self.look(point).await;
+        self.verify(point).await;
     }
 
     /// Checks everything that was acknowledged on all members.
-    async fn look(&mut self, after: &str) {
+    async fn verify(&mut self, after: &str) {
         self.cluster.wait_healthy_all();
         let checked = self.run.check_cluster(&self.cluster).await;
         check::report(&format!("after {after}"), checked);
@@ -183,17 +183,17 @@ impl Scene {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_crash_at_any_peer_traffic_failpoint_loses_nothing() {
-    let mut scene = Scene::new();
-    for (point, who) in TRAFFIC_POINTS {
+    let mut scene = Fixture::new();
+    for (point, affected) in TRAFFIC_POINTS {
         let begun = Instant::now();
-        scene.dies_at(point, who).await;
+        scene.dies_at(point, affected).await;
         println!("{point}: {:?}", begun.elapsed());
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_crash_during_a_snapshot_transfer_loses_nothing() {
-    let mut scene = Scene::new();
+    let mut scene = Fixture::new();
     let nth = scene.cluster.follower().await;
     scene.leave_behind(nth).await;
     // Until the new snapshot is in use, the member must receive it again after every restart.
@@ -203,12 +203,12 @@ async fn a_crash_during_a_snapshot_transfer_loses_nothing() {
         println!("{point}: {:?}", begun.elapsed());
     }
     scene.cluster.start(nth);
-    scene.look(RECEIVE[FIRST_IN_USE]).await;
+    scene.verify(RECEIVE[FIRST_IN_USE]).await;
     for point in &RECEIVE[FIRST_IN_USE + 1..] {
         scene.leave_behind(nth).await;
         scene.starts_and_dies_at(nth, point);
         scene.cluster.start(nth);
-        scene.look(point).await;
+        scene.verify(point).await;
     }
 
     scene.leave_behind(nth).await;
@@ -217,12 +217,12 @@ async fn a_crash_during_a_snapshot_transfer_loses_nothing() {
     scene.cluster.spawn(nth);
     assert_ended_at(SEND, scene.cluster.wait_end(leader));
     scene.cluster.start(leader);
-    scene.look(SEND).await;
+    scene.verify(SEND).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn delays_at_peer_failpoints_cause_no_errors() {
-    let mut scene = Scene::new();
+    let mut scene = Fixture::new();
     let nth = scene.cluster.follower().await;
     scene.leave_behind(nth).await;
     let leader = scene.cluster.wait_leader().await;
@@ -262,7 +262,7 @@ async fn delays_at_peer_failpoints_cause_no_errors() {
         assert!(scene.points[nth].passed(point) > 0, "{point} not reached");
         scene.points[nth].disarm(point);
     }
-    scene.look("all").await;
+    scene.verify("all").await;
 }
 
 /// The leader exits after it has replicated a membership change. The client, which sent the change
@@ -270,7 +270,7 @@ async fn delays_at_peer_failpoints_cause_no_errors() {
 /// follower can't know whether the change was committed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_change_that_its_leader_did_not_survive_is_not_refused() {
-    let mut scene = Scene::new();
+    let mut scene = Fixture::new();
     let follower = scene.cluster.follower().await;
     let leader = scene.cluster.wait_leader().await;
     let mut client = scene.cluster.client(follower).cluster;

@@ -13,14 +13,14 @@ use tonic::{Code, Status};
 pub const POINT: &str = "applyPutRefused";
 
 /// Time limit for the detection. It takes seconds on an idle machine; the test prints how many.
-const NAMED_LIMIT: Duration = Duration::from_secs(30);
+const DETECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Makes one member diverge by having it skip a put that the others apply.
 async fn diverge(cluster: &Cluster, points: &[Failpoints], nth: usize) {
     points[nth].arm(POINT, "1*return");
     let by = (nth + 1) % cluster.size();
     put(&mut cluster.client(by), "k").await.expect("a put");
-    wait::until_async("the refusal", NAMED_LIMIT, || async {
+    wait::until_async("the refusal", DETECTION_TIMEOUT, || async {
         (points[nth].passed(POINT) > 0).then_some(())
     })
     .await;
@@ -45,7 +45,7 @@ fn command(cluster: &Cluster, words: &[&str]) -> String {
 async fn wait_for_corrupt_alarm(cluster: &Cluster, id: u64) {
     let expected = format!("memberID:{id} ");
     let begun = Instant::now();
-    wait::until("the alarm CORRUPT", NAMED_LIMIT, || {
+    wait::until("the alarm CORRUPT", DETECTION_TIMEOUT, || {
         let listed = command(cluster, &["alarm", "list"]);
         match listed.contains("CORRUPT") {
             true => {
@@ -134,7 +134,7 @@ async fn a_diverged_leader_raises_the_alarm_and_steps_down() {
     let id = cluster.id(leader).await;
     diverge(&cluster, &points, leader).await;
     wait_for_corrupt_alarm(&cluster, id).await;
-    wait::until_async("another leader", NAMED_LIMIT, || async {
+    wait::until_async("another leader", DETECTION_TIMEOUT, || async {
         cluster.leader().await.filter(|nth| *nth != leader)
     })
     .await;

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 
 const SEED: u64 = 8;
 /// Time limit for reaching a failpoint on a very busy machine.
-const MET_LIMIT: Duration = Duration::from_secs(60);
+const HIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Size of the values that fill the log's segments.
 const LARGE: usize = 32 << 10;
 /// How a test reaches a failpoint.
@@ -64,13 +64,13 @@ pub const POINTS: [(&str, Trigger); 27] = [
 ];
 
 /// A server with failpoints, and its load.
-struct Scene {
+struct Fixture {
     points: Failpoints,
     run: Rounds,
     target: Target,
 }
 
-impl Scene {
+impl Fixture {
     fn new() -> Self {
         // A short log, so that the store is flushed and the log is purged often.
         let (target, points) =
@@ -83,12 +83,12 @@ impl Scene {
     }
 
     /// Asserts that the process exits at the failpoint.
-    async fn dies_at(&mut self, point: &'static str, way: Trigger) {
+    async fn dies_at(&mut self, point: &'static str, trigger: Trigger) {
         let points = &self.points;
         let ledger = self.run.ledger();
         let mut last = None;
         let crash = async |target: &mut Target| {
-            if way == Trigger::Start {
+            if trigger == Trigger::Start {
                 target.kill();
                 target.set_environment(points.environment_with(&format!("{point}=panic")));
                 target.try_restart().expect_err("it dies as it starts");
@@ -98,7 +98,7 @@ impl Scene {
             }
             let client = target.client().await;
             points.arm_fatal(point, "panic");
-            let mut triggers = send_triggers(way, point, &client, &ledger);
+            let mut triggers = send_triggers(trigger, point, &client, &ledger);
             last = Some(target.wait_end());
             triggers.shutdown().await;
         };
@@ -107,7 +107,7 @@ impl Scene {
     }
 
     /// Restarts the server and checks everything that was acknowledged.
-    async fn comes_back(&mut self, after: &str) {
+    async fn recover(&mut self, after: &str) {
         self.target.restart();
         remove_learners(&mut self.target.client().await).await;
         let checked = self.run.check(&self.target).await;
@@ -118,13 +118,13 @@ impl Scene {
 /// Sends the requests that lead to a failpoint, until the tasks are shut down or the server is
 /// gone.
 fn send_triggers(
-    way: Trigger,
+    trigger: Trigger,
     point: &'static str,
     client: &Client,
     ledger: &Arc<Ledger>,
 ) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
-    match way {
+    match trigger {
         Trigger::Load | Trigger::Start => {}
         Trigger::Large => {
             for task in 0..load::CLIENTS {
@@ -144,7 +144,7 @@ fn send_triggers(
             let mut client = client.clone();
             tasks.spawn(async move {
                 let learner = pb::MemberAddRequest {
-                    peer_ur_ls: vec![nobody()],
+                    peer_ur_ls: vec![unused_peer_url()],
                     is_learner: true,
                 };
                 if client.cluster.member_add(learner).await.is_ok() {
@@ -158,7 +158,7 @@ fn send_triggers(
 
 /// The peer URL of a learner that never starts. Each call returns a different URL: the ID of a
 /// member is derived from its URL and the current second, and a removed ID can't be used again.
-fn nobody() -> String {
+fn unused_peer_url() -> String {
     static PORT: AtomicU16 = AtomicU16::new(1);
     format!("http://127.0.0.1:{}", PORT.fetch_add(1, Ordering::Relaxed))
 }
@@ -178,59 +178,61 @@ async fn remove_learners(client: &mut Client) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_death_anywhere_in_a_member_loses_nothing() {
-    let mut scene = Scene::new();
-    for (point, way) in POINTS {
+    let mut scene = Fixture::new();
+    for (point, trigger) in POINTS {
         let begun = Instant::now();
-        scene.dies_at(point, way).await;
-        scene.comes_back(point).await;
+        scene.dies_at(point, trigger).await;
+        scene.recover(point).await;
         println!("{point}: {:?}", begun.elapsed());
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_delay_at_any_failpoint_causes_no_errors() {
-    let mut scene = Scene::new();
+    let mut scene = Fixture::new();
     let (points, ledger) = (&scene.points, scene.run.ledger());
     let crash = async |target: &mut Target| {
-        for (point, way) in POINTS {
-            if way != Trigger::Start {
-                assert_only_slow(point, way, points, target, &ledger).await;
+        for (point, trigger) in POINTS {
+            if trigger != Trigger::Start {
+                assert_only_slow(point, trigger, points, target, &ledger).await;
             }
         }
         target.kill();
     };
     scene.run.load_and_crash(&mut scene.target, crash).await;
-    let starts = POINTS.iter().filter(|(_, way)| *way == Trigger::Start);
+    let starts = POINTS
+        .iter()
+        .filter(|(_, trigger)| *trigger == Trigger::Start);
     for (point, _) in starts {
         let armed = format!("{point}={SHORT_DELAY}");
         let variables = scene.points.environment_with(&armed);
         scene.target.set_environment(variables);
-        scene.comes_back(point).await;
+        scene.recover(point).await;
         assert!(scene.points.passed(point) > 0, "{point} not reached");
         scene.target.kill();
     }
-    scene.comes_back("all").await;
+    scene.recover("all").await;
 }
 
 /// Delays the member at the failpoint under load. A put must still succeed.
 async fn assert_only_slow(
     point: &'static str,
-    way: Trigger,
+    trigger: Trigger,
     points: &Failpoints,
     target: &Target,
     ledger: &Arc<Ledger>,
 ) {
     let mut client = target.client().await;
     points.arm(point, SHORT_DELAY);
-    let mut triggers = send_triggers(way, point, &client, ledger);
-    wait::until_async(point, MET_LIMIT, || async {
+    let mut triggers = send_triggers(trigger, point, &client, ledger);
+    wait::until_async(point, HIT_TIMEOUT, || async {
         (points.passed(point) > 0).then_some(())
     })
     .await;
     let answer = load::put(&mut client, ledger, &format!("{point}, slow")).await;
     answer.unwrap_or_else(|status| panic!("{point}: failed instead of being slow: {status}"));
     points.disarm(point);
-    match way {
+    match trigger {
         // Let the task finish, so that it removes its learner.
         Trigger::Member => while triggers.join_next().await.is_some() {},
         _ => triggers.shutdown().await,
@@ -241,7 +243,7 @@ async fn assert_only_slow(
 /// fails, the client gets an error.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_injected_error_is_never_reported_as_success() {
-    let mut scene = Scene::new();
+    let mut scene = Fixture::new();
     for (point, step) in [
         ("walBeforeSync", "fdatasync of"),
         ("beforeCommit", "storage engine: "),
@@ -258,7 +260,7 @@ async fn an_injected_error_is_never_reported_as_success() {
         assert_eq!(status.code(), Some(1), "{point}: {line}");
         let says = line.contains(step) && line.contains("planted here");
         assert!(says, "{point}: {line}");
-        scene.comes_back(point).await;
+        scene.recover(point).await;
     }
     let mut client = scene.target.client().await;
     let defragment = pb::DefragmentRequest {};
@@ -271,5 +273,5 @@ async fn an_injected_error_is_never_reported_as_success() {
     let result = client.maintenance.defragment(defragment).await;
     result.expect("it can be done");
     scene.target.kill();
-    scene.comes_back("defragBeforeCopy").await;
+    scene.recover("defragBeforeCopy").await;
 }

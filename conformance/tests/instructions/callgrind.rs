@@ -15,7 +15,7 @@ use tempfile::TempDir;
 
 /// The longest heartbeat interval and election timeout that the server accepts. An idle server then
 /// executes 30,000 instructions per second.
-const RARE_BEATS: [&str; 2] = ["--heartbeat-interval=9000", "--election-timeout=50000"];
+const SLOW_HEARTBEAT_FLAGS: [&str; 2] = ["--heartbeat-interval=9000", "--election-timeout=50000"];
 
 /// A Sternpost server under callgrind.
 pub struct Counter {
@@ -52,7 +52,10 @@ impl Counter {
             format!("--callgrind-out-file={}", dir.path().join("out").display()),
         ];
         let plan = Plan::new(Kind::Sternpost).under(&words);
-        let target = RARE_BEATS.into_iter().fold(plan, Plan::flag).start();
+        let target = SLOW_HEARTBEAT_FLAGS
+            .into_iter()
+            .fold(plan, Plan::flag)
+            .start();
         let counter = Self {
             target,
             dir,

@@ -46,21 +46,23 @@ async fn operations_cost_no_more_instructions_than_before() {
         return;
     }
     let mut wrong = Vec::new();
-    let kept = kept();
+    let baseline = baseline();
     for (name, now) in counted {
-        let kept = kept[&(build(), name.clone())];
-        println!("{name}: {now:.0} instructions, expected {kept:.0}");
-        match judge(now, kept) {
+        let baseline = baseline[&(build(), name.clone())];
+        println!("{name}: {now:.0} instructions, expected {baseline:.0}");
+        match judge(now, baseline) {
             Verdict::Same => {}
             Verdict::Fewer => println!("{name} needs fewer instructions: update instructions.tsv"),
-            Verdict::More => wrong.push(format!("{name}: {now:.0} instructions, not {kept:.0}")),
+            Verdict::More => {
+                wrong.push(format!("{name}: {now:.0} instructions, not {baseline:.0}"))
+            }
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
 #[test]
-fn an_eighth_more_is_noticed() {
+fn a_change_of_one_eighth_is_detected() {
     assert_eq!(judge(1.125, 1.0), Verdict::More);
     assert_eq!(judge(0.875, 1.0), Verdict::Fewer);
     assert_eq!(judge(1.05, 1.0), Verdict::Same);
@@ -73,8 +75,8 @@ enum Verdict {
     More,
 }
 
-fn judge(now: f64, kept: f64) -> Verdict {
-    match now / kept - 1.0 {
+fn judge(now: f64, baseline: f64) -> Verdict {
+    match now / baseline - 1.0 {
         over if over > TOLERANCE => Verdict::More,
         over if over < -TOLERANCE => Verdict::Fewer,
         _ => Verdict::Same,
@@ -287,7 +289,7 @@ fn build() -> String {
 }
 
 /// The expected counts by build and operation.
-fn kept() -> BTreeMap<(String, String), f64> {
+fn baseline() -> BTreeMap<(String, String), f64> {
     let text = fs::read_to_string(path()).expect("instructions.tsv is in the repository");
     let rows = text.lines().skip(1).map(|line| {
         let cells: Vec<&str> = line.split('\t').collect();
@@ -302,7 +304,7 @@ fn kept() -> BTreeMap<(String, String), f64> {
 
 /// Replaces the rows of this build.
 fn write(counted: BTreeMap<String, f64>) {
-    let mut rows = kept();
+    let mut rows = baseline();
     rows.extend(counted.into_iter().map(|(name, it)| ((build(), name), it)));
     let mut text = "build\toperation\tinstructions\n".to_owned();
     for ((build, name), count) in rows {

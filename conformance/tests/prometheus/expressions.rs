@@ -69,7 +69,7 @@ fn filled(template: &str) -> String {
         .replace("%(clusterLabel)s", "job")
         .replacen("%s, %s", &format!("{selector}, job"), 1)
         .replace("%s", &selector);
-    in_short(&filled.replace("$cluster", JOB))
+    shorten_ranges(&filled.replace("$cluster", JOB))
 }
 
 /// The queries of Sternpost's dashboard, with the titles of their panels.
@@ -81,14 +81,14 @@ pub fn own_panels(dashboard: &str) -> Vec<(String, String)> {
         for target in panel["targets"].as_array().into_iter().flatten() {
             let expression = target["expr"].as_str().expect("a target has a query");
             let expression = expression.replace("$job", JOB);
-            all.push((title.to_owned(), in_short(&expression)));
+            all.push((title.to_owned(), shorten_ranges(&expression)));
         }
     }
     all
 }
 
 /// Shortens time ranges, because the test cluster runs for only a few seconds.
-fn in_short(expression: &str) -> String {
+fn shorten_ranges(expression: &str) -> String {
     // Ten seconds is more than Grafana would choose for a scrape interval of one second.
     let expression = expression.replace("$__rate_interval", "10s");
     expression.replace(":1m]", ":1s]")
@@ -96,7 +96,7 @@ fn in_short(expression: &str) -> String {
 
 /// Adds `bool` to comparisons, so that they return 0 or 1 instead of no result when they are false.
 /// An empty result then means that data is missing.
-pub fn always(expression: &str) -> String {
+pub fn with_bool_comparisons(expression: &str) -> String {
     let (mut whole, mut depth) = (String::new(), 0);
     let mut rest = expression.chars().peekable();
     while let Some(letter) = rest.next() {
@@ -125,6 +125,6 @@ fn comparisons_outside_of_selectors_get_a_value() {
         ("a >= 4 and b < 1", "a >= bool 4 and b < bool 1"),
     ];
     for (expression, expected) in table {
-        assert_eq!(always(expression), expected);
+        assert_eq!(with_bool_comparisons(expression), expected);
     }
 }

@@ -6,7 +6,7 @@
 mod expressions;
 mod server;
 
-use expressions::always;
+use expressions::with_bool_comparisons;
 use server::Prometheus;
 use std::collections::BTreeSet;
 use std::io::Write as _;
@@ -22,7 +22,7 @@ use sternpost_conformance::{binaries, http, wait};
 use sternpost_proto::etcdserverpb as pb;
 
 /// Time limit on a busy machine. A rate needs two scrapes.
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 const ALARMS: &str = "etcd_debugging_server_alarms";
 /// Deployment files to test.
 const RULES: &str = "deploy/alerts.yml";
@@ -30,7 +30,7 @@ const DASHBOARD: &str = "deploy/grafana/cluster.json";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn alert_and_dashboard_queries_return_data() {
-    if !is_there() {
+    if !is_installed() {
         return;
     }
     let mut cluster = Plan::new(Kind::Sternpost, 3)
@@ -47,19 +47,19 @@ async fn alert_and_dashboard_queries_return_data() {
     // Kill a member, then another one, so that the quorum and the leader are lost.
     cluster.kill(0);
     let missed = "sum without (instance) (rate(etcd_network_peer_sent_failures_total[2m])) > 0.01";
-    wait::until("the others report failed messages", PATIENCE, || {
+    wait::until("the others report failed messages", TIMEOUT, || {
         (prometheus.ask(missed).len() == 1).then_some(())
     });
     cluster.kill(1);
-    wait::until("the last one has no leader", PATIENCE, || {
+    wait::until("the last one has no leader", TIMEOUT, || {
         (prometheus.ask("etcd_server_has_leader == 0").len() == 1).then_some(())
     });
 }
 
 /// Whether Prometheus is installed. Prints a message if not.
-fn is_there() -> bool {
-    let is_there = binaries::prometheus("prometheus").is_some();
-    if !is_there {
+fn is_installed() -> bool {
+    let is_installed = binaries::prometheus("prometheus").is_some();
+    if !is_installed {
         let mode = std::env::var("STERNPOST_PROMETHEUS").unwrap_or_default();
         assert!(
             mode != "required",
@@ -67,7 +67,7 @@ fn is_there() -> bool {
         );
         println!("Prometheus is missing: its rules and queries are not tested");
     }
-    is_there
+    is_installed
 }
 
 fn everything_has_data(prometheus: &Prometheus) {
@@ -88,8 +88,8 @@ fn everything_has_data(prometheus: &Prometheus) {
     );
     println!("{} expressions", open.len());
     let begun = std::time::Instant::now();
-    while begun.elapsed() < PATIENCE && !open.is_empty() {
-        open.retain(|(_, query)| prometheus.ask(&always(query)).is_empty());
+    while begun.elapsed() < TIMEOUT && !open.is_empty() {
+        open.retain(|(_, query)| prometheus.ask(&with_bool_comparisons(query)).is_empty());
         std::thread::park_timeout(Duration::from_millis(500));
     }
     assert!(open.is_empty(), "without data: {open:#?}");
@@ -106,7 +106,7 @@ async fn an_alarm_is_seen(cluster: &Cluster, prometheus: &Prometheus) {
     };
     let raised = cluster.client(0).maintenance.alarm(alarm).await;
     raised.expect("alarms can be raised");
-    wait::until("all members show the alarm", PATIENCE, || {
+    wait::until("all members show the alarm", TIMEOUT, || {
         (prometheus.ask(&format!("{ALARMS} > 0")).len() == 3).then_some(())
     });
 }
@@ -122,7 +122,7 @@ impl Load {
         let stopping = Arc::new(AtomicBool::new(false));
         let run = |nth: usize| {
             let (client, stopping) = (cluster.client(nth), stopping.clone());
-            tokio::spawn(use_all(client, nth, stopping))
+            tokio::spawn(run_client(client, nth, stopping))
         };
         let clients = (0..cluster.size()).map(run).collect();
         Self { stopping, clients }
@@ -136,7 +136,7 @@ impl Load {
     }
 }
 
-async fn use_all(mut client: Client, nth: usize, stopping: Arc<AtomicBool>) {
+async fn run_client(mut client: Client, nth: usize, stopping: Arc<AtomicBool>) {
     let key = format!("key-{nth}");
     let create = pb::WatchCreateRequest {
         key: key.clone().into(),
@@ -177,7 +177,7 @@ async fn use_all(mut client: Client, nth: usize, stopping: Arc<AtomicBool>) {
 #[test]
 fn promtool_finds_no_problems_beyond_etcds() {
     let Some(promtool) = binaries::prometheus("promtool") else {
-        assert!(!is_there(), "promtool comes with Prometheus");
+        assert!(!is_installed(), "promtool comes with Prometheus");
         return;
     };
     let findings = |kind| {

@@ -50,11 +50,11 @@ const NOT_IN_STORAGE: [&str; 10] = [
     "Instant",
 ];
 /// Files with more lines are listed by the test, as candidates for a split.
-const FILE_ASK: usize = 500;
+const FILE_LINES_WARN: usize = 500;
 /// Maximum number of lines in a file.
-const FILE_STOP: usize = 700;
+const FILE_LINES_MAX: usize = 700;
 /// Maximum number of lines in a function, without comments and empty lines.
-const FUNCTION_STOP: usize = 70;
+const FUNCTION_LINES_MAX: usize = 70;
 
 #[test]
 fn crates_have_no_forbidden_dependencies() {
@@ -110,9 +110,9 @@ fn files_are_short() {
     let mut found = Vec::new();
     for (path, text) in sources() {
         let lines = text.lines().count();
-        if lines > FILE_STOP {
+        if lines > FILE_LINES_MAX {
             found.push(format!("{}: {lines} lines", path.display()));
-        } else if lines > FILE_ASK {
+        } else if lines > FILE_LINES_WARN {
             println!("{}: {lines} lines; consider a split", path.display());
         }
     }
@@ -124,7 +124,7 @@ fn functions_are_short() {
     let mut found = Vec::new();
     for (path, text) in sources() {
         for (name, line, length) in functions(&text) {
-            if length > FUNCTION_STOP {
+            if length > FUNCTION_LINES_MAX {
                 found.push(format!(
                     "{}:{line}: {name} has {length} lines",
                     path.display()

@@ -23,14 +23,14 @@ const CHAINS: &str = include_str!("chains.txt");
 const FLAGS: &str = "--cert-file=$server.crt --key-file=$server.key --trusted-ca-file=$trusted.crt --client-cert-auth=true";
 const PEER_FLAGS: &str = "--peer-cert-file=$server.crt --peer-key-file=$server.key --peer-trusted-ca-file=$trusted.crt --peer-client-cert-auth=true --peer-skip-client-san-verification=true";
 /// Number of members that one server connects to.
-const CALLED: usize = 15;
+const PEERS_PER_SERVER: usize = 15;
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// All chains, as files and as credentials.
 struct Chains {
     files: Arc<Pki>,
     good: CertifiedKey,
-    shown: Vec<(&'static str, CertifiedKey)>,
+    presented: Vec<(&'static str, CertifiedKey)>,
 }
 
 impl Chains {
@@ -43,7 +43,7 @@ impl Chains {
         let mut trusted = server[0].certificate.clone();
         let lines = CHAINS.lines().filter(|line| !line.starts_with('#'));
         let rows = lines.filter_map(|line| line.split_once(": "));
-        let shown = rows.map(|(name, certificates)| {
+        let presented = rows.map(|(name, certificates)| {
             let certificates: Vec<&str> = certificates.split(" / ").collect();
             let marked = |one: &&str| one.starts_with("trusted");
             let place = certificates.iter().position(marked).unwrap_or(0);
@@ -51,12 +51,12 @@ impl Chains {
             trusted.push_str(&chain[place].certificate);
             (name, sent(&chain, place))
         });
-        let shown = shown.collect();
+        let presented = presented.collect();
         files.write("trusted.crt", trusted);
         Self {
             good: sent(&server, 0),
             files,
-            shown,
+            presented,
         }
     }
 
@@ -72,11 +72,11 @@ impl Chains {
 /// The certificates to send, with the leaf first.
 fn sent(chain: &[CreatedCertificate], trusted: usize) -> CertifiedKey {
     let leaf = chain.len() - 1;
-    let shown = (0..chain.len())
+    let presented = (0..chain.len())
         .rev()
         .filter(|at| *at == leaf || *at != trusted);
-    let shown: String = shown.map(|at| chain[at].certificate.as_str()).collect();
-    certified(&shown, &chain[leaf].key)
+    let presented: String = presented.map(|at| chain[at].certificate.as_str()).collect();
+    certified(&presented, &chain[leaf].key)
 }
 
 #[test]
@@ -87,19 +87,22 @@ fn chains_are_accepted_as_in_etcd() {
     let security = Security::by(&chains.files, flags, good);
     let start = |kind| Plan::new(kind).without_fsync().secured(&security).start();
     let targets = [start(Kind::Etcd), start(Kind::Sternpost)];
-    let callers = chains.shown.iter().map(|(name, shown)| {
-        let credentials = Credentials::with_any_chain(shown.clone());
+    let callers = chains.presented.iter().map(|(name, presented)| {
+        let credentials = Credentials::with_any_chain(presented.clone());
         let both = targets.each_ref().map(|target| ports(target, &credentials));
         (*name, both)
     });
     let callers: Vec<_> = callers.collect();
     drop(targets);
-    let called = chains.shown.chunks(CALLED).flat_map(|shown| {
-        let [etcd, ours] =
-            [Kind::Etcd, Kind::Sternpost].map(|kind| accepted_outgoing(&chains, kind, shown));
-        let both = etcd.into_iter().zip(ours).map(<[bool; 2]>::from);
-        shown.iter().map(|(name, _)| *name).zip(both)
-    });
+    let called = chains
+        .presented
+        .chunks(PEERS_PER_SERVER)
+        .flat_map(|presented| {
+            let [etcd, ours] = [Kind::Etcd, Kind::Sternpost]
+                .map(|kind| accepted_outgoing(&chains, kind, presented));
+            let both = etcd.into_iter().zip(ours).map(<[bool; 2]>::from);
+            presented.iter().map(|(name, _)| *name).zip(both)
+        });
     let called: Vec<_> = called.collect();
     let differences = compare("incoming", &callers) + &compare("outgoing", &called);
     assert!(differences.is_empty(), "{differences}");
@@ -113,9 +116,9 @@ fn ports(target: &Target, credentials: &Credentials) -> [bool; 2] {
 
 /// Starts a member whose peers each present one of the chains. Returns which chains the member
 /// accepts when it connects to them.
-fn accepted_outgoing(chains: &Chains, kind: Kind, shown: &[(&str, CertifiedKey)]) -> Vec<bool> {
+fn accepted_outgoing(chains: &Chains, kind: Kind, presented: &[(&str, CertifiedKey)]) -> Vec<bool> {
     let listen = || TcpListener::bind("127.0.0.1:0").expect("the loopback has ports");
-    let listeners: Vec<TcpListener> = shown.iter().map(|_| listen()).collect();
+    let listeners: Vec<TcpListener> = presented.iter().map(|_| listen()).collect();
     let url = |listener: &TcpListener| {
         let address = listener.local_addr().expect("it is bound");
         format!("https://{address}")
@@ -136,9 +139,9 @@ fn accepted_outgoing(chains: &Chains, kind: Kind, shown: &[(&str, CertifiedKey)]
     ]);
     let _member = Process::start(&kind.program(), &flags, &[], &dir.path().join("log"));
     std::thread::scope(|scope| {
-        let called = listeners.iter().zip(shown);
-        let called =
-            called.map(|(listener, (_, shown))| scope.spawn(|| is_accepted(listener, shown)));
+        let called = listeners.iter().zip(presented);
+        let called = called
+            .map(|(listener, (_, presented))| scope.spawn(|| is_accepted(listener, presented)));
         let called: Vec<_> = called.collect();
         let joined = called
             .into_iter()
@@ -148,7 +151,7 @@ fn accepted_outgoing(chains: &Chains, kind: Kind, shown: &[(&str, CertifiedKey)]
 }
 
 /// Whether the first caller completes the TLS handshake.
-fn is_accepted(listener: &TcpListener, shown: &CertifiedKey) -> bool {
+fn is_accepted(listener: &TcpListener, presented: &CertifiedKey) -> bool {
     listener.set_nonblocking(true).expect("it is a socket");
     let mut stream = wait::until("a call", LIMIT, || listener.accept().ok()).0;
     stream.set_nonblocking(false).expect("it is a socket");
@@ -160,7 +163,7 @@ fn is_accepted(listener: &TcpListener, shown: &CertifiedKey) -> bool {
         .with_safe_default_protocol_versions()
         .expect("there are ciphers for both");
     let config = config.with_no_client_auth();
-    let config = config.with_cert_resolver(Arc::new(SingleCertAndKey::from(shown.clone())));
+    let config = config.with_cert_resolver(Arc::new(SingleCertAndKey::from(presented.clone())));
     let mut connection = ServerConnection::new(Arc::new(config)).expect("the settings are good");
     while connection.is_handshaking() {
         if connection.complete_io(&mut stream).is_err() {

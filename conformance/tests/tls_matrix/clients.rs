@@ -9,7 +9,7 @@ use sternpost_conformance::environment::security::Security;
 use sternpost_conformance::target::{Kind, Plan, Target};
 
 /// Servers that are tested concurrently.
-const LANES: usize = 3;
+const WORKERS: usize = 3;
 
 /// Names and flags of the servers. `$name` stands for the path of a file.
 const SERVERS: [(&str, &str); 16] = [
@@ -165,7 +165,7 @@ fn clients_are_accepted_as_in_etcd() {
     let next = AtomicUsize::new(0);
     let found = Mutex::new([AcceptedClients::new(), AcceptedClients::new()]);
     std::thread::scope(|scope| {
-        for _ in 0..LANES {
+        for _ in 0..WORKERS {
             scope.spawn(|| {
                 while let Some((name, flags)) = SERVERS.get(next.fetch_add(1, Ordering::Relaxed)) {
                     let both = [Kind::Etcd, Kind::Sternpost]
@@ -212,7 +212,7 @@ fn accepted_clients(files: &Files, kind: Kind, flags: &str) -> Vec<String> {
             scope.spawn(|| {
                 while let Some((program, words)) = CLIENTS.get(next.fetch_add(1, Ordering::Relaxed))
                 {
-                    if is_let_in(files, &target, program, words) {
+                    if is_accepted(files, &target, program, words) {
                         let client = format!("{program} {words}");
                         accepted.lock().expect("no holder panics").push(client);
                     }
@@ -223,7 +223,7 @@ fn accepted_clients(files: &Files, kind: Kind, flags: &str) -> Vec<String> {
     accepted.into_inner().expect("no holder panics")
 }
 
-fn is_let_in(files: &Files, target: &Target, program: &str, words: &str) -> bool {
+fn is_accepted(files: &Files, target: &Target, program: &str, words: &str) -> bool {
     let endpoint = target.endpoint();
     let all = match program {
         "curl" => format!("--silent --fail --max-time 20 --output $none {words}"),

@@ -37,7 +37,7 @@ impl Files {
             ("p521", Key::P521),
             ("ed25519", Key::Ed25519),
         ] {
-            pki.issue(name, &server.clone().keyed(key));
+            pki.issue(name, &server.clone().with_key(key));
         }
         for name in ["rsa", "p384"] {
             pki.write_old_key(name, &format!("{name}-old.key"));

@@ -22,9 +22,9 @@ const PORTS: [(&str, &str); 6] = [
     ("revoked ones", "--peer-crl-file=$revoked.crl"),
     ("from anywhere", "--peer-skip-client-san-verification=true"),
 ];
-const EACH: &str = "--peer-cert-file=$server.crt --peer-key-file=$server.key --peer-trusted-ca-file=$ca.crt --peer-client-cert-auth=true";
+const COMMON_FLAGS: &str = "--peer-cert-file=$server.crt --peer-key-file=$server.key --peer-trusted-ca-file=$ca.crt --peer-client-cert-auth=true";
 /// Client certificates to try on the peer port.
-const VISITORS: [&str; 8] = [
+const CLIENT_CERTS: [&str; 8] = [
     "",
     "--cert $good.crt --key $good.key",
     "--cert $here.crt --key $here.key",
@@ -42,14 +42,14 @@ fn peers_are_accepted_as_in_etcd() {
     let mut differences = Vec::new();
     let (mut accepted, mut refused) = (0, 0);
     for (name, flags) in PORTS {
-        let flags = files.words(&format!("{EACH} {flags}"));
+        let flags = files.words(&format!("{COMMON_FLAGS} {flags}"));
         let security = Security::by(&files.pki, flags, Credentials::default());
         let start = |kind| Plan::new(kind).without_fsync().secured(&security).start();
         let targets = [start(Kind::Etcd), start(Kind::Sternpost)];
-        for certificate_args in VISITORS {
+        for certificate_args in CLIENT_CERTS {
             let [etcd, ours] = targets
                 .each_ref()
-                .map(|target| is_let_in(&files, target, certificate_args));
+                .map(|target| is_accepted(&files, target, certificate_args));
             *(if etcd { &mut accepted } else { &mut refused }) += 1;
             if etcd != ours {
                 differences.push(format!(
@@ -67,7 +67,7 @@ fn peers_are_accepted_as_in_etcd() {
 
 /// Whether the peer port completes the TLS handshake. The response and the protocol between members
 /// don't matter.
-fn is_let_in(files: &Files, target: &Target, certificate_args: &str) -> bool {
+fn is_accepted(files: &Files, target: &Target, certificate_args: &str) -> bool {
     let address = target.peer_endpoint();
     ["--http1.1", "--http2"].iter().any(|protocol| {
         let words = format!(

@@ -21,7 +21,7 @@ const ROTATIONS: u64 = 50;
 /// Clients that open a new connection for each request.
 const CLIENTS: usize = 4;
 /// Requests between two steps, so that every step is tested under load.
-const BETWEEN: u64 = 4;
+const REQUESTS_PER_STEP: u64 = 4;
 const LIMIT: Duration = Duration::from_secs(30);
 
 /// The clients' current credentials, and the number of successful requests.
@@ -44,12 +44,12 @@ impl Load {
         Ok(())
     }
 
-    async fn show(&self, credentials: Credentials) {
+    async fn present(&self, credentials: Credentials) {
         *self.credentials.write().await = credentials;
     }
 
-    async fn go_on(&self) {
-        let until = self.answered.load(Ordering::Relaxed) + BETWEEN;
+    async fn wait_progress(&self) {
+        let until = self.answered.load(Ordering::Relaxed) + REQUESTS_PER_STEP;
         wait::until_async("further requests", LIMIT, || async {
             (self.answered.load(Ordering::Relaxed) >= until).then_some(())
         })
@@ -107,7 +107,7 @@ async fn ca_rotation_fails_no_request() {
     let target = plan.start();
     let old_connection = target.client().await;
     let load = Arc::new(Load::default());
-    load.show(first).await;
+    load.present(first).await;
     let mut clients = JoinSet::new();
     for _ in 0..CLIENTS {
         let (load, endpoint) = (Arc::clone(&load), target.endpoint().to_owned());
@@ -131,17 +131,17 @@ async fn ca_rotation_fails_no_request() {
 async fn replace(files: &Pki, load: &Load, now: &Generation, next: &Generation) {
     let both = [now.authority.certificate(), next.authority.certificate()];
     files.write("trusted.crt", both.concat());
-    load.show(Credentials::secured(&both, Some(&now.client)))
+    load.present(Credentials::secured(&both, Some(&now.client)))
         .await;
-    load.go_on().await;
+    load.wait_progress().await;
     files.write_pair("server", &next.server);
-    load.go_on().await;
-    load.show(Credentials::secured(&both, Some(&next.client)))
+    load.wait_progress().await;
+    load.present(Credentials::secured(&both, Some(&next.client)))
         .await;
-    load.go_on().await;
+    load.wait_progress().await;
     files.write("revoked.crl", next.authority.revoke(&[&now.client]));
     files.write("trusted.crt", next.authority.certificate());
-    load.go_on().await;
+    load.wait_progress().await;
 }
 
 /// A new handshake uses the current files, so the old client certificate is rejected.

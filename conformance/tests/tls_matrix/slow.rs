@@ -21,9 +21,9 @@ const BEGINNINGS: [&[u8]; 4] = [
 /// Number of other clients, and the time limit for each on a busy machine. If the server waited for
 /// a stalled handshake, these clients would need seconds.
 const CLIENTS: usize = 50;
-const SOON: Duration = Duration::from_secs(1);
+const LATENCY_MAX: Duration = Duration::from_secs(1);
 /// Time limit until the server has closed all stalled connections.
-const PATIENCE: Duration = Duration::from_secs(30);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[test]
 fn half_open_handshakes_delay_nobody() {
@@ -49,8 +49,8 @@ fn half_open_handshakes_delay_nobody() {
         longest = longest.max(begun.elapsed());
     }
     println!("{HALF_OPEN} half-open handshakes: others waited {longest:?} at most");
-    assert!(longest < SOON, "{longest:?}");
-    wait::until("the end of all half-open handshakes", PATIENCE, || {
+    assert!(longest < LATENCY_MAX, "{longest:?}");
+    wait::until("the end of all half-open handshakes", CLOSE_TIMEOUT, || {
         half_open.retain_mut(|stream| {
             let read = stream.read(&mut [0; 64]);
             // The server sends an alert before it closes the connection.

@@ -78,7 +78,7 @@ impl Candidate {
         }
         self.service.own.lock().founder = self.founding.observe(&own, &survey);
         if survey.statuses().any(|it| it.cluster_id != 0) {
-            return Err(obstacle(&own, &survey).to_owned());
+            return Err(wait_reason(&own, &survey).to_owned());
         }
         let size = self.size.get(&survey).await?;
         if size == Size::Replicas(0) {
@@ -101,7 +101,7 @@ impl Candidate {
 }
 
 /// Why an existing cluster has not added this process.
-fn obstacle(own: &PeerStatus, survey: &Survey) -> &'static str {
+fn wait_reason(own: &PeerStatus, survey: &Survey) -> &'static str {
     let Some(leader) = survey.statuses().find(|it| it.leads) else {
         return "the cluster has no leader with --sternpost-join; if a majority of members have lost their data, run `sternpost cluster recover`";
     };

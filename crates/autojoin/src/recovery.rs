@@ -9,7 +9,7 @@ use sternpost_tls::TlsDialer;
 use tokio::time::{sleep, timeout};
 
 /// The time limit for the chosen member to restart.
-const RESTART_MAX: Duration = Duration::from_secs(120);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The state of a cluster, as the command line tool sees it.
 pub struct Recovery {
@@ -91,7 +91,7 @@ impl Recovery {
                 }
             }
         };
-        let restarted = timeout(RESTART_MAX, restarted).await;
+        let restarted = timeout(RESTART_TIMEOUT, restarted).await;
         restarted.map_err(|_| "the member has not become leader yet: see its log")?
     }
 }

@@ -16,7 +16,7 @@ use tokio::{
 use tonic::{Request, Response, Status};
 
 /// A caller's URL is included in surveys for this long, even if `--sternpost-join` doesn't list it.
-const CALLERS_KEPT: Duration = Duration::from_secs(10);
+const CALLER_TTL: Duration = Duration::from_secs(10);
 /// The maximum number of URLs to track; far above the size of any cluster.
 pub const URLS_MAX: usize = 64;
 /// The maximum message size; far above the size of a status.
@@ -94,7 +94,7 @@ impl JoinService {
     /// The peer URLs of recent callers.
     pub(crate) fn callers(&self) -> Vec<String> {
         let mut callers = self.callers.lock();
-        callers.retain(|_, at| at.elapsed() < CALLERS_KEPT);
+        callers.retain(|_, at| at.elapsed() < CALLER_TTL);
         callers.keys().cloned().collect()
     }
 
@@ -165,7 +165,7 @@ impl Join for JoinService {
         let node = node.ok_or_else(|| {
             Status::failed_precondition("another process answers at this URL now")
         })?;
-        let read = tokio::time::timeout(crate::survey::ANSWER_MAX, node.read_index()).await;
+        let read = tokio::time::timeout(crate::survey::RESPONSE_TIMEOUT, node.read_index()).await;
         if matches!(read, Ok(Ok(()))) {
             return Err(Status::failed_precondition(
                 "the cluster has a quorum again",

@@ -3,7 +3,7 @@
 //! A pod gets the same signal for a restart and for a scale-down. Only the StatefulSet's replica
 //! count distinguishes the two cases.
 
-use crate::survey::{ANSWER_MAX, Survey};
+use crate::survey::{RESPONSE_TIMEOUT, Survey};
 use std::{env, fs, io, path::Path, sync::OnceLock};
 use sternpost_config::Config;
 use sternpost_raft::roster::ListedMember;
@@ -11,7 +11,7 @@ use sternpost_tls::{ClientFiles, TlsDialer};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 /// Kubernetes mounts the pod's credentials here.
-const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 
 /// The intended size.
@@ -78,7 +78,7 @@ impl SizeSource {
                     .fold(self.flag, u64::max),
             ));
         }
-        let replicas = tokio::time::timeout(ANSWER_MAX, self.replicas()).await;
+        let replicas = tokio::time::timeout(RESPONSE_TIMEOUT, self.replicas()).await;
         let replicas = replicas.unwrap_or_else(|elapsed| Err(elapsed.into()));
         replicas.map(Size::Replicas).map_err(|error| {
             format!("--sternpost-statefulset: can't read the scale of {} from the Kubernetes API server: {error}", self.stateful_set)
@@ -96,7 +96,7 @@ impl SizeSource {
             true => format!("[{host}]:{port}"),
             false => format!("{host}:{port}"),
         };
-        let account = Path::new(ACCOUNT);
+        let account = Path::new(SERVICE_ACCOUNT);
         let dialer = self.api_server.get_or_init(|| {
             let files = ClientFiles {
                 authorities: Some(account.join("ca.crt")),

@@ -25,9 +25,9 @@ const IDLE_PAUSE: Duration = Duration::from_secs(5);
 /// A surplus member that has not answered for this long is removed.
 const GONE_AFTER: Duration = Duration::from_secs(60);
 /// How long a sole voter waits for unresponsive addresses, if the intended size is above one.
-const OTHERS_AWAITED: Duration = Duration::from_secs(30);
+const PEER_WAIT_MAX: Duration = Duration::from_secs(30);
 /// How long a leaving member waits for its removal. Kubernetes kills a pod after 30 seconds.
-const LEAVE_MAX: Duration = Duration::from_secs(20);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Automatic membership for one member.
 pub struct Supervisor {
@@ -152,7 +152,7 @@ impl Supervisor {
                 sleep(BUSY_PAUSE).await;
             }
         };
-        timeout(LEAVE_MAX, leaving).await.unwrap_or_else(|_| {
+        timeout(LEAVE_TIMEOUT, leaving).await.unwrap_or_else(|_| {
             tracing::warn!(
                 "membership: no leader removed this member in time; it stays in the member list"
             );
@@ -189,7 +189,7 @@ impl Supervisor {
                     );
                     return false;
                 }
-                Verdict::Unknown if begun.elapsed() < OTHERS_AWAITED => sleep(BUSY_PAUSE).await,
+                Verdict::Unknown if begun.elapsed() < PEER_WAIT_MAX => sleep(BUSY_PAUSE).await,
                 Verdict::Unknown | Verdict::Current => {
                     return self.service.restart.borrow().is_none();
                 }

@@ -25,11 +25,11 @@ use tokio::{
 use tonic::transport::Channel;
 
 /// The time limit for a DNS lookup, and for a response.
-pub const ANSWER_MAX: Duration = Duration::from_secs(2);
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause between surveys while the membership is changing.
 pub const BUSY_PAUSE: Duration = Duration::from_millis(250);
 /// A connection is closed after this long without any sign of life.
-const SILENCE_MAX: Duration = Duration::from_secs(4);
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A process that has answered.
 #[derive(Clone, Debug, Default)]
@@ -130,7 +130,7 @@ impl Surveyor {
         request: &ExchangeRequest,
     ) -> Vec<Result<(SocketAddr, ExchangeResponse), String>> {
         let addresses: Vec<SocketAddr> =
-            match timeout(ANSWER_MAX, lookup_host(url.authority.clone())).await {
+            match timeout(RESPONSE_TIMEOUT, lookup_host(url.authority.clone())).await {
                 Ok(Ok(addresses)) => addresses.take(URLS_MAX).collect(),
                 Ok(Err(error)) => return vec![Err(error.to_string())],
                 Err(_) => return vec![Err("the DNS lookup timed out".to_owned())],
@@ -163,7 +163,8 @@ impl Surveyor {
                 tls: self.tls.clone(),
                 address,
             });
-            let channel = GrpcTransport::new(dial, SILENCE_MAX).connection(&[url.to_string()]);
+            let channel =
+                GrpcTransport::new(dial, KEEPALIVE_TIMEOUT).connection(&[url.to_string()]);
             JoinClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
         };
         let mut client = self
@@ -172,7 +173,7 @@ impl Surveyor {
             .entry((url.clone(), address))
             .or_insert_with(connect)
             .clone();
-        match timeout(ANSWER_MAX, client.exchange(request.clone())).await {
+        match timeout(RESPONSE_TIMEOUT, client.exchange(request.clone())).await {
             Ok(Ok(response)) => Ok((address, response.into_inner())),
             Ok(Err(status)) => Err(format!("{address}: {}", cause(&status))),
             Err(_) => Err(format!("{address}: no answer in time")),

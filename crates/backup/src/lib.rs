@@ -20,7 +20,7 @@
 //! * [`Schedule`]: when backups are due;
 //! * [`Keys`]: encryption with age;
 //! * [`increment`]: the format of increments;
-//! * [`Needed`], [`Position`] and [`Replay`]: restore a cluster to a [`Moment`].
+//! * [`RestoreSet`], [`Position`] and [`Replay`]: restore a cluster to a [`Moment`].
 
 mod credentials;
 mod description;
@@ -44,11 +44,11 @@ mod upload;
 pub use description::Description;
 pub use encryption::{Identities, Keys, NO_IDENTITY, Recipients};
 pub use location::Location;
-pub use moment::{Moment, Needed};
+pub use moment::{Moment, RestoreSet};
 pub use name::{Backup, Name};
 pub use plan::BackupPlan;
-pub use replay::{Part, Position, Replay};
-pub use repository::{Found, Repository};
+pub use replay::{Position, Replay, RevisionRange};
+pub use repository::{Listing, Repository};
 pub use s3::S3Options;
 pub use schedule::Schedule;
 pub use times::Times;

@@ -1,6 +1,6 @@
 //! The point in time to restore a cluster to, and the files needed for the restore.
 
-use crate::{name::Backup, repository::Found};
+use crate::{name::Backup, repository::Listing};
 use chrono::{DateTime, SecondsFormat, Utc};
 use std::fmt;
 use sternpost_proto::internal::Increment;
@@ -55,17 +55,17 @@ impl Moment {
 
 /// The files that are needed to restore a cluster to a point in time.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Needed {
+pub struct RestoreSet {
     /// The full backup.
     pub full: Backup,
     /// The increments that may follow it, in order.
     pub increments: Vec<Backup>,
 }
 
-impl Needed {
+impl RestoreSet {
     /// Selects the needed files from a location's listing. Without a cluster ID, uses the cluster
     /// with the newest backup.
-    pub fn select(found: &Found, cluster: Option<&str>, moment: Moment) -> Result<Self, String> {
+    pub fn select(found: &Listing, cluster: Option<&str>, moment: Moment) -> Result<Self, String> {
         let of = |backup: &&Backup| cluster.is_none_or(|cluster| backup.cluster == cluster);
         let Some(newest) = found.complete.iter().rfind(of) else {
             return Err("there is no backup".to_owned());
@@ -116,7 +116,7 @@ mod tests {
 
     #[test]
     fn the_newest_backup_before_the_moment_is_taken() {
-        let found = Found {
+        let found = Listing {
             complete: vec![
                 backup("a", 0, 10, 100),
                 backup("a", 0, 30, 300),
@@ -127,11 +127,11 @@ mod tests {
                 backup("a", 5, 10, 90),
                 backup("a", 11, 20, 200),
             ],
-            ..Found::default()
+            ..Listing::default()
         };
-        let select = |cluster, moment| Needed::select(&found, cluster, moment);
+        let select = |cluster, moment| RestoreSet::select(&found, cluster, moment);
         let revisions = |cluster, moment| {
-            let needed: Needed = select(cluster, moment).unwrap();
+            let needed: RestoreSet = select(cluster, moment).unwrap();
             let increments = needed.increments.iter().map(|it| it.name.revision);
             (needed.full.name.revision, increments.collect::<Vec<_>>())
         };

@@ -28,7 +28,7 @@ pub struct Position {
 
 /// The range of revisions to apply from an increment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Part {
+pub struct RevisionRange {
     first: i64,
     last: i64,
 }
@@ -54,7 +54,7 @@ impl Position {
 
     /// Advances to the end of an increment, or to the target if that comes first. Returns `None` if
     /// the increment does not continue this history.
-    pub fn advance(&mut self, increment: &Increment) -> Option<Part> {
+    pub fn advance(&mut self, increment: &Increment) -> Option<RevisionRange> {
         let is_next = increment.first_revision <= self.revision + 1;
         let is_same = self.history.is_none_or(|own| own == increment.history_id);
         self.has_gap |= !self.is_reached && !is_next && self.history == Some(increment.history_id);
@@ -64,7 +64,7 @@ impl Position {
         let last = self.moment.last_in(increment);
         self.is_reached = last.is_none_or(|last| last < increment.last_revision)
             || self.moment == Moment::Revision(increment.last_revision);
-        let part = Part {
+        let part = RevisionRange {
             first: self.revision + 1,
             last: last
                 .filter(|last| *last > self.revision || increment.first_revision > self.revision)?,
@@ -90,7 +90,7 @@ impl Position {
     }
 }
 
-impl Part {
+impl RevisionRange {
     /// The rows of `increment` whose revisions are in this range.
     pub fn rows<'i>(&self, increment: &'i Increment) -> impl Iterator<Item = &'i ArchivedRow> {
         let Self { first, last } = *self;
@@ -124,7 +124,7 @@ impl Replay {
     pub fn apply(
         &mut self,
         increment: &Increment,
-        part: Part,
+        part: RevisionRange,
         store: &mut Importer,
     ) -> Result<(), String> {
         let text = |error: Fault| error.to_string();

@@ -24,7 +24,7 @@ use tokio::{
 };
 
 /// The number of concurrent increment downloads. Most are small, so request latency dominates.
-const DOWNLOADS_AT_ONCE: usize = 16;
+const CONCURRENT_DOWNLOADS: usize = 16;
 /// The size of one read from the snapshot file.
 const READ_BYTES: usize = 1 << 20;
 /// The suffix of a backup's metadata file.
@@ -45,7 +45,7 @@ pub struct Repository {
 
 /// The objects in a location that belong to backups.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Found {
+pub struct Listing {
     /// Complete backups, the oldest first.
     pub complete: Vec<Backup>,
     /// Increments, in no order.
@@ -83,13 +83,13 @@ impl Repository {
     }
 
     /// Lists the backups of all clusters, or of one. Other objects are ignored.
-    pub async fn list(&self, cluster: Option<&str>) -> Result<Found, String> {
+    pub async fn list(&self, cluster: Option<&str>) -> Result<Listing, String> {
         let folder = match cluster {
             Some(cluster) => self.folder.clone().join(cluster),
             None => self.folder.clone(),
         };
         let mut objects = self.store.list(Some(&folder).filter(|it| !it.is_root()));
-        let mut found = Found::default();
+        let mut found = Listing::default();
         // The size of the snapshot, and whether its metadata file exists.
         let mut fulls: BTreeMap<(i64, String, Name), (Option<u64>, bool)> = BTreeMap::new();
         while let Some(object) = objects.next().await {
@@ -229,7 +229,7 @@ impl Repository {
             };
             increment.map_err(|error| format!("{path}: {error}"))
         });
-        futures_util::stream::iter(downloads).buffered(DOWNLOADS_AT_ONCE)
+        futures_util::stream::iter(downloads).buffered(CONCURRENT_DOWNLOADS)
     }
 
     async fn put(&self, path: &Path, content: Vec<u8>) -> Result<(), String> {

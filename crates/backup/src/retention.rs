@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 pub const UPLOAD_SECS_MAX: i64 = 24 * 3600;
 
 /// How much the clocks of the members may differ.
-const CLOCK_SECS_MAX: i64 = 3600;
+const CLOCK_SKEW_SECS_MAX: i64 = 3600;
 
 /// A snapshot without a metadata file: an upload that is in progress or was interrupted.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub fn unneeded(increments: &[Backup], kept: &[Backup]) -> Vec<Backup> {
         .collect();
     let is_unneeded = |increment: &&Backup| {
         let oldest = oldest.get(&*increment.cluster);
-        oldest.is_some_and(|oldest| increment.name.unix_secs < oldest - CLOCK_SECS_MAX)
+        oldest.is_some_and(|oldest| increment.name.unix_secs < oldest - CLOCK_SKEW_SECS_MAX)
     };
     increments.iter().filter(is_unneeded).cloned().collect()
 }

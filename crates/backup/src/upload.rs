@@ -8,7 +8,7 @@ use object_store::{MultipartUpload, WriteMultipart};
 /// The size of an uploaded part. S3 accepts at most 10,000 parts, which is 80 GiB.
 pub const PART_BYTES: usize = 8 << 20;
 /// The number of parts uploaded concurrently.
-const PARTS_AT_ONCE: usize = 2;
+const CONCURRENT_PARTS: usize = 2;
 
 /// An upload in progress. It must be finished or aborted, or the store keeps its parts.
 pub struct Upload {
@@ -41,7 +41,7 @@ impl Upload {
     }
 
     async fn put(&mut self, data: Bytes) -> Result<(), String> {
-        let ready = self.writer.wait_for_capacity(PARTS_AT_ONCE).await;
+        let ready = self.writer.wait_for_capacity(CONCURRENT_PARTS).await;
         ready.map_err(text)?;
         self.digest.update(&data);
         self.writer.put(data);

@@ -21,13 +21,13 @@
 //! leaf, is stored in the value, after these two fields.
 
 /// Size of the page header.
-pub(crate) const HEAD_BYTES: usize = 16;
+pub(crate) const HEADER_BYTES: usize = 16;
 /// Size of an element, without its key and value.
 pub(crate) const ELEMENT_BYTES: usize = 16;
 /// Size of a bucket's value, without an inline leaf.
 pub(crate) const BUCKET_BYTES: usize = 16;
 /// Size of the page header and the meta fields; the rest of a meta page is unused.
-pub(crate) const META_BYTES: usize = HEAD_BYTES + 64;
+pub(crate) const META_BYTES: usize = HEADER_BYTES + 64;
 
 /// Page types.
 pub(crate) const BRANCH: u16 = 0x01;
@@ -48,16 +48,16 @@ const VERSION: u32 = 2;
 
 /// The header of a page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Head {
+pub(crate) struct PageHeader {
     pub page: u64,
     pub kind: u16,
     pub count: u16,
     pub overflow: u32,
 }
 
-impl Head {
-    pub(crate) fn encode(&self) -> [u8; HEAD_BYTES] {
-        let mut out = [0; HEAD_BYTES];
+impl PageHeader {
+    pub(crate) fn encode(&self) -> [u8; HEADER_BYTES] {
+        let mut out = [0; HEADER_BYTES];
         out[..8].copy_from_slice(&self.page.to_le_bytes());
         out[8..10].copy_from_slice(&self.kind.to_le_bytes());
         out[10..12].copy_from_slice(&self.count.to_le_bytes());
@@ -91,15 +91,15 @@ pub(crate) struct Meta {
 impl Meta {
     /// Encodes the meta page for page number `page` (0 or 1).
     pub(crate) fn encode(&self, page: u64) -> [u8; META_BYTES] {
-        let head = Head {
+        let head = PageHeader {
             page,
             kind: META,
             count: 0,
             overflow: 0,
         };
         let mut out = [0; META_BYTES];
-        out[..HEAD_BYTES].copy_from_slice(&head.encode());
-        let body = &mut out[HEAD_BYTES..];
+        out[..HEADER_BYTES].copy_from_slice(&head.encode());
+        let body = &mut out[HEADER_BYTES..];
         body[..4].copy_from_slice(&MAGIC.to_le_bytes());
         body[4..8].copy_from_slice(&VERSION.to_le_bytes());
         body[8..12].copy_from_slice(&self.page_bytes.to_le_bytes());
@@ -115,7 +115,7 @@ impl Meta {
 
     /// Returns `None` if the magic number, the version or the checksum is wrong.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        let body = bytes.get(HEAD_BYTES..META_BYTES)?;
+        let body = bytes.get(HEADER_BYTES..META_BYTES)?;
         let is_whole = u32_at(body, 0)? == MAGIC
             && u32_at(body, 4)? == VERSION
             && u64_at(body, 56)? == fnv_1a(&body[..56]);
@@ -158,14 +158,14 @@ mod tests {
 
     #[test]
     fn page_headers_and_meta_pages_round_trip() {
-        let head = Head {
+        let head = PageHeader {
             page: 7,
             kind: LEAF,
             count: u16::MAX,
             overflow: 3,
         };
-        assert_eq!(Head::decode(&head.encode()), Some(head));
-        assert_eq!(Head::decode(&head.encode()[..15]), None);
+        assert_eq!(PageHeader::decode(&head.encode()), Some(head));
+        assert_eq!(PageHeader::decode(&head.encode()[..15]), None);
         let meta = Meta {
             page_bytes: 4096,
             root: 9,
@@ -175,7 +175,7 @@ mod tests {
         };
         let bytes = meta.encode(1);
         assert_eq!(Meta::decode(&bytes), Some(meta));
-        for at in HEAD_BYTES..META_BYTES {
+        for at in HEADER_BYTES..META_BYTES {
             let mut damaged = bytes;
             damaged[at] ^= 1;
             assert_eq!(Meta::decode(&damaged), None, "byte {at}");

@@ -1,7 +1,7 @@
 //! Fuzz target: reads arbitrary bytes as a bbolt file.
 
 use crate::{
-    format::{Head, META_BYTES, Meta},
+    format::{META_BYTES, Meta, PageHeader},
     read::{Cursor, Reader, Value},
 };
 
@@ -21,9 +21,9 @@ pub fn fuzz_file(data: &[u8]) {
     let pages = file.len() / PAGE_BYTES;
     for number in 2..pages {
         let page = &mut file[number * PAGE_BYTES..];
-        if let Some(head) = Head::decode(page) {
+        if let Some(head) = PageHeader::decode(page) {
             let page_number = number as u64;
-            let head = Head {
+            let head = PageHeader {
                 page: page_number,
                 ..head
             };

@@ -42,9 +42,9 @@ impl Check {
         let dir = self.dir.as_ref().or(self.data_dir.as_ref());
         let dir = dir.map_or(Path::new(""), PathBuf::as_path);
         let stopped = StoppedMember::open(dir, self.wal_dir.as_deref()).map_err(Failure::Work)?;
-        let found = read_all(&stopped).map_err(|error| Failure::Work(advised(&error)))?;
+        let found = read_all(&stopped).map_err(|error| Failure::Work(with_advice(&error)))?;
         let id = |name, column, key, value: u64| Field {
-            shown: format!("{value:x}"),
+            display: format!("{value:x}"),
             ..Field::number(name, column, key, value)
         };
         let applied = found.store.applied.map_or(0, |mark| mark.index + 1);
@@ -81,7 +81,7 @@ pub fn read_all(stopped: &StoppedMember) -> Result<sternpost_raft::Inspected, St
 }
 
 /// Appends `ADVICE` to an error, unless the error already says what to do.
-fn advised(error: &str) -> String {
+fn with_advice(error: &str) -> String {
     match error.contains("empty data directory") || error.contains("--wal-dir") {
         true => error.to_owned(),
         false => format!("{}. {ADVICE}", error.trim_end_matches('.')),

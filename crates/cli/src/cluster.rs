@@ -66,8 +66,8 @@ impl Recover {
             given(&self.cert, "ETCD_PEER_CERT_FILE").zip(given(&self.key, "ETCD_PEER_KEY_FILE"));
         let tls = TlsDialer::of_client(ClientFiles {
             authorities: given(&self.cacert, "ETCD_PEER_TRUSTED_CA_FILE"),
-            shown: pair.map(Into::into),
-            believes_all: self.insecure_skip_tls_verify
+            client_cert: pair.map(Into::into),
+            skip_verify: self.insecure_skip_tls_verify
                 || env::var("ETCD_PEER_AUTO_TLS").is_ok_and(|it| it == "true"),
         })?;
         runtime()?.block_on(async {

@@ -25,7 +25,7 @@ mod usage;
 mod version;
 
 use failure::Failure;
-use line::{Command, Line};
+use line::{Command, CommandLine};
 use std::{
     ffi::{OsStr, OsString},
     io::{self, Write as _},
@@ -80,7 +80,7 @@ pub fn run(program: &'static str, arguments: Vec<OsString>) -> i32 {
 }
 
 fn answer(program: &'static str, arguments: Vec<OsString>) -> Result<String, Failure> {
-    let line = match Line::parse(program, arguments) {
+    let line = match CommandLine::parse(program, arguments) {
         Ok(line) => line,
         Err(error) => return refusal::explain(program, &error),
     };

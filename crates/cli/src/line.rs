@@ -22,7 +22,7 @@ Examples:
   {bin} snapshot status backup.db
   {bin} snapshot restore backup.db --name m1 --data-dir /var/lib/etcd
   {bin} help snapshot restore")]
-pub struct Line {
+pub struct CommandLine {
     /// Output format: simple (for people), table, fields (one line per field) or json
     #[arg(
         short,
@@ -59,7 +59,7 @@ pub enum Command {
     Completion(Completion),
 }
 
-impl Line {
+impl CommandLine {
     /// Parses the arguments after the program's name. clap returns a requested help text as an
     /// error, too.
     pub fn parse(program: &'static str, arguments: Vec<OsString>) -> Result<Self, clap::Error> {
@@ -70,7 +70,7 @@ impl Line {
 
 /// The command line as a clap command.
 pub fn definition(program: &'static str) -> clap::Command {
-    spelled_as_in_go(Line::command())
+    with_go_flag_syntax(CommandLine::command())
         .name(program)
         .bin_name(program)
         .no_binary_name(true)
@@ -86,7 +86,7 @@ pub fn selects_tool(first: &str) -> bool {
         || first.starts_with("-w")
         || is_flag("--write-out")
         || is_flag("--timeout")
-        || Line::command().get_subcommands().any(is_command)
+        || CommandLine::command().get_subcommands().any(is_command)
 }
 
 /// Whether the arguments select the command `name`, even if they are otherwise invalid.
@@ -109,7 +109,7 @@ pub fn named(program: &str, text: &clap::Error) -> String {
     text.to_string().replace("{bin}", program)
 }
 
-fn spelled_as_in_go(command: clap::Command) -> clap::Command {
+fn with_go_flag_syntax(command: clap::Command) -> clap::Command {
     let flag = |arg: Arg| match arg.get_action() {
         ArgAction::SetTrue => arg
             .action(ArgAction::Set)
@@ -123,7 +123,7 @@ fn spelled_as_in_go(command: clap::Command) -> clap::Command {
         ArgAction::Set if arg.get_long().is_some() => arg.allow_hyphen_values(true),
         _ => arg,
     };
-    command.mut_args(flag).mut_subcommands(spelled_as_in_go)
+    command.mut_args(flag).mut_subcommands(with_go_flag_syntax)
 }
 
 /// Parses a boolean by Go's rules.
@@ -139,8 +139,8 @@ fn boolean(text: &str) -> Result<bool, &'static str> {
 mod tests {
     use super::*;
 
-    fn parse(spelling: &str) -> Result<Line, clap::Error> {
-        Line::parse("etcdutl", spelling.split(' ').map(OsString::from).collect())
+    fn parse(spelling: &str) -> Result<CommandLine, clap::Error> {
+        CommandLine::parse("etcdutl", spelling.split(' ').map(OsString::from).collect())
     }
 
     #[test]

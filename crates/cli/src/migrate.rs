@@ -58,9 +58,9 @@ pub struct Migrate {
 }
 
 /// The minimum time between two progress messages of a copy.
-const TELL_EVERY: Duration = Duration::from_secs(2);
+const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 /// The minimum time between two progress messages once the copy is ready.
-const TELL_READY_EVERY: Duration = Duration::from_secs(60);
+const READY_REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Migrate {
     /// Copies a running cluster or, without `--from`, acts as `etcdutl migrate`.
@@ -68,23 +68,23 @@ impl Migrate {
         match &self.from {
             Some(from) => {
                 print::check(form)?;
-                copy(order(self, from).map_err(Failure::Arguments)?, form)
+                copy(options(self, from).map_err(Failure::Arguments)?, form)
             }
             None => change_format(self),
         }
     }
 }
 
-fn copy(order: MigrateOptions, form: &str) -> Result<String, Failure> {
+fn copy(options: MigrateOptions, form: &str) -> Result<String, Failure> {
     let is_ready = Arc::new(AtomicBool::new(false));
     let ready = is_ready.clone();
     let stop = StopSignal::by_signals(move || ready.load(Ordering::Relaxed));
     let stop = stop.map_err(|error| Failure::Work(format!("can't handle signals: {error}")))?;
-    let data_dir = order.config.data_dir.clone();
+    let data_dir = options.config.data_dir.clone();
     let mut printer = ProgressPrinter::default();
-    let copied = migrate::migrate(order, &stop, &mut |progress| {
+    let copied = migrate::migrate(options, &stop, &mut |progress| {
         is_ready.fetch_or(progress == MigrateProgress::Ready, Ordering::Relaxed);
-        printer.tell(&progress);
+        printer.print(&progress);
     });
     let report = copied.map_err(Failure::Work)?;
     if let Some(missed) = report.missed.filter(|missed| *missed != 0) {
@@ -105,7 +105,7 @@ fn format_report(form: &str, report: &Report, data_dir: &Path) -> Result<String,
              Copying took {3:.1} s, including {4:.3} s with writes stopped. The maximum lag was {5} revisions.\n",
             report.revision,
             data_dir.display(),
-            proof(&report.equal),
+            describe_match(&report.equal),
             report.took.as_secs_f64(),
             report.ending.as_secs_f64(),
             report.lag_max,
@@ -129,7 +129,7 @@ fn format_report(form: &str, report: &Report, data_dir: &Path) -> Result<String,
     )
 }
 
-fn proof(equal: &Equal) -> String {
+fn describe_match(equal: &Equal) -> String {
     let revision = equal.revision;
     match equal.hash {
         Some(hash) => format!("HashKV at revision {revision} is {hash} on both"),
@@ -142,15 +142,15 @@ fn proof(equal: &Equal) -> String {
 /// Prints progress messages at a limited rate.
 #[derive(Default)]
 struct ProgressPrinter {
-    told: Option<Instant>,
+    printed_at: Option<Instant>,
     is_ready: bool,
 }
 
 impl ProgressPrinter {
-    fn tell(&mut self, progress: &MigrateProgress) {
+    fn print(&mut self, progress: &MigrateProgress) {
         let every = match self.is_ready {
-            true => TELL_READY_EVERY,
-            false => TELL_EVERY,
+            true => READY_REPORT_INTERVAL,
+            false => REPORT_INTERVAL,
         };
         let is_step = matches!(
             progress,
@@ -158,10 +158,14 @@ impl ProgressPrinter {
                 | MigrateProgress::Imported(..)
                 | MigrateProgress::Following(..)
         );
-        if is_step && self.told.is_some_and(|told| told.elapsed() < every) {
+        if is_step
+            && self
+                .printed_at
+                .is_some_and(|printed_at| printed_at.elapsed() < every)
+        {
             return;
         }
-        self.told = Some(Instant::now());
+        self.printed_at = Some(Instant::now());
         self.is_ready |= *progress == MigrateProgress::Ready;
         eprintln!("{}", progress_text(progress));
     }
@@ -173,23 +177,23 @@ fn progress_text(progress: &MigrateProgress) -> String {
         MigrateProgress::Imported(done, total) => {
             format!("restoring: {} of {}", length(*done), length(*total))
         }
-        MigrateProgress::Following(here, there) => format!(
-            "following: copy at revision {here}, source at {there}: {} behind",
-            (there - here).max(0)
+        MigrateProgress::Following(copied, newest) => format!(
+            "following: copy at revision {copied}, source at {newest}: {} behind",
+            (newest - copied).max(0)
         ),
-        MigrateProgress::Equal(equal) => proof(equal),
+        MigrateProgress::Equal(equal) => describe_match(equal),
         MigrateProgress::Ready => "ready to switch: stop all clients that write to the source, then press Ctrl-C (SIGINT or \
                         SIGTERM) to finish; press it twice to abort"
             .to_owned(),
-        MigrateProgress::StillWritten(revisions) => format!(
+        MigrateProgress::WritesContinue(revisions) => format!(
             "waiting for writes to stop: clients have written {revisions} more revisions to the source"
         ),
-        MigrateProgress::Silent(why) => format!("{why}; retrying"),
-        MigrateProgress::Again(why) => format!("{why}; restarting the copy"),
+        MigrateProgress::Retrying(why) => format!("{why}; retrying"),
+        MigrateProgress::Restarting(why) => format!("{why}; restarting the copy"),
     }
 }
 
-fn order(line: &Migrate, from: &str) -> Result<MigrateOptions, String> {
+fn options(line: &Migrate, from: &str) -> Result<MigrateOptions, String> {
     if line.target_version.is_some() {
         return Err(
             "--target-version applies to etcd's files and --from to a running cluster: use only one of the two flags"
@@ -206,7 +210,7 @@ fn order(line: &Migrate, from: &str) -> Result<MigrateOptions, String> {
     Ok(MigrateOptions {
         source: line.source.options("--from", from)?,
         config,
-        ends_by_itself: line.now,
+        auto_finish: line.now,
         stops_writes: line.stop_writes,
     })
 }
@@ -274,9 +278,9 @@ mod tests {
         Migrate::from_arg_matches(&command.get_matches_from(words)).unwrap()
     }
 
-    fn order_of(spelling: &str) -> Result<MigrateOptions, String> {
+    fn parse_options(spelling: &str) -> Result<MigrateOptions, String> {
         let line = parse(&spelling.split(' ').collect::<Vec<_>>());
-        order(&line, line.from.as_deref().unwrap())
+        options(&line, line.from.as_deref().unwrap())
     }
 
     #[test]
@@ -289,7 +293,7 @@ mod tests {
                 "one member",
             ),
         ] {
-            let refused = order_of(spelling).err().unwrap();
+            let refused = parse_options(spelling).err().unwrap();
             assert!(refused.contains(why), "{refused}");
         }
     }

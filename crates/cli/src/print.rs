@@ -15,7 +15,7 @@ pub struct Field {
     /// The key in the format `json`.
     pub key: &'static str,
     /// The value for human readers.
-    pub shown: String,
+    pub display: String,
     /// The raw value, for the formats `json` and `fields`.
     pub value: Value,
 }
@@ -32,7 +32,7 @@ impl Field {
             column,
             name,
             key,
-            shown: value.to_string(),
+            display: value.to_string(),
             value: value.into(),
         }
     }
@@ -78,8 +78,8 @@ fn json(fields: &[Field]) -> String {
 
 /// Renders the human-readable formats.
 fn lines(form: &str, rows: &[&[Field]]) -> String {
-    let shown = rows.iter().map(|row| {
-        let cells = row.iter().map(|field| field.shown.as_str());
+    let display = rows.iter().map(|row| {
+        let cells = row.iter().map(|field| field.display.as_str());
         cells.collect::<Vec<_>>()
     });
     match form {
@@ -96,11 +96,11 @@ fn lines(form: &str, rows: &[&[Field]]) -> String {
         "table" => match rows.first() {
             Some(first) => {
                 let columns: Vec<String> = first.iter().map(|f| f.column.to_uppercase()).collect();
-                table(&columns, &shown.collect::<Vec<_>>())
+                table(&columns, &display.collect::<Vec<_>>())
             }
             None => String::new(),
         },
-        _ => shown.map(|cells| cells.join(", ") + "\n").collect(),
+        _ => display.map(|cells| cells.join(", ") + "\n").collect(),
     }
 }
 
@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_result_has_the_format_that_was_asked_for() {
+    fn output_uses_the_requested_format() {
         let fields = [Field::number("Hash", "hash", "hash", 7)];
         for (form, text) in [
             ("simple", "7\n"),

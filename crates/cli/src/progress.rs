@@ -5,7 +5,7 @@ use std::time::Duration;
 use sternpost_process::progress::Progress;
 
 /// The interval of progress messages.
-const TELL_EVERY: Duration = Duration::from_secs(2);
+const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Prints the progress of `what` over `total` bytes on stderr; 0 means an unknown total.
 pub fn progress(what: &'static str, total: u64) -> Progress<impl Fn(u64, u64)> {
@@ -13,7 +13,7 @@ pub fn progress(what: &'static str, total: u64) -> Progress<impl Fn(u64, u64)> {
         0 => eprintln!("{what}: {}", length(done)),
         total => eprintln!("{what}: {} of {}", length(done), length(total)),
     };
-    Progress::new(total, TELL_EVERY, report)
+    Progress::new(total, REPORT_INTERVAL, report)
 }
 
 /// Awaits a request to a server, and prints the elapsed time every few seconds.

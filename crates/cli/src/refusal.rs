@@ -21,7 +21,7 @@ pub fn explain(program: &str, error: &clap::Error) -> Result<String, Failure> {
     let command = command.unwrap_or_else(|| program.to_owned());
     let hint = format!("\nRun '{command} --help' for usage.");
     let command = command.split_once(' ').map_or("", |(_, below)| below);
-    if is_about_words(error) {
+    if is_positional_error(error) {
         let text = format!("{command} requires exactly one argument{hint}");
         return Err(match CHECKED_LATE.contains(&command) {
             true => Failure::Arguments(text),
@@ -41,7 +41,7 @@ fn command(error: &clap::Error) -> String {
 }
 
 /// Whether the number of positional arguments is wrong.
-fn is_about_words(error: &clap::Error) -> bool {
+fn is_positional_error(error: &clap::Error) -> bool {
     let names = context(error, ContextKind::InvalidArg);
     match error.kind() {
         ErrorKind::MissingRequiredArgument => names.iter().all(|name| name.starts_with('<')),
@@ -112,12 +112,12 @@ fn context(error: &clap::Error, kind: ContextKind) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::line::Line, *};
+    use super::{super::line::CommandLine, *};
     use std::ffi::OsString;
 
     fn refused(spelling: &str) -> Failure {
         let words = spelling.split_whitespace().map(OsString::from).collect();
-        let error = Line::parse("etcdutl", words).unwrap_err();
+        let error = CommandLine::parse("etcdutl", words).unwrap_err();
         explain("etcdutl", &error).unwrap_err()
     }
 

@@ -137,20 +137,20 @@ impl Status {
             form,
             &[
                 Field {
-                    shown: format!("{:x}", found.hash),
+                    display: format!("{:x}", found.hash),
                     ..number("Hash", "hash", "hash", found.hash.into())
                 },
                 Field::number("Revision", "revision", "revision", found.revision),
                 number("Keys", "total keys", "totalKey", found.keys as u64),
                 Field {
-                    shown: print::length(found.bytes),
+                    display: print::length(found.bytes),
                     ..number("Size", "total size", "totalSize", found.bytes)
                 },
                 Field {
                     column: "version",
                     name: "Version",
                     key: "version",
-                    shown: found.version.clone(),
+                    display: found.version.clone(),
                     value: found.version.into(),
                 },
             ],

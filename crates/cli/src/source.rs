@@ -34,7 +34,7 @@ impl SourceFlags {
     pub fn options(&self, flag: &str, endpoints: &str) -> Result<SourceOptions, String> {
         let tls = ClientFiles {
             authorities: given(&self.cacert, "ETCDCTL_CACERT"),
-            shown: match (
+            client_cert: match (
                 given(&self.cert, "ETCDCTL_CERT"),
                 given(&self.key, "ETCDCTL_KEY"),
             ) {
@@ -42,9 +42,9 @@ impl SourceFlags {
                 (None, None) => None,
                 _ => return Err("--cert and --key must be used together".to_owned()),
             },
-            believes_all: self.insecure_skip_tls_verify,
+            skip_verify: self.insecure_skip_tls_verify,
         };
-        let is_tls = tls.authorities.is_some() || tls.shown.is_some() || tls.believes_all;
+        let is_tls = tls.authorities.is_some() || tls.client_cert.is_some() || tls.skip_verify;
         Ok(SourceOptions {
             urls: urls(flag, endpoints, is_tls)?,
             tls,

@@ -4,9 +4,9 @@
 use std::net::Ipv6Addr;
 
 /// Punctuation that a host may contain unescaped.
-const HOST_MARKS: &[u8] = b"-_.~!$&'()*+,;=:[]<>\"";
+const HOST_SYMBOLS: &[u8] = b"-_.~!$&'()*+,;=:[]<>\"";
 /// Punctuation that a user name or password may contain unescaped.
-const USER_MARKS: &[u8] = b"-_.~!$&'()*+,;=:%@";
+const USER_SYMBOLS: &[u8] = b"-_.~!$&'()*+,;=:%@";
 
 /// Splits an authority into the user information, unchanged, and the decoded `host:port`. The port
 /// may be missing. In an `http` URL, the port begins at the first colon outside an IPv6 address.
@@ -27,7 +27,7 @@ pub fn parse(authority: &str, is_http: bool) -> Result<(Option<&str>, String), S
             decode_host(address, |byte| !byte.is_ascii())?
         }
     };
-    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || USER_MARKS.contains(&byte);
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || USER_SYMBOLS.contains(&byte);
     if let Some(user) = user
         && !(user.bytes().all(is_allowed) && decode(user, |_| true).is_ok())
     {
@@ -70,7 +70,7 @@ fn check_port(port: &str) -> Result<(), String> {
 }
 
 fn is_plain(byte: u8) -> bool {
-    byte.is_ascii_alphanumeric() || HOST_MARKS.contains(&byte)
+    byte.is_ascii_alphanumeric() || HOST_SYMBOLS.contains(&byte)
 }
 
 /// Decodes a part of a host. Go accepts few escapes there: an ASCII character that is invalid in a

@@ -38,7 +38,7 @@ pub fn flags(
     }
     addresses(config).map_err(invalid_config)?;
     bootstrap(config, &is_given).map_err(invalid_config)?;
-    times(config).map_err(invalid_config)?;
+    timeouts(config).map_err(invalid_config)?;
     tls_versions(config).map_err(invalid_config)?;
     let idle: Vec<&str> = config.feature_gates.without_effect().collect();
     if !idle.is_empty() {
@@ -124,9 +124,9 @@ fn addresses(config: &Config) -> Result<(), String> {
         ),
         ("--advertise-client-urls", &config.advertise_client_urls),
     ];
-    let is_nowhere = |url: &&Url| !url.scheme.is_file() && url.host().is_empty();
+    let has_empty_host = |url: &&Url| !url.scheme.is_file() && url.host().is_empty();
     for (flag, urls) in advertised {
-        if let Some(url) = urls.iter().find(is_nowhere) {
+        if let Some(url) = urls.iter().find(has_empty_host) {
             let url = redact(&url.to_string());
             return Err(format!("{flag}: unexpected empty host ({url})"));
         }
@@ -146,12 +146,12 @@ fn addresses(config: &Config) -> Result<(), String> {
 }
 
 fn bootstrap(config: &Config, is_given: &dyn Fn(&str) -> bool) -> Result<(), String> {
-    let ways = [
+    let sources = [
         is_given("initial-cluster") && !config.initial_cluster.is_empty(),
         !config.discovery_endpoints.is_empty(),
         !config.discovery_srv.is_empty(),
     ];
-    if ways.into_iter().filter(|way| *way).count() > 1 {
+    if sources.into_iter().filter(|source| *source).count() > 1 {
         return Err(
             "multiple discovery or bootstrap flags are set. Choose one of \"initial-cluster\", \
                     \"discovery-endpoints\" or \"discovery-srv\""
@@ -161,10 +161,10 @@ fn bootstrap(config: &Config, is_given: &dyn Fn(&str) -> bool) -> Result<(), Str
     if config.discovery_token.is_empty() != config.discovery_endpoints.is_empty() {
         return Err("both --discovery-token and --discovery-endpoints must be set".to_owned());
     }
-    join(config, ways.contains(&true)).map_err(str::to_owned)
+    join(config, sources.contains(&true)).map_err(str::to_owned)
 }
 
-fn join(config: &Config, has_other_way: bool) -> Result<(), &'static str> {
+fn join(config: &Config, has_other_source: bool) -> Result<(), &'static str> {
     if config.sternpost_join.is_empty() {
         return match config.sternpost_replace_lost_members
             || !config.sternpost_statefulset.is_empty()
@@ -175,7 +175,7 @@ fn join(config: &Config, has_other_way: bool) -> Result<(), &'static str> {
             false => Ok(()),
         };
     }
-    if has_other_way {
+    if has_other_source {
         return Err(
             "--sternpost-join replaces --initial-cluster and the --discovery flags: remove those flags",
         );
@@ -195,7 +195,7 @@ fn join(config: &Config, has_other_way: bool) -> Result<(), &'static str> {
     }
 }
 
-fn times(config: &Config) -> Result<(), String> {
+fn timeouts(config: &Config) -> Result<(), String> {
     let (heartbeat, election) = (config.heartbeat_interval, config.election_timeout);
     if heartbeat.is_zero() {
         return Err("--heartbeat-interval must be >0 (set to 0ms)".to_owned());
@@ -233,13 +233,13 @@ fn tls_versions(config: &Config) -> Result<(), String> {
             ));
         }
     }
-    let (least, greatest) = (&config.tls_min_version, &config.tls_max_version);
-    if !greatest.is_empty() && least > greatest {
+    let (min, max) = (&config.tls_min_version, &config.tls_max_version);
+    if !max.is_empty() && min > max {
         return Err(format!(
-            "--tls-min-version, --tls-max-version: min version ({least}) is greater than max version ({greatest})"
+            "--tls-min-version, --tls-max-version: min version ({min}) is greater than max version ({max})"
         ));
     }
-    if least == "TLS1.3" && !config.cipher_suites.is_empty() {
+    if min == "TLS1.3" && !config.cipher_suites.is_empty() {
         return Err(
             "--cipher-suites: cipher suites cannot be configured when only TLS1.3 is enabled"
                 .to_owned(),

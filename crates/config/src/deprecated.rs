@@ -141,8 +141,8 @@ pub fn find(name: &str) -> Option<DeprecatedFlag> {
     if let Some(gate) = in_table(&GATES) {
         return Some(DeprecatedFlag::Gate(gate));
     }
-    if let Some(nothing) = in_table(&REFUSED) {
-        return Some(DeprecatedFlag::Refused(nothing));
+    if let Some(off_value) = in_table(&REFUSED) {
+        return Some(DeprecatedFlag::Refused(off_value));
     }
     IGNORED.contains(&name).then_some(DeprecatedFlag::Ignored)
 }

@@ -19,8 +19,8 @@ impl Reader {
     /// Sets all flags that the file contains.
     pub(super) fn file(&mut self, path: &str) -> Result<(), FlagError> {
         let late = |error: String| FlagError::Invalid(invalid_config(error));
-        let text =
-            std::fs::read(path).map_err(|error| late(format!("open {path}: {}", plain(&error))))?;
+        let text = std::fs::read(path)
+            .map_err(|error| late(format!("open {path}: {}", io_error_text(&error))))?;
         let tree = yaml::read(&text).map_err(|error| late(format!("{path}: {error}")))?;
         self.notices.push(ConfigMessage::with(
             "Loaded server configuration file; other command line flags and environment variables are ignored",
@@ -130,9 +130,9 @@ fn kind_of(key: &str) -> Kind {
 /// A warning about an unknown key, which etcd ignores silently.
 fn unknown(path: &str, key: &str) -> ConfigMessage {
     let keys = FLAGS.iter().filter_map(|flag| flag.yaml.as_deref());
-    let meant = suggest::closest(key, keys).map_or_else(String::new, |near| format!(" ({near}?)"));
+    let hint = suggest::closest(key, keys).map_or_else(String::new, |near| format!(" ({near}?)"));
     ConfigMessage::with(
-        format!("the configuration file has an unknown key, which has no effect: {key}{meant}"),
+        format!("the configuration file has an unknown key, which has no effect: {key}{hint}"),
         "path",
         path,
     )
@@ -166,9 +166,9 @@ fn to_flag_text(in_file: FileFormat, value: &Value) -> Option<String> {
         }
         (Value::String(text), FileFormat::Switch) => Some(switch(text).to_owned()),
         (Value::String(text), _) => Some(text.clone()),
-        (Value::Number(number), FileFormat::Number) => Some(whole(number)),
+        (Value::Number(number), FileFormat::Number) => Some(format_integer(number)),
         (Value::Number(number), FileFormat::Nanoseconds) => {
-            let number = whole(number);
+            let number = format_integer(number);
             // Nanoseconds must be an integer. A fraction gets no unit, so that parsing rejects it.
             let unit = if number.contains('.') { "" } else { "ns" };
             Some(number + unit)
@@ -188,7 +188,7 @@ fn switch(text: &str) -> &str {
 
 /// Formats a whole number without an exponent. Templates often write large numbers with an
 /// exponent, such as `1e+06`.
-fn whole(number: &Number) -> String {
+fn format_integer(number: &Number) -> String {
     // Go prints larger numbers with an exponent, and then refuses them.
     const DIGITS_MAX: f64 = 1e21;
     match number.as_f64() {
@@ -200,7 +200,7 @@ fn whole(number: &Number) -> String {
 }
 
 /// An I/O error worded as in Go, without the error number.
-fn plain(error: &std::io::Error) -> String {
+fn io_error_text(error: &std::io::Error) -> String {
     match error.kind() {
         std::io::ErrorKind::NotFound => "no such file or directory".to_owned(),
         std::io::ErrorKind::PermissionDenied => "permission denied".to_owned(),

@@ -71,7 +71,7 @@ pub enum Status {
     /// It is implemented. If etcd has the flag, the effect is the same.
     Built,
     /// No effect and no warning: the setting doesn't apply to Sternpost, or is automatic.
-    Moot,
+    NotApplicable,
     /// No effect; setting it logs a warning.
     Ignored,
 }
@@ -213,7 +213,7 @@ flags! {
     /// Election timeout in milliseconds; at least 5 heartbeat intervals, at most 50000.
     election_timeout: Duration as Millis = "1000" => Built;
     /// Shorten the wait before the first election. No effect: there is no such wait.
-    initial_election_tick_advance: bool as Bool = "true" => Moot;
+    initial_election_tick_advance: bool as Bool = "true" => NotApplicable;
     /// URLs to listen on for traffic from other members.
     listen_peer_urls: Vec<Url> as Urls = "http://localhost:2380" => Built;
     /// URLs to listen on for client traffic: gRPC and HTTP.
@@ -225,7 +225,7 @@ flags! {
     /// Number of snapshot files to keep. Sternpost has no snapshot files.
     max_snapshots: u64 as Uint = "5" => Ignored;
     /// Number of log files to keep. No effect: segments are recycled as soon as possible.
-    max_wals: u64 as Uint = "5" => Moot;
+    max_wals: u64 as Uint = "5" => NotApplicable;
     /// Lock all memory, so that the system doesn't swap it out.
     memory_mlock: bool as Bool = "false" => Built;
     /// Storage quota in bytes, above which writes are refused; 0: 2 GiB, negative: no limit.
@@ -233,9 +233,9 @@ flags! {
     /// Type of bbolt's free list: array or map. Sternpost doesn't use bbolt.
     backend_bbolt_freelist_type: String as Text = "map" => Ignored;
     /// Maximum time before a backend commit. No effect: each applied batch is one commit.
-    backend_batch_interval: Duration as GoDuration = "0s" => Moot;
+    backend_batch_interval: Duration as GoDuration = "0s" => NotApplicable;
     /// Maximum operations per backend commit. No effect: each applied batch is one commit.
-    backend_batch_limit: i64 as Int = "0" => Moot;
+    backend_batch_limit: i64 as Int = "0" => NotApplicable;
     /// Maximum number of operations in a transaction.
     max_txn_ops: usize as Size = "128" => Built;
     /// Maximum size of a request in bytes.
@@ -255,9 +255,9 @@ flags! {
     /// Serve the JSON gRPC gateway under /v3/.
     enable_grpc_gateway: bool as Bool = "true" => Built;
     /// Peer read timeout. No effect: a silent connection is closed after --election-timeout.
-    raft_read_timeout: Duration as GoDuration = "5s" => Moot at "";
+    raft_read_timeout: Duration as GoDuration = "5s" => NotApplicable at "";
     /// Peer write timeout. No effect: a silent connection is closed after --election-timeout.
-    raft_write_timeout: Duration as GoDuration = "5s" => Moot at "";
+    raft_write_timeout: Duration as GoDuration = "5s" => NotApplicable at "";
 
     Clustering:
     /// This member's peer URLs, as advertised to the cluster.
@@ -431,7 +431,7 @@ flags! {
     /// Interval at which the members' HashKV hashes are compared; 0: never.
     corrupt_check_time: Duration as GoDuration = "0s" => Built;
     /// Interval of compaction hash checks. No effect: members always compare state digests.
-    compact_hash_check_time: Duration as GoDuration = "1m0s" => Moot;
+    compact_hash_check_time: Duration as GoDuration = "1m0s" => NotApplicable;
     /// Revisions removed in one step of a compaction; 0: 1000.
     compaction_batch_limit: usize as Size = "0" => Built;
     /// Pause between steps of a compaction; 0: 10ms.
@@ -439,9 +439,9 @@ flags! {
     /// Interval of progress notifications on idle watches; 0: 10m.
     watch_progress_notify_interval: Duration as GoDuration = "0s" => Built;
     /// Interval of downgrade status checks. No effect: a downgrade ends only when it is cancelled.
-    downgrade_check_time: Duration as GoDuration = "5s" => Moot;
+    downgrade_check_time: Duration as GoDuration = "5s" => NotApplicable;
     /// Defragment at startup if that would free this many megabytes. No effect in Sternpost.
-    bootstrap_defrag_threshold_megabytes: u64 as Uint = "0" => Moot;
+    bootstrap_defrag_threshold_megabytes: u64 as Uint = "0" => NotApplicable;
     /// Maximum number of learners in the cluster.
     max_learners: u64 as Uint = "1" => Built;
     /// Rate of the daily scrub for damaged data, in bytes per second; 0: off. Not in etcd.

@@ -9,7 +9,7 @@ use tempfile::TempDir;
 /// again.
 pub fn fuzz_config(data: &[u8]) {
     thread_local! {
-        static PLACE: TempDir = TempDir::new().expect("a temporary directory");
+        static TEMP_DIR: TempDir = TempDir::new().expect("a temporary directory");
     }
     let Some((kind, data)) = data.split_first() else {
         return;
@@ -30,8 +30,8 @@ pub fn fuzz_config(data: &[u8]) {
             };
             let _ = load(&[], &lines.filter_map(pair).collect::<Vec<_>>());
         }
-        2 => PLACE.with(|place| {
-            let path = place.path().join("config");
+        2 => TEMP_DIR.with(|dir| {
+            let path = dir.path().join("config");
             fs::write(&path, data).expect("the config file is written");
             let path = path.to_string_lossy();
             let _ = load(&[format!("--config-file={path}")], &[]);

@@ -148,9 +148,9 @@ impl Config {
     pub fn member_address(&self) -> Option<IpAddr> {
         let hosts = self.initial_advertise_peer_urls.iter().map(Url::host);
         let mut addresses = hosts.filter_map(|host| host.parse::<IpAddr>().ok());
-        let is_asked = self.feature_gates.enabled("SetMemberLocalAddr");
+        let is_enabled = self.feature_gates.enabled("SetMemberLocalAddr");
         let found = addresses.find(|ip| !ip.is_loopback() && !ip.is_unspecified());
-        found.filter(|_| is_asked)
+        found.filter(|_| is_enabled)
     }
 
     /// The rules for log rotation; `None` if it is off.

@@ -78,10 +78,10 @@ pub fn load(arguments: &[String], environment: &[(String, String)]) -> Result<Lo
     });
     // Without `--initial-cluster`, the member forms a cluster of one. This default doesn't apply if
     // the flag is set to an empty list.
-    let is_alone = !reader.given.contains("initial-cluster");
+    let is_single_member = !reader.given.contains("initial-cluster");
     let derived = |mut config: Config| {
         config.derive();
-        if is_alone {
+        if is_single_member {
             config.set_single_member();
         }
         config
@@ -147,7 +147,7 @@ fn scan(arguments: &[String]) -> Result<BTreeMap<String, String>, EarlyExit> {
                 .ok_or_else(|| EarlyExit::Usage(format!("flag needs an argument: -{name}")))?
                 .clone(),
         };
-        if matches!(deprecated::find(name), Some(DeprecatedFlag::Refused(nothing)) if value != nothing)
+        if matches!(deprecated::find(name), Some(DeprecatedFlag::Refused(off_value)) if value != off_value)
         {
             return Err(unknown_flag(name));
         }
@@ -161,9 +161,9 @@ fn scan(arguments: &[String]) -> Result<BTreeMap<String, String>, EarlyExit> {
 const SWITCHES: [&str; 2] = ["version", "check-config"];
 
 fn unknown_flag(name: &str) -> EarlyExit {
-    let meant = suggest::closest_flag(name).filter(|near| *near != name);
-    let meant = meant.map_or_else(String::new, |near| format!(": did you mean --{near}?"));
-    EarlyExit::Usage(format!("flag provided but not defined: -{name}{meant}"))
+    let hint = suggest::closest_flag(name).filter(|near| *near != name);
+    let hint = hint.map_or_else(String::new, |near| format!(": did you mean --{near}?"));
+    EarlyExit::Usage(format!("flag provided but not defined: -{name}{hint}"))
 }
 
 fn unexpected_argument(word: &str) -> EarlyExit {
@@ -222,10 +222,10 @@ impl Reader {
                 if variable != "ETCD_CONFIG_FILE" && !variable.starts_with("ETCD_UNSUPPORTED_ARCH")
                 {
                     let shown = format!("{variable}={value}");
-                    let meant = suggest_variable(variable)
+                    let hint = suggest_variable(variable)
                         .map_or_else(String::new, |near| format!(": did you mean {near}?"));
                     self.notices.push(ConfigMessage::with(
-                        format!("unrecognized environment variable{meant}"),
+                        format!("unrecognized environment variable{hint}"),
                         "environment-variable",
                         shown,
                     ));
@@ -298,7 +298,7 @@ impl Reader {
         };
         let what = match flag.status {
             Status::Ignored => "ignored: it has no effect in Sternpost",
-            Status::Built | Status::Moot => return,
+            Status::Built | Status::NotApplicable => return,
         };
         self.notices
             .push(ConfigMessage::new(format!("--{name} is {what}")));

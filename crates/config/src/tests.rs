@@ -41,7 +41,7 @@ fn no_flag_of_an_earlier_version_is_missing() {
 }
 
 #[test]
-fn both_dashes_and_both_ways_to_give_a_value() {
+fn flags_accept_go_syntax_variants() {
     for line in [
         "-name m1 --pre-vote=false",
         "--name=m1 -pre-vote=0",
@@ -59,7 +59,7 @@ fn both_dashes_and_both_ways_to_give_a_value() {
 }
 
 #[test]
-fn misspelt_lines_get_a_message_and_code_2() {
+fn usage_errors_exit_with_code_2() {
     let table = [
         ("--nope", "flag provided but not defined: -nope"),
         (
@@ -472,7 +472,7 @@ fn defaults_match_etcd() {
 }
 
 #[test]
-fn every_row_sets_its_field() {
+fn every_flag_sets_its_field() {
     for flag in FLAGS.iter() {
         let mut config = Config::bare();
         assert_eq!(

@@ -58,15 +58,17 @@ impl Url {
     /// Parses a URL by etcd's rules. Errors use etcd's wording and show the URL without its
     /// password.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let shown = authority::redact(text);
+        let redacted = authority::redact(text);
         let (scheme, rest) = split_scheme(text)
-            .ok_or_else(|| format!("URL scheme must be http, https, unix, or unixs: {shown}"))?;
-        let malformed = |why: String| format!("parse {shown:?}: {why}");
+            .ok_or_else(|| format!("URL scheme must be http, https, unix, or unixs: {redacted}"))?;
+        let malformed = |why: String| format!("parse {redacted:?}: {why}");
         if text.contains(|letter: char| letter.is_ascii_control()) {
             return Err(malformed("invalid control character in URL".to_owned()));
         }
         if !scheme.is_file() && rest.contains(['?', '#']) {
-            return Err(format!("URL must not contain a query or fragment: {shown}"));
+            return Err(format!(
+                "URL must not contain a query or fragment: {redacted}"
+            ));
         }
         let (authority, path) = rest.find('/').map_or((rest, ""), |at| rest.split_at(at));
         let (user, address) = authority::parse(authority, !scheme.is_file()).map_err(malformed)?;
@@ -77,25 +79,25 @@ impl Url {
             path: path.to_owned(),
             user: user.map(str::to_owned),
         };
-        url.check_address(&shown)?;
+        url.check_address(&redacted)?;
         Ok(url)
     }
 
-    fn check_address(&self, shown: &str) -> Result<(), String> {
+    fn check_address(&self, redacted: &str) -> Result<(), String> {
         if self.scheme.is_file() {
             return match self.authority.is_empty() && self.path.is_empty() {
-                true => Err(format!("URL does not name a socket file: {shown}")),
+                true => Err(format!("URL does not name a socket file: {redacted}")),
                 false => Ok(()),
             };
         }
         let port = self.split_port().map(|(_, port)| port.parse::<u16>());
         if !matches!(port, Some(Ok(_))) {
             return Err(format!(
-                "URL address does not have the form \"host:port\": {shown}"
+                "URL address does not have the form \"host:port\": {redacted}"
             ));
         }
         if !self.path.is_empty() {
-            return Err(format!("URL must not contain a path: {shown}"));
+            return Err(format!("URL must not contain a path: {redacted}"));
         }
         Ok(())
     }

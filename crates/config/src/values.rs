@@ -75,7 +75,7 @@ impl Format for Bool {
 }
 
 /// A whole number, also in Go's `0x`, `0o`, `0b` and `1_000` spellings.
-fn whole(text: &str) -> Result<i128, String> {
+fn parse_integer(text: &str) -> Result<i128, String> {
     let (sign, digits) = match text.strip_prefix('-') {
         Some(digits) => (-1, digits),
         None => (1, text.strip_prefix('+').unwrap_or(text)),
@@ -106,7 +106,7 @@ macro_rules! number {
             const PLACEHOLDER: &'static str = "number";
             const IN_FILE: FileFormat = FileFormat::Number;
             fn parse(text: &str) -> Result<$type, String> {
-                let number = whole(text)?;
+                let number = parse_integer(text)?;
                 if number < 0 && <$type>::MIN == 0 {
                     return Err(parse_error());
                 }

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn scripts_find_etcd_s_version_lines() {
+    fn version_output_has_etcd_format() {
         let lines = lines();
         assert!(lines.starts_with("etcd Version: 3.7.4\nGit SHA: "));
         assert!(

@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn later_documents_are_not_looked_at() {
+    fn only_the_first_document_is_read() {
         for text in [
             "a: 1\n---\nb: [",
             "---\na: 1\n...\n",

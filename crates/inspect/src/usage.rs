@@ -22,7 +22,7 @@ use sternpost_storage::{ReadError, ReadHandle, Revision};
 
 /// The pause after a census step, as a multiple of the step's duration. This limits the census to
 /// 0.5 % of a core. At 1 %, the requests delayed by a step would determine the p99 latency.
-const RESTS: u32 = 200;
+const PAUSE_FACTOR: u32 = 200;
 /// The pause between two counts.
 const CENSUS_PAUSE: Duration = Duration::from_secs(30);
 /// Rates are measured over this time.
@@ -135,7 +135,7 @@ impl Usage {
                     .get_or_insert_with(|| Census::begin(&view))
                     .step(&view)?;
                 // Cap the pause: a step may be slow only because the thread was descheduled.
-                step_at = now + (now.elapsed() * RESTS).min(WINDOW);
+                step_at = now + (now.elapsed() * PAUSE_FACTOR).min(WINDOW);
                 if let Some(result) = result {
                     self.keep(result);
                     (census, step_at) = (None, now + CENSUS_PAUSE);

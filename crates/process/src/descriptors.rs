@@ -28,11 +28,11 @@ use std::{
 const LIMIT_MIN: u64 = 150;
 /// Reserved for log segments, for the tables of a flush or compaction, for snapshots in transfer,
 /// and for outgoing connections.
-const FILES_KEPT: u64 = 32;
+const RESERVED_FILES: u64 = 32;
 /// Reserved for incoming connections from other members.
-const PEERS_KEPT: usize = 24;
+const RESERVED_PEERS: usize = 24;
 /// Reserved for health probes and scrapes on the metrics URLs.
-const PROBES_KEPT: usize = 8;
+const RESERVED_PROBES: usize = 8;
 /// If fewer descriptors are free, client connections are closed.
 const FREE_MIN: u64 = 8;
 /// The number of descriptors that must be free in addition to `FREE_MIN`. One is not enough: a
@@ -52,7 +52,7 @@ const THREADS_SHARE: u64 = 16;
 /// Retries of `open` when no descriptor is free, and the pause between them: 30 s in total. Client
 /// connections are closed within a second.
 const OPEN_TRIES: u32 = 3000;
-const OPEN_REST: Duration = Duration::from_millis(10);
+const OPEN_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// Classes of connections, each with its own reserve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,11 +67,11 @@ pub enum ListenerClass {
 
 impl ListenerClass {
     /// Descriptors reserved for this class once clients have used up all others.
-    fn kept(self) -> usize {
+    fn reserved(self) -> usize {
         match self {
             Self::Clients => 0,
-            Self::Probes => PROBES_KEPT,
-            Self::Peers => PEERS_KEPT,
+            Self::Probes => RESERVED_PROBES,
+            Self::Peers => RESERVED_PEERS,
         }
     }
 }
@@ -93,7 +93,7 @@ pub struct ConnectionSlot {
 
 impl ConnectionSlot {
     /// Whether the slot comes from a reserve that clients can't use.
-    pub fn is_kept(&self) -> bool {
+    pub fn is_reserved(&self) -> bool {
         self.reserve.is_some()
     }
 
@@ -125,17 +125,17 @@ impl ConnectionSlots {
     }
 
     fn take_below(&self, descriptor: RawFd, limit: u64) -> Option<ConnectionSlot> {
-        let kept = FILES_KEPT + tables(limit) + (PEERS_KEPT + PROBES_KEPT) as u64;
+        let reserved = RESERVED_FILES + tables(limit) + (RESERVED_PEERS + RESERVED_PROBES) as u64;
         let is_client = self.share == ListenerClass::Clients;
         let slot = |reserve| ConnectionSlot { reserve, is_client };
-        if leaves(descriptor, kept, limit) {
+        if leaves_free(descriptor, reserved, limit) {
             return Some(slot(None));
         }
         // A high number can also mean that open files have used up their own reserve. So the
         // reserve of this class is counted separately.
-        let is_free = Arc::strong_count(&self.taken) <= self.share.kept();
+        let is_free = Arc::strong_count(&self.taken) <= self.share.reserved();
         let place = || slot(Some(self.taken.clone()));
-        (is_free && leaves(descriptor, FREE_MIN, limit)).then(place)
+        (is_free && leaves_free(descriptor, FREE_MIN, limit)).then(place)
     }
 }
 
@@ -145,12 +145,12 @@ pub fn has_reserve(any: &impl AsFd) -> bool {
     let spares = (0..SPARES).map(|_| any.as_fd().try_clone_to_owned());
     let spares: io::Result<Vec<_>> = spares.collect();
     let limit = limit();
-    let is_usable = |spare: &OwnedFd| leaves(spare.as_raw_fd(), FREE_MIN, limit);
+    let is_usable = |spare: &OwnedFd| leaves_free(spare.as_raw_fd(), FREE_MIN, limit);
     spares.is_ok_and(|spares| spares.iter().all(is_usable))
 }
 
 /// Whether at least `free` descriptors remain above this one.
-fn leaves(descriptor: RawFd, free: u64, limit: u64) -> bool {
+fn leaves_free(descriptor: RawFd, free: u64, limit: u64) -> bool {
     u64::try_from(descriptor).is_ok_and(|number| number < limit.saturating_sub(free))
 }
 
@@ -221,7 +221,7 @@ fn retry_while_exhausted(open: impl Fn() -> c_int) -> c_int {
         if opened >= 0 || !are_exhausted(&io::Error::last_os_error()) {
             return opened;
         }
-        thread::sleep(OPEN_REST);
+        thread::sleep(OPEN_RETRY_DELAY);
     }
     open()
 }
@@ -245,17 +245,17 @@ mod tests {
             let full = full.unwrap();
             // Clients still get most of the descriptors.
             assert!(full as u64 > limit * 2 / 5, "{limit}: {full}");
-            let files = FILES_KEPT + tables(limit);
+            let files = RESERVED_FILES + tables(limit);
             let mut next = full + i32::try_from(files - FREE_MIN).unwrap();
             let mut taken = Vec::new();
-            for (places, kept) in [(&probes, PROBES_KEPT), (&peers, PEERS_KEPT)] {
-                for _ in 0..kept {
+            for (places, reserved) in [(&probes, RESERVED_PROBES), (&peers, RESERVED_PEERS)] {
+                for _ in 0..reserved {
                     taken.push(places.take_below(next, limit).unwrap());
                     next += 1;
                 }
                 assert!(places.take_below(next, limit).is_none());
             }
-            assert!(taken.iter().all(ConnectionSlot::is_kept));
+            assert!(taken.iter().all(ConnectionSlot::is_reserved));
             taken.clear();
             assert!(probes.take_below(full, limit).is_some());
         }

@@ -7,19 +7,19 @@ pub struct Progress<T> {
     total: u64,
     done: u64,
     every: Duration,
-    told: Instant,
-    tell: T,
+    reported_at: Instant,
+    report: T,
 }
 
 impl<T: Fn(u64, u64)> Progress<T> {
-    /// Starts at 0 of `total` bytes. Calls `tell(done, total)` at most once per `every`.
-    pub fn new(total: u64, every: Duration, tell: T) -> Self {
+    /// Starts at 0 of `total` bytes. Calls `report(done, total)` at most once per `every`.
+    pub fn new(total: u64, every: Duration, report: T) -> Self {
         Self {
             total,
             done: 0,
             every,
-            told: Instant::now(),
-            tell,
+            reported_at: Instant::now(),
+            report,
         }
     }
 
@@ -31,9 +31,9 @@ impl<T: Fn(u64, u64)> Progress<T> {
     /// Like [`Self::add`], but takes the total number of bytes processed so far.
     pub fn reach(&mut self, done: u64) {
         self.done = done;
-        if self.told.elapsed() >= self.every {
-            self.told = Instant::now();
-            (self.tell)(self.done, self.total);
+        if self.reported_at.elapsed() >= self.every {
+            self.reported_at = Instant::now();
+            (self.report)(self.done, self.total);
         }
     }
 }

@@ -62,19 +62,19 @@ impl<'a> Parser<'a, '_> {
                 Is::ObjectClose => break,
                 _ => return Err(self.lexer.unexpected(&token)),
             };
-            let Some(place) = place_of(fields, name) else {
+            let Some(index) = field_index(fields, name) else {
                 self.lexer.skip()?;
                 continue;
             };
-            if seen & 1 << place != 0 {
+            if seen & 1 << index != 0 {
                 return Err(self.wrong(&token, "duplicate field ", ""));
             }
-            seen |= 1 << place;
+            seen |= 1 << index;
             if self.lexer.peek() == Some(b'n') {
                 self.lexer.skip()?;
                 continue;
             }
-            let field = &fields[place];
+            let field = &fields[index];
             if let Some(oneof) = &field.oneof {
                 if chosen & 1 << oneof.index != 0 {
                     let rest = format!(", oneof {} is already set", oneof.full_name);
@@ -136,9 +136,9 @@ impl<'a> Parser<'a, '_> {
     fn scalar<'t>(&self, token: &'t Token<'a>, kind: Kind) -> Option<Scalar<'t>> {
         Some(match (kind, &token.kind) {
             (Kind::Bool, Is::Bool(yes)) => Scalar::Number((*yes).into()),
-            (Kind::Int64, _) => Scalar::Number(whole::<i64>(token)?.cast_unsigned()),
-            (Kind::Uint64, _) => Scalar::Number(whole(token)?),
-            (Kind::Uint32, _) => Scalar::Number(whole::<u32>(token)?.into()),
+            (Kind::Int64, _) => Scalar::Number(integer::<i64>(token)?.cast_unsigned()),
+            (Kind::Uint64, _) => Scalar::Number(integer(token)?),
+            (Kind::Uint32, _) => Scalar::Number(integer::<u32>(token)?.into()),
             (Kind::Text, Is::Text(text)) => Scalar::Bytes(text.as_bytes().into()),
             (Kind::Bytes, Is::Text(text)) => Scalar::Bytes(bytes(text)?.into()),
             (Kind::Enum(id), _) => return self.enumeration(token, id),
@@ -153,7 +153,7 @@ impl<'a> Parser<'a, '_> {
                 // An unknown name, perhaps from a later version, is treated as a missing value.
                 None => return Some(Scalar::Nothing),
             },
-            Is::Number => whole::<i32>(token)?,
+            Is::Number => integer::<i32>(token)?,
             _ => return None,
         };
         Some(Scalar::Number(i64::from(number).cast_unsigned()))
@@ -182,7 +182,7 @@ enum Scalar<'a> {
 }
 
 /// Finds a field by its JSON name or its name in the `.proto` file.
-fn place_of(fields: &[Field], name: &str) -> Option<usize> {
+fn field_index(fields: &[Field], name: &str) -> Option<usize> {
     let by_json = fields.iter().position(|field| field.json_name == name);
     by_json.or_else(|| fields.iter().position(|field| field.name == name))
 }
@@ -202,7 +202,7 @@ fn name_of(kind: Kind) -> &'static str {
 }
 
 /// Parses an integer, quoted or not.
-fn whole<T: std::str::FromStr>(token: &Token<'_>) -> Option<T> {
+fn integer<T: std::str::FromStr>(token: &Token<'_>) -> Option<T> {
     let number = match &token.kind {
         Is::Number => str::from_utf8(token.raw).ok()?,
         Is::Text(text) if text.trim() == text => number::leading(text)?,
@@ -236,11 +236,11 @@ fn bytes(text: &str) -> Option<Vec<u8>> {
 /// Encodes a length as a varint that fills the reserved bytes.
 fn wide_varint(length: usize) -> [u8; LENGTH_BYTES] {
     let mut rest = length;
-    std::array::from_fn(|place| {
+    std::array::from_fn(|index| {
         let bits = (rest & 0x7f) as u8;
         rest >>= 7;
-        let goes_on = if place + 1 < LENGTH_BYTES { 0x80 } else { 0 };
-        bits | goes_on
+        let has_more = if index + 1 < LENGTH_BYTES { 0x80 } else { 0 };
+        bits | has_more
     })
 }
 

@@ -61,9 +61,9 @@ impl Printer {
         }
     }
 
-    /// Appends JSON until `target` has about `enough` bytes. Returns true at the end of the
+    /// Appends JSON until `target` has about `chunk_bytes` bytes. Returns true at the end of the
     /// message.
-    pub fn print(&mut self, target: &mut String, enough: usize) -> Result<bool, DecodeError> {
+    pub fn print(&mut self, target: &mut String, chunk_bytes: usize) -> Result<bool, DecodeError> {
         if !std::mem::replace(&mut self.is_begun, true) {
             target.push('{');
         }
@@ -74,13 +74,13 @@ impl Printer {
                 self.open.pop();
                 continue;
             }
-            if target.len() >= enough {
+            if target.len() >= chunk_bytes {
                 return Ok(false);
             }
             let (number, wire_type) = decode_key(&mut self.message)?;
             let fields = schema.fields(open.id);
             match fields.iter().position(|field| field.number == number) {
-                Some(place) => self.field(&fields[place], place, target)?,
+                Some(index) => self.field(&fields[index], index, target)?,
                 None => {
                     let context = DecodeContext::default();
                     skip_field(wire_type, number, &mut self.message, context)?;
@@ -93,7 +93,7 @@ impl Printer {
     fn field(
         &mut self,
         field: &Field,
-        place: usize,
+        index: usize,
         target: &mut String,
     ) -> Result<(), DecodeError> {
         let value = decode_varint(&mut self.message)?;
@@ -102,7 +102,7 @@ impl Printer {
         match field.kind {
             Kind::Message(id) => {
                 let end = self.message.remaining().saturating_sub(length);
-                self.begin(field, place, target);
+                self.begin(field, index, target);
                 target.push('{');
                 self.open.push(OpenMessage {
                     id,
@@ -116,7 +116,7 @@ impl Printer {
             Kind::Text | Kind::Bytes => {
                 let length = length.min(self.message.remaining());
                 let bytes = self.message.copy_to_bytes(length);
-                self.begin(field, place, target);
+                self.begin(field, index, target);
                 if field.kind == Kind::Bytes {
                     target.push('"');
                     BASE64_STANDARD.encode_string(bytes, target);
@@ -126,7 +126,7 @@ impl Printer {
                 }
             }
             _ => {
-                self.begin(field, place, target);
+                self.begin(field, index, target);
                 self.number(field.kind, value, target);
             }
         }
@@ -134,10 +134,10 @@ impl Printer {
     }
 
     /// Writes the separators and the name in front of a value.
-    fn begin(&mut self, field: &Field, place: usize, target: &mut String) {
+    fn begin(&mut self, field: &Field, index: usize, target: &mut String) {
         let open = self.open.last_mut().expect("a field is in a message");
-        let before = open.last.replace(place);
-        if before == Some(place) && field.is_repeated {
+        let before = open.last.replace(index);
+        if before == Some(index) && field.is_repeated {
             target.push(',');
             return;
         }
@@ -219,7 +219,7 @@ mod tests {
     use prost::Message;
     use sternpost_proto::{ROUTES, etcdserverpb as pb, mvccpb};
 
-    fn printed(path: &str, message: &impl Message, enough: usize) -> String {
+    fn printed(path: &str, message: &impl Message, chunk_bytes: usize) -> String {
         let schema = Arc::new(Schema::new(ROUTES));
         let answer = schema.route(path).unwrap().answer;
         let mut pieces = BufferQueue::default();
@@ -230,7 +230,7 @@ mod tests {
         let mut whole = String::new();
         loop {
             let mut part = String::new();
-            let is_over = printer.print(&mut part, enough).unwrap();
+            let is_over = printer.print(&mut part, chunk_bytes).unwrap();
             whole.push_str(&part);
             if is_over {
                 return whole;
@@ -259,8 +259,8 @@ mod tests {
             r#"{"header":{"cluster_id":"18446744073709551615"},"#,
             r#""kvs":[{"key":"YQ==","value":"Pz4=","lease":"-1"},{"key":"Yg==","lease":"-1"}],"more":true}"#
         );
-        for enough in [1, 30, 1000] {
-            assert_eq!(printed("/v3/kv/range", &range, enough), range_json);
+        for chunk_bytes in [1, 30, 1000] {
+            assert_eq!(printed("/v3/kv/range", &range, chunk_bytes), range_json);
         }
         let txn = pb::TxnResponse {
             responses: vec![pb::ResponseOp {
@@ -269,8 +269,8 @@ mod tests {
             ..Default::default()
         };
         let txn_json = format!(r#"{{"responses":[{{"response_range":{range_json}}}]}}"#);
-        for enough in [1, 1000] {
-            assert_eq!(printed("/v3/kv/txn", &txn, enough), txn_json);
+        for chunk_bytes in [1, 1000] {
+            assert_eq!(printed("/v3/kv/txn", &txn, chunk_bytes), txn_json);
         }
         assert_eq!(printed("/v3/kv/txn", &pb::TxnResponse::default(), 1), "{}");
     }

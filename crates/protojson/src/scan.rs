@@ -96,7 +96,7 @@ impl Scanner {
 
     /// Whether the value is complete if the text ends here. Only a number needs this check: it has
     /// no closing delimiter.
-    pub fn is_whole_at_end(&self) -> bool {
+    pub fn is_complete_at_eof(&self) -> bool {
         let is_number = matches!(
             self.state,
             State::Zero | State::Digits | State::Fraction | State::ExponentDigits
@@ -294,9 +294,9 @@ mod tests {
             assert_eq!(end(text), Ok(ScanResult::Incomplete), "{text}");
         }
         let mut number = Scanner::default();
-        assert!(number.is_before() && !number.is_whole_at_end());
+        assert!(number.is_before() && !number.is_complete_at_eof());
         number.find_end(b" 12").unwrap();
-        assert!(number.is_whole_at_end() && !number.is_before());
+        assert!(number.is_complete_at_eof() && !number.is_before());
     }
 
     #[test]

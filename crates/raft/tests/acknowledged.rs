@@ -24,27 +24,27 @@ use sternpost_raft::{
 use tokio::time::{sleep, timeout};
 
 /// A timeout that no step reaches unless the machine stalls.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A fake member 2, which the test controls.
 #[derive(Clone, Default)]
-struct Other(Arc<Parts>);
+struct FakePeer(Arc<PeerState>);
 
 #[derive(Default)]
-struct Parts {
+struct PeerState {
     /// Member 2 grants votes, so member 1 can lead.
-    gives_votes: AtomicBool,
+    grants_votes: AtomicBool,
     /// Member 2 reports a conflict for every append, as if it had lost the entries that it
     /// acknowledged.
-    has_forgotten: AtomicBool,
+    has_lost_log: AtomicBool,
     /// How often entries were sent to member 2.
     appends: AtomicUsize,
     /// The last acknowledgement that member 2 has received from member 1. If it is `None`, calls of
     /// `Members` fail.
-    knows: Mutex<Option<pb::Acknowledged>>,
+    last_ack: Mutex<Option<pb::Acknowledged>>,
 }
 
-impl Transport for Other {
+impl Transport for FakePeer {
     fn channel(&self, _: Route) -> Arc<dyn PeerChannel> {
         Arc::new(self.clone())
     }
@@ -60,11 +60,11 @@ fn unreachable<T: Send + 'static>() -> Call<'static, T> {
     )))
 }
 
-impl Parts {
+impl PeerState {
     fn answer(&self, request: &pb::AppendRequest) -> pb::AppendResponse {
         let last = request.entries.last().and_then(|entry| entry.log_id);
         let outcome = match request.previous {
-            Some(previous) if self.has_forgotten.load(Ordering::Relaxed) => {
+            Some(previous) if self.has_lost_log.load(Ordering::Relaxed) => {
                 Outcome::Conflict(previous)
             }
             previous => Outcome::Matched(pb::Matched {
@@ -78,7 +78,7 @@ impl Parts {
     }
 }
 
-impl PeerChannel for Other {
+impl PeerChannel for FakePeer {
     fn append(
         &self,
         requests: BoxStream<'static, pb::AppendRequest>,
@@ -96,7 +96,7 @@ impl PeerChannel for Other {
     }
 
     fn vote(&self, request: pb::VoteRequest) -> Call<'_, pb::VoteResponse> {
-        if !self.0.gives_votes.load(Ordering::Relaxed) {
+        if !self.0.grants_votes.load(Ordering::Relaxed) {
             return unreachable();
         }
         ready(Ok(pb::VoteResponse {
@@ -132,7 +132,7 @@ impl PeerChannel for Other {
     }
 
     fn members(&self, _: pb::MembersRequest) -> Call<'_, pb::MembersResponse> {
-        let Some(acknowledged) = *self.0.knows.lock() else {
+        let Some(acknowledged) = *self.0.last_ack.lock() else {
             return unreachable();
         };
         ready(Ok(pb::MembersResponse {
@@ -143,7 +143,7 @@ impl PeerChannel for Other {
     }
 }
 
-fn two(dir: &Path, other: &Other, faults: &Arc<Faults>) -> NodeOptions {
+fn two(dir: &Path, other: &FakePeer, faults: &Arc<Faults>) -> NodeOptions {
     NodeOptions {
         bootstrap: Bootstrap::New {
             identity: identity(),
@@ -158,21 +158,21 @@ fn two(dir: &Path, other: &Other, faults: &Arc<Faults>) -> NodeOptions {
 /// Otherwise the leader would send the same entries again at once, in a busy loop.
 #[tokio::test]
 async fn leader_backs_off_from_a_follower_that_lost_acknowledged_entries() {
-    let (dir, other) = (tempfile::tempdir().unwrap(), Other::default());
+    let (dir, other) = (tempfile::tempdir().unwrap(), FakePeer::default());
     let faults = Arc::new(Faults::default());
-    other.0.gives_votes.store(true, Ordering::Relaxed);
+    other.0.grants_votes.store(true, Ordering::Relaxed);
     let node = leading(two(dir.path(), &other, &faults)).await;
     node.propose(put("a", "1")).await.unwrap();
-    other.0.has_forgotten.store(true, Ordering::Relaxed);
+    other.0.has_lost_log.store(true, Ordering::Relaxed);
     let waiting = tokio::spawn(node.propose(put("b", "2")));
     let before = other.0.appends.load(Ordering::Relaxed);
     sleep(Duration::from_secs(2)).await;
     let sent = other.0.appends.load(Ordering::Relaxed) - before;
     assert!(sent < 20, "entries were sent {sent} times in two seconds");
     // The follower has its data back.
-    other.0.has_forgotten.store(false, Ordering::Relaxed);
+    other.0.has_lost_log.store(false, Ordering::Relaxed);
     node.leadership().wait_for(|now| now.leads).await.unwrap();
-    timeout(PATIENCE, node.propose(put("c", "3")))
+    timeout(TIMEOUT, node.propose(put("c", "3")))
         .await
         .expect("the follower accepts entries again")
         .unwrap();
@@ -212,7 +212,7 @@ async fn follow(node: &RaftNode, upto: u64) {
     assert_eq!(answer.outcome, Some(Outcome::Matched(matched)));
 }
 
-async fn asks_for_a_vote(node: &RaftNode) -> Result<pb::VoteResponse, PeerError> {
+async fn request_vote(node: &RaftNode) -> Result<pb::VoteResponse, PeerError> {
     let caller = Caller::new(identity().cluster_id, 2, 1);
     let request = pb::VoteRequest {
         vote: Some(pb::Vote {
@@ -235,7 +235,7 @@ async fn end(node: RaftNode) {
 /// refuses to start until the newer data is restored.
 #[tokio::test]
 async fn a_voter_on_an_older_copy_of_its_data_gives_no_vote() {
-    let (dir, other) = (tempfile::tempdir().unwrap(), Other::default());
+    let (dir, other) = (tempfile::tempdir().unwrap(), FakePeer::default());
     let (data, old, new) = (
         dir.path().join("data"),
         dir.path().join("old"),
@@ -251,18 +251,18 @@ async fn a_voter_on_an_older_copy_of_its_data_gives_no_vote() {
     end(node).await;
     std::fs::rename(&data, &new).unwrap();
     copy(&old, &data);
-    *other.0.knows.lock() = Some(pb::Acknowledged {
+    *other.0.last_ack.lock() = Some(pb::Acknowledged {
         term: 1,
         last: Some(pb::LogId { term: 1, index: 6 }),
     });
     let node = RaftNode::open(two(&data, &other, &faults)).unwrap();
-    asks_for_a_vote(&node).await.unwrap_err();
+    request_vote(&node).await.unwrap_err();
     let ended = async {
         while faults.texts().is_empty() {
             tokio::task::yield_now().await;
         }
     };
-    timeout(PATIENCE, ended)
+    timeout(TIMEOUT, ended)
         .await
         .expect("the member reports a fatal error");
     let found = faults.texts();
@@ -270,7 +270,7 @@ async fn a_voter_on_an_older_copy_of_its_data_gives_no_vote() {
     assert!(found[0].contains(data.to_str().unwrap()), "{found:?}");
     end(node).await;
 
-    *other.0.knows.lock() = None;
+    *other.0.last_ack.lock() = None;
     let Err(refused) = RaftNode::open(two(&data, &other, &faults)) else {
         panic!("the member restarted on the older copy");
     };
@@ -278,7 +278,7 @@ async fn a_voter_on_an_older_copy_of_its_data_gives_no_vote() {
     copy(&new.join("wal"), &data);
     copy(&new.join("db"), &data);
     let node = RaftNode::open(two(&data, &other, &faults)).unwrap();
-    assert!(asks_for_a_vote(&node).await.is_ok());
+    assert!(request_vote(&node).await.is_ok());
     end(node).await;
     assert_eq!(faults.texts().len(), 1);
 }

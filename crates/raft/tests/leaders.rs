@@ -11,13 +11,13 @@ use sternpost_storage::Rejection;
 use tokio::time::{sleep, timeout};
 
 /// A timeout that no step reaches unless the machine stalls.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The number of reads sent to a member that must not answer yet, and the timeout of each read.
 const EARLY_READS: u32 = 20;
 const EARLY_READ: Duration = Duration::from_millis(20);
 
-async fn soon<T>(what: impl Future<Output = T>) -> T {
-    timeout(PATIENCE, what)
+async fn with_timeout<T>(what: impl Future<Output = T>) -> T {
+    timeout(TIMEOUT, what)
         .await
         .expect("the step finishes in time")
 }
@@ -26,22 +26,24 @@ async fn soon<T>(what: impl Future<Output = T>) -> T {
 /// forwarded to the next leader, it could shorten or end a lease that the next leader has renewed.
 #[tokio::test]
 async fn a_proposal_bound_to_an_earlier_term_is_rejected() {
-    let mut cluster = soon(Cluster::start(3)).await;
-    let leader = soon(cluster.leader()).await;
+    let mut cluster = with_timeout(Cluster::start(3)).await;
+    let leader = with_timeout(cluster.leader()).await;
     let (node, term) = (cluster.node(leader), cluster.node(leader).term());
     let decided = || {
         let mut command = put(leader, "key", "decided");
         command.header.as_mut().unwrap().proposed_in_term = term;
         command
     };
-    soon(node.propose(decided())).await.unwrap();
-    soon(node.transfer_leader(cluster.follower(leader)))
+    with_timeout(node.propose(decided())).await.unwrap();
+    with_timeout(node.transfer_leader(cluster.follower(leader)))
         .await
         .unwrap();
-    let late = soon(node.propose(decided())).await;
+    let late = with_timeout(node.propose(decided())).await;
     let stale = ProposeError::Rejected(Rejection::StaleProposal);
     assert_eq!(late.map(|applied| applied.mark), Err(stale));
-    soon(node.propose(put(leader, "other", "v"))).await.unwrap();
+    with_timeout(node.propose(put(leader, "other", "v")))
+        .await
+        .unwrap();
     let version = value_of(node, "key").map(|(_, version)| version);
     assert_eq!(version, Some(1));
     cluster.stop_all().await;
@@ -51,28 +53,30 @@ async fn a_proposal_bound_to_an_earlier_term_is_rejected() {
 /// confirmed it. That time must be over before another leader is elected.
 #[tokio::test]
 async fn an_isolated_leader_is_unconfirmed_once_its_successor_is_elected() {
-    let mut cluster = soon(Cluster::start(3)).await;
-    let leader = soon(cluster.leader()).await;
+    let mut cluster = with_timeout(Cluster::start(3)).await;
+    let leader = with_timeout(cluster.leader()).await;
     let node = cluster.node(leader);
-    soon(node.propose(put(leader, "key", "v"))).await.unwrap();
+    with_timeout(node.propose(put(leader, "key", "v")))
+        .await
+        .unwrap();
     assert!(node.is_confirmed_within(ELECTION));
     cluster.links.isolate(leader);
-    let next = soon(cluster.leader_other_than(leader)).await;
+    let next = with_timeout(cluster.leader_other_than(leader)).await;
     assert!(!node.is_confirmed_within(ELECTION));
     assert!(cluster.node(next).is_confirmed_within(ELECTION));
     cluster.links.heal();
-    soon(cluster.agree()).await;
+    with_timeout(cluster.agree()).await;
     cluster.stop_all().await;
 }
 
 /// The removed member may have acknowledged writes that the remaining member has not applied yet.
 #[tokio::test]
 async fn reads_on_the_last_member_see_writes_acknowledged_by_a_removed_member() {
-    let mut cluster = soon(Cluster::start(2)).await;
-    let last = soon(cluster.leader()).await;
+    let mut cluster = with_timeout(Cluster::start(2)).await;
+    let last = with_timeout(cluster.leader()).await;
     let other = cluster.follower(last);
     let node = cluster.node(last).clone();
-    cluster.brake(last).set(true);
+    cluster.apply_gate(last).set(true);
     let before = node.status().applied_index;
     let held = tokio::spawn({
         let node = node.clone();
@@ -83,9 +87,9 @@ async fn reads_on_the_last_member_see_writes_acknowledged_by_a_removed_member() 
             sleep(Duration::from_millis(1)).await;
         }
     };
-    soon(applied).await;
+    with_timeout(applied).await;
     let acknowledged = cluster.node(other).propose(put(other, "key", "v"));
-    soon(acknowledged).await.unwrap();
+    with_timeout(acknowledged).await.unwrap();
     let leaving = tokio::spawn({
         let node = node.clone();
         async move {
@@ -98,7 +102,7 @@ async fn reads_on_the_last_member_see_writes_acknowledged_by_a_removed_member() 
             sleep(Duration::from_millis(1)).await;
         }
     };
-    soon(alone).await;
+    with_timeout(alone).await;
     let acknowledged = Some(("v".to_owned(), 1));
     for _ in 0..EARLY_READS {
         // The read may time out, but must not return an old value.
@@ -107,10 +111,10 @@ async fn reads_on_the_last_member_see_writes_acknowledged_by_a_removed_member() 
             assert_eq!(value_of(&node, "key"), acknowledged);
         }
     }
-    cluster.brake(last).set(false);
-    soon(held).await.unwrap().unwrap();
-    soon(leaving).await.unwrap().unwrap();
-    soon(node.read_index()).await.unwrap();
+    cluster.apply_gate(last).set(false);
+    with_timeout(held).await.unwrap().unwrap();
+    with_timeout(leaving).await.unwrap().unwrap();
+    with_timeout(node.read_index()).await.unwrap();
     assert_eq!(value_of(&node, "key"), acknowledged);
     cluster.stop_all().await;
 }

@@ -20,7 +20,7 @@ use sternpost_raft::{
     LogStore, Observer,
     types::{EntryPayload, LogId, StoredMembership, TypeConfig, Vote, log_id},
 };
-use support::{content, entry, forgetful::Forgetful, open, open_in, options, run};
+use support::{content, entry, forgetful::FaultyFiles, open, open_in, options, run};
 
 /// Keeps the positions and memberships that openraft's suite asks for.
 #[derive(Clone, Default)]
@@ -117,14 +117,14 @@ async fn append(
     receiver
 }
 
-fn in_memory() -> (Forgetful, LogStore) {
-    let files = Forgetful::default();
+fn in_memory() -> (FaultyFiles, LogStore) {
+    let files = FaultyFiles::default();
     let (log, _) = open_in(&files);
     (files, log)
 }
 
 /// Simulates a power cut now, and opens the log from the files that survive.
-fn after_power_cut(files: &Forgetful) -> (LogStore, sternpost_raft::Recovered) {
+fn after_power_cut(files: &FaultyFiles) -> (LogStore, sternpost_raft::Recovered) {
     open_in(&files.power_cut(|| false))
 }
 
@@ -275,7 +275,7 @@ impl Observer for Threads {
 /// Returns a log, and a function that checks whether the calling thread has synced that log.
 async fn watched_log() -> (LogStore, impl Fn() -> bool + Clone + Send + 'static) {
     let threads = Arc::new(Threads::default());
-    let files = Arc::new(Forgetful::default());
+    let files = Arc::new(FaultyFiles::default());
     let (mut log, _) =
         LogStore::open_in(files, &options("memory".as_ref()), threads.clone()).unwrap();
     let synced_here = move || threads.0.lock().contains(&std::thread::current().id());
@@ -313,12 +313,12 @@ fn a_leader_syncs_small_appends_after_other_ready_tasks() {
     run(async {
         // Open the log without a writer thread. That thread could be busy preparing a spare
         // segment, or could write the entries first.
-        let files = Arc::new(Forgetful::default());
+        let files = Arc::new(FaultyFiles::default());
         let observer = Arc::new(Threads::default());
         let (mut log, _) =
             LogStore::open_idle(files, &options("memory".as_ref()), observer).unwrap();
-        let takes_turns = log.clone();
-        let turns = tokio::spawn(async move { takes_turns.write_inline().await });
+        let inline_writer = log.clone();
+        let turns = tokio::spawn(async move { inline_writer.write_inline().await });
         tokio::task::yield_now().await;
         for index in 0..4 {
             let done = append(&mut log, [entry(1, index, 1)]).await;
@@ -337,8 +337,8 @@ fn a_leader_syncs_small_appends_after_other_ready_tasks() {
 fn the_writer_thread_takes_over_when_the_inline_writer_stops() {
     run(async {
         let (mut log, synced_here) = watched_log().await;
-        let takes_turns = log.clone();
-        let turns = tokio::spawn(async move { takes_turns.write_inline().await });
+        let inline_writer = log.clone();
+        let turns = tokio::spawn(async move { inline_writer.write_inline().await });
         tokio::task::yield_now().await;
         turns.abort();
         assert!(turns.await.unwrap_err().is_cancelled());

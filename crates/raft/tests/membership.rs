@@ -19,7 +19,7 @@ use sternpost_raft::{
 use sternpost_storage::MemberId;
 
 /// A timeout that no step reaches unless the machine stalls.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn learner(id: u64) -> MembershipChange {
     MembershipChange::Add {
@@ -39,7 +39,7 @@ fn members(node: &RaftNode) -> Vec<(u64, bool)> {
 }
 
 #[tokio::test]
-async fn a_learner_comes_and_goes_for_good() {
+async fn a_learner_is_added_and_permanently_removed() {
     let dir = tempfile::tempdir().unwrap();
     let node = leading(options(dir.path())).await;
     assert!(node.is_alone());
@@ -98,7 +98,7 @@ async fn a_learner_comes_and_goes_for_good() {
 }
 
 #[tokio::test]
-async fn without_its_second_voter_a_member_is_stuck_until_it_is_forced_to_go_on_alone() {
+async fn without_its_quorum_a_member_is_stuck_until_a_new_cluster_is_forced() {
     let dir = tempfile::tempdir().unwrap();
     let node = leading(options(dir.path())).await;
     node.propose(put("key", "value")).await.unwrap();
@@ -224,7 +224,7 @@ async fn a_voter_that_lost_its_log_refuses_to_vote() {
 
 /// The test acts as a leader that appends a joint configuration and then disappears.
 #[tokio::test]
-async fn a_change_that_its_leader_left_half_done_is_finished_by_the_next_one() {
+async fn a_change_in_joint_state_is_completed_by_the_next_leader() {
     let dir = tempfile::tempdir().unwrap();
     let node = RaftNode::open(NodeOptions {
         bootstrap: Bootstrap::New {
@@ -257,7 +257,7 @@ async fn a_change_that_its_leader_left_half_done_is_finished_by_the_next_one() {
     let caller = Caller::new(nodes::identity().cluster_id, 2, 1);
     node.endpoint().append_one(&caller, append).await.unwrap();
     // Changes wait until the earlier one is complete.
-    let next = tokio::time::timeout(PATIENCE, async {
+    let next = tokio::time::timeout(TIMEOUT, async {
         let mut leadership = node.leadership();
         leadership.wait_for(|now| now.leads).await.unwrap();
         let removal = MembershipChange::Remove { id: 2 };

@@ -46,7 +46,7 @@ pub(crate) fn rows(read: &dyn Read, on_row: &mut OnRowRead<'_>) -> Result<Rows, 
         return Err(corrupt(Family::Meta, &[meta::COUNT], &detail));
     }
     let mut lease_keys = 0;
-    each(read, Family::Meta, &[meta::LEASE_KEY], &mut |_, _| {
+    scan_prefix(read, Family::Meta, &[meta::LEASE_KEY], &mut |_, _| {
         lease_keys += 1;
         Ok(())
     })?;
@@ -62,7 +62,7 @@ pub(crate) fn rows(read: &dyn Read, on_row: &mut OnRowRead<'_>) -> Result<Rows, 
 /// Checks `cur`. Returns the number of live keys, and how many of them have a lease.
 fn current(read: &dyn Read, on_row: &mut OnRowRead<'_>) -> Result<(u64, u64), Fault> {
     let (mut keys, mut attached) = (0, 0);
-    each(read, Family::Cur, &[], &mut |key, row| {
+    scan_prefix(read, Family::Cur, &[], &mut |key, row| {
         let (header, value) = rows::decode_current(key, row)?;
         in_history(read, Family::Cur, key, header.modified, |event| {
             event.key == key && is_put(event, &header, value)
@@ -92,7 +92,7 @@ fn is_put(event: &LogRow<'_>, header: &Header, expected: CurrentValue<'_>) -> bo
         lease,
     };
     let is_value = match expected {
-        CurrentValue::Here(expected) => expected == value,
+        CurrentValue::Inline(expected) => expected == value,
         CurrentValue::InLog => true,
     };
     found == *header && is_value
@@ -101,7 +101,7 @@ fn is_put(event: &LogRow<'_>, header: &Header, expected: CurrentValue<'_>) -> bo
 /// Checks `ver`. Returns the number of its rows: all versions except the current ones of live keys.
 fn versions(read: &dyn Read, on_row: &mut OnRowRead<'_>) -> Result<u64, Fault> {
     let (mut count, mut user_key) = (0, Vec::new());
-    each(read, Family::Ver, &[], &mut |key, row| {
+    scan_prefix(read, Family::Ver, &[], &mut |key, row| {
         let (prefix, revision) = rows::split_ver_key(key)?;
         rows::unescape_ver_prefix(prefix, &mut user_key)?;
         let version = rows::decode_ver(key, row)?;
@@ -132,7 +132,7 @@ fn version_of(event: &LogRow<'_>) -> VerRow {
 /// Checks `log`. Returns the number of events, not counting the rows added by `--bump-revision`.
 fn events(read: &dyn Read, on_row: &mut OnRowRead<'_>) -> Result<u64, Fault> {
     let mut count = 0;
-    each(read, Family::Log, &[], &mut |key, row| {
+    scan_prefix(read, Family::Log, &[], &mut |key, row| {
         let event = rows::decode_log(rows::decode_log_key(key)?, row)?;
         // A bumped revision has no key, so no other family refers to it.
         count += u64::from(!event.key.is_empty());
@@ -142,15 +142,15 @@ fn events(read: &dyn Read, on_row: &mut OnRowRead<'_>) -> Result<u64, Fault> {
     Ok(count)
 }
 
-/// Fails unless the history contains an event at `revision` that satisfies `is_right`.
+/// Fails unless the history contains an event at `revision` that satisfies `is_expected`.
 fn in_history(
     read: &dyn Read,
     family: Family,
     key: &[u8],
     revision: Revision,
-    is_right: impl Fn(&LogRow<'_>) -> bool,
+    is_expected: impl Fn(&LogRow<'_>) -> bool,
 ) -> Result<(), Fault> {
-    let wrong = |what| {
+    let invalid = |what| {
         Err(corrupt(
             family,
             key,
@@ -158,15 +158,15 @@ fn in_history(
         ))
     };
     match get_owned(read, Family::Log, &rows::log_key(revision))? {
-        None => wrong("lacks revision"),
-        Some(row) if is_right(&rows::decode_log(revision, &row)?) => Ok(()),
-        Some(_) => wrong("has a different event at revision"),
+        None => invalid("lacks revision"),
+        Some(row) if is_expected(&rows::decode_log(revision, &row)?) => Ok(()),
+        Some(_) => invalid("has a different event at revision"),
     }
 }
 
 type VisitRow<'v> = dyn FnMut(&[u8], &[u8]) -> Result<(), Fault> + 'v;
 
-fn each(
+fn scan_prefix(
     read: &dyn Read,
     family: Family,
     prefix: &[u8],

@@ -9,7 +9,7 @@ use crate::{
     ids::MemberId,
     schema::{
         Family, corrupt,
-        meta::{self, TakenOver},
+        meta::{self, TakeoverTerms},
     },
 };
 use bytes::Bytes;
@@ -45,7 +45,7 @@ pub(crate) struct ClusterState {
     /// with the digests of other members.
     pub digest_is_local: bool,
     /// The terms at which etcd's raft log ended, if the data was migrated from etcd.
-    pub taken_over: Option<TakenOver>,
+    pub takeover_terms: Option<TakeoverTerms>,
 }
 
 impl ClusterState {
@@ -60,8 +60,10 @@ impl ClusterState {
             digest_is_local: get_owned(read, Family::Meta, meta::LOCAL_DIGEST)?.is_some(),
             ..Self::default()
         };
-        let taken_over = get_owned(read, Family::Meta, meta::TAKEN_OVER)?;
-        state.taken_over = taken_over.map(|row| TakenOver::decode(&row)).transpose()?;
+        let takeover_terms = get_owned(read, Family::Meta, meta::TAKEOVER_TERMS)?;
+        state.takeover_terms = takeover_terms
+            .map(|row| TakeoverTerms::decode(&row))
+            .transpose()?;
         state.version = load_version(read, meta::CLUSTER_VERSION)?;
         state.downgrade = load_version(read, meta::DOWNGRADE)?;
         if let Some(bytes) = &state.membership {
@@ -97,13 +99,15 @@ pub(crate) fn members(
         .nodes
         .iter()
         .map(|node| {
-            let own = attributes.get(&MemberId(node.id));
+            let published = attributes.get(&MemberId(node.id));
             let votes = votes(node.id);
             let record = MemberRecord {
-                name: own.map_or(&node.name, |own| &own.name).clone(),
+                name: published
+                    .map_or(&node.name, |published| &published.name)
+                    .clone(),
                 peer_urls: node.peer_urls.clone(),
-                client_urls: own
-                    .map_or(&node.client_urls, |own| &own.client_urls)
+                client_urls: published
+                    .map_or(&node.client_urls, |published| &published.client_urls)
                     .clone(),
                 is_learner: !votes && !node.joining,
                 is_joining: !votes && node.joining,
@@ -136,7 +140,7 @@ pub(crate) fn without_names(mut stored: StoredMembership) -> Vec<u8> {
 
 fn load_alarms(read: &dyn Read) -> Result<Vec<pb::AlarmMember>, Fault> {
     let mut alarms = Vec::new();
-    each(read, meta::ALARM, &mut |key, _| {
+    scan_prefix(read, meta::ALARM, &mut |key, _| {
         let (member_id, alarm) = meta::decode_alarm(key)?;
         alarms.push(pb::AlarmMember { member_id, alarm });
         Ok(())
@@ -146,7 +150,7 @@ fn load_alarms(read: &dyn Read) -> Result<Vec<pb::AlarmMember>, Fault> {
 
 fn load_attributes(read: &dyn Read) -> Result<BTreeMap<MemberId, MemberRecord>, Fault> {
     let mut all = BTreeMap::new();
-    each(read, meta::ATTRIBUTES, &mut |key, row| {
+    scan_prefix(read, meta::ATTRIBUTES, &mut |key, row| {
         let record = MemberRecord::decode(row)
             .map_err(|error| corrupt(Family::Meta, key, &error.to_string()))?;
         all.insert(meta::decode_member(key)?, record);
@@ -157,7 +161,7 @@ fn load_attributes(read: &dyn Read) -> Result<BTreeMap<MemberId, MemberRecord>, 
 
 fn load_removed(read: &dyn Read) -> Result<BTreeSet<MemberId>, Fault> {
     let mut all = BTreeSet::new();
-    each(read, meta::REMOVED, &mut |key, _| {
+    scan_prefix(read, meta::REMOVED, &mut |key, _| {
         all.insert(meta::decode_member(key)?);
         Ok(())
     })?;
@@ -166,8 +170,8 @@ fn load_removed(read: &dyn Read) -> Result<BTreeSet<MemberId>, Fault> {
 
 type VisitRow<'v> = dyn FnMut(&[u8], &[u8]) -> Result<(), Fault> + 'v;
 
-fn each(read: &dyn Read, letter: u8, visit: &mut VisitRow<'_>) -> Result<(), Fault> {
-    let mut scan = read.scan(Family::Meta, &[letter], prefix_end(&[letter]).as_deref())?;
+fn scan_prefix(read: &dyn Read, prefix: u8, visit: &mut VisitRow<'_>) -> Result<(), Fault> {
+    let mut scan = read.scan(Family::Meta, &[prefix], prefix_end(&[prefix]).as_deref())?;
     while let Some((key, row)) = scan.item() {
         visit(key, row)?;
         scan.advance()?;

@@ -27,7 +27,7 @@ use crate::{
     read::ReadView,
     schema::{
         self, Family, etcd,
-        meta::{self, TakenOver},
+        meta::{self, TakeoverTerms},
         rows::{Header, LogChange, LogRow, decode_log_key, log_key},
     },
 };
@@ -120,12 +120,12 @@ impl Importer {
     /// Adds an active alarm.
     pub fn alarm(&mut self, alarm: AlarmMember) {
         let key = meta::alarm(alarm.member_id, alarm.alarm);
-        let part = DigestRecord::Alarm {
+        let record = DigestRecord::Alarm {
             member: alarm.member_id,
             kind: alarm.alarm,
             raised: true,
         };
-        self.put(&key, &[], part);
+        self.put(&key, &[], record);
     }
 
     /// Sets the authentication status.
@@ -145,23 +145,23 @@ impl Importer {
 
     /// Marks the state digest as specific to this member, because each member's
     /// import ends at a different log entry. The digest can't be compared until
-    /// the next `DigestBase`. `taken_over` holds the terms at which etcd's raft
+    /// the next `DigestBase`. `takeover_terms` holds the terms at which etcd's raft
     /// log ended.
-    pub fn mark_digest_local(&mut self, taken_over: TakenOver) {
+    pub fn mark_digest_local(&mut self, takeover_terms: TakeoverTerms) {
         let overlay = &mut self.writer.overlay;
         overlay.put_meta(meta::LOCAL_DIGEST, &[]);
-        overlay.put_meta(meta::TAKEN_OVER, &taken_over.encode());
+        overlay.put_meta(meta::TAKEOVER_TERMS, &takeover_terms.encode());
     }
 
     /// Adds the attributes that a member has published.
     pub fn attributes(&mut self, member: MemberId, published: &MemberRecord) {
         let row = published.encode_to_vec();
         let key = meta::attributes(member);
-        let part = DigestRecord::Attributes {
+        let record = DigestRecord::Attributes {
             member,
             record: &row,
         };
-        self.put(&key, &row, part);
+        self.put(&key, &row, record);
     }
 
     /// Adds a removed member. Its ID must never be reused.
@@ -171,45 +171,45 @@ impl Importer {
 
     /// Sets the cluster version.
     pub fn cluster_version(&mut self, version: &str) {
-        let part = DigestRecord::ClusterVersion(version);
-        self.put(meta::CLUSTER_VERSION, version.as_bytes(), part);
+        let record = DigestRecord::ClusterVersion(version);
+        self.put(meta::CLUSTER_VERSION, version.as_bytes(), record);
     }
 
     /// Removes all users and roles and the authentication status. The caller
     /// then adds the new ones.
-    pub fn forget_auth(&mut self) {
+    pub fn clear_auth(&mut self) {
         for key in std::mem::take(&mut self.auth) {
             self.writer.overlay.delete_meta(&key);
-            let part = DigestRecord::Auth {
+            let record = DigestRecord::Auth {
                 key: &key,
                 row: None,
             };
-            self.writer.state.digest = digest::part(self.writer.state.digest, part);
+            self.writer.state.digest = digest::record(self.writer.state.digest, record);
         }
     }
 
     fn put_auth(&mut self, key: &[u8], row: &[u8]) {
         self.auth.insert(key.to_vec());
         self.writer.raise_format(schema::FORMAT_WITH_AUTH);
-        let part = DigestRecord::Auth {
+        let record = DigestRecord::Auth {
             key,
             row: Some(row),
         };
-        self.put(key, row, part);
+        self.put(key, row, record);
     }
 
-    fn put(&mut self, key: &[u8], row: &[u8], part: DigestRecord<'_>) {
+    fn put(&mut self, key: &[u8], row: &[u8], record: DigestRecord<'_>) {
         self.writer.overlay.put_meta(key, row);
-        self.writer.state.digest = digest::part(self.writer.state.digest, part);
+        self.writer.state.digest = digest::record(self.writer.state.digest, record);
     }
 
     /// Adds a row of etcd's bucket `key`. Rows must be added in order.
     pub fn history_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), Fault> {
         let Some((revision, row)) = etcd::decode(key, value) else {
-            return Err(wrong(key, "not a valid row of etcd's history"));
+            return Err(invalid(key, "not a valid row of etcd's history"));
         };
         if self.last.is_some_and(|last| revision <= last) {
-            return Err(wrong(key, "rows are out of order"));
+            return Err(invalid(key, "rows are out of order"));
         }
         if self.kept.is_some_and(|kept| revision <= kept) {
             self.last = Some(revision);
@@ -351,15 +351,15 @@ impl Importer {
         self.set_compaction(compactions);
         let state = &mut self.writer.state;
         let revision = state.compact_revision;
-        state.digest = digest::part(state.digest, DigestRecord::Compaction { revision });
+        state.digest = digest::record(state.digest, DigestRecord::Compaction { revision });
         state.applied = Some(applied);
         let stored = StoredMembership::decode(membership.clone());
-        let stored = stored.map_err(|error| wrong(meta::MEMBERSHIP, &error.to_string()))?;
-        let part = cluster::without_names(stored);
+        let stored = stored.map_err(|error| invalid(meta::MEMBERSHIP, &error.to_string()))?;
+        let record = cluster::without_names(stored);
         self.put(
             meta::MEMBERSHIP,
             membership,
-            DigestRecord::Membership(&part),
+            DigestRecord::Membership(&record),
         );
         self.flush()?;
         Ok(self.writer.state.digest)
@@ -411,7 +411,7 @@ impl From<Fault> for SearchEnd {
     }
 }
 
-fn wrong(key: &[u8], detail: &str) -> Fault {
+fn invalid(key: &[u8], detail: &str) -> Fault {
     let mut place = String::from("row ");
     for byte in key {
         // Writing to a string can't fail.

@@ -53,6 +53,6 @@ pub use read::{
     BoundedView, EncodedResponse, HashKv, HashTask, HistoryRows, RangeCursor, ReadBudget,
     ReadHandle, ReadView, RowScrubber, Sizes, StateDigest,
 };
-pub use schema::meta::TakenOver;
+pub use schema::meta::TakeoverTerms;
 pub use snapshot::{Checkpoint, SnapshotFile, StoreSummary};
 pub use state_machine::{AppliedBatch, Flusher, ReplacedStore, StateMachine};

@@ -34,7 +34,7 @@ pub struct CheckedStore {
 /// Checks a whole store: first the checksums of its files, then all rows. Calls
 /// `on_row` with the size of each row. Writes nothing except RocksDB's info log.
 pub fn check(options: &StorageOptions, on_row: &mut dyn FnMut(u64)) -> Result<CheckedStore, Fault> {
-    let store = backend::open_to_read(options)?;
+    let store = backend::open_read_only(options)?;
     let read = &*store;
     read.verify_files()?;
     if let Some(format) = get_owned(read, Family::Meta, meta::FORMAT)? {

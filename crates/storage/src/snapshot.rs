@@ -34,7 +34,7 @@ const ENGINE_FILES: [&str; 3] = ["LOG", "LOCK", "IDENTITY"];
 const READ_BYTES: usize = 1 << 20;
 
 /// The size of the block cache for a store that is only opened to read its state.
-const LOOK_CACHE_BYTES: usize = 4 << 20;
+const INSPECTION_CACHE_BYTES: usize = 4 << 20;
 
 /// A file of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,14 +71,14 @@ impl Checkpoint {
     /// Describes the checkpoint in `dir`.
     pub(crate) fn read(dir: &Path) -> Result<Self, Fault> {
         let files = list(dir)?;
-        let state = StoreSummary::read(&*backend::open_to_read(&inspection_options(dir))?)?;
+        let state = StoreSummary::read(&*backend::open_read_only(&inspection_options(dir))?)?;
         Ok(Self { state, files })
     }
 }
 
 pub(crate) fn inspection_options(dir: &Path) -> StorageOptions {
     StorageOptions {
-        block_cache_bytes: LOOK_CACHE_BYTES,
+        block_cache_bytes: INSPECTION_CACHE_BYTES,
         ..StorageOptions::at(dir)
     }
 }
@@ -201,30 +201,33 @@ pub fn verify(
     files: &[(SnapshotFile, u32)],
     read: &mut dyn FnMut(usize) -> io::Result<()>,
 ) -> Result<(), Fault> {
-    let wrong = |name: &str, detail: String| Fault::Corrupt {
+    let invalid = |name: &str, detail: String| Fault::Corrupt {
         place: dir.join(name).display().to_string(),
         detail,
     };
     let plain: Vec<SnapshotFile> = files.iter().map(|(file, _)| file.clone()).collect();
-    check_files(&plain).map_err(|detail| wrong("", detail))?;
-    let entries = std::fs::read_dir(dir).map_err(|error| wrong("", error.to_string()))?;
+    check_files(&plain).map_err(|detail| invalid("", detail))?;
+    let entries = std::fs::read_dir(dir).map_err(|error| invalid("", error.to_string()))?;
     for entry in entries {
-        let entry = entry.map_err(|error| wrong("", error.to_string()))?;
+        let entry = entry.map_err(|error| invalid("", error.to_string()))?;
         let name = entry.file_name().to_string_lossy().into_owned();
         let is_file = entry.file_type().is_ok_and(|kind| kind.is_file());
         if !is_file || !plain.iter().any(|file| file.name == name) {
-            return Err(wrong(&name, "file is not part of the snapshot".to_owned()));
+            return Err(invalid(
+                &name,
+                "file is not part of the snapshot".to_owned(),
+            ));
         }
     }
     for (file, crc) in files {
         let found = checksum(&dir.join(&file.name), u64::MAX, read)
-            .map_err(|error| wrong(&file.name, error.to_string()))?;
+            .map_err(|error| invalid(&file.name, error.to_string()))?;
         if found != (file.bytes, *crc) {
             let detail = format!(
                 "{} bytes with checksum {:08x}, expected {} with {crc:08x}",
                 found.0, found.1, file.bytes
             );
-            return Err(wrong(&file.name, detail));
+            return Err(invalid(&file.name, detail));
         }
     }
     Ok(())

@@ -53,10 +53,10 @@ pub struct AppliedBatch {
 const BATCH_BYTES_MAX: usize = 4 << 20;
 
 /// `dbSize` is measured after this many bytes of writes, or after
-/// `dbSize / MEASURE_PART` bytes if that is more. That is often enough for a
+/// `dbSize / MEASURE_DIVISOR` bytes if that is more. That is often enough for a
 /// quota of a few pages, and costs no noticeable CPU time.
 const MEASURE_BYTES: u64 = 4 << 10;
-const MEASURE_PART: u64 = 512;
+const MEASURE_DIVISOR: u64 = 512;
 
 impl StateMachine {
     /// Opens or creates the store. Fails if its data is damaged or has a newer format.
@@ -84,7 +84,7 @@ impl StateMachine {
             incomplete_results: Vec::new(),
             faulted: false,
         };
-        machine.note_digest();
+        machine.record_digest();
         Ok(machine)
     }
 
@@ -141,8 +141,8 @@ impl StateMachine {
         self.unmeasured_bytes = 0;
         self.incomplete_results.clear();
         self.shared.set_backend(self.writer.backend.clone());
-        self.shared.digests().forget();
-        self.note_digest();
+        self.shared.digests().clear();
+        self.record_digest();
         self.publish();
         self.shared.measure();
         ReplacedStore {
@@ -201,7 +201,7 @@ impl StateMachine {
             }
             outcomes.push(apply::entry(&mut self.writer, entry)?);
             self.writer.state.applied = Some(entry.mark);
-            self.note_digest();
+            self.record_digest();
             if self.writer.overlay.changes().bytes() >= BATCH_BYTES_MAX {
                 self.write_out()?;
             }
@@ -210,9 +210,9 @@ impl StateMachine {
     }
 
     /// Stores the digest after the last entry, for comparison with other members.
-    fn note_digest(&self) {
+    fn record_digest(&self) {
         if let Some(mark) = self.writer.state.applied {
-            self.shared.digests().note(StateDigest {
+            self.shared.digests().record(StateDigest {
                 index: mark.index,
                 digest: self.writer.state.digest,
             });
@@ -285,7 +285,7 @@ impl StateMachine {
     fn publish(&mut self) -> Arc<ReadView> {
         let view = Arc::new(view_of(&self.writer, self.shared.live_views()));
         self.shared.publish(view.clone());
-        if self.unmeasured_bytes >= MEASURE_BYTES.max(self.shared.db_bytes() / MEASURE_PART) {
+        if self.unmeasured_bytes >= MEASURE_BYTES.max(self.shared.db_bytes() / MEASURE_DIVISOR) {
             self.unmeasured_bytes = 0;
             self.shared.measure();
         }
@@ -333,8 +333,8 @@ impl Flusher {
 
     /// Whether deleted large values take so much space that
     /// [`Self::compact_values`] should be called.
-    pub fn has_much_garbage(&self) -> Result<bool, Fault> {
-        self.shared.backend().has_much_garbage()
+    pub fn needs_blob_gc(&self) -> Result<bool, Fault> {
+        self.shared.backend().needs_blob_gc()
     }
 
     /// Rewrites the blob files to reclaim the space of deleted large values.

@@ -27,7 +27,7 @@ pub async fn check(names: &Names, caller: IpAddr) -> Result<(), String> {
     }
     let wanted = hosts.clone();
     // The system's resolver blocks while it waits for DNS servers.
-    let found = tokio::task::spawn_blocking(move || leads_to(&wanted, caller)).await;
+    let found = tokio::task::spawn_blocking(move || resolves_to(&wanted, caller)).await;
     match found {
         Ok(true) => Ok(()),
         _ => Err(format!(
@@ -36,16 +36,16 @@ pub async fn check(names: &Names, caller: IpAddr) -> Result<(), String> {
     }
 }
 
-fn leads_to(hosts: &[String], caller: IpAddr) -> bool {
-    let is_there = |host: &String| {
+fn resolves_to(hosts: &[String], caller: IpAddr) -> bool {
+    let has_caller_ip = |host: &String| {
         let found = (host.as_str(), 0).to_socket_addrs().into_iter().flatten();
         found
             .map(|at| at.ip().to_canonical())
             .any(|at| at == caller)
     };
     let (wild, plain): (Vec<_>, Vec<_>) = hosts.iter().partition(|host| host.starts_with("*."));
-    plain.into_iter().any(is_there)
-        || name_of(caller).is_some_and(|name| {
+    plain.into_iter().any(has_caller_ip)
+        || reverse_lookup(caller).is_some_and(|name| {
             let name = name.strip_suffix('.').unwrap_or(&name);
             // As in etcd, the wildcard matches any number of labels here.
             wild.iter().any(|host| name.ends_with(&host[1..])) || hosts.iter().any(|h| h == name)
@@ -53,7 +53,7 @@ fn leads_to(hosts: &[String], caller: IpAddr) -> bool {
 }
 
 /// Reverse lookup of an address.
-fn name_of(address: IpAddr) -> Option<String> {
+fn reverse_lookup(address: IpAddr) -> Option<String> {
     let address = SockAddr::from(SocketAddr::new(address, 0));
     let mut name = [0_u8; NAME_MAX];
     // SAFETY: each pointer is passed with the length of its buffer.

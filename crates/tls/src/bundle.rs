@@ -40,7 +40,7 @@ impl Bundle {
     pub fn parse(sources: &[Source], files: &[Vec<u8>]) -> Result<Self, String> {
         let found = certificates(&sources[0], &files[0])?;
         let read = |(at, certificate)| {
-            Trusted::new(certificate).map_err(|why| sources[0].wrong_at(at + 1, why))
+            Trusted::new(certificate).map_err(|why| sources[0].certificate_error(at + 1, why))
         };
         let all: Vec<_> = found
             .into_iter()

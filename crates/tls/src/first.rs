@@ -20,11 +20,11 @@ const CHANGE_CIPHER_SPEC: u8 = 20;
 /// A filter between a socket and rustls, used until no further `ClientHello` can arrive.
 #[derive(Default)]
 pub struct ClientHelloFilter {
-    held: Vec<u8>,
-    /// Bytes at the start of `held` that rustls may read.
+    buffered: Vec<u8>,
+    /// Bytes at the start of `buffered` that rustls may read.
     ready: usize,
     is_masked: bool,
-    is_over: bool,
+    is_finished: bool,
 }
 
 impl ClientHelloFilter {
@@ -35,7 +35,7 @@ impl ClientHelloFilter {
 
     /// Whether everything was passed on, so that rustls can read from the socket directly.
     pub fn is_done(&self) -> bool {
-        self.is_over && self.held.is_empty()
+        self.is_finished && self.buffered.is_empty()
     }
 
     /// Reads from the socket, and passes on only bytes that have been inspected.
@@ -45,33 +45,33 @@ impl ClientHelloFilter {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        while self.ready == 0 && !self.is_over {
+        while self.ready == 0 && !self.is_finished {
             let mut bytes = [0; READ_BYTES];
             let mut read = ReadBuf::new(&mut bytes);
             ready!(Pin::new(&mut *socket).poll_read(cx, &mut read))?;
-            self.held.extend_from_slice(read.filled());
+            self.buffered.extend_from_slice(read.filled());
             if read.filled().is_empty() {
                 self.end();
             }
-            self.look();
+            self.scan_records();
         }
         let length = self.ready.min(buffer.remaining());
-        buffer.put_slice(&self.held[..length]);
-        self.held.drain(..length);
+        buffer.put_slice(&self.buffered[..length]);
+        self.buffered.drain(..length);
         self.ready -= length;
         Poll::Ready(Ok(()))
     }
 
     /// Passes all further bytes unchanged.
     fn end(&mut self) {
-        self.is_over = true;
-        self.ready = self.held.len();
+        self.is_finished = true;
+        self.ready = self.buffered.len();
     }
 
     /// Masks the server name in each complete record, until no further `ClientHello` can arrive.
-    fn look(&mut self) {
-        while !self.is_over {
-            let record = &mut self.held[self.ready..];
+    fn scan_records(&mut self) {
+        while !self.is_finished {
+            let record = &mut self.buffered[self.ready..];
             let Some(&[kind, _, _, high, low]) = record.first_chunk::<RECORD_HEADER_BYTES>() else {
                 return;
             };

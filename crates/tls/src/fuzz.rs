@@ -45,7 +45,7 @@ pub fn fuzz_certificates(data: &[u8]) {
     let certificate = CertificateDer::from(data);
     let revoked = Revoked::parse(&sources, &[data.to_vec()]);
     if let (Ok(revoked), Ok(certificate)) = (revoked, Certificate::read(data)) {
-        revoked.holds_authority(&certificate);
+        revoked.revokes_authority(&certificate);
     }
     if let Some(names) = Names::of(&certificate) {
         for host in ["localhost", "127.0.0.1", "a.b.example"] {
@@ -53,9 +53,9 @@ pub fn fuzz_certificates(data: &[u8]) {
         }
     }
     let others = std::slice::from_ref(&certificate);
-    let shown = RULES.verify_client_cert(&certificate, others, UnixTime::now());
+    let verified = RULES.verify_client_cert(&certificate, others, UnixTime::now());
     assert!(
-        shown.is_err(),
+        verified.is_err(),
         "accepted a certificate that the CA did not sign"
     );
 }

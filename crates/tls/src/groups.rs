@@ -7,26 +7,28 @@ use rustls::{
     ffdhe_groups::FfdheGroup,
 };
 
-/// Groups for which nearly every client sends a key share in its first message. If `OTHERS` were
+/// Groups for which nearly every client sends a key share in its first message. If `FALLBACK` were
 /// enabled for these clients too, rustls would prefer P-384 to most of the groups listed here.
 /// P-384 takes three times as much CPU time and an extra round trip.
-pub const USUAL: [&dyn SupportedKxGroup; 3] = [
+pub const PREFERRED: [&dyn SupportedKxGroup; 3] = [
     kx_group::X25519MLKEM768,
     kx_group::X25519,
     kx_group::SECP256R1,
 ];
 
-/// Groups for clients that support none of [`USUAL`].
-pub const OTHERS: [&dyn SupportedKxGroup; 4] = [
+/// Groups for clients that support none of [`PREFERRED`].
+pub const FALLBACK: [&dyn SupportedKxGroup; 4] = [
     kx_group::SECP256R1MLKEM768,
     kx_group::SECP384R1MLKEM1024,
     kx_group::SECP384R1,
     &P521,
 ];
 
-/// Whether a client that offers these groups supports one of [`USUAL`].
-pub fn has_usual(offered: &[NamedGroup]) -> bool {
-    USUAL.iter().any(|group| offered.contains(&group.name()))
+/// Whether a client that offers these groups supports one of [`PREFERRED`].
+pub fn has_preferred(offered: &[NamedGroup]) -> bool {
+    PREFERRED
+        .iter()
+        .any(|group| offered.contains(&group.name()))
 }
 
 /// P-521, the only group that Go supports and rustls lacks.
@@ -93,9 +95,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_usual_group_is_recognized() {
-        assert!(has_usual(&[NamedGroup::secp384r1, NamedGroup::X25519]));
-        assert!(!has_usual(&[NamedGroup::secp384r1]));
+    fn a_preferred_group_is_recognized() {
+        assert!(has_preferred(&[NamedGroup::secp384r1, NamedGroup::X25519]));
+        assert!(!has_preferred(&[NamedGroup::secp384r1]));
     }
 
     #[test]

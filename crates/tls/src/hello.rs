@@ -113,7 +113,7 @@ fn masked_at(message: &[u8]) -> Option<Range<usize>> {
             // The client already uses the private type, so `original` couldn't distinguish that
             // extension from the masked one.
             MASKED => return None,
-            SERVER_NAME if is_odd(extension.data) => found = Some(extension.at),
+            SERVER_NAME if is_rejected_name(extension.data) => found = Some(extension.at),
             _ => {}
         }
     }
@@ -121,7 +121,7 @@ fn masked_at(message: &[u8]) -> Option<Range<usize>> {
 }
 
 /// Whether the extension holds exactly one name, and Go accepts it but rustls doesn't.
-fn is_odd(data: &[u8]) -> bool {
+fn is_rejected_name(data: &[u8]) -> bool {
     const HOST_NAME: u8 = 0;
     let name = list::<2>(data)
         .and_then(|(names, rest)| names.split_first().filter(|_| rest.is_empty()))

@@ -16,7 +16,7 @@ pub fn identity(sources: &[Source], files: &[Vec<u8>]) -> Result<CertifiedKey, S
     let chain = certificates(&sources[0], &files[0])?;
     let key = private_key(&sources[1], &files[1])?;
     let key = any_supported_type(&key).map_err(|_| {
-        sources[1].wrong(
+        sources[1].error(
             "holds an unsupported key: use RSA with 2048 to 8192 bits, \
              ECDSA on P-256, P-384 or P-521, or Ed25519",
         )
@@ -24,7 +24,7 @@ pub fn identity(sources: &[Source], files: &[Vec<u8>]) -> Result<CertifiedKey, S
     // rustls's own check that the key matches the certificate doesn't support X.509 v1
     // certificates.
     let (_, own) = X509Certificate::from_der(&chain[0])
-        .map_err(|_| sources[0].wrong("holds a malformed certificate"))?;
+        .map_err(|_| sources[0].error("holds a malformed certificate"))?;
     if key
         .public_key()
         .is_some_and(|public| public.as_ref() != own.public_key().raw)
@@ -42,16 +42,16 @@ pub fn certificates(source: &Source, file: &[u8]) -> Result<Vec<CertificateDer<'
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(file).collect();
     match found {
         Ok(found) if found.is_empty() => {
-            Err(source.wrong("holds no certificate: it must be PEM with a CERTIFICATE section"))
+            Err(source.error("holds no certificate: it must be PEM with a CERTIFICATE section"))
         }
         Ok(found) => Ok(found),
-        Err(error) => Err(source.wrong(damage(&error))),
+        Err(error) => Err(source.error(describe_pem_error(&error))),
     }
 }
 
 /// Describes an invalid PEM file. The parser's own message isn't used, because it may contain a
 /// whole private key.
-fn damage(error: &pem::Error) -> &'static str {
+fn describe_pem_error(error: &pem::Error) -> &'static str {
     match error {
         pem::Error::IllegalSectionStart { .. } => {
             "is damaged PEM: text follows BEGIN on the same line; are line breaks missing?"
@@ -66,15 +66,15 @@ fn damage(error: &pem::Error) -> &'static str {
 fn private_key(source: &Source, file: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
     let encrypted = b"ENCRYPTED";
     if file.windows(encrypted.len()).any(|part| part == encrypted) {
-        return Err(source.wrong(
+        return Err(source.error(
             "holds an encrypted key, which is not supported: decrypt it first (openssl pkey -in FILE -out FILE)",
         ));
     }
     PrivateKeyDer::from_pem_slice(file).map_err(|error| match error {
         pem::Error::NoItemsFound => {
-            source.wrong("holds no private key: it must be PEM with a PRIVATE KEY section")
+            source.error("holds no private key: it must be PEM with a PRIVATE KEY section")
         }
-        error => source.wrong(damage(&error)),
+        error => source.error(describe_pem_error(&error)),
     })
 }
 
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said_in_one_sentence() {
+    fn errors_name_the_flag_and_the_cause() {
         let authority = Authority::new("ca");
         let (one, other) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
         let certificate = authority.sign(&one, |_| {}).pem();
@@ -154,7 +154,7 @@ mod tests {
 
     /// Passes each damaged key file first as `--key-file`, then also as `--cert-file`.
     #[test]
-    fn no_refusal_holds_bytes_of_a_key() {
+    fn errors_do_not_leak_key_bytes() {
         let key = KeyPair::generate().unwrap().serialize_pem();
         let other = Authority::new("ca").pem();
         let damaged = [

@@ -24,12 +24,12 @@ use tokio::{
 use tokio_rustls::{LazyConfigAcceptor, server::TlsStream};
 
 /// Time limit for a handshake.
-const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit for a rejected client to read the TLS alert.
-const FAREWELL_MAX: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Minimum interval between two warnings about rejected connections. Each warning includes the
 /// number of rejections since the previous warning.
-const TOLD_EVERY: Duration = Duration::from_secs(1);
+const LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Accepts TLS connections for one kind of listener.
 pub struct TlsAcceptor {
@@ -37,13 +37,13 @@ pub struct TlsAcceptor {
     side: Side,
     checks_address: bool,
     threads: HandshakeThreads,
-    told: Mutex<RejectionLog>,
+    rejections: Mutex<RejectionLog>,
 }
 
 #[derive(Default)]
 struct RejectionLog {
     last: Option<Instant>,
-    left_out: u64,
+    suppressed: u64,
 }
 
 /// An accepted connection.
@@ -71,7 +71,7 @@ impl TlsAcceptor {
             side,
             checks_address,
             threads: HandshakeThreads::of(side),
-            told: Mutex::default(),
+            rejections: Mutex::default(),
         }
     }
 
@@ -84,40 +84,40 @@ impl TlsAcceptor {
         caller: Option<SocketAddr>,
     ) -> Option<AcceptedTls<S>> {
         let this = self.clone();
-        let work = async move { Ok(this.shake_in_time(open, caller).await) };
+        let work = async move { Ok(this.timed_handshake(open, caller).await) };
         let mut accepted = self.threads.run(work).await.ok().flatten()?;
         accepted.stream.get_mut().0.move_here().ok()?;
         Some(accepted)
     }
 
-    async fn shake_in_time<S: Socket>(
+    async fn timed_handshake<S: Socket>(
         &self,
         open: impl FnOnce() -> io::Result<S>,
         caller: Option<SocketAddr>,
     ) -> Option<AcceptedTls<S>> {
-        let mut asked_for = String::new();
-        let shaken = timeout(HANDSHAKE_MAX, self.shake(open, caller, &mut asked_for));
-        let why = match shaken.await {
+        let mut sni = String::new();
+        let attempt = timeout(HANDSHAKE_TIMEOUT, self.handshake(open, caller, &mut sni));
+        let why = match attempt.await {
             Ok(Ok(accepted)) => return Some(accepted),
             Ok(Err(error)) => error,
             Err(_elapsed) => io::Error::new(io::ErrorKind::TimedOut, "timed out after 10s"),
         };
-        self.tell(caller, &asked_for, &why);
+        self.log_rejection(caller, &sni, &why);
         None
     }
 
-    async fn shake<S: Socket>(
+    async fn handshake<S: Socket>(
         &self,
         open: impl FnOnce() -> io::Result<S>,
         caller: Option<SocketAddr>,
-        asked_for: &mut String,
+        sni: &mut String,
     ) -> io::Result<AcceptedTls<S>> {
         // Wait for the `ClientHello` before checking the certificate files, so that idle
         // connections cause no file access and the newest files are used.
         let socket = MovableSocket::of_client(open()?);
         let begun = LazyConfigAcceptor::new(Acceptor::default(), socket).await?;
         if let Some(host) = begun.client_hello().server_name() {
-            host.clone_into(asked_for);
+            host.clone_into(sni);
         }
         let state = self.reloader.current().await;
         let config = state.incoming(&begun.client_hello(), begun.io.is_masked());
@@ -132,15 +132,16 @@ impl TlsAcceptor {
         // The client sends the last message of a handshake, and the server sends no reply. Without
         // an immediate TCP acknowledgement, many clients' kernels delay the first request.
         stream.get_ref().0.acknowledge();
-        let shown = stream.get_ref().1.peer_certificates();
-        let Some(shown) = shown.and_then(<[_]>::first) else {
+        let presented = stream.get_ref().1.peer_certificates();
+        let Some(presented) = presented.and_then(<[_]>::first) else {
             let certificate = None;
             return Ok(AcceptedTls {
                 stream,
                 certificate,
             });
         };
-        let names = Names::of(shown).ok_or_else(|| io::Error::other("malformed certificate"))?;
+        let names =
+            Names::of(presented).ok_or_else(|| io::Error::other("malformed certificate"))?;
         if let (true, Some(caller)) = (self.checks_address, caller) {
             let checked = address::check(&names, caller.ip()).await;
             if let Err(why) = checked {
@@ -154,7 +155,7 @@ impl TlsAcceptor {
         })
     }
 
-    fn tell(&self, caller: Option<SocketAddr>, asked_for: &str, why: &io::Error) {
+    fn log_rejection(&self, caller: Option<SocketAddr>, sni: &str, why: &io::Error) {
         let endpoint = match self.side {
             Side::Clients => "client",
             Side::Members => "peer",
@@ -165,19 +166,19 @@ impl TlsAcceptor {
             tracing::debug!("remote-addr" = caller, error = %why, "rejected connection on {endpoint} endpoint");
             return;
         }
-        let mut log = self.told.lock();
-        if log.last.is_some_and(|last| last.elapsed() < TOLD_EVERY) {
-            log.left_out += 1;
+        let mut log = self.rejections.lock();
+        if log.last.is_some_and(|last| last.elapsed() < LOG_INTERVAL) {
+            log.suppressed += 1;
             return;
         }
-        let left_out = std::mem::take(&mut log.left_out);
+        let suppressed = std::mem::take(&mut log.suppressed);
         log.last = Some(Instant::now());
         drop(log);
         tracing::warn!(
             "remote-addr" = caller,
-            "server-name" = asked_for,
+            "server-name" = sni,
             error = %why,
-            "others-since-the-last-line" = left_out,
+            "others-since-the-last-line" = suppressed,
             "rejected connection on {endpoint} endpoint"
         );
     }
@@ -186,11 +187,11 @@ impl TlsAcceptor {
 /// Closes a connection so that the client can read the TLS alert. Everything that the client has
 /// sent must be read first: the kernel discards the alert if it closes a socket with unread data.
 async fn close_gracefully(mut socket: impl AsyncRead + AsyncWrite + Unpin) {
-    let leaving = async {
+    let closing = async {
         socket.shutdown().await?;
         let mut rest = [0; 4096];
         while socket.read(&mut rest).await? > 0 {}
         io::Result::Ok(())
     };
-    let _ = timeout(FAREWELL_MAX, leaving).await;
+    let _ = timeout(CLOSE_TIMEOUT, closing).await;
 }

@@ -40,13 +40,13 @@ impl Names {
         if let Ok(address) = bare.unwrap_or(host).parse::<IpAddr>() {
             return self.addresses.contains(&address.to_canonical());
         }
-        self.hosts.iter().any(|name| fits(name, host))
+        self.hosts.iter().any(|name| matches_host(name, host))
     }
 }
 
 /// Compares a DNS name with a host. A wildcard matches only the leftmost label. If either name
 /// isn't a valid host name, the two are compared literally, ignoring case.
-fn fits(name: &str, host: &str) -> bool {
+fn matches_host(name: &str, host: &str) -> bool {
     let whole = host.strip_suffix('.').unwrap_or(host);
     if !(is_host(whole, false) && is_host(name, true)) {
         return !["", "."].contains(&host) && name.eq_ignore_ascii_case(host);

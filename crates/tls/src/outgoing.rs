@@ -26,9 +26,9 @@ pub struct ClientFiles {
     /// `--cacert`: trusted CA certificates; `None` for those of the operating system.
     pub authorities: Option<PathBuf>,
     /// `--cert` and `--key`: the client certificate.
-    pub shown: Option<[PathBuf; 2]>,
+    pub client_cert: Option<[PathBuf; 2]>,
     /// `--insecure-skip-tls-verify`: accepts every server certificate.
-    pub believes_all: bool,
+    pub skip_verify: bool,
 }
 
 /// Opens TLS connections.
@@ -87,10 +87,11 @@ impl TlsDialer {
             flag: flag.to_owned(),
             path,
         };
-        let shown = files.shown;
-        let shown = shown.map(|[cert, key]| [source("--cert", cert), source("--key", key)]);
+        let client_cert = files.client_cert;
+        let client_cert =
+            client_cert.map(|[cert, key]| [source("--cert", cert), source("--key", key)]);
         let authorities = files.authorities.map(|path| source("--cacert", path));
-        let settings = Settings::of_client(shown, authorities, files.believes_all);
+        let settings = Settings::of_client(client_cert, authorities, files.skip_verify);
         let reloader = TlsReloader::open(settings, Suites::new(&Config::default())?)?;
         Ok(Self::new(Arc::new(reloader)))
     }
@@ -115,7 +116,7 @@ impl TlsDialer {
         let (name, is_http1) = (self.name.clone(), self.is_http1);
         let work = async move {
             let socket = connecting.await?;
-            greet(&reloader, socket, &authority, name.as_deref(), is_http1).await
+            handshake(&reloader, socket, &authority, name.as_deref(), is_http1).await
         };
         let mut stream = self.threads.run(work).await?;
         stream.get_mut().0.move_here()?;
@@ -144,7 +145,7 @@ impl Dial for TlsDialer {
 
 /// Performs a handshake. The server certificate must be valid for `name`, or else for the host in
 /// `authority`.
-async fn greet<S: Socket>(
+async fn handshake<S: Socket>(
     reloader: &TlsReloader,
     socket: S,
     authority: &str,

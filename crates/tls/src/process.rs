@@ -28,14 +28,14 @@ impl Tls {
         let suites = Suites::new(config)?;
         let settings = Settings::of_members(config)?;
         let url = encrypted(&config.listen_peer_urls);
-        if let (Some(url), None) = (url, &settings.served) {
+        if let (Some(url), None) = (url, &settings.server_cert) {
             return Err(format!(
                 "TLS key/cert (--peer-cert-file, --peer-key-file) must be provided for peer url {url} with HTTPS scheme"
             ));
         }
         let checks_address = settings.checks_address;
-        if settings.served.is_some() {
-            say_started("starting with peer TLS", &settings, config);
+        if settings.server_cert.is_some() {
+            log_started("starting with peer TLS", &settings, config);
         }
         let members = Arc::new(TlsReloader::open(settings, suites.clone())?);
         let incoming = || Arc::new(TlsAcceptor::of_members(members.clone(), checks_address));
@@ -78,7 +78,7 @@ fn encrypted(urls: &[Url]) -> Option<&Url> {
 /// Opens the TLS files for clients, if a client or metrics URL uses TLS. Otherwise the files aren't
 /// read, so invalid ones cause no error.
 fn open_clients(config: &Config, suites: Suites) -> Result<Option<Arc<TlsReloader>>, String> {
-    say_ignored(config);
+    warn_ignored(config);
     let urls = [&config.listen_client_urls, &config.listen_client_http_urls];
     let for_clients = urls.into_iter().find_map(|urls| encrypted(urls));
     let for_metrics = encrypted(&config.listen_metrics_urls);
@@ -86,7 +86,7 @@ fn open_clients(config: &Config, suites: Suites) -> Result<Option<Arc<TlsReloade
         return Ok(None);
     }
     let settings = Settings::of_clients(config)?;
-    match (&settings.served, for_clients, for_metrics) {
+    match (&settings.server_cert, for_clients, for_metrics) {
         (None, Some(url), _) => Err(format!(
             "TLS key/cert (--cert-file, --key-file) must be provided for client url {url} with HTTPS scheme"
         )),
@@ -96,19 +96,19 @@ fn open_clients(config: &Config, suites: Suites) -> Result<Option<Arc<TlsReloade
         ),
         (_, None, None) => Ok(None),
         _ => {
-            say_started("starting with client TLS", &settings, config);
+            log_started("starting with client TLS", &settings, config);
             Ok(Some(Arc::new(TlsReloader::open(settings, suites)?)))
         }
     }
 }
 
-fn say_started(text: &str, settings: &Settings, config: &Config) {
+fn log_started(text: &str, settings: &Settings, config: &Config) {
     let (info, suites) = (settings.to_string(), &config.cipher_suites);
     tracing::info!("tls-info" = info, "cipher-suites" = ?suites, "{text}");
 }
 
 /// Warns about client URLs without TLS, for which the certificate flags have no effect.
-fn say_ignored(config: &Config) {
+fn warn_ignored(config: &Config) {
     let urls = config.listen_client_urls.iter();
     let urls = urls.chain(&config.listen_client_http_urls);
     for url in urls.filter(|url| !url.scheme.is_tls()) {

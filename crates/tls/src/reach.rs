@@ -9,14 +9,14 @@ use tokio::net::{TcpSocket, TcpStream, lookup_host};
 /// Connects to `host:port`, from the local address `from` if one is given.
 pub async fn reach(authority: &str, from: Option<IpAddr>) -> io::Result<TcpStream> {
     let stream = match from {
-        Some(from) => reach_from(from, authority).await?,
+        Some(from) => connect_from(from, authority).await?,
         None => TcpStream::connect(authority).await?,
     };
     stream.set_nodelay(true)?;
     Ok(stream)
 }
 
-async fn reach_from(from: IpAddr, authority: &str) -> io::Result<TcpStream> {
+async fn connect_from(from: IpAddr, authority: &str) -> io::Result<TcpStream> {
     let why = format!("{authority} has no address of the same family as the local address {from}");
     let mut last = io::Error::new(io::ErrorKind::AddrNotAvailable, why);
     for address in lookup_host(authority).await? {

@@ -31,9 +31,9 @@ pub struct ReloadableFiles<T> {
 struct LastRead {
     stamps: Vec<Option<Stamp>>,
     /// A file was modified so recently that another change may not be visible in its metadata.
-    is_young: bool,
+    is_recent: bool,
     digest: Vec<u8>,
-    complaint: Option<String>,
+    error: Option<String>,
 }
 
 /// File metadata that changes when a file is written or replaced.
@@ -56,7 +56,7 @@ impl Stamp {
         })
     }
 
-    fn is_young(&self) -> bool {
+    fn is_recent(&self) -> bool {
         let settled = SystemTime::now() - SETTLED_AFTER;
         let settled = settled.duration_since(SystemTime::UNIX_EPOCH);
         let settled = settled.map_or(0, |time| time.as_secs());
@@ -86,22 +86,22 @@ impl<T> ReloadableFiles<T> {
 
     /// Checks the files and returns whether the value has changed. If a file is invalid, the last
     /// valid value stays, and the error is logged once.
-    pub fn look(&mut self) -> bool {
+    pub fn reload(&mut self) -> bool {
         let mut seen = LastRead::stamped(&self.sources);
-        if seen.stamps == self.seen.stamps && !self.seen.is_young {
+        if seen.stamps == self.seen.stamps && !self.seen.is_recent {
             return false;
         }
         let made = read(&self.sources).and_then(|files| {
             seen.digest = digest(&files);
             if seen.digest == self.seen.digest {
                 // The contents haven't changed, so an earlier error still applies.
-                return self.seen.complaint.clone().map_or(Ok(None), Err);
+                return self.seen.error.clone().map_or(Ok(None), Err);
             }
             (self.make)(&self.sources, &files).map(Some)
         });
-        seen.complaint = made.as_ref().err().cloned();
-        if seen.complaint != self.seen.complaint {
-            match &seen.complaint {
+        seen.error = made.as_ref().err().cloned();
+        if seen.error != self.seen.error {
+            match &seen.error {
                 Some(error) => tracing::warn!(
                     error,
                     "TLS file can't be used; new connections use its previous contents"
@@ -127,7 +127,7 @@ impl LastRead {
     fn stamped(sources: &[Source]) -> Self {
         let stamps: Vec<_> = sources.iter().map(Stamp::of).collect();
         Self {
-            is_young: stamps.iter().flatten().any(Stamp::is_young),
+            is_recent: stamps.iter().flatten().any(Stamp::is_recent),
             stamps,
             ..Self::default()
         }
@@ -155,7 +155,7 @@ mod tests {
     /// Parses the first byte of each file; empty files are invalid.
     fn first_bytes(sources: &[Source], files: &[Vec<u8>]) -> Result<Vec<u8>, String> {
         let all = sources.iter().zip(files);
-        all.map(|(source, file)| file.first().copied().ok_or(source.wrong("is empty")))
+        all.map(|(source, file)| file.first().copied().ok_or(source.error("is empty")))
             .collect()
     }
 
@@ -177,25 +177,25 @@ mod tests {
             fs::write(path, "a").unwrap();
         }
         let mut fresh = ReloadableFiles::open(sources.into(), first_bytes).unwrap();
-        assert!(!fresh.look());
+        assert!(!fresh.reload());
         // Changes of the same size, within one tick of the file system's clock.
         for byte in b'b'..b'z' {
             fs::write(&paths[1], [byte]).unwrap();
-            assert!(fresh.look() && !fresh.look());
+            assert!(fresh.reload() && !fresh.reload());
             assert_eq!(**fresh.value(), [b'a', byte]);
         }
         fs::write(&paths[0], "").unwrap();
-        assert!(!fresh.look());
-        assert!(fresh.seen.complaint.as_ref().unwrap().ends_with("is empty"));
+        assert!(!fresh.reload());
+        assert!(fresh.seen.error.as_ref().unwrap().ends_with("is empty"));
         fs::remove_file(&paths[0]).unwrap();
-        assert!(!fresh.look());
+        assert!(!fresh.reload());
         assert_eq!(**fresh.value(), *b"ay");
         // Replaced through a symbolic link, as Kubernetes does.
         fs::write(dir.path().join("three"), "c").unwrap();
         std::os::unix::fs::symlink("three", &paths[0]).unwrap();
-        assert!(fresh.look());
+        assert!(fresh.reload());
         assert_eq!(**fresh.value(), *b"cy");
-        assert_eq!(fresh.seen.complaint, None);
+        assert_eq!(fresh.seen.error, None);
     }
 
     #[test]
@@ -208,11 +208,11 @@ mod tests {
             path,
         };
         let mut fresh = ReloadableFiles::open(vec![source], first_bytes).unwrap();
-        assert!(fresh.seen.is_young);
+        assert!(fresh.seen.is_recent);
         // Simulates a file that was written long ago: only its metadata is compared.
-        fresh.seen.is_young = false;
+        fresh.seen.is_recent = false;
         fresh.seen.digest.clear();
-        assert!(!fresh.look());
+        assert!(!fresh.reload());
         assert!(fresh.seen.digest.is_empty());
     }
 }

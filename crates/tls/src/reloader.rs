@@ -23,30 +23,30 @@ use tokio::{sync::oneshot, time::timeout};
 
 /// How long a handshake waits for the check of the files. After that it uses the last valid
 /// configuration.
-const LOOK_MAX: Duration = Duration::from_millis(500);
+const RELOAD_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum number of handshakes that wait for a check. One check serves all of them.
 const WAITING_MAX: usize = 1024;
 
 /// The TLS files and configuration for clients or for members.
 pub struct TlsReloader {
-    shared: Arc<Shared>,
+    shared: Arc<ReloaderState>,
     /// Gauge for the certificate's expiry time; `None` without a certificate.
     pub expires: Option<IntGauge>,
     /// Requests for a check; `None` if no files are configured.
-    looks: Option<SyncSender<oneshot::Sender<()>>>,
+    requests: Option<SyncSender<oneshot::Sender<()>>>,
 }
 
-struct Shared {
+struct ReloaderState {
     newest: Mutex<Arc<State>>,
     /// When the check in progress started.
-    looking: Mutex<Option<Instant>>,
+    busy_since: Mutex<Option<Instant>>,
 }
 
-impl Shared {
+impl ReloaderState {
     /// Whether the running check takes so long that handshakes no longer wait for it.
     fn is_stuck(&self) -> bool {
-        let since = *self.looking.lock();
-        since.is_some_and(|since| since.elapsed() > LOOK_MAX)
+        let since = *self.busy_since.lock();
+        since.is_some_and(|since| since.elapsed() > RELOAD_TIMEOUT)
     }
 }
 
@@ -56,35 +56,35 @@ impl TlsReloader {
         let side = settings.side;
         let files = Files::open(settings, suites)?;
         let state = files.state();
-        let expires = state.expires().map(|at| end_of(side, at));
-        let shared = Arc::new(Shared {
+        let expires = state.expires().map(|at| expiry_gauge(side, at));
+        let shared = Arc::new(ReloaderState {
             newest: Mutex::new(Arc::new(state)),
-            looking: Mutex::new(None),
+            busy_since: Mutex::new(None),
         });
-        let mut looks = None;
-        if files.are_there() {
-            let (sender, asked) = sync_channel(WAITING_MAX);
+        let mut requests = None;
+        if files.has_any() {
+            let (sender, receiver) = sync_channel(WAITING_MAX);
             let (shared, expires) = (shared.clone(), expires.clone());
             thread::Builder::new()
                 .name("certificates".to_owned())
-                .spawn(move || look(files, &asked, &shared, expires.as_ref()))
+                .spawn(move || reload(files, &receiver, &shared, expires.as_ref()))
                 .map_err(|error| format!("can't start the TLS thread: {error}"))?;
-            looks = Some(sender);
+            requests = Some(sender);
         }
         Ok(Self {
             shared,
             expires,
-            looks,
+            requests,
         })
     }
 
     /// Requests a new check of the files, waits for it, and returns the current configuration.
     pub async fn current(&self) -> Arc<State> {
-        let (done, looked) = oneshot::channel();
-        if let Some(looks) = &self.looks
+        let (done, reloaded) = oneshot::channel();
+        if let Some(requests) = &self.requests
             && !self.shared.is_stuck()
-            && looks.try_send(done).is_ok()
-            && timeout(LOOK_MAX, looked).await.is_err()
+            && requests.try_send(done).is_ok()
+            && timeout(RELOAD_TIMEOUT, reloaded).await.is_err()
         {
             tracing::warn!(
                 "TLS files could not be checked in time; new connections use the previous certificates"
@@ -96,7 +96,7 @@ impl TlsReloader {
 
 /// Creates the gauge for the expiry time of the certificate in use. It changes when a renewed
 /// certificate is loaded.
-fn end_of(side: Side, at: i64) -> IntGauge {
+fn expiry_gauge(side: Side, at: i64) -> IntGauge {
     let help = "When the certificate in use expires, in seconds since 1970.";
     let side = match side {
         Side::Clients => "client",
@@ -110,27 +110,27 @@ fn end_of(side: Side, at: i64) -> IntGauge {
 }
 
 /// Checks the files on request, until all senders are dropped.
-fn look(
+fn reload(
     mut files: Files,
-    asked: &Receiver<oneshot::Sender<()>>,
-    shared: &Shared,
+    receiver: &Receiver<oneshot::Sender<()>>,
+    shared: &ReloaderState,
     expires: Option<&IntGauge>,
 ) {
     // Generating the first random bytes in a process takes 100 ms. Generate them here, so that the
     // first handshake doesn't block its thread.
     let _ = aws_lc_rs::rand::fill(&mut [0]);
-    while let Ok(first) = asked.recv() {
-        *shared.looking.lock() = Some(Instant::now());
-        let others = asked.try_iter().take(WAITING_MAX);
+    while let Ok(first) = receiver.recv() {
+        *shared.busy_since.lock() = Some(Instant::now());
+        let others = receiver.try_iter().take(WAITING_MAX);
         let waiting: Vec<_> = std::iter::once(first).chain(others).collect();
-        if files.look() {
+        if files.reload() {
             let state = Arc::new(files.state());
             if let (Some(gauge), Some(at)) = (expires, state.expires()) {
                 gauge.set(at);
             }
             *shared.newest.lock() = state;
         }
-        *shared.looking.lock() = None;
+        *shared.busy_since.lock() = None;
         for done in waiting {
             // Sending fails if the handshake has stopped waiting.
             let _ = done.send(());

@@ -26,7 +26,7 @@ impl Revoked {
             Err(_) => files[0].clone(),
         };
         let (_, list) = CertificateRevocationList::from_der(&der).map_err(|_| {
-            sources[0].wrong("holds no revocation list: it must be a CRL in DER or PEM")
+            sources[0].error("holds no revocation list: it must be a CRL in DER or PEM")
         })?;
         let revoked = list.iter_revoked_certificates();
         Ok(Self {
@@ -36,16 +36,16 @@ impl Revoked {
     }
 
     /// Whether the serial number of a certificate is listed.
-    pub fn holds(&self, certificate: &Certificate<'_>) -> bool {
+    pub fn revokes(&self, certificate: &Certificate<'_>) -> bool {
         self.serials.contains(certificate.serial)
     }
 
     /// Whether a CA certificate was revoked by its issuer. The list counts only if it comes from
     /// that issuer.
-    pub fn holds_authority(&self, authority: &Certificate<'_>) -> bool {
+    pub fn revokes_authority(&self, authority: &Certificate<'_>) -> bool {
         authority.issuer == self.issuer
             && authority.issuer != authority.subject
-            && self.holds(authority)
+            && self.revokes(authority)
     }
 }
 
@@ -80,7 +80,7 @@ mod tests {
             };
             let certificate = authority.sign(&key, change);
             let certificate = Certificate::read(certificate.der()).unwrap();
-            assert_eq!(list.holds(&certificate), expected, "{serial}");
+            assert_eq!(list.revokes(&certificate), expected, "{serial}");
         }
         let refused = parse(b"nonsense".to_vec()).unwrap_err();
         assert!(refused.starts_with("--client-crl-file=list holds no revocation list"));

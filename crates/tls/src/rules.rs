@@ -5,7 +5,7 @@ use super::{
     bundle::{Bundle, seconds},
     names::Names,
     revoked::Revoked,
-    x509::{self, Certificate, Purpose, Refusal, VerifyOptions},
+    x509::{self, Certificate, Purpose, VerifyError, VerifyOptions},
 };
 use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme,
@@ -61,7 +61,7 @@ pub struct Trust {
 }
 
 impl Trust {
-    fn judge(
+    fn verify(
         &self,
         certificate: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],
@@ -69,20 +69,21 @@ impl Trust {
         time: UnixTime,
     ) -> Result<(), Error> {
         let leaf = read(certificate)?;
-        let between: Vec<Certificate<'_>> = others.iter().map(read).collect::<Result<_, _>>()?;
-        let issuers = between.iter().map(|one| one.issuer);
+        let intermediates: Vec<Certificate<'_>> =
+            others.iter().map(read).collect::<Result<_, _>>()?;
+        let issuers = intermediates.iter().map(|one| one.issuer);
         let subjects: Vec<&[u8]> = issuers.chain([leaf.issuer, leaf.subject]).collect();
         let mut roots = self.bundle.named(&subjects);
         if let Some(revoked) = &self.revoked {
-            let mut shown = between.iter().chain([&leaf]);
-            if shown.any(|one| revoked.holds(one)) {
+            let mut presented = intermediates.iter().chain([&leaf]);
+            if presented.any(|one| revoked.revokes(one)) {
                 return Err(CertificateError::Revoked.into());
             }
-            roots.retain(|root| !revoked.holds_authority(root));
+            roots.retain(|root| !revoked.revokes_authority(root));
         }
         let options = VerifyOptions {
             roots: &roots,
-            between: &between,
+            intermediates: &intermediates,
             purpose,
             now: seconds(time),
             algorithms: self.algorithms(),
@@ -102,11 +103,11 @@ fn read<'a>(certificate: &'a CertificateDer<'_>) -> Result<Certificate<'a>, Erro
 
 /// Chooses the error from which rustls derives the TLS alert, so that the other end learns whether
 /// its certificate has expired or has an unknown issuer.
-fn refused(why: Refusal) -> Error {
+fn refused(why: VerifyError) -> Error {
     let error = match why {
-        Refusal::Early => CertificateError::NotValidYet,
-        Refusal::Late => CertificateError::Expired,
-        Refusal::Unknown => CertificateError::UnknownIssuer,
+        VerifyError::NotValidYet => CertificateError::NotValidYet,
+        VerifyError::Expired => CertificateError::Expired,
+        VerifyError::Unknown => CertificateError::UnknownIssuer,
         other => CertificateError::Other(OtherError(Arc::new(other))),
     };
     error.into()
@@ -160,7 +161,7 @@ impl ClientCertVerifier for ClientVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         self.trust
-            .judge(certificate, others, Purpose::Client, now)?;
+            .verify(certificate, others, Purpose::Client, now)?;
         Ok(ClientCertVerified::assertion())
     }
 
@@ -208,7 +209,7 @@ impl ServerCertVerifier for ServerVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         if let Some(trust) = &self.trust {
-            trust.judge(certificate, others, Purpose::Server, now)?;
+            trust.verify(certificate, others, Purpose::Server, now)?;
             let names = Names::of(certificate).ok_or(CertificateError::BadEncoding)?;
             if !names.include(&host.to_str()) {
                 let addresses = names.addresses.iter().map(ToString::to_string);

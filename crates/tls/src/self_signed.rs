@@ -90,7 +90,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
     #[test]
-    fn it_is_made_once_for_the_owner_alone() {
+    fn certificate_is_generated_once_and_private() {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path().join("data/fixtures/client");
         let urls = ["https://10.0.0.1:1", "https://localhost:2", "unixs:///s"];

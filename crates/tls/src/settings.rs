@@ -39,38 +39,38 @@ pub struct Settings {
     /// The kind of connections.
     pub side: Side,
     /// Certificate and key for incoming connections.
-    pub served: Option<[Source; 2]>,
-    /// Certificate and key for outgoing connections, if they differ from `served`.
-    pub shown: Option<[Source; 2]>,
+    pub server_cert: Option<[Source; 2]>,
+    /// Certificate and key for outgoing connections, if they differ from `server_cert`.
+    pub client_cert: Option<[Source; 2]>,
     /// Trusted CA certificates; `None` for those of the operating system.
     pub authorities: Option<Source>,
     /// The revocation list.
     pub revoked: Option<Source>,
     /// Requires a client certificate for incoming connections.
-    pub asks_callers: bool,
+    pub client_cert_auth: bool,
     /// The names that client certificates must have.
     pub allowed: Allowed,
     /// Requires client certificates to be valid for the IP address of the caller.
     pub checks_address: bool,
     /// Whether to accept any server certificate, as when the members use self-signed ones.
-    pub is_self_made: bool,
+    pub skips_verify: bool,
 }
 
 /// The summary that is logged at startup, in etcd's format. It contains paths, never the contents
 /// of files.
 impl fmt::Display for Settings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [certificate, key] = paths(&self.served);
-        let [shown, shown_key] = paths(&self.shown);
+        let [certificate, key] = paths(&self.server_cert);
+        let [client_cert, client_key] = paths(&self.client_cert);
         write!(
             f,
             "cert = {}, key = {}, client-cert={}, client-key={}, trusted-ca = {}, client-cert-auth = {}, crl-file = {}",
             certificate,
             key,
-            shown,
-            shown_key,
+            client_cert,
+            client_key,
             path(self.authorities.as_ref()),
-            self.asks_callers,
+            self.client_cert_auth,
             path(self.revoked.as_ref()),
         )
     }
@@ -91,11 +91,11 @@ struct TlsFlags<'a> {
     side: Side,
     certificate: &'a Path,
     key: &'a Path,
-    shown_certificate: &'a Path,
-    shown_key: &'a Path,
+    client_certificate: &'a Path,
+    client_key: &'a Path,
     authorities: &'a Path,
     revoked: &'a Path,
-    asks_callers: bool,
+    client_cert_auth: bool,
     allowed_names: &'a [String],
     allowed_hosts: &'a [String],
     checks_address: bool,
@@ -113,11 +113,11 @@ impl Settings {
             side: Side::Clients,
             certificate: &config.cert_file,
             key: &config.key_file,
-            shown_certificate: &config.client_cert_file,
-            shown_key: &config.client_key_file,
+            client_certificate: &config.client_cert_file,
+            client_key: &config.client_key_file,
             authorities: &config.trusted_ca_file,
             revoked: &config.client_crl_file,
-            asks_callers: config.client_cert_auth,
+            client_cert_auth: config.client_cert_auth,
             allowed_names: &[],
             allowed_hosts: &config.client_cert_allowed_hostname,
             checks_address: true,
@@ -134,11 +134,11 @@ impl Settings {
             side: Side::Members,
             certificate: &config.peer_cert_file,
             key: &config.peer_key_file,
-            shown_certificate: &config.peer_client_cert_file,
-            shown_key: &config.peer_client_key_file,
+            client_certificate: &config.peer_client_cert_file,
+            client_key: &config.peer_client_key_file,
             authorities: &config.peer_trusted_ca_file,
             revoked: &config.peer_crl_file,
-            asks_callers: config.peer_client_cert_auth,
+            client_cert_auth: config.peer_client_cert_auth,
             allowed_names: &config.peer_cert_allowed_cn,
             allowed_hosts: &config.peer_cert_allowed_hostname,
             checks_address: !config.peer_skip_client_san_verification,
@@ -156,7 +156,7 @@ impl Settings {
             })
         };
         let certificate = source("--discovery-cert", &config.discovery_cert);
-        let shown = match (
+        let client_cert = match (
             certificate,
             source("--discovery-key", &config.discovery_key),
         ) {
@@ -169,27 +169,27 @@ impl Settings {
             }
         };
         let authorities = source("--discovery-cacert", &config.discovery_cacert);
-        let believes_all = config.discovery_insecure_skip_tls_verify;
-        Ok(Self::of_client(shown, authorities, believes_all))
+        let skip_verify = config.discovery_insecure_skip_tls_verify;
+        Ok(Self::of_client(client_cert, authorities, skip_verify))
     }
 
     /// Settings for outgoing connections only: the client certificate, trusted CA certificates, and
     /// whether to accept every server certificate.
     pub fn of_client(
-        shown: Option<[Source; 2]>,
+        client_cert: Option<[Source; 2]>,
         authorities: Option<Source>,
-        believes_all: bool,
+        skip_verify: bool,
     ) -> Self {
         Self {
             side: Side::Members,
-            served: None,
-            shown,
+            server_cert: None,
+            client_cert,
             authorities,
             revoked: None,
-            asks_callers: false,
+            client_cert_auth: false,
             allowed: Allowed::All,
             checks_address: false,
-            is_self_made: believes_all,
+            skips_verify: skip_verify,
         }
     }
 }
@@ -200,31 +200,34 @@ impl TlsFlags<'_> {
         let has_files = self.certificate != Path::new("") || self.key != Path::new("");
         if let Some((dir, urls)) = &self.automatic {
             if !has_files {
-                self.say_replaced();
+                self.warn_overridden();
                 let years = config.self_signed_cert_validity;
-                return Ok(self_made(side, self_signed::certificate(dir, urls, years)?));
+                return Ok(auto_tls_settings(
+                    side,
+                    self_signed::certificate(dir, urls, years)?,
+                ));
             }
             let flag = side.flag("auto-tls");
             tracing::warn!(flag, "ignoring auto TLS since certs given");
         }
         Ok(Settings {
             side,
-            served: self.pair("cert-file", self.certificate, "key-file", self.key)?,
-            shown: self.pair(
+            server_cert: self.pair("cert-file", self.certificate, "key-file", self.key)?,
+            client_cert: self.pair(
                 "client-cert-file",
-                self.shown_certificate,
+                self.client_certificate,
                 "client-key-file",
-                self.shown_key,
+                self.client_key,
             )?,
             authorities: side.source("trusted-ca-file", self.authorities),
             revoked: match side {
                 Side::Clients => side.source("client-crl-file", self.revoked),
                 Side::Members => side.source("crl-file", self.revoked),
             },
-            asks_callers: self.asks_callers || self.authorities != Path::new(""),
+            client_cert_auth: self.client_cert_auth || self.authorities != Path::new(""),
             allowed: self.allowed()?,
             checks_address: self.checks_address,
-            is_self_made: false,
+            skips_verify: false,
         })
     }
 
@@ -268,9 +271,9 @@ impl TlsFlags<'_> {
     }
 
     /// Warns about flags that auto TLS overrides, as in etcd.
-    fn say_replaced(&self) {
-        let paths = [self.authorities, self.revoked, self.shown_certificate];
-        let has_rules = self.asks_callers
+    fn warn_overridden(&self) {
+        let paths = [self.authorities, self.revoked, self.client_certificate];
+        let has_rules = self.client_cert_auth
             || !self.allowed_names.is_empty()
             || !self.allowed_hosts.is_empty()
             || paths.iter().any(|path| *path != Path::new(""));
@@ -284,21 +287,21 @@ impl TlsFlags<'_> {
     }
 }
 
-fn self_made(side: Side, [certificate, key]: [PathBuf; 2]) -> Settings {
+fn auto_tls_settings(side: Side, [certificate, key]: [PathBuf; 2]) -> Settings {
     let source = |path| Source {
         flag: side.flag("auto-tls"),
         path,
     };
     Settings {
         side,
-        served: Some([source(certificate), source(key)]),
-        shown: None,
+        server_cert: Some([source(certificate), source(key)]),
+        client_cert: None,
         authorities: None,
         revoked: None,
-        asks_callers: false,
+        client_cert_auth: false,
         allowed: Allowed::All,
         checks_address: true,
-        is_self_made: true,
+        skips_verify: true,
     }
 }
 

@@ -36,24 +36,24 @@ impl Source {
             .and_then(|file| file.take(FILE_MAX_BYTES + 1).read_to_end(&mut bytes));
         match read {
             Ok(length) if length as u64 <= FILE_MAX_BYTES => Ok(bytes),
-            Ok(_) => Err(self.wrong("is larger than 64 MiB")),
-            Err(error) => Err(format!("{self} can't be read: {}", plain(&error))),
+            Ok(_) => Err(self.error("is larger than 64 MiB")),
+            Err(error) => Err(format!("{self} can't be read: {}", io_error_text(&error))),
         }
     }
 
     /// An error message about this file.
-    pub fn wrong(&self, what: &'static str) -> String {
+    pub fn error(&self, what: &'static str) -> String {
         format!("{self} {what}")
     }
 
     /// An error message about one certificate in this file, counted from 1.
-    pub fn wrong_at(&self, number: usize, why: &'static str) -> String {
+    pub fn certificate_error(&self, number: usize, why: &'static str) -> String {
         format!("{self} is damaged: certificate {number} can't be read: {why}")
     }
 }
 
 /// The operating system's error message without the error number.
-fn plain(error: &io::Error) -> String {
+fn io_error_text(error: &io::Error) -> String {
     let text = error.to_string();
     text.split(" (os error")
         .next()

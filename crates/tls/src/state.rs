@@ -3,7 +3,7 @@
 
 use super::{
     bundle::Bundle,
-    groups::has_usual,
+    groups::has_preferred,
     hello::original,
     identity::identity,
     reloadable::ReloadableFiles,
@@ -35,8 +35,8 @@ const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 pub struct Files {
     settings: Settings,
     suites: Suites,
-    served: Option<ReloadableFiles<CertifiedKey>>,
-    shown: Option<ReloadableFiles<CertifiedKey>>,
+    server_cert: Option<ReloadableFiles<CertifiedKey>>,
+    client_cert: Option<ReloadableFiles<CertifiedKey>>,
     authorities: Option<ReloadableFiles<Bundle>>,
     revoked: Option<ReloadableFiles<Revoked>>,
 }
@@ -53,15 +53,16 @@ impl Files {
         let authorities = authorities.map(|file| ReloadableFiles::open(vec![file], Bundle::parse));
         let revoked = settings.revoked.clone();
         let revoked = revoked.map(|file| ReloadableFiles::open(vec![file], Revoked::parse));
-        let (served, mut shown) = (pair(&settings.served)?, pair(&settings.shown)?);
+        let (server_cert, mut client_cert) =
+            (pair(&settings.server_cert)?, pair(&settings.client_cert)?);
         if settings.side == Side::Clients {
             // The certificate for outgoing connections is unused, since the server never connects
             // to clients. Its files must still be valid, as in etcd.
-            shown = None;
+            client_cert = None;
         }
         Ok(Self {
-            served,
-            shown,
+            server_cert,
+            client_cert,
             authorities: authorities.transpose()?,
             revoked: revoked.transpose()?,
             settings,
@@ -70,40 +71,52 @@ impl Files {
     }
 
     /// Whether any file is configured.
-    pub fn are_there(&self) -> bool {
-        self.served.is_some() || self.shown.is_some() || self.authorities.is_some()
+    pub fn has_any(&self) -> bool {
+        self.server_cert.is_some() || self.client_cert.is_some() || self.authorities.is_some()
     }
 
     /// Checks all files, and returns whether any value has changed.
-    pub fn look(&mut self) -> bool {
-        let looks = [
-            self.served.as_mut().is_some_and(ReloadableFiles::look),
-            self.shown.as_mut().is_some_and(ReloadableFiles::look),
-            self.authorities.as_mut().is_some_and(ReloadableFiles::look),
-            self.revoked.as_mut().is_some_and(ReloadableFiles::look),
+    pub fn reload(&mut self) -> bool {
+        let reloaded = [
+            self.server_cert
+                .as_mut()
+                .is_some_and(ReloadableFiles::reload),
+            self.client_cert
+                .as_mut()
+                .is_some_and(ReloadableFiles::reload),
+            self.authorities
+                .as_mut()
+                .is_some_and(ReloadableFiles::reload),
+            self.revoked.as_mut().is_some_and(ReloadableFiles::reload),
         ];
-        looks.contains(&true)
+        reloaded.contains(&true)
     }
 
     /// Builds the configuration from the current values.
     pub fn state(&self) -> State {
-        let served = self.served.as_ref().map(|served| served.value().clone());
-        let shown = self.shown.as_ref().map(|shown| shown.value().clone());
+        let server_cert = self
+            .server_cert
+            .as_ref()
+            .map(|server_cert| server_cert.value().clone());
+        let client_cert = self
+            .client_cert
+            .as_ref()
+            .map(|client_cert| client_cert.value().clone());
         let state = State {
             settings: self.settings.clone(),
             suites: self.suites.clone(),
             authorities: self.authorities.as_ref().map(|file| file.value().clone()),
             revoked: self.revoked.as_ref().map(|file| file.value().clone()),
-            shown: shown.or(served.clone()),
-            served,
+            client_cert: client_cert.or(server_cert.clone()),
+            server_cert,
             incoming: None,
             outgoing: OnceLock::new(),
         };
-        let providers = [&self.suites.usual, &self.suites.provider];
+        let providers = [&self.suites.preferred, &self.suites.provider];
         let make = |provider| state.make_incoming(provider, |sent| Cow::Borrowed(sent));
-        let [usual, other] = providers.map(make);
+        let [preferred, other] = providers.map(make);
         State {
-            incoming: usual.zip(other).map(<[_; 2]>::from),
+            incoming: preferred.zip(other).map(<[_; 2]>::from),
             ..state
         }
     }
@@ -116,32 +129,32 @@ pub struct State {
     authorities: Option<Arc<Bundle>>,
     revoked: Option<Arc<Revoked>>,
     /// The certificate for incoming connections.
-    served: Option<Arc<CertifiedKey>>,
+    server_cert: Option<Arc<CertifiedKey>>,
     /// The certificate for outgoing connections.
-    shown: Option<Arc<CertifiedKey>>,
-    /// One configuration for clients that support a group in `groups::USUAL`, and one for all other
+    client_cert: Option<Arc<CertifiedKey>>,
+    /// One configuration for clients that support a group in `groups::PREFERRED`, and one for all other
     /// clients.
     incoming: Option<[Arc<ServerConfig>; 2]>,
     outgoing: OnceLock<Arc<ClientConfig>>,
 }
 
 /// `Suites::new` has already checked the combination of versions and cipher suites.
-const TRIED: &str = "versions and suites fit together";
+const VALIDATED: &str = "versions and suites fit together";
 
 impl State {
     /// The configuration for a client with this `ClientHello`; `None` without a certificate.
     /// Clients with a masked server name are rare, so their configuration is built on demand.
     pub fn incoming(&self, hello: &ClientHello<'_>, is_masked: bool) -> Option<Arc<ServerConfig>> {
-        let is_usual = hello.named_groups().is_none_or(has_usual);
+        let is_preferred = hello.named_groups().is_none_or(has_preferred);
         if is_masked {
-            let provider = match is_usual {
-                true => &self.suites.usual,
+            let provider = match is_preferred {
+                true => &self.suites.preferred,
                 false => &self.suites.provider,
             };
             return self.make_incoming(&Arc::new(unmasking(provider)), original);
         }
-        let [usual, other] = self.incoming.as_ref()?;
-        Some(if is_usual { usual } else { other }.clone())
+        let [preferred, other] = self.incoming.as_ref()?;
+        Some(if is_preferred { preferred } else { other }.clone())
     }
 
     /// The configuration for outgoing connections.
@@ -153,7 +166,7 @@ impl State {
     /// The earliest expiry time of the certificates for incoming and outgoing connections, in
     /// seconds since 1970. `None` without a certificate.
     pub fn expires(&self) -> Option<i64> {
-        let certificates = self.served.iter().chain(&self.shown);
+        let certificates = self.server_cert.iter().chain(&self.client_cert);
         let expiries = certificates.filter_map(|certificate| {
             let (_, own) = X509Certificate::from_der(certificate.cert.first()?).ok()?;
             Some(own.validity().not_after.timestamp())
@@ -175,8 +188,8 @@ impl State {
         provider: &Arc<CryptoProvider>,
         sent: RestoreMessages,
     ) -> Option<Arc<ServerConfig>> {
-        let served = self.served.clone()?;
-        let rules: Arc<dyn ClientCertVerifier> = if self.settings.asks_callers {
+        let server_cert = self.server_cert.clone()?;
+        let rules: Arc<dyn ClientCertVerifier> = if self.settings.client_cert_auth {
             Arc::new(ClientVerifier {
                 trust: self.trust(self.revoked.clone()),
                 sent,
@@ -186,9 +199,9 @@ impl State {
         };
         let mut config = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&self.suites.versions)
-            .expect(TRIED)
+            .expect(VALIDATED)
             .with_client_cert_verifier(rules)
-            .with_cert_resolver(Arc::new(SingleCertAndKey::from(served)));
+            .with_cert_resolver(Arc::new(SingleCertAndKey::from(server_cert)));
         config.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).into();
         // No session resumption: a resumed session would stay valid after its certificate is
         // revoked.
@@ -200,17 +213,17 @@ impl State {
     fn make_outgoing(&self) -> ClientConfig {
         let rules = ServerVerifier {
             // As in etcd, the revocation list applies only to incoming connections.
-            trust: (!self.settings.is_self_made).then(|| self.trust(None)),
+            trust: (!self.settings.skips_verify).then(|| self.trust(None)),
             provider: self.suites.provider.clone(),
         };
         let config = ClientConfig::builder_with_provider(self.suites.provider.clone())
             .with_protocol_versions(&self.suites.versions)
-            .expect(TRIED)
+            .expect(VALIDATED)
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(rules));
-        let mut config = match self.shown.clone() {
-            Some(shown) => {
-                config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(shown)))
+        let mut config = match self.client_cert.clone() {
+            Some(client_cert) => {
+                config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(client_cert)))
             }
             None => config.with_no_client_auth(),
         };

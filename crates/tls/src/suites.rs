@@ -46,8 +46,8 @@ const NAMED: [(&str, u16); 27] = [
 pub struct Suites {
     /// The cryptography provider with all key exchange groups and the allowed suites.
     pub provider: Arc<CryptoProvider>,
-    /// Like `provider`, but with only the key exchange groups in `groups::USUAL`.
-    pub usual: Arc<CryptoProvider>,
+    /// Like `provider`, but with only the key exchange groups in `groups::PREFERRED`.
+    pub preferred: Arc<CryptoProvider>,
     /// The allowed versions.
     pub versions: Vec<&'static SupportedProtocolVersion>,
 }
@@ -55,13 +55,13 @@ pub struct Suites {
 impl Suites {
     /// Reads the flags.
     pub fn new(config: &Config) -> Result<Self, String> {
-        let least = config.tls_min_version.as_str();
-        let greatest = config.tls_max_version.as_str();
+        let min = config.tls_min_version.as_str();
+        let max = config.tls_max_version.as_str();
         let mut versions = Vec::new();
-        if greatest != "TLS1.2" {
+        if max != "TLS1.2" {
             versions.push(&TLS13);
         }
-        if least != "TLS1.3" {
+        if min != "TLS1.3" {
             versions.push(&TLS12);
         }
         let mut provider = default_provider();
@@ -70,14 +70,14 @@ impl Suites {
             provider.cipher_suites.retain(|suite| {
                 suite.tls13().is_some() || allowed.contains(&u16::from(suite.suite()))
             });
-            say_missing(&config.cipher_suites, &allowed);
+            warn_unsupported(&config.cipher_suites, &allowed);
         }
-        provider.kx_groups = groups::USUAL.into();
-        let usual = Arc::new(provider.clone());
-        provider.kx_groups.extend(groups::OTHERS);
+        provider.kx_groups = groups::PREFERRED.into();
+        let preferred = Arc::new(provider.clone());
+        provider.kx_groups.extend(groups::FALLBACK);
         let suites = Self {
             provider: provider.into(),
-            usual,
+            preferred,
             versions,
         };
         let usable = ClientConfig::builder_with_provider(suites.provider.clone())
@@ -103,7 +103,7 @@ fn named(names: &[String]) -> Result<Vec<u16>, String> {
     names.iter().map(number).collect()
 }
 
-fn say_missing(names: &[String], numbers: &[u16]) {
+fn warn_unsupported(names: &[String], numbers: &[u16]) {
     let all = default_provider().cipher_suites;
     let is_here = |number: &u16| {
         all.iter()

@@ -15,7 +15,7 @@ use tokio::{
 };
 
 /// Timeout for a handshake.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The flags of a member with this certificate, which trusts this CA.
 fn member([certificate, key]: &[PathBuf; 2], authority: &Path) -> Config {
@@ -51,7 +51,7 @@ async fn call(caller: &Tls, called: &Tls) -> Result<String, String> {
         stream.read_u8().await
     };
     let both = async { tokio::join!(serving, calling) };
-    let (served, received) = tokio::time::timeout(PATIENCE, both).await.unwrap();
+    let (served, received) = tokio::time::timeout(TIMEOUT, both).await.unwrap();
     received.map_err(|error| error.to_string())?;
     served
 }
@@ -60,13 +60,13 @@ async fn outcome(caller: &Config, called: &Config) -> Result<String, String> {
     call(&Tls::open(caller)?, &Tls::open(called)?).await
 }
 
-struct World {
+struct TestPki {
     dir: tempfile::TempDir,
     authority: Authority,
     bundle: PathBuf,
 }
 
-impl World {
+impl TestPki {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let authority = Authority::new("ca");
@@ -101,16 +101,16 @@ impl World {
 
 #[tokio::test]
 async fn members_accept_only_certificates_of_their_ca() {
-    let world = World::new();
-    let (one, two) = (world.member("one"), world.member("two"));
+    let pki = TestPki::new();
+    let (one, two) = (pki.member("one"), pki.member("two"));
     assert_eq!(outcome(&one, &two).await, Ok("one".to_owned()));
 
-    let elsewhere = World::new();
+    let elsewhere = TestPki::new();
     let mut foreign = elsewhere.member("foreign");
     let refused = outcome(&one, &foreign).await.unwrap_err();
     assert!(refused.contains("invalid peer certificate"), "{refused}");
     // The foreign member trusts the CA of the other members, but they don't trust its CA.
-    foreign.peer_trusted_ca_file = world.bundle.clone();
+    foreign.peer_trusted_ca_file = pki.bundle.clone();
     let refused = outcome(&foreign, &one).await.unwrap_err();
     assert!(refused.contains("received fatal alert"), "{refused}");
     let silent = Config {
@@ -124,62 +124,54 @@ async fn members_accept_only_certificates_of_their_ca() {
 
 #[tokio::test]
 async fn validity_period_and_key_usage_are_checked() {
-    let world = World::new();
-    assert!(world.caller(|_| {}).await);
+    let pki = TestPki::new();
+    assert!(pki.caller(|_| {}).await);
     assert!(
-        !world
-            .caller(|params| params.not_after = date_time_ymd(2020, 1, 1))
+        !pki.caller(|params| params.not_after = date_time_ymd(2020, 1, 1))
             .await
     );
     assert!(
-        !world
-            .caller(|params| params.not_before = date_time_ymd(4000, 1, 1))
+        !pki.caller(|params| params.not_before = date_time_ymd(4000, 1, 1))
             .await
     );
     let serves = |usage| {
         move |params: &mut rcgen::CertificateParams| params.extended_key_usages = vec![usage]
     };
     assert!(
-        !world
-            .caller(serves(ExtendedKeyUsagePurpose::ServerAuth))
+        !pki.caller(serves(ExtendedKeyUsagePurpose::ServerAuth))
             .await
     );
     assert!(
-        world
-            .caller(serves(ExtendedKeyUsagePurpose::ClientAuth))
+        pki.caller(serves(ExtendedKeyUsagePurpose::ClientAuth))
             .await
     );
-    assert!(world.caller(serves(ExtendedKeyUsagePurpose::Any)).await);
+    assert!(pki.caller(serves(ExtendedKeyUsagePurpose::Any)).await);
 }
 
 #[tokio::test]
 async fn names_must_fit_the_address_on_both_sides() {
-    let world = World::new();
+    let pki = TestPki::new();
     let elsewhere = |params: &mut rcgen::CertificateParams| {
         let hosts = vec!["10.255.255.1".to_owned()];
         let names = rcgen::CertificateParams::new(hosts).unwrap();
         params.subject_alt_names = names.subject_alt_names;
     };
-    assert!(!world.caller(elsewhere).await);
-    let files = world.authority.issue(world.path(), "odd", elsewhere);
-    let odd = member(&files, &world.bundle);
-    let mut good = world.member("good");
+    assert!(!pki.caller(elsewhere).await);
+    let files = pki.authority.issue(pki.path(), "odd", elsewhere);
+    let odd = member(&files, &pki.bundle);
+    let mut good = pki.member("good");
     let refused = outcome(&good, &odd).await.unwrap_err();
     assert!(refused.contains("127.0.0.1"), "{refused}");
     good.peer_skip_client_san_verification = true;
     assert_eq!(outcome(&odd, &good).await, Ok("odd".to_owned()));
     // A certificate without names is valid for callers, but not for servers.
-    assert!(
-        world
-            .caller(|params| params.subject_alt_names.clear())
-            .await
-    );
+    assert!(pki.caller(|params| params.subject_alt_names.clear()).await);
 }
 
 #[tokio::test]
 async fn only_allowed_names_are_accepted() {
-    let world = World::new();
-    let (one, two) = (world.member("one"), world.member("two"));
+    let pki = TestPki::new();
+    let (one, two) = (pki.member("one"), pki.member("two"));
     let list = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
     let mut strict = two.clone();
     strict.peer_cert_allowed_cn = list(&["one", "three"]);
@@ -201,53 +193,53 @@ async fn only_allowed_names_are_accepted() {
 
 #[tokio::test]
 async fn only_unexpired_ca_certificates_may_sign() {
-    let world = World::new();
-    let between = world.authority.below("between", 2);
-    let files = between.issue(world.path(), "deep", |_| {});
-    let chain = fs::read_to_string(&files[0]).unwrap() + &between.pem();
-    let deep = member(&files, &world.bundle);
-    let good = world.member("good");
+    let pki = TestPki::new();
+    let intermediate = pki.authority.below("between", 2);
+    let files = intermediate.issue(pki.path(), "deep", |_| {});
+    let chain = fs::read_to_string(&files[0]).unwrap() + &intermediate.pem();
+    let deep = member(&files, &pki.bundle);
+    let good = pki.member("good");
     assert!(outcome(&deep, &good).await.is_err());
     fs::write(&files[0], chain).unwrap();
     assert_eq!(outcome(&deep, &good).await, Ok("deep".to_owned()));
 
     let expired = Authority::with("old", |params| params.not_after = date_time_ymd(2020, 1, 1));
-    let files = expired.issue(world.path(), "late", |_| {});
-    let both = world.path().join("both.crt");
-    fs::write(&both, world.authority.pem() + &expired.pem()).unwrap();
+    let files = expired.issue(pki.path(), "late", |_| {});
+    let both = pki.path().join("both.crt");
+    fs::write(&both, pki.authority.pem() + &expired.pem()).unwrap();
     let good = member(&[good.peer_cert_file, good.peer_key_file], &both);
     assert!(outcome(&member(&files, &both), &good).await.is_err());
 
     // A certificate in the bundle that isn't a CA can't sign others.
     let pinned = Authority::with("pinned", |params| params.is_ca = IsCa::ExplicitNoCa);
-    let files = pinned.issue(world.path(), "made", |_| {});
-    fs::write(&both, world.authority.pem() + &pinned.pem()).unwrap();
+    let files = pinned.issue(pki.path(), "made", |_| {});
+    fs::write(&both, pki.authority.pem() + &pinned.pem()).unwrap();
     assert!(outcome(&member(&files, &both), &good).await.is_err());
 }
 
 #[tokio::test]
 async fn certificates_that_only_go_accepts_are_accepted() {
-    let world = World::new();
+    let pki = TestPki::new();
     let is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    assert!(world.caller(|params| params.is_ca = is_ca).await);
+    assert!(pki.caller(|params| params.is_ca = is_ca).await);
     let fixture = |name: &str| Path::new("src/fixtures").join(name);
     // A certificate of version 1 has no names, so it is valid for callers only.
     let files = [fixture("version1.crt"), fixture("version1.key")];
-    let both = world.path().join("both.crt");
+    let both = pki.path().join("both.crt");
     let old = fs::read_to_string(fixture("version1-ca.crt")).unwrap();
-    fs::write(&both, world.authority.pem() + &old).unwrap();
-    let mut good = world.member("good");
+    fs::write(&both, pki.authority.pem() + &old).unwrap();
+    let mut good = pki.member("good");
     good.peer_trusted_ca_file = both.clone();
-    for greatest in ["", "TLS1.2"] {
-        good.tls_max_version = greatest.to_owned();
+    for max in ["", "TLS1.2"] {
+        good.tls_max_version = max.to_owned();
         let outcome = outcome(&member(&files, &both), &good).await;
-        assert_eq!(outcome, Ok("old".to_owned()), "{greatest:?}");
+        assert_eq!(outcome, Ok("old".to_owned()), "{max:?}");
     }
     // A certificate in the bundle is trusted, regardless of its issuer.
     let files = [fixture("pkcs1.crt"), fixture("pkcs1.key")];
     fs::write(
         &both,
-        world.authority.pem() + &fs::read_to_string(&files[0]).unwrap(),
+        pki.authority.pem() + &fs::read_to_string(&files[0]).unwrap(),
     )
     .unwrap();
     assert_eq!(
@@ -258,8 +250,8 @@ async fn certificates_that_only_go_accepts_are_accepted() {
 
 #[tokio::test]
 async fn handshake_needs_a_common_tls_version() {
-    let world = World::new();
-    let (mut one, mut two) = (world.member("one"), world.member("two"));
+    let pki = TestPki::new();
+    let (mut one, mut two) = (pki.member("one"), pki.member("two"));
     one.tls_max_version = "TLS1.2".to_owned();
     assert!(outcome(&one, &two).await.is_ok());
     two.tls_min_version = "TLS1.3".to_owned();
@@ -280,66 +272,66 @@ async fn members_make_their_own_certificates() {
 }
 
 #[tokio::test]
-async fn new_files_count_for_the_next_handshake() {
-    let world = World::new();
-    let revoked = world.path().join("revoked");
-    fs::write(&revoked, world.authority.revoke(&[])).unwrap();
+async fn reloaded_files_apply_to_the_next_handshake() {
+    let pki = TestPki::new();
+    let revoked = pki.path().join("revoked");
+    fs::write(&revoked, pki.authority.revoke(&[])).unwrap();
     let serial = |serial: u64| {
         move |params: &mut rcgen::CertificateParams| params.serial_number = Some(serial.into())
     };
     let one = member(
-        &world.authority.issue(world.path(), "one", serial(300)),
-        &world.bundle,
+        &pki.authority.issue(pki.path(), "one", serial(300)),
+        &pki.bundle,
     );
-    let mut two = world.member("two");
+    let mut two = pki.member("two");
     two.peer_crl_file = revoked.clone();
     let (caller, called) = (Tls::open(&one).unwrap(), Tls::open(&two).unwrap());
     assert!(call(&caller, &called).await.is_ok());
 
-    fs::write(&revoked, world.authority.revoke(&[7, 300])).unwrap();
+    fs::write(&revoked, pki.authority.revoke(&[7, 300])).unwrap();
     assert!(call(&caller, &called).await.is_err());
     // An invalid revocation list or bundle leaves the last valid one in force.
     fs::write(&revoked, "nonsense").unwrap();
     assert!(call(&caller, &called).await.is_err());
-    fs::write(&revoked, world.authority.revoke(&[7])).unwrap();
-    fs::write(&world.bundle, "nonsense").unwrap();
+    fs::write(&revoked, pki.authority.revoke(&[7])).unwrap();
+    fs::write(&pki.bundle, "nonsense").unwrap();
     assert!(call(&caller, &called).await.is_ok());
 
     // Rotation to a new CA: first trust it, then use a certificate that it issued.
     let next = Authority::new("next");
-    fs::write(&world.bundle, world.authority.pem() + &next.pem()).unwrap();
+    fs::write(&pki.bundle, pki.authority.pem() + &next.pem()).unwrap();
     assert!(call(&caller, &called).await.is_ok());
-    next.issue(world.path(), "one", |_| {});
-    next.issue(world.path(), "two", |params| {
+    next.issue(pki.path(), "one", |_| {});
+    next.issue(pki.path(), "two", |params| {
         params.not_after = date_time_ymd(2031, 1, 1);
     });
     assert!(call(&caller, &called).await.is_ok());
     // The expiry metric follows the new certificate.
     assert_eq!(called.expiries[0].get(), 1_924_992_000);
-    fs::write(&world.bundle, next.pem()).unwrap();
+    fs::write(&pki.bundle, next.pem()).unwrap();
     assert!(call(&caller, &called).await.is_ok());
-    fs::write(&world.bundle, world.authority.pem()).unwrap();
+    fs::write(&pki.bundle, pki.authority.pem()).unwrap();
     assert!(call(&caller, &called).await.is_err());
 }
 
 /// A certificate from a revoked CA is rejected, whether the caller sends the CA certificate or the
 /// server has it in its bundle.
 #[tokio::test]
-async fn a_revoked_authority_vouches_for_nobody() {
-    let world = World::new();
-    let [between, sibling] = [2, 3].map(|serial| world.authority.below("between", serial));
-    let list = world.path().join("revoked");
+async fn certificates_of_a_revoked_ca_are_refused() {
+    let pki = TestPki::new();
+    let [intermediate, sibling] = [2, 3].map(|serial| pki.authority.below("between", serial));
+    let list = pki.path().join("revoked");
     let trusting = |authorities: &[&Authority]| {
-        let bundle = world.path().join("trusted.crt");
+        let bundle = pki.path().join("trusted.crt");
         let all: String = authorities.iter().map(|one| one.pem()).collect();
         fs::write(&bundle, all).unwrap();
-        let mut member = world.member("good");
+        let mut member = pki.member("good");
         member.peer_trusted_ca_file = bundle;
         member.peer_crl_file = list.clone();
         member
     };
     let caller = |authority: &Authority, name: &str, shows_all: bool| {
-        let files = authority.issue(world.path(), name, |_| {});
+        let files = authority.issue(pki.path(), name, |_| {});
         let leaf = fs::read_to_string(&files[0]).unwrap();
         let above = if shows_all {
             authority.pem()
@@ -347,19 +339,19 @@ async fn a_revoked_authority_vouches_for_nobody() {
             String::new()
         };
         fs::write(&files[0], leaf + &above).unwrap();
-        member(&files, &world.bundle)
+        member(&files, &pki.bundle)
     };
     let callers = [
-        (caller(&between, "one", true), "one"),
-        (caller(&between, "two", false), "two"),
+        (caller(&intermediate, "one", true), "one"),
+        (caller(&intermediate, "two", false), "two"),
     ];
     let others = [
         (caller(&sibling, "three", true), "three"),
-        (world.member("four"), "four"),
+        (pki.member("four"), "four"),
     ];
-    let called = trusting(&[&world.authority, &between]);
+    let called = trusting(&[&pki.authority, &intermediate]);
     for (serials, is_revoked) in [(&[7][..], false), (&[2, 7], true)] {
-        fs::write(&list, world.authority.revoke(serials)).unwrap();
+        fs::write(&list, pki.authority.revoke(serials)).unwrap();
         for (caller, name) in &callers {
             let outcome = outcome(caller, &called).await;
             assert_eq!(outcome.is_err(), is_revoked, "{name}: {outcome:?}");
@@ -375,8 +367,8 @@ async fn a_revoked_authority_vouches_for_nobody() {
 
 #[tokio::test]
 async fn idle_and_malformed_handshakes_are_closed() {
-    let world = World::new();
-    let tls = Tls::open(&world.member("one")).unwrap();
+    let pki = TestPki::new();
+    let tls = Tls::open(&pki.member("one")).unwrap();
     let incoming = tls.members.unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -392,7 +384,7 @@ async fn idle_and_malformed_handshakes_are_closed() {
         let far = far.into_std().unwrap();
         let accepted = incoming.accept(move || TcpStream::from_std(far), Some(from));
         assert!(
-            tokio::time::timeout(PATIENCE, accepted)
+            tokio::time::timeout(TIMEOUT, accepted)
                 .await
                 .unwrap()
                 .is_none()
@@ -407,7 +399,7 @@ async fn idle_and_malformed_handshakes_are_closed() {
         let accepted = waiting.accept(move || TcpStream::from_std(far), Some(from));
         accepted.await.is_none()
     });
-    let other = Tls::open(&world.member("two")).unwrap();
+    let other = Tls::open(&pki.member("two")).unwrap();
     let same = Tls {
         clients: None,
         metrics: None,
@@ -418,7 +410,7 @@ async fn idle_and_malformed_handshakes_are_closed() {
     assert!(call(&other, &same).await.is_ok());
     assert!(!silent.is_finished());
     assert!(
-        tokio::time::timeout(PATIENCE, silent)
+        tokio::time::timeout(TIMEOUT, silent)
             .await
             .unwrap()
             .unwrap()

@@ -22,11 +22,11 @@ use tokio_util::{
 /// dropped.
 pub struct HandshakeThreads {
     side: Side,
-    running: OnceLock<Vec<Running>>,
+    running: OnceLock<Vec<Worker>>,
     next: AtomicUsize,
 }
 
-struct Running {
+struct Worker {
     runtime: Handle,
     _end: DropGuard,
 }
@@ -62,19 +62,19 @@ impl HandshakeThreads {
 }
 
 /// Starts the threads. The result is empty if the system can't create them.
-fn start(side: Side) -> Vec<Running> {
+fn start(side: Side) -> Vec<Worker> {
     let count = match side {
         Side::Members => 1,
         Side::Clients => thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2)),
     };
-    let started: io::Result<Vec<_>> = (0..count).map(|_| Running::start(side)).collect();
+    let started: io::Result<Vec<_>> = (0..count).map(|_| Worker::start(side)).collect();
     started.unwrap_or_else(|error| {
         tracing::warn!(%error, "can't start threads for TLS handshakes; handshakes may delay other requests");
         Vec::new()
     })
 }
 
-impl Running {
+impl Worker {
     fn start(side: Side) -> io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()

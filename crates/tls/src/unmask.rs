@@ -29,27 +29,27 @@ static SUITES: LazyLock<Vec<SupportedCipherSuite>> = LazyLock::new(|| {
     all.map(suite).collect()
 });
 
-fn suite(usual: SupportedCipherSuite) -> SupportedCipherSuite {
-    match usual {
-        SupportedCipherSuite::Tls13(usual) => {
+fn suite(base: SupportedCipherSuite) -> SupportedCipherSuite {
+    match base {
+        SupportedCipherSuite::Tls13(base) => {
             SupportedCipherSuite::Tls13(Box::leak(Box::new(Tls13CipherSuite {
-                common: common(&usual.common),
-                ..*usual
+                common: common(&base.common),
+                ..*base
             })))
         }
-        SupportedCipherSuite::Tls12(usual) => {
+        SupportedCipherSuite::Tls12(base) => {
             SupportedCipherSuite::Tls12(Box::leak(Box::new(Tls12CipherSuite {
-                common: common(&usual.common),
-                ..*usual
+                common: common(&base.common),
+                ..*base
             })))
         }
     }
 }
 
-fn common(usual: &CipherSuiteCommon) -> CipherSuiteCommon {
+fn common(base: &CipherSuiteCommon) -> CipherSuiteCommon {
     CipherSuiteCommon {
-        hash_provider: Box::leak(Box::new(Unmasking(usual.hash_provider))),
-        ..*usual
+        hash_provider: Box::leak(Box::new(Unmasking(base.hash_provider))),
+        ..*base
     }
 }
 
@@ -57,7 +57,7 @@ struct Unmasking(&'static dyn Hash);
 
 impl Hash for Unmasking {
     fn start(&self) -> Box<dyn Context> {
-        Box::new(Running(self.0.start()))
+        Box::new(UnmaskingContext(self.0.start()))
     }
 
     fn hash(&self, data: &[u8]) -> Output {
@@ -73,9 +73,9 @@ impl Hash for Unmasking {
     }
 }
 
-struct Running(Box<dyn Context>);
+struct UnmaskingContext(Box<dyn Context>);
 
-impl Context for Running {
+impl Context for UnmaskingContext {
     fn fork_finish(&self) -> Output {
         self.0.fork_finish()
     }

@@ -67,12 +67,12 @@ async fn change(services: &Services, actor: &Actor, change: Change) -> Result<He
     Ok(Some(services.member.header(outcome.revision)))
 }
 
-/// Reads users or roles from the newest state, if `ask` permits it.
-async fn look<T, E>(
+/// Reads users or roles from the newest state, if `authorize` permits it.
+async fn read_auth<T, E>(
     services: &Services,
     actor: &Actor,
     kind: RequestKind,
-    ask: impl FnOnce(&Rights<'_>) -> Result<(), E>,
+    authorize: impl FnOnce(&Rights<'_>) -> Result<(), E>,
     read: impl FnOnce(&ReadView) -> Result<T, ApiError>,
 ) -> Result<(Header, T), ApiError>
 where
@@ -81,7 +81,7 @@ where
     let started = Instant::now();
     let result = services.reader.read_index().await.and_then(|()| {
         let view = services.member.node.reads().view();
-        actor.check_permission(&view, ask)?;
+        actor.check_permission(&view, authorize)?;
         Ok((Some(services.member.header(view.revision())), read(&view)?))
     });
     record_duration(&services.member, kind, started, result)
@@ -117,10 +117,11 @@ async fn status(
     actor: Actor,
     _: pb::AuthStatusRequest,
 ) -> Result<pb::AuthStatusResponse, Status> {
-    let ask = |_: &Rights<'_>| Ok::<_, Rejection>(());
+    let authorize = |_: &Rights<'_>| Ok::<_, Rejection>(());
     let read = |view: &ReadView| Ok((view.auth().is_enabled(), view.auth().revision()));
     let kind = RequestKind::AuthStatus;
-    let (header, (enabled, auth_revision)) = look(&services, &actor, kind, ask, read).await?;
+    let (header, (enabled, auth_revision)) =
+        read_auth(&services, &actor, kind, authorize, read).await?;
     Ok(pb::AuthStatusResponse {
         header,
         enabled,
@@ -279,13 +280,13 @@ async fn user_get(
     request: pb::AuthUserGetRequest,
 ) -> Result<pb::AuthUserGetResponse, Status> {
     let name = &request.name;
-    let ask = |rights: &Rights<'_>| rights.user(name);
+    let authorize = |rights: &Rights<'_>| rights.user(name);
     let read = |view: &ReadView| {
         let user = view.auth().user(name).ok_or(ApiError::UserNotFound)?;
         Ok(user.roles.clone())
     };
     let kind = RequestKind::AuthUserGet;
-    let (header, roles) = look(&services, &actor, kind, ask, read).await?;
+    let (header, roles) = read_auth(&services, &actor, kind, authorize, read).await?;
     Ok(pb::AuthUserGetResponse { header, roles })
 }
 
@@ -294,10 +295,10 @@ async fn user_list(
     actor: Actor,
     _: pb::AuthUserListRequest,
 ) -> Result<pb::AuthUserListResponse, Status> {
-    let ask = |rights: &Rights<'_>| rights.admin();
+    let authorize = |rights: &Rights<'_>| rights.admin();
     let read = |view: &ReadView| Ok(view.auth().user_names().map(str::to_owned).collect());
     let kind = RequestKind::AuthUserList;
-    let (header, users) = look(&services, &actor, kind, ask, read).await?;
+    let (header, users) = read_auth(&services, &actor, kind, authorize, read).await?;
     Ok(pb::AuthUserListResponse { header, users })
 }
 
@@ -343,10 +344,10 @@ async fn role_get(
     request: pb::AuthRoleGetRequest,
 ) -> Result<pb::AuthRoleGetResponse, Status> {
     let name = &request.role;
-    let ask = |rights: &Rights<'_>| rights.role(name);
+    let authorize = |rights: &Rights<'_>| rights.role(name);
     let read = |view: &ReadView| view.auth().role(name).ok_or(ApiError::RoleNotFound);
     let kind = RequestKind::AuthRoleGet;
-    let (header, perm) = look(&services, &actor, kind, ask, read).await?;
+    let (header, perm) = read_auth(&services, &actor, kind, authorize, read).await?;
     Ok(pb::AuthRoleGetResponse { header, perm })
 }
 
@@ -355,10 +356,10 @@ async fn role_list(
     actor: Actor,
     _: pb::AuthRoleListRequest,
 ) -> Result<pb::AuthRoleListResponse, Status> {
-    let ask = |rights: &Rights<'_>| rights.admin();
+    let authorize = |rights: &Rights<'_>| rights.admin();
     let read = |view: &ReadView| Ok(view.auth().role_names().map(str::to_owned).collect());
     let kind = RequestKind::AuthRoleList;
-    let (header, roles) = look(&services, &actor, kind, ask, read).await?;
+    let (header, roles) = read_auth(&services, &actor, kind, authorize, read).await?;
     Ok(pb::AuthRoleListResponse { header, roles })
 }
 

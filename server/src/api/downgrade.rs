@@ -61,8 +61,9 @@ fn cluster_version(view: &ReadView) -> Result<String, ApiError> {
 
 /// Validates the target of a downgrade: it must be one minor version below the cluster version,
 /// and no other downgrade may be in progress.
-fn target(view: &ReadView, asked: &str) -> Result<String, ApiError> {
-    let (major, minor) = major_minor_lenient(asked).ok_or(ApiError::WrongDowngradeVersionFormat)?;
+fn target(view: &ReadView, requested: &str) -> Result<String, ApiError> {
+    let (major, minor) =
+        major_minor_lenient(requested).ok_or(ApiError::WrongDowngradeVersionFormat)?;
     let cluster = view.cluster_version().and_then(major_minor);
     let cluster = cluster.ok_or(ApiError::ClusterVersionUnavailable)?;
     if (major, minor.checked_add(1)) != (cluster.0, Some(cluster.1)) {

@@ -34,12 +34,12 @@ async fn campaign(
     let caller = InProcessClient::new(services, actor);
     // Copied, so that the request's buffer is freed before the wait for leadership.
     let name = Bytes::copy_from_slice(&request.name);
-    elected(&caller, name, request.lease, request.value)
+    run_campaign(&caller, name, request.lease, request.value)
         .await
         .map_err(strip_code)
 }
 
-async fn elected(
+async fn run_campaign(
     caller: &InProcessClient,
     name: Bytes,
     lease: i64,
@@ -47,27 +47,27 @@ async fn elected(
 ) -> Result<pb::CampaignResponse, Status> {
     let lease = caller.lease(lease).await?;
     let EnterResult {
-        place,
+        entry,
         waiting,
         is_first,
         header,
-        found,
+        existing,
     } = QueueEntry::enter(caller, &Queue::new(&name), lease, value.clone()).await?;
     let leader = pb::LeaderKey {
         name,
-        key: place.key.clone(),
-        rev: place.revision,
+        key: entry.key.clone(),
+        rev: entry.revision,
         lease,
     };
-    if found.is_some_and(|own| own.value != value)
+    if existing.is_some_and(|own| own.value != value)
         && let Err(error) = proclaimed(caller, &leader, value).await
     {
         // As in etcd, a candidate that can't store its new value leaves the election. If leaving
         // fails too, the key is deleted when its lease expires.
-        let _ = place.leave().await;
+        let _ = entry.leave().await;
         return Err(error);
     }
-    if !is_first && place.wait_until_first().await?.is_none() {
+    if !is_first && entry.wait_until_first().await?.is_none() {
         return Err(ApiError::ElectionNotLeader.into());
     }
     waiting.disarm();

@@ -26,8 +26,8 @@ pub fn range(
         ..Default::default()
     };
     let mut answer = EncodedResponse::new(PREFIX_LEN, &front);
-    let mut pace = Throttle::new(reader);
-    view.encode_range(request, &mut answer, &mut || pace.pause_if_crowded())?;
+    let mut throttle = Throttle::new(reader);
+    view.encode_range(request, &mut answer, &mut || throttle.pause_if_saturated())?;
     Ok(framed(answer))
 }
 
@@ -43,8 +43,9 @@ pub fn read_txn(
         ..Default::default()
     };
     let mut answer = EncodedResponse::new(PREFIX_LEN, &front);
-    let mut pace = Throttle::new(reader);
-    let ranges = view.encode_read_txn(request, &mut answer, &mut || pace.pause_if_crowded())?;
+    let mut throttle = Throttle::new(reader);
+    let ranges =
+        view.encode_read_txn(request, &mut answer, &mut || throttle.pause_if_saturated())?;
     let (pieces, bytes) = framed(answer);
     Ok(((pieces, ranges), bytes))
 }
@@ -52,13 +53,16 @@ pub fn read_txn(
 fn framed(answer: EncodedResponse) -> (Pieces, u64) {
     let bytes = answer.bytes();
     let pieces = prefix(bytes - PREFIX_LEN)
-        .map(|prefix| answer.into_pieces(|first| first[..PREFIX_LEN].copy_from_slice(&prefix)));
+        .map(|prefix| answer.into_buffers(|first| first[..PREFIX_LEN].copy_from_slice(&prefix)));
     (pieces, bytes as u64)
 }
 
-/// Combines an encoded response with its memory reservation `held`, which is released once the
+/// Combines an encoded response with its memory reservation `reservation`, which is released once the
 /// response is sent.
-pub fn sent(pieces: Pieces, held: Option<ResponseReservation>) -> Result<Framed, Status> {
-    let held = held.map(|held| Box::new(held) as Box<dyn Send + Sync>);
-    Ok(Framed::new(pieces?, held))
+pub fn into_framed(
+    pieces: Pieces,
+    reservation: Option<ResponseReservation>,
+) -> Result<Framed, Status> {
+    let reservation = reservation.map(|reservation| Box::new(reservation) as Box<dyn Send + Sync>);
+    Ok(Framed::new(pieces?, reservation))
 }

@@ -26,7 +26,7 @@ use tonic::Status;
 const LEASE_TTL_SECS: i64 = 60;
 
 /// The prefix of the error texts that etcd's own client recognizes.
-const OF_ETCD: &str = "etcdserver: ";
+const ETCD_ERROR_PREFIX: &str = "etcdserver: ";
 
 /// Executes requests on behalf of a client.
 #[derive(Clone)]
@@ -112,7 +112,7 @@ impl Changes {
     /// The next events; `None` if a compaction removed events that weren't delivered yet.
     pub async fn next(&mut self) -> Result<Option<pb::WatchResponse>, Status> {
         while let Some(framed) = self.0.next().await {
-            let response = whole(framed.map_err(status_of)?)?;
+            let response = decode_response(framed.map_err(status_of)?)?;
             if response.canceled && response.compact_revision == 0 {
                 return Err(Status::failed_precondition(response.cancel_reason));
             }
@@ -128,7 +128,7 @@ impl Changes {
 }
 
 /// Builds a complete response by decoding its pre-encoded events.
-fn whole(framed: Framed) -> Result<pb::WatchResponse, Status> {
+fn decode_response(framed: Framed) -> Result<pb::WatchResponse, Status> {
     let (header, fields, events) = framed.response.into_parts(framed.head);
     let events = pb::WatchResponse::decode(events)
         .map_err(|error| Status::internal(error.to_string()))?
@@ -143,7 +143,7 @@ fn whole(framed: Framed) -> Result<pb::WatchResponse, Status> {
 /// Converts an error to the one that etcd's Lock and Election services return. etcd builds them on
 /// its Go client, which keeps the text of a known error but drops the gRPC code.
 pub fn strip_code(status: Status) -> Status {
-    if status.message().starts_with(OF_ETCD) {
+    if status.message().starts_with(ETCD_ERROR_PREFIX) {
         Status::unknown(status.message())
     } else {
         status

@@ -19,9 +19,9 @@ use sternpost_storage::{ReadError, ReadView};
 use tonic::Status;
 
 /// How long a diagnosis observes the member.
-const OBSERVATION: Duration = Duration::from_secs(1);
+const OBSERVATION_PERIOD: Duration = Duration::from_secs(1);
 /// A census yields its reader thread after this many steps, and stops if the client is gone.
-const STEPS_AT_ONCE: usize = 100;
+const STEPS_PER_BATCH: usize = 100;
 
 /// Adds the service's methods.
 pub fn add(methods: Methods, services: &Arc<Services>) -> Methods {
@@ -68,7 +68,7 @@ async fn count(services: &Services) -> Result<pb::UsageResponse, ApiError> {
         let (reader, view) = (services.reader.clone(), view.clone());
         let steps = move || {
             let mut throttle = Throttle::new(&reader);
-            let result = (0..STEPS_AT_ONCE).find_map(|_| {
+            let result = (0..STEPS_PER_BATCH).find_map(|_| {
                 throttle.pause();
                 census.step(&view).transpose()
             });
@@ -91,7 +91,7 @@ async fn report(
         let usage = counts(&services, request.recount).await?;
         services.prober.probe_all().await;
         diagnosis = Some((usage, on_reader(&services, |it| Ok(observe(it))).await?));
-        tokio::time::sleep(OBSERVATION).await;
+        tokio::time::sleep(OBSERVATION_PERIOD).await;
         services.prober.probe_all().await;
     }
     on_reader(&services, move |services| {

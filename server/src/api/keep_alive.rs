@@ -24,9 +24,9 @@ use sternpost_proto::etcdserverpb as pb;
 use tonic::Status;
 
 /// Responses are batched up to this size.
-const TOGETHER_BYTES: usize = 16 << 10;
+const BATCH_BYTES: usize = 16 << 10;
 
-type Answer = Result<pb::LeaseKeepAliveResponse, ApiError>;
+type RenewResult = Result<pb::LeaseKeepAliveResponse, ApiError>;
 
 /// Creates the response stream for the renewals in `requests`.
 pub fn answers(leases: Arc<Leases>, actor: Actor, requests: Requests) -> axum::body::Body {
@@ -37,13 +37,13 @@ pub fn answers(leases: Arc<Leases>, actor: Actor, requests: Requests) -> axum::b
         waiting: None,
         answers: BytesMut::new(),
         end: None,
-        over: false,
+        finished: false,
     })
 }
 
 /// Renews one lease. The header is created first, so that its revision is never newer than the
 /// renewal.
-async fn keep_alive(leases: &Leases, actor: &Actor, id: i64) -> Answer {
+async fn keep_alive(leases: &Leases, actor: &Actor, id: i64) -> RenewResult {
     let header = Some(leases.member.current_header());
     let ttl = leases.renew(actor, id).await?;
     Ok(pb::LeaseKeepAliveResponse { header, id, ttl })
@@ -54,11 +54,11 @@ struct KeepAlive {
     actor: Actor,
     requests: Messages,
     /// A renewal that has to wait, for example for the leader.
-    waiting: Option<BoxFuture<'static, Answer>>,
+    waiting: Option<BoxFuture<'static, RenewResult>>,
     answers: BytesMut,
     /// The final status, sent after the responses.
     end: Option<Status>,
-    over: bool,
+    finished: bool,
 }
 
 impl KeepAlive {
@@ -72,7 +72,7 @@ impl KeepAlive {
                     return Poll::Ready(status);
                 }
             }
-            if self.answers.len() >= TOGETHER_BYTES {
+            if self.answers.len() >= BATCH_BYTES {
                 return Poll::Pending;
             }
             match self.requests.next() {
@@ -106,7 +106,7 @@ impl KeepAlive {
         }
     }
 
-    fn put(&mut self, answer: Answer) -> Result<(), Status> {
+    fn put(&mut self, answer: RenewResult) -> Result<(), Status> {
         put_frame(&answer?, &mut self.answers)
     }
 
@@ -149,7 +149,7 @@ impl Body for KeepAlive {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let this = self.get_mut();
-        while !this.over && this.end.is_none() {
+        while !this.finished && this.end.is_none() {
             if let Poll::Ready(status) = this.poll_renew(cx) {
                 this.end = Some(status);
             } else if !this.answers.is_empty() {
@@ -164,12 +164,12 @@ impl Body for KeepAlive {
             let answers = this.answers.split().freeze();
             return Poll::Ready(Some(Ok(Frame::data(answers))));
         }
-        this.over = true;
+        this.finished = true;
         let end = this.end.take();
         Poll::Ready(end.map(|status| Ok(Frame::trailers(Self::trailers(&status)))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.over
+        self.finished
     }
 }

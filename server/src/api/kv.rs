@@ -1,7 +1,7 @@
 //! The KV service: ranges, puts, deletes, transactions, compactions.
 
 use super::{
-    framed::{self, sent},
+    framed::{self, into_framed},
     long_txn,
     timing::record_duration,
     txn, validate,
@@ -49,9 +49,9 @@ async fn range(
     let read =
         move |view: &ReadView, request: &pb::RangeRequest| framed::range(&encoder, view, request);
     let ranged = reader.range_with(&actor, request, read).await;
-    let (pieces, held) = record_duration(member, RequestKind::Range, started, ranged)?;
+    let (pieces, reservation) = record_duration(member, RequestKind::Range, started, ranged)?;
     member.metrics.mvcc.range_total.inc();
-    sent(pieces, held)
+    into_framed(pieces, reservation)
 }
 
 async fn range_stream(

@@ -34,7 +34,7 @@ pub async fn grant(
     request: pb::LeaseGrantRequest,
 ) -> Result<pb::LeaseGrantResponse, Status> {
     services.quota.check(quota::LEASE_COST_BYTES).await?;
-    Ok(granted(&services, &actor, request).await?)
+    Ok(grant_lease(&services, &actor, request).await?)
 }
 
 async fn revoke(
@@ -56,7 +56,7 @@ async fn revoke(
     })
 }
 
-async fn granted(
+async fn grant_lease(
     services: &Services,
     actor: &Actor,
     request: pb::LeaseGrantRequest,

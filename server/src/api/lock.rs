@@ -28,10 +28,10 @@ async fn lock(
     // The request's buffer is freed before the wait for the lock.
     let (queue, lease) = (Queue::new(&request.name), request.lease);
     drop(request);
-    locked(&caller, queue, lease).await.map_err(strip_code)
+    acquire(&caller, queue, lease).await.map_err(strip_code)
 }
 
-async fn locked(
+async fn acquire(
     caller: &InProcessClient,
     queue: Queue,
     lease: i64,
@@ -39,7 +39,7 @@ async fn locked(
     let lease = caller.lease(lease).await?;
     let entered = QueueEntry::enter(caller, &queue, lease, Bytes::new()).await?;
     let EnterResult {
-        place,
+        entry,
         waiting,
         is_first,
         mut header,
@@ -47,14 +47,14 @@ async fn locked(
     } = entered;
     if !is_first {
         header = Some(
-            place
+            entry
                 .wait_until_first()
                 .await?
                 .ok_or(ApiError::SessionExpired)?,
         );
     }
     waiting.disarm();
-    let key = place.key;
+    let key = entry.key;
     Ok(pb::LockResponse { header, key })
 }
 

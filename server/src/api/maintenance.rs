@@ -84,13 +84,13 @@ fn status_of(member: &Member) -> pb::StatusResponse {
             .unwrap_or(i64::MAX),
         is_learner: node.is_learner,
         storage_version: view.cluster_version().unwrap_or(CLUSTER_VERSION).to_owned(),
-        db_size_quota: shown_quota(&member.config),
+        db_size_quota: reported_quota(&member.config),
         downgrade_info: Some(downgrade::info(&view)),
     }
 }
 
 /// The value of the quota flag, or the default quota if the flag is 0.
-fn shown_quota(config: &Config) -> i64 {
+fn reported_quota(config: &Config) -> i64 {
     match config.quota_backend_bytes {
         0 => config
             .effective_quota_bytes()
@@ -204,9 +204,9 @@ async fn hash(
     let started = Instant::now();
     let reader = services.reader.clone();
     let hashed = move || -> Result<_, ApiError> {
-        let mut pace = Throttle::new(&reader);
+        let mut throttle = Throttle::new(&reader);
         let view = reader.member.node.reads().view();
-        let hash = view.hash_all(HASH_STEP_ROWS, &mut || pace.pause())?;
+        let hash = view.hash_all(HASH_STEP_ROWS, &mut || throttle.pause())?;
         Ok((hash, view.revision()))
     };
     let (hash, revision) = services

@@ -19,7 +19,7 @@ pub fn answers(caller: InProcessClient, queue: Queue) -> Body {
         caller,
         queue,
         leader: None,
-        seen: VecDeque::new(),
+        pending: VecDeque::new(),
     };
     let responses = stream::unfold(observer, |mut observer| async move {
         let next = observer.next().await.ok()??;
@@ -34,15 +34,15 @@ struct Observer {
     /// The watch on the current leader's key.
     leader: Option<Changes>,
     /// Values of the leader that are not sent yet.
-    seen: VecDeque<pb::LeaderResponse>,
+    pending: VecDeque<pb::LeaderResponse>,
 }
 
 impl Observer {
     /// The next response; `None` if a compaction removed events that weren't delivered yet.
     async fn next(&mut self) -> Result<Option<pb::LeaderResponse>, Status> {
         loop {
-            if let Some(seen) = self.seen.pop_front() {
-                return Ok(Some(seen));
+            if let Some(pending) = self.pending.pop_front() {
+                return Ok(Some(pending));
             }
             let Some(leader) = &mut self.leader else {
                 return self.find().await;
@@ -55,7 +55,7 @@ impl Observer {
                     self.leader = None;
                     break;
                 }
-                self.seen.push_back(pb::LeaderResponse {
+                self.pending.push_back(pb::LeaderResponse {
                     header: response.header,
                     kv: event.kv,
                 });

@@ -100,7 +100,7 @@ pub struct QueueEntry {
 /// The result of entering a queue.
 pub struct EnterResult {
     /// The caller's entry.
-    pub place: QueueEntry,
+    pub entry: QueueEntry,
     /// Removes the entry when dropped, unless the caller gets the lock or wins the election.
     pub waiting: LeaveOnDrop,
     /// Whether no other entry is older.
@@ -108,7 +108,7 @@ pub struct EnterResult {
     /// The header of the transaction's response.
     pub header: Option<pb::ResponseHeader>,
     /// The caller's entry from an earlier request, if there was one.
-    pub found: Option<mvccpb::KeyValue>,
+    pub existing: Option<mvccpb::KeyValue>,
 }
 
 impl QueueEntry {
@@ -146,25 +146,25 @@ impl QueueEntry {
             failure: vec![operation(Request::RequestRange(point(&key))), oldest()],
         };
         let answer = caller.txn(request).await?;
-        let mut found = answer.responses.into_iter().map(first_of);
-        let (own, oldest) = (found.next().flatten(), found.next().flatten());
+        let mut existing = answer.responses.into_iter().map(first_of);
+        let (own, oldest) = (existing.next().flatten(), existing.next().flatten());
         let now = answer.header.map_or(0, |header| header.revision);
         let revision = own.as_ref().map_or(now, |own| own.create_revision);
         let is_first = oldest.is_none_or(|oldest| oldest.create_revision == revision);
-        let place = Self {
+        let entry = Self {
             caller,
             queue,
             key,
             revision,
         };
         // If an earlier request already put the caller first, cancelling this one keeps the entry.
-        let had_turn = own.is_some() && is_first;
+        let was_first = own.is_some() && is_first;
         Ok(EnterResult {
-            waiting: LeaveOnDrop((!had_turn).then(|| place.clone())),
+            waiting: LeaveOnDrop((!was_first).then(|| entry.clone())),
             is_first,
-            place,
+            entry,
             header: answer.header,
-            found: own,
+            existing: own,
         })
     }
 
@@ -181,8 +181,8 @@ impl QueueEntry {
             self.wait_deleted(next.key, header.revision).await?;
         }
         let (header, own) = self.caller.first(point(&self.key)).await?;
-        let is_there = own.is_some_and(|own| own.create_revision == self.revision);
-        Ok(is_there.then_some(header))
+        let exists = own.is_some_and(|own| own.create_revision == self.revision);
+        Ok(exists.then_some(header))
     }
 
     /// Waits until a key is deleted. Also returns if a compaction may have removed the event.
@@ -236,9 +236,9 @@ impl LeaveOnDrop {
 impl Drop for LeaveOnDrop {
     fn drop(&mut self) {
         // Without a runtime, the process is exiting. The key is deleted when its lease expires.
-        if let (Some(place), Ok(runtime)) = (self.0.take(), Handle::try_current()) {
+        if let (Some(entry), Ok(runtime)) = (self.0.take(), Handle::try_current()) {
             runtime.spawn(async move {
-                if let Err(error) = place.leave().await {
+                if let Err(error) = entry.leave().await {
                     tracing::debug!(%error, "lock queue: cannot delete the key of a waiting client; it remains until its lease expires");
                 }
             });

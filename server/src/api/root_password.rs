@@ -8,7 +8,7 @@ use sternpost_proto::etcdserverpb as pb;
 use tonic::Status;
 
 const ROOT: &str = "root";
-const RETRY_EVERY: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The password with which the user `root` is created. An existing `root` keeps its password.
 pub struct RootPassword(String);
@@ -40,7 +40,7 @@ impl RootPassword {
                     error = status.message(),
                     "authentication is not enabled yet; retrying"
                 );
-                tokio::time::sleep(RETRY_EVERY).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Transactions: the steps that short and long ones share.
 
 use super::{
-    framed::{self, sent},
+    framed::{self, into_framed},
     timing::record_duration,
     validate,
 };
@@ -49,9 +49,9 @@ pub async fn read(
         started,
         answered,
     );
-    let ((pieces, ranges), held) = answered?;
+    let ((pieces, ranges), reservation) = answered?;
     services.member.metrics.mvcc.count_ranges(ranges);
-    sent(pieces, held)
+    into_framed(pieces, reservation)
 }
 
 /// Executes a validated transaction that needs a log entry.
@@ -61,7 +61,7 @@ pub async fn write(
     request: pb::TxnRequest,
     cost: u64,
 ) -> Result<pb::TxnResponse, ApiError> {
-    let _permit = match shows_values(&request) {
+    let _permit = match returns_values(&request) {
         true => Some(services.proposer.acquire_response_permit(actor).await?),
         false => None,
     };
@@ -71,7 +71,7 @@ pub async fn write(
 }
 
 /// Whether the response may contain values.
-fn shows_values(request: &pb::TxnRequest) -> bool {
+fn returns_values(request: &pb::TxnRequest) -> bool {
     let mut operations = request.success.iter().chain(&request.failure);
     operations.any(|operation| match &operation.request {
         Some(Request::RequestPut(put)) => put.prev_kv,

@@ -132,11 +132,11 @@ fn has_no_put_conflicts(request: &pb::TxnRequest) -> bool {
         return true;
     }
     puts.sort_unstable();
-    let meets_a_put = |&(begin, end): &(&[u8], End<'_>)| {
+    let covers_a_put = |&(begin, end): &(&[u8], End<'_>)| {
         let next = puts.partition_point(|put| *put < begin);
         puts.get(next).is_some_and(|put| end.is_beyond(put))
     };
-    puts.is_sorted_by(|one, next| one < next) && !deletes.iter().any(meets_a_put)
+    puts.is_sorted_by(|one, next| one < next) && !deletes.iter().any(covers_a_put)
 }
 
 /// The keys that a list of operations writes, including nested operations.
@@ -181,25 +181,25 @@ impl<'a> Writes<'a> {
 
     /// Fails if one of these puts conflicts with a write collected before.
     fn check(&self, puts: &BTreeSet<&'a [u8]>) -> Result<(), ApiError> {
-        let (fewer, more) = in_size(&self.puts, puts, |keys| keys.len());
-        if fewer.iter().any(|key| more.contains(key)) || self.deletes.meet(puts) {
+        let (fewer, more) = order_by_len(&self.puts, puts, |keys| keys.len());
+        if fewer.iter().any(|key| more.contains(key)) || self.deletes.contains_any(puts) {
             return Err(ApiError::DuplicateKey);
         }
         Ok(())
     }
 
     fn join(&mut self, other: Self) {
-        let (fewer, more) = in_size(take(&mut self.puts), other.puts, BTreeSet::len);
+        let (fewer, more) = order_by_len(take(&mut self.puts), other.puts, BTreeSet::len);
         self.puts = more;
         self.puts.extend(fewer);
-        let (fewer, more) = in_size(take(&mut self.deletes), other.deletes, Ranges::len);
+        let (fewer, more) = order_by_len(take(&mut self.deletes), other.deletes, Ranges::len);
         self.deletes = more;
         self.deletes.extend(fewer);
     }
 }
 
 /// Returns the two sets with the smaller one first.
-fn in_size<T>(one: T, other: T, len: impl Fn(&T) -> usize) -> (T, T) {
+fn order_by_len<T>(one: T, other: T, len: impl Fn(&T) -> usize) -> (T, T) {
     if len(&one) <= len(&other) {
         (one, other)
     } else {
@@ -211,23 +211,23 @@ fn in_size<T>(one: T, other: T, len: impl Fn(&T) -> usize) -> (T, T) {
 #[derive(Default)]
 struct Ranges<'a>(BTreeMap<&'a [u8], End<'a>>);
 
-/// The end of a key range: its last key if `is_inside`, otherwise the first key after it.
+/// The end of a key range: its last key if `inclusive`, otherwise the first key after it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct End<'a> {
     key: &'a [u8],
-    is_inside: bool,
+    inclusive: bool,
 }
 
 impl<'a> End<'a> {
     /// An empty `range_end` means the single key.
     fn of(key: &'a [u8], range_end: &'a [u8]) -> Self {
-        let is_inside = range_end.is_empty();
-        let key = if is_inside { key } else { range_end };
-        Self { key, is_inside }
+        let inclusive = range_end.is_empty();
+        let key = if inclusive { key } else { range_end };
+        Self { key, inclusive }
     }
 
     fn is_beyond(&self, key: &[u8]) -> bool {
-        key < self.key || (self.is_inside && key == self.key)
+        key < self.key || (self.inclusive && key == self.key)
     }
 }
 
@@ -275,7 +275,7 @@ impl<'a> Ranges<'a> {
     }
 
     /// Whether one of these keys lies in a range.
-    fn meet(&self, keys: &BTreeSet<&'a [u8]>) -> bool {
+    fn contains_any(&self, keys: &BTreeSet<&'a [u8]>) -> bool {
         if keys.len() <= self.len() {
             return keys.iter().any(|key| self.contains(key));
         }

@@ -29,7 +29,7 @@ use tonic::{
 const IDLE_BUFFER_BYTES: usize = 256;
 
 /// Ready responses are batched up to this size.
-const SEND_TOGETHER_BYTES: usize = 32 << 10;
+const BATCH_BYTES: usize = 32 << 10;
 
 /// Adds the service's only method.
 pub fn add(methods: Methods, services: &Arc<Services>) -> Methods {
@@ -122,7 +122,7 @@ impl Encoder for ResponseEncoder {
     }
 
     fn buffer_settings(&self) -> BufferSettings {
-        BufferSettings::new(IDLE_BUFFER_BYTES, SEND_TOGETHER_BYTES)
+        BufferSettings::new(IDLE_BUFFER_BYTES, BATCH_BYTES)
     }
 }
 
@@ -155,7 +155,7 @@ impl Decoder for RequestDecoder {
     }
 
     fn buffer_settings(&self) -> BufferSettings {
-        BufferSettings::new(IDLE_BUFFER_BYTES, SEND_TOGETHER_BYTES)
+        BufferSettings::new(IDLE_BUFFER_BYTES, BATCH_BYTES)
     }
 }
 

@@ -18,41 +18,41 @@ const TXN_BYTES_MAX: usize = 256 << 10;
 pub fn describe_request(method: &str, message: &Bytes) -> Value {
     let (_, name) = method.rsplit_once('/').unwrap_or(("", method));
     match name {
-        "Range" | "RangeStream" => of(message, |range: pb::RangeRequest| {
+        "Range" | "RangeStream" => decode_with(message, |range: pb::RangeRequest| {
             span(&range.key, &range.range_end)
         }),
-        "Put" => of(message, |put: pb::PutRequest| of_put(&put)),
-        "DeleteRange" => of(message, |delete: pb::DeleteRangeRequest| {
+        "Put" => decode_with(message, |put: pb::PutRequest| describe_put(&put)),
+        "DeleteRange" => decode_with(message, |delete: pb::DeleteRangeRequest| {
             span(&delete.key, &delete.range_end)
         }),
         "Txn" if message.len() > TXN_BYTES_MAX => json!({ "bytes": message.len() }),
-        "Txn" => of(message, |txn: pb::TxnRequest| of_txn(&txn)),
-        "Compact" => of(
+        "Txn" => decode_with(message, |txn: pb::TxnRequest| describe_txn(&txn)),
+        "Compact" => decode_with(
             message,
             |compaction: pb::CompactionRequest| json!({ "revision": compaction.revision }),
         ),
-        "LeaseGrant" => of(
+        "LeaseGrant" => decode_with(
             message,
             |lease: pb::LeaseGrantRequest| json!({ "lease": lease.id, "ttl": lease.ttl }),
         ),
-        "LeaseRevoke" => of(
+        "LeaseRevoke" => decode_with(
             message,
             |lease: pb::LeaseRevokeRequest| json!({ "lease": lease.id }),
         ),
-        "LeaseTimeToLive" => of(
+        "LeaseTimeToLive" => decode_with(
             message,
             |lease: pb::LeaseTimeToLiveRequest| json!({ "lease": lease.id, "keys": lease.keys }),
         ),
-        "Alarm" => of(
+        "Alarm" => decode_with(
             message,
             |alarm: pb::AlarmRequest| json!({ "action": alarm.action().as_str_name(), "alarm": alarm.alarm().as_str_name() }),
         ),
-        "MoveLeader" => of(
+        "MoveLeader" => decode_with(
             message,
             |to: pb::MoveLeaderRequest| json!({ "member": format!("{:x}", to.target_id) }),
         ),
-        _ if method.starts_with("/etcdserverpb.Cluster/") => of_members(name, message),
-        _ if method.starts_with("/etcdserverpb.Auth/") => of_users(name, message),
+        _ if method.starts_with("/etcdserverpb.Cluster/") => describe_member_call(name, message),
+        _ if method.starts_with("/etcdserverpb.Auth/") => describe_auth_call(name, message),
         _ => Value::Null,
     }
 }
@@ -71,7 +71,7 @@ pub fn describe_watch(create: &pb::WatchCreateRequest) -> Value {
     what
 }
 
-fn of<M: Message + Default>(message: &Bytes, describe: impl FnOnce(M) -> Value) -> Value {
+fn decode_with<M: Message + Default>(message: &Bytes, describe: impl FnOnce(M) -> Value) -> Value {
     M::decode(message.clone()).map_or(Value::Null, describe)
 }
 
@@ -89,7 +89,7 @@ fn span(key: &[u8], range_end: &[u8]) -> Value {
     }
 }
 
-fn of_put(put: &pb::PutRequest) -> Value {
+fn describe_put(put: &pb::PutRequest) -> Value {
     match put.lease {
         0 => json!({ "key": text(&put.key) }),
         lease => json!({ "key": text(&put.key), "lease": lease }),
@@ -97,7 +97,7 @@ fn of_put(put: &pb::PutRequest) -> Value {
 }
 
 /// Lists the operations of both branches; nested transactions follow their parents.
-fn of_txn(txn: &pb::TxnRequest) -> Value {
+fn describe_txn(txn: &pb::TxnRequest) -> Value {
     let (mut operations, mut open, mut all) = (Vec::new(), vec![txn], 0);
     let mut next = 0;
     while let Some(txn) = open.get(next).copied() {
@@ -105,7 +105,7 @@ fn of_txn(txn: &pb::TxnRequest) -> Value {
         for operation in txn.success.iter().chain(&txn.failure) {
             let (kind, what) = match &operation.request {
                 Some(Request::RequestRange(range)) => ("range", span(&range.key, &range.range_end)),
-                Some(Request::RequestPut(put)) => ("put", of_put(put)),
+                Some(Request::RequestPut(put)) => ("put", describe_put(put)),
                 Some(Request::RequestDeleteRange(delete)) => {
                     ("delete", span(&delete.key, &delete.range_end))
                 }
@@ -124,17 +124,17 @@ fn of_txn(txn: &pb::TxnRequest) -> Value {
     json!({ "operations": all, "first": operations })
 }
 
-fn of_members(name: &str, message: &Bytes) -> Value {
+fn describe_member_call(name: &str, message: &Bytes) -> Value {
     match name {
-        "MemberAdd" => of(
+        "MemberAdd" => decode_with(
             message,
             |add: pb::MemberAddRequest| json!({ "peer_urls": add.peer_ur_ls, "learner": add.is_learner }),
         ),
-        "MemberUpdate" => of(
+        "MemberUpdate" => decode_with(
             message,
             |update: pb::MemberUpdateRequest| json!({ "member": format!("{:x}", update.id), "peer_urls": update.peer_ur_ls }),
         ),
-        "MemberRemove" | "MemberPromote" => of(
+        "MemberRemove" | "MemberPromote" => decode_with(
             message,
             |one: pb::MemberRemoveRequest| json!({ "member": format!("{:x}", one.id) }),
         ),
@@ -142,33 +142,39 @@ fn of_members(name: &str, message: &Bytes) -> Value {
     }
 }
 
-fn of_users(name: &str, message: &Bytes) -> Value {
+fn describe_auth_call(name: &str, message: &Bytes) -> Value {
     match name {
         // All these messages have the user name as their first field, so one type decodes them all.
-        "Authenticate" | "UserAdd" | "UserGet" | "UserDelete" | "UserChangePassword" => of(
-            message,
-            |user: pb::AuthUserGetRequest| json!({ "user": user.name }),
-        ),
-        "UserGrantRole" | "UserRevokeRole" => of(
+        "Authenticate" | "UserAdd" | "UserGet" | "UserDelete" | "UserChangePassword" => {
+            decode_with(
+                message,
+                |user: pb::AuthUserGetRequest| json!({ "user": user.name }),
+            )
+        }
+        "UserGrantRole" | "UserRevokeRole" => decode_with(
             message,
             |grant: pb::AuthUserGrantRoleRequest| json!({ "user": grant.user, "role": grant.role }),
         ),
-        "RoleAdd" | "RoleGet" | "RoleDelete" => of(
+        "RoleAdd" | "RoleGet" | "RoleDelete" => decode_with(
             message,
             |role: pb::AuthRoleGetRequest| json!({ "role": role.role }),
         ),
-        "RoleGrantPermission" => of(message, |grant: pb::AuthRoleGrantPermissionRequest| {
-            let permission = grant.perm.unwrap_or_default();
-            let mut what = span(&permission.key, &permission.range_end);
-            what["role"] = grant.name.into();
-            what["permission"] = permission.perm_type().as_str_name().into();
-            what
-        }),
-        "RoleRevokePermission" => of(message, |revoke: pb::AuthRoleRevokePermissionRequest| {
-            let mut what = span(&revoke.key, &revoke.range_end);
-            what["role"] = revoke.role.into();
-            what
-        }),
+        "RoleGrantPermission" => {
+            decode_with(message, |grant: pb::AuthRoleGrantPermissionRequest| {
+                let permission = grant.perm.unwrap_or_default();
+                let mut what = span(&permission.key, &permission.range_end);
+                what["role"] = grant.name.into();
+                what["permission"] = permission.perm_type().as_str_name().into();
+                what
+            })
+        }
+        "RoleRevokePermission" => {
+            decode_with(message, |revoke: pb::AuthRoleRevokePermissionRequest| {
+                let mut what = span(&revoke.key, &revoke.range_end);
+                what["role"] = revoke.role.into();
+                what
+            })
+        }
         _ => Value::Null,
     }
 }

@@ -89,9 +89,12 @@ impl LogFile {
     fn rotate(&mut self, open: impl Fn(&Path) -> io::Result<File>) {
         for number in (1..KEPT_FILES).rev() {
             // A file with this number may not exist yet.
-            let _ = fs::rename(earlier(&self.path, number), earlier(&self.path, number + 1));
+            let _ = fs::rename(
+                rotated_path(&self.path, number),
+                rotated_path(&self.path, number + 1),
+            );
         }
-        let previous = earlier(&self.path, 1);
+        let previous = rotated_path(&self.path, 1);
         let opened = fs::rename(&self.path, &previous).and_then(|()| {
             open(&self.path).inspect_err(|_| {
                 // Undo the rename, or the next rotation would find no file to rename. Only the
@@ -119,7 +122,7 @@ fn append(path: &Path) -> io::Result<File> {
     options.create(true).append(true).mode(0o600).open(path)
 }
 
-fn earlier(path: &Path, number: u32) -> PathBuf {
+fn rotated_path(path: &Path, number: u32) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(format!(".{number}"));
     name.into()
@@ -141,7 +144,7 @@ mod tests {
         log.write("the third line\n", 1, 0);
         assert_eq!(fs::read_to_string(&path).unwrap(), "the third line\n");
         assert_eq!(
-            fs::read_to_string(earlier(&path, 1)).unwrap(),
+            fs::read_to_string(rotated_path(&path, 1)).unwrap(),
             "first\nsecond\n"
         );
     }

@@ -28,10 +28,10 @@ use std::{
 /// The maximum number of queued lines. A full queue takes a few megabytes.
 const QUEUE_LINES_MAX: usize = 16 << 10;
 /// Queued lines are joined into one write of about this size.
-const TOGETHER_BYTES: usize = 64 << 10;
+const BATCH_BYTES: usize = 64 << 10;
 
 /// How long shutdown waits for the last lines.
-const FINISH_MAX: Duration = Duration::from_secs(5);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 enum Item {
     Line(String),
@@ -67,11 +67,11 @@ impl Audit {
         }
     }
 
-    /// Waits until all queued lines are written, but at most [`FINISH_MAX`] if the disk hangs.
+    /// Waits until all queued lines are written, but at most [`FLUSH_TIMEOUT`] if the disk hangs.
     pub fn finish(&self) {
         let (written, done) = sync_channel(1);
         if self.queue.try_send(Item::Flush(written)).is_ok() {
-            let _ = done.recv_timeout(FINISH_MAX);
+            let _ = done.recv_timeout(FLUSH_TIMEOUT);
         }
     }
 }
@@ -83,7 +83,7 @@ fn write_all(mut file: LogFile, items: &Receiver<Item>, lost: &AtomicU64) {
         while let Some(Item::Line(line)) = next {
             batch += &line;
             count += 1;
-            let is_full = batch.len() >= TOGETHER_BYTES;
+            let is_full = batch.len() >= BATCH_BYTES;
             next = if is_full { None } else { items.try_recv().ok() };
         }
         if count > 0 {

@@ -11,13 +11,13 @@ const GATEWAY: HeaderName = HeaderName::from_static("grpcgateway-accept");
 const TOKEN_BYTES_MAX: usize = 16 << 10;
 
 /// Returns the token. Without a token, returns the common name of the client's certificate if
-/// `certificates_count` (`--client-cert-auth`) is set. A call through a JSON gateway never uses the
+/// `client_cert_auth` (`--client-cert-auth`) is set. A call through a JSON gateway never uses the
 /// certificate, which identifies the gateway, not the caller.
 pub fn extract_credential(
     headers: &HeaderMap,
     connection: &Connection,
-    by_gateway: bool,
-    certificates_count: bool,
+    via_gateway: bool,
+    client_cert_auth: bool,
 ) -> Option<RawCredential> {
     if let Some(token) = headers.get(TOKEN).or_else(|| headers.get(AUTHORIZATION)) {
         let token = String::from_utf8_lossy(token.as_bytes());
@@ -31,8 +31,8 @@ pub fn extract_credential(
         return Some(RawCredential::Token(token.into()));
     }
     let name = connection.certificate.as_ref()?;
-    let counts = certificates_count && !by_gateway && !headers.contains_key(GATEWAY);
-    counts.then(|| RawCredential::Certificate(name.clone()))
+    let use_certificate = client_cert_auth && !via_gateway && !headers.contains_key(GATEWAY);
+    use_certificate.then(|| RawCredential::Certificate(name.clone()))
 }
 
 #[cfg(test)]
@@ -41,7 +41,7 @@ mod tests {
     use http::HeaderValue;
 
     /// The credential found in these headers on a connection with the certificate `ops`.
-    fn shown_by(headers: &[(&'static str, &str)], by_gateway: bool) -> Option<String> {
+    fn extracted(headers: &[(&'static str, &str)], via_gateway: bool) -> Option<String> {
         let headers = headers.iter().map(|(name, value)| {
             (
                 HeaderName::from_static(name),
@@ -52,7 +52,7 @@ mod tests {
             certificate: Some("ops".into()),
             ..Connection::default()
         };
-        let credential = extract_credential(&headers.collect(), &connection, by_gateway, true);
+        let credential = extract_credential(&headers.collect(), &connection, via_gateway, true);
         credential.map(|credential| match credential {
             RawCredential::Token(token) => format!("token {token}"),
             RawCredential::Certificate(name) => format!("certificate {name}"),
@@ -61,7 +61,7 @@ mod tests {
 
     #[test]
     fn token_is_read_from_either_header() {
-        let token = |headers: &[_]| shown_by(headers, false).unwrap();
+        let token = |headers: &[_]| extracted(headers, false).unwrap();
         assert_eq!(token(&[("token", "a.1")]), "token a.1");
         assert_eq!(token(&[("authorization", "a.1")]), "token a.1");
         assert_eq!(token(&[("authorization", "Bearer a.1")]), "token a.1");
@@ -79,10 +79,10 @@ mod tests {
     /// CVE-2018-16886: the certificate of the gateway authenticated the gateway's callers.
     #[test]
     fn cve_2018_16886_gateway_calls_ignore_the_certificate() {
-        assert_eq!(shown_by(&[], false).unwrap(), "certificate ops");
-        assert_eq!(shown_by(&[], true), None);
-        assert_eq!(shown_by(&[("grpcgateway-accept", "*/*")], false), None);
-        assert_eq!(shown_by(&[("token", "a.1")], true).unwrap(), "token a.1");
+        assert_eq!(extracted(&[], false).unwrap(), "certificate ops");
+        assert_eq!(extracted(&[], true), None);
+        assert_eq!(extracted(&[("grpcgateway-accept", "*/*")], false), None);
+        assert_eq!(extracted(&[("token", "a.1")], true).unwrap(), "token a.1");
     }
 
     #[test]

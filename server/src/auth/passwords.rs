@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_would_not_count_is_refused() {
+    async fn password_that_bcrypt_would_truncate_is_rejected() {
         let passwords = passwords(4);
         let long = "x".repeat(PASSWORD_BYTES_MAX + 1);
         assert_eq!(passwords.hash(long).await, Err(ApiError::PasswordTooLong));

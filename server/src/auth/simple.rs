@@ -26,7 +26,7 @@ const USER_TOKENS_MAX: usize = 1000;
 /// Maximum number of tokens across all users. A full table takes a few megabytes.
 const TOKENS_MAX: usize = 64 << 10;
 /// How many tokens are evicted at once when [`TOKENS_MAX`] is reached.
-const TOKENS_PER_ROUND: usize = TOKENS_MAX / 16;
+const EVICTION_BATCH: usize = TOKENS_MAX / 16;
 
 /// The simple tokens that this member has recorded.
 pub struct SimpleTokens {
@@ -94,13 +94,13 @@ impl SimpleTokens {
 
     /// Records a login that was applied at log index `index`.
     pub fn record_login(&self, index: u64, login: &Login) {
-        self.learn_at(index, login, Instant::now());
+        self.record_login_at(index, login, Instant::now());
     }
 
-    fn learn_at(&self, index: u64, login: &Login, now: Instant) {
+    fn record_login_at(&self, index: u64, login: &Login, now: Instant) {
         let mut known = self.known.lock();
         known.sweep(now, self.ttl);
-        known.make_room(&login.user);
+        known.evict_for(&login.user);
         let user: Arc<str> = match known.by_user.get_key_value(login.user.as_str()) {
             Some((user, _)) => user.clone(),
             None => login.user.as_str().into(),
@@ -158,7 +158,7 @@ impl TokenTable {
     }
 
     /// Evicts the least recently used tokens if a new token of `user` would exceed a limit.
-    fn make_room(&mut self, user: &str) {
+    fn evict_for(&mut self, user: &str) {
         if let Some(own) = self.by_user.get(user)
             && own.len() >= USER_TOKENS_MAX
         {
@@ -170,8 +170,8 @@ impl TokenTable {
         if self.tokens.len() >= TOKENS_MAX {
             let used = |(index, token): (&u64, &Token)| (token.used, *index);
             let mut all: Vec<_> = self.tokens.iter().map(used).collect();
-            all.select_nth_unstable(TOKENS_PER_ROUND);
-            let oldest = &all[..TOKENS_PER_ROUND];
+            all.select_nth_unstable(EVICTION_BATCH);
+            let oldest = &all[..EVICTION_BATCH];
             oldest.iter().for_each(|(_, index)| self.forget(*index));
         }
     }

@@ -10,7 +10,7 @@ use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
-use sternpost_backup::{Backup, Description, Found, Name, Repository, Times, increment};
+use sternpost_backup::{Backup, Description, Listing, Name, Repository, Times, increment};
 use sternpost_proto::internal::Increment;
 use sternpost_storage::ReadView;
 use tokio::time::Instant;
@@ -18,13 +18,13 @@ use tokio::time::Instant;
 /// The name of this task in errors.
 const TASK: &str = "archiving changes";
 /// How often to check for a compaction. Changes must be archived before a compaction deletes them.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How often the current revision is timestamped, and so the precision of these timestamps.
-const RECORD_EVERY: Duration = Duration::from_millis(200);
+const RECORD_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Determines up to which revision changes are already archived. Must run before any full backup,
 /// because a full backup records the ID of the history that the archive continues.
-pub async fn begin(session: &Session<'_>, repository: &Repository, found: &Found) -> Archived {
+pub async fn begin(session: &Session<'_>, repository: &Repository, found: &Listing) -> Archived {
     while session.plan.archive_every.is_some() && !session.has_ended() {
         match resume(session, repository, found).await {
             Ok(archived) => return archived,
@@ -55,7 +55,7 @@ pub async fn run(
         let is_due = last_at.elapsed() >= every || view.compact_revision() > archived.revision;
         if !is_behind || !is_due {
             drop(view);
-            session.rest(LOOK_EVERY).await;
+            session.pause(POLL_INTERVAL).await;
             continue;
         }
         last_at = Instant::now();
@@ -75,7 +75,7 @@ pub async fn record_times(session: &Session<'_>, times: &Times) {
             times.observe(revision);
         }
         member.metrics.backup.archive_lag.set(times.lag_secs());
-        session.rest(RECORD_EVERY).await;
+        session.pause(RECORD_INTERVAL).await;
     }
 }
 
@@ -109,7 +109,7 @@ async fn upload_all(
         };
         let file = repository.encode(increment);
         let file = file.map_err(|error| error.to_string())?;
-        session.pace(file.len()).await;
+        session.throttle(file.len()).await;
         let bytes = file.len() as u64;
         let saved = repository.save_increment(&session.cluster, name, file);
         let saved = session.ended.run_until_cancelled(saved);
@@ -130,7 +130,7 @@ async fn upload_all(
 async fn resume(
     session: &Session<'_>,
     repository: &Repository,
-    found: &Found,
+    found: &Listing,
 ) -> Result<Archived, String> {
     let node = &session.reader.member.node;
     // All archived changes were committed, so after a read index the view contains them.
@@ -199,7 +199,7 @@ fn has_same_rows(
 }
 
 /// Whether the increments up to a revision continue the newest backup without a gap.
-fn follows_backup(found: &Found, revision: i64) -> bool {
+fn follows_backup(found: &Listing, revision: i64) -> bool {
     let Some(newest) = found.complete.last() else {
         return false;
     };
@@ -229,9 +229,9 @@ mod tests {
             },
             bytes: 1,
         };
-        let mut found = Found {
+        let mut found = Listing {
             increments: vec![backup(31, 40), backup(11, 20), backup(15, 30)],
-            ..Found::default()
+            ..Listing::default()
         };
         assert!(!follows_backup(&found, 40));
         found.complete.push(backup(0, 12));

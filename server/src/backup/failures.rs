@@ -46,7 +46,7 @@ impl Failures {
             *pause
         };
         self.reader.member.metrics.backup.failures.inc();
-        self.show();
+        self.update_gauge();
         tracing::error!(error, retry_after = ?pause, "{task} failed");
         self.ended.run_until_cancelled(sleep(pause)).await;
     }
@@ -54,10 +54,10 @@ impl Failures {
     /// Records that a task has succeeded.
     pub fn end(&self, task: &'static str) {
         self.tasks.lock().remove(task);
-        self.show();
+        self.update_gauge();
     }
 
-    fn show(&self) {
+    fn update_gauge(&self) {
         let tasks = self.tasks.lock();
         let since = tasks.values().map(|(since, _)| *since).min();
         self.reader.member.metrics.backup.set_failing(since);

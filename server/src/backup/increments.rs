@@ -90,7 +90,7 @@ pub fn rows(
     last: i64,
 ) -> Result<(Vec<ArchivedRow>, i64), Fault> {
     let mut history = view.history_rows_from(first);
-    let mut pace = Throttle::new(reader);
+    let mut throttle = Throttle::new(reader);
     // All rows share one buffer. Until the buffer is complete, only their lengths are recorded.
     let (mut data, mut lengths) = (BytesMut::new(), Vec::new());
     let (mut newest, mut is_full) = (first - 1, false);
@@ -117,7 +117,7 @@ pub fn rows(
         if is_full || is_last {
             break;
         }
-        pace.pause();
+        throttle.pause();
     }
     // The newest revisions may have no rows, if they were compacted.
     if !is_full {

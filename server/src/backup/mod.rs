@@ -23,7 +23,7 @@ use sternpost_process::priority::Background;
 use tokio::time::sleep;
 
 /// How often to check whether this member should take backups.
-const DUTY_LOOK_EVERY: Duration = Duration::from_millis(500);
+const DUTY_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Takes backups whenever this member is selected to. Blocks until the member stops.
 pub fn run(plan: BackupPlan, reader: Arc<Reader>, prober: Arc<Prober>) {
@@ -39,7 +39,9 @@ pub fn run(plan: BackupPlan, reader: Arc<Reader>, prober: Arc<Prober>) {
             if prober.backup_duty.is_ours() {
                 Session::run(&plan, &reader, &prober).await;
             }
-            stopping.run_until_cancelled(sleep(DUTY_LOOK_EVERY)).await;
+            stopping
+                .run_until_cancelled(sleep(DUTY_POLL_INTERVAL))
+                .await;
         }
     });
     // Pending requests to an unresponsive object store must not delay process exit.

@@ -11,14 +11,14 @@ use std::{
     },
     time::Duration,
 };
-use sternpost_backup::{Found, Keys, Repository, Times};
+use sternpost_backup::{Keys, Listing, Repository, Times};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 /// How often to check whether this member is still responsible for backups.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long the tasks may take to clean up when the session ends.
-const END_WITHIN: Duration = Duration::from_secs(3);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The name under which errors of `open` are reported.
 const OPENING: &str = "opening the backup location";
@@ -78,12 +78,12 @@ impl<'a> Session<'a> {
         loop {
             tokio::select! {
                 () = &mut work => break,
-                () = sleep(LOOK_EVERY) => {}
+                () = sleep(POLL_INTERVAL) => {}
             }
             if !prober.backup_duty.is_ours() || ended.is_cancelled() {
                 ended.cancel();
                 // The tasks abort their uploads. Don't wait long for an unresponsive store.
-                let _ = tokio::time::timeout(END_WITHIN, &mut work).await;
+                let _ = tokio::time::timeout(CLEANUP_TIMEOUT, &mut work).await;
                 break;
             }
         }
@@ -92,7 +92,7 @@ impl<'a> Session<'a> {
     }
 
     /// Opens the location. Returns `None` if the session ends first.
-    async fn open(&self) -> Option<(Repository, Found)> {
+    async fn open(&self) -> Option<(Repository, Listing)> {
         while !self.has_ended() {
             let opened = async {
                 let repository = Repository::create(&self.plan.location)?.with_keys(Keys {
@@ -119,12 +119,12 @@ impl<'a> Session<'a> {
     }
 
     /// Sleeps for `time`, or until the session ends.
-    pub async fn rest(&self, time: Duration) {
+    pub async fn pause(&self, time: Duration) {
         self.ended.run_until_cancelled(sleep(time)).await;
     }
 
     /// Waits until the bandwidth limit allows sending this many bytes.
-    pub async fn pace(&self, bytes: usize) {
+    pub async fn throttle(&self, bytes: usize) {
         let Some(rate) = self.plan.bytes_per_sec else {
             return;
         };

@@ -8,19 +8,19 @@ use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
-use sternpost_backup::{Backup, Description, Found, Name, Repository, Upload};
+use sternpost_backup::{Backup, Description, Listing, Name, Repository, Upload};
 use sternpost_datadir::snapshot::{Export, HashKv, Piece};
 use sternpost_storage::ReadView;
 
 /// How often to check whether a backup is due.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The name of this task in errors.
 const TASK: &str = "the backup";
 /// The error when the session ends during an upload.
 const ENDED: &str = "this member no longer takes the backups";
 
 /// Takes backups as they become due, until the session ends. `found` lists existing backups.
-pub async fn run(session: &Session<'_>, repository: &Repository, found: &Found) {
+pub async fn run(session: &Session<'_>, repository: &Repository, found: &Listing) {
     if let Some(newest) = found.complete.last() {
         session.reader.member.metrics.backup.set_newest(newest);
     }
@@ -30,7 +30,7 @@ pub async fn run(session: &Session<'_>, repository: &Repository, found: &Found) 
         let is_due = session.plan.schedule.is_due(newest, Utc::now());
         let is_needed = session.needs_snapshot.swap(false, Relaxed);
         if !is_due && !is_needed {
-            session.rest(LOOK_EVERY).await;
+            session.pause(POLL_INTERVAL).await;
             continue;
         }
         tracing::info!(is_due, needed_by_archive = is_needed, "taking a backup");
@@ -138,7 +138,7 @@ async fn send(
             Piece::Digest(digest) => (digest, true),
         };
         sent += data.len() as u64;
-        session.pace(data.len()).await;
+        session.throttle(data.len()).await;
         let uploaded = session.ended.run_until_cancelled(upload.send(data));
         uploaded.await.ok_or(ENDED)??;
         if is_last {

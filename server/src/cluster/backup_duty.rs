@@ -1,7 +1,7 @@
 //! Decides which member takes the cluster's backups.
 //!
 //! The leader assigns the duty to one member, preferably a follower, and renews the assignment with
-//! each probe. An assignment that isn't renewed expires after [`TERM`], and only then does the
+//! each probe. An assignment that isn't renewed expires after [`ASSIGNMENT_TTL`], and only then does the
 //! leader pick another member. So two members take backups at the same time only if their clocks
 //! run at very different speeds. Such an overlap wastes space but loses no backup.
 
@@ -10,11 +10,11 @@ use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
 /// How long an assignment lasts unless it is renewed. Members are probed every two seconds.
-const TERM: Duration = Duration::from_secs(10);
-/// How long the leader waits before it reassigns the duty: `TERM` plus a margin for latency.
-const TERM_OF_OTHERS: Duration = Duration::from_secs(12);
+const ASSIGNMENT_TTL: Duration = Duration::from_secs(10);
+/// How long the leader waits before it reassigns the duty: `ASSIGNMENT_TTL` plus a margin for latency.
+const REASSIGN_DELAY: Duration = Duration::from_secs(12);
 /// Probe responses older than this are ignored.
-const ANSWER_AGE_MAX: Duration = Duration::from_secs(6);
+const RESPONSE_AGE_MAX: Duration = Duration::from_secs(6);
 
 /// This member's backup assignment and, on the leader, the state for choosing the assignee.
 pub struct BackupDuty {
@@ -29,18 +29,18 @@ struct State {
     /// Whether this member is uploading a snapshot, which a successor would have to restart.
     is_uploading: bool,
     /// On the leader: each member's last probe response.
-    answers: BTreeMap<u64, Answer>,
+    answers: BTreeMap<u64, BackupStatus>,
     /// On the leader: the assigned member, and when its assignment was last renewed.
     chosen: Option<(u64, Instant)>,
 }
 
 /// A member's response to a probe.
 #[derive(Clone, Copy, Debug)]
-pub struct Answer {
+pub struct BackupStatus {
     /// Whether the member is configured to take backups.
-    pub can: bool,
+    pub capable: bool,
     /// Whether the member is currently taking backups.
-    pub takes: bool,
+    pub is_active: bool,
     /// When the response arrived.
     pub at: Instant,
 }
@@ -66,15 +66,15 @@ impl BackupDuty {
     }
 
     /// Handles a probe. Returns whether this member is configured for backups and is assigned them.
-    pub fn probed(&self, is_asked: bool) -> (bool, bool) {
-        if is_asked {
-            self.state.lock().until = Some(Instant::now() + TERM);
+    pub fn handle_probe(&self, is_assigned: bool) -> (bool, bool) {
+        if is_assigned {
+            self.state.lock().until = Some(Instant::now() + ASSIGNMENT_TTL);
         }
         (self.is_configured, self.is_ours())
     }
 
     /// Records a probe response.
-    pub fn answered(&self, id: u64, answer: Answer) {
+    pub fn answered(&self, id: u64, answer: BackupStatus) {
         self.state.lock().answers.insert(id, answer);
     }
 
@@ -87,7 +87,7 @@ impl BackupDuty {
             state.chosen = None;
             return;
         };
-        let may_choose = alone || now.duration_since(since) >= TERM_OF_OTHERS;
+        let may_choose = alone || now.duration_since(since) >= REASSIGN_DELAY;
         state.choose(
             now,
             may_choose,
@@ -95,12 +95,12 @@ impl BackupDuty {
             followers,
         );
         if state.chosen.is_some_and(|(id, _)| id == own) {
-            state.until = Some(now + TERM);
+            state.until = Some(now + ASSIGNMENT_TTL);
         }
     }
 
     /// Whether this leader has assigned the backups to member `id`.
-    pub fn asks(&self, id: u64) -> bool {
+    pub fn is_assigned_to(&self, id: u64) -> bool {
         let chosen = self.state.lock().chosen;
         chosen.is_some_and(|(chosen, _)| chosen == id)
     }
@@ -110,17 +110,18 @@ impl State {
     /// `own` is this member's ID if it can take backups. `may_choose` is false while the previous
     /// leader's assignee may still be taking backups.
     fn choose(&mut self, now: Instant, may_choose: bool, own: Option<u64>, followers: &[u64]) {
-        let can = |id: &u64| {
+        let capable = |id: &u64| {
             let answer = self.answers.get(id);
-            answer.filter(|answer| answer.can && now.duration_since(answer.at) < ANSWER_AGE_MAX)
+            answer
+                .filter(|answer| answer.capable && now.duration_since(answer.at) < RESPONSE_AGE_MAX)
         };
-        let mut able = followers.iter().filter(|id| can(id).is_some());
-        let first = able.next().copied();
-        if let Some((chosen, asked_at)) = self.chosen {
+        let mut candidates = followers.iter().filter(|id| capable(id).is_some());
+        let first = candidates.next().copied();
+        if let Some((chosen, renewed_at)) = self.chosen {
             let is_own = own == Some(chosen);
             let stays = match is_own {
                 true => first.is_none() || self.is_uploading,
-                false => followers.contains(&chosen) && can(&chosen).is_some(),
+                false => followers.contains(&chosen) && capable(&chosen).is_some(),
             };
             if stays {
                 self.chosen = Some((chosen, now));
@@ -128,14 +129,14 @@ impl State {
             }
             if is_own {
                 self.until = None;
-            } else if now.duration_since(asked_at) < TERM_OF_OTHERS {
+            } else if now.duration_since(renewed_at) < REASSIGN_DELAY {
                 return;
             }
             self.chosen = first.or(own).map(|id| (id, now));
             return;
         }
-        let takes = |id: &&u64| can(id).is_some_and(|answer| answer.takes);
-        let next = match followers.iter().find(takes) {
+        let is_active = |id: &&u64| capable(id).is_some_and(|answer| answer.is_active);
+        let next = match followers.iter().find(is_active) {
             Some(active) => Some(*active),
             None if may_choose => first.or(own),
             None => None,
@@ -167,10 +168,10 @@ mod tests {
         /// Runs a round of probes with responses from `answering`. Returns the assignee.
         fn round(&mut self, may_choose: bool, answering: &[(u64, bool)]) -> Option<u64> {
             self.now += Duration::from_secs(2);
-            for (id, takes) in answering {
-                let answer = Answer {
-                    can: true,
-                    takes: *takes,
+            for (id, is_active) in answering {
+                let answer = BackupStatus {
+                    capable: true,
+                    is_active: *is_active,
                     at: self.now,
                 };
                 self.state.answers.insert(*id, answer);
@@ -217,10 +218,10 @@ mod tests {
     #[test]
     fn assignment_expires_unless_renewed() {
         let duty = BackupDuty::new(true);
-        assert_eq!(duty.probed(false), (true, false));
-        assert_eq!(duty.probed(true), (true, true));
+        assert_eq!(duty.handle_probe(false), (true, false));
+        assert_eq!(duty.handle_probe(true), (true, true));
         duty.state.lock().until = Some(Instant::now());
         assert!(!duty.is_ours());
-        assert_eq!(BackupDuty::new(false).probed(true), (false, false));
+        assert_eq!(BackupDuty::new(false).handle_probe(true), (false, false));
     }
 }

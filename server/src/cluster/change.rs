@@ -11,7 +11,7 @@ use crate::{actor::Actor, error::ApiError, member::Member, read::Reader};
 use std::{sync::Arc, time::Duration};
 use sternpost_config::Url;
 use sternpost_proto::internal::{
-    AddMember, MemberRecord, UpdateMember, change_members_request::Change as Asked,
+    AddMember, MemberRecord, UpdateMember, change_members_request::Change as ChangeRequest,
 };
 use sternpost_raft::MembershipChange;
 use sternpost_storage::MemberId;
@@ -21,7 +21,7 @@ use tokio::time::{Instant, timeout_at};
 const READY_PERCENT: u64 = 90;
 
 /// A member counts as healthy only after it has been responding for this long, as in etcd.
-const STEADY_AFTER: Duration = Duration::from_secs(5);
+const HEALTHY_AFTER: Duration = Duration::from_secs(5);
 
 /// A membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,7 +89,7 @@ fn may_promote(members: Members<'_>) -> bool {
 }
 
 /// Whether a change with an unknown outcome did take effect.
-fn is_made(change: &Change, members: Members<'_>, is_removed: impl Fn(u64) -> bool) -> bool {
+fn is_applied(change: &Change, members: Members<'_>, is_removed: impl Fn(u64) -> bool) -> bool {
     let find = |id: u64| members.iter().find(|(known, _)| known.0 == id);
     match change {
         // The ID was generated for this change, so a removed member with that ID also proves that
@@ -103,7 +103,7 @@ fn is_made(change: &Change, members: Members<'_>, is_removed: impl Fn(u64) -> bo
     }
 }
 
-impl From<Change> for Asked {
+impl From<Change> for ChangeRequest {
     fn from(change: Change) -> Self {
         match change {
             Change::Add {
@@ -122,17 +122,17 @@ impl From<Change> for Asked {
     }
 }
 
-impl From<Asked> for Change {
-    fn from(asked: Asked) -> Self {
+impl From<ChangeRequest> for Change {
+    fn from(asked: ChangeRequest) -> Self {
         match asked {
-            Asked::Add(add) => Self::Add {
+            ChangeRequest::Add(add) => Self::Add {
                 id: add.id,
                 peer_urls: add.peer_urls,
                 is_learner: add.is_learner,
             },
-            Asked::Promote(id) => Self::Promote { id },
-            Asked::Remove(id) => Self::Remove { id },
-            Asked::Update(update) => Self::Update {
+            ChangeRequest::Promote(id) => Self::Promote { id },
+            ChangeRequest::Remove(id) => Self::Remove { id },
+            ChangeRequest::Update(update) => Self::Update {
                 id: update.id,
                 peer_urls: update.peer_urls,
             },
@@ -172,15 +172,15 @@ impl Membership {
             if !asked {
                 self.check_without_leader(change).await?;
             }
-            let leads = self.leader_link.find_leader(deadline).await;
-            let leads = leads.map_err(|error| match change {
+            let current_leader = self.leader_link.find_leader(deadline).await;
+            let current_leader = current_leader.map_err(|error| match change {
                 Change::Promote { .. } if !asked => error,
                 _ => ApiError::ContextDeadlineExceeded,
             })?;
-            let outcome = match &leads {
-                CurrentLeader::Own => match self.change_here(change).await {
+            let outcome = match &current_leader {
+                CurrentLeader::Own => match self.change_as_leader(change).await {
                     Ok(index) => Ok(index),
-                    Err(ApiError::NotLeader) => Err(ForwardError::Again),
+                    Err(ApiError::NotLeader) => Err(ForwardError::Retry),
                     Err(error) => Err(ForwardError::Refused(error)),
                 },
                 CurrentLeader::Other(id, urls) => {
@@ -192,8 +192,8 @@ impl Membership {
             };
             match outcome {
                 Ok(index) => break index,
-                Err(ForwardError::Again) => {}
-                Err(ForwardError::Perhaps) => asked = true,
+                Err(ForwardError::Retry) => {}
+                Err(ForwardError::OutcomeUnknown) => asked = true,
                 Err(ForwardError::Refused(error)) if asked => {
                     self.reader.read_index().await?;
                     return self.resolve_unknown_outcome(change, error);
@@ -222,7 +222,7 @@ impl Membership {
     fn resolve_unknown_outcome(&self, change: &Change, error: ApiError) -> Result<(), ApiError> {
         let view = self.member.node.reads().view();
         let is_removed = |id| view.is_removed_member(MemberId(id));
-        if is_made(change, view.members(), is_removed) {
+        if is_applied(change, view.members(), is_removed) {
             Ok(())
         } else {
             Err(error)
@@ -230,7 +230,7 @@ impl Membership {
     }
 
     /// Changes the membership if this member leads. Returns the index of the log entry.
-    pub async fn change_here(&self, change: &Change) -> Result<u64, ApiError> {
+    pub async fn change_as_leader(&self, change: &Change) -> Result<u64, ApiError> {
         if self.member.leadership.leading_term().is_none() {
             return Err(ApiError::NotLeader);
         }
@@ -251,7 +251,7 @@ impl Membership {
             Change::Promote { id } => {
                 let checked = self.check_promote(id);
                 let promoted = match checked {
-                    Ok(()) => self.make(MembershipChange::Promote { id }).await,
+                    Ok(()) => self.propose(MembershipChange::Promote { id }).await,
                     Err(error) => Err(error),
                 };
                 self.count_promotion(&promoted);
@@ -266,10 +266,10 @@ impl Membership {
                 MembershipChange::Update { id, peer_urls }
             }
         };
-        self.make(change).await
+        self.propose(change).await
     }
 
-    async fn make(&self, change: MembershipChange) -> Result<u64, ApiError> {
+    async fn propose(&self, change: MembershipChange) -> Result<u64, ApiError> {
         let deadline = Instant::now() + self.member.config.request_timeout();
         let made = timeout_at(deadline, self.member.node.change_membership(change.clone())).await;
         let index = made.map_err(|_| ApiError::Timeout)??;
@@ -300,7 +300,7 @@ impl Membership {
         // The new member counts as unhealthy.
         let (voters, _) = voters(members, None);
         drop(view);
-        if voters > 1 && self.steady_voters().await < quorum(voters + 1) {
+        if voters > 1 && self.healthy_voters().await < quorum(voters + 1) {
             return Err(refusal("member add", ApiError::Unhealthy));
         }
         Ok(())
@@ -319,34 +319,34 @@ impl Membership {
         }
         let (voters, _) = voters(members, None);
         drop(view);
-        let steady = self.steady_voters().await;
+        let healthy = self.healthy_voters().await;
         // An inactive member is not part of the working quorum, so removing it is safe.
         if id != self.member.identity.member_id
             && !self.prober.probes.is_active_for(id, Duration::ZERO)
         {
             return Ok(());
         }
-        if steady < 2 + voters.saturating_sub(1) / 2 {
+        if healthy < 2 + voters.saturating_sub(1) / 2 {
             return Err(refusal("member remove", ApiError::Unhealthy));
         }
         Ok(())
     }
 
     /// The number of voters, this member included, that have been responding for at least
-    /// [`STEADY_AFTER`]. Probes all members first: a member may have stopped since the last regular
+    /// [`HEALTHY_AFTER`]. Probes all members first: a member may have stopped since the last regular
     /// probe, and the new configuration could then lack a quorum.
-    async fn steady_voters(&self) -> usize {
+    async fn healthy_voters(&self) -> usize {
         self.prober.probe_all().await;
         let view = self.member.node.reads().view();
-        let is_steady = |id: u64| {
+        let is_healthy = |id: u64| {
             id == self.member.identity.member_id
-                || self.prober.probes.is_active_for(id, STEADY_AFTER)
+                || self.prober.probes.is_active_for(id, HEALTHY_AFTER)
         };
         let voters = view
             .members()
             .iter()
             .filter(|(_, record)| !record.is_learner);
-        voters.filter(|(id, _)| is_steady(id.0)).count()
+        voters.filter(|(id, _)| is_healthy(id.0)).count()
     }
 
     fn check_promote(&self, id: u64) -> Result<(), ApiError> {
@@ -445,7 +445,7 @@ mod tests {
     #[test]
     fn applied_change_is_detected_after_unknown_outcome() {
         let members = members("sl");
-        let made = |change| is_made(&change, &members, |id| id == 9);
+        let made = |change| is_applied(&change, &members, |id| id == 9);
         let add = |id| Change::Add {
             id,
             peer_urls: Vec::new(),

@@ -16,7 +16,7 @@ use sternpost_storage::{HashKv, ReadView};
 use tokio::time::{interval, timeout};
 
 /// How long a member may take to hash all its data. A gigabyte takes a few seconds.
-const HASH_MAX: Duration = Duration::from_secs(60);
+const HASH_TIMEOUT: Duration = Duration::from_secs(60);
 
 const ADVICE: &str = "take a backup from a healthy member, replace the corrupt one (etcdctl member remove, \
      then member add with an empty data directory), then etcdctl alarm disarm";
@@ -24,9 +24,9 @@ const ADVICE: &str = "take a backup from a healthy member, replace the corrupt o
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Verdict {
     /// Members that differ from the majority, or all members if there is no majority.
-    wrong: Vec<u64>,
+    divergent: Vec<u64>,
     /// The members of the majority.
-    right: Vec<u64>,
+    majority: Vec<u64>,
 }
 
 impl Verdict {
@@ -41,14 +41,18 @@ impl Verdict {
             return Self::default();
         }
         let votes = |group: &Vec<u64>| group.iter().filter(|id| voters.contains(id)).count();
-        let right = groups
+        let majority = groups
             .into_values()
             .find(|group| 2 * votes(group) > voters.len());
-        let right = right.unwrap_or_default();
-        let is_wrong = |id: &u64| !right.contains(id);
+        let majority = majority.unwrap_or_default();
+        let is_divergent = |id: &u64| !majority.contains(id);
         Self {
-            wrong: found.iter().map(|(id, _)| *id).filter(is_wrong).collect(),
-            right,
+            divergent: found
+                .iter()
+                .map(|(id, _)| *id)
+                .filter(is_divergent)
+                .collect(),
+            majority,
         }
     }
 }
@@ -77,7 +81,7 @@ pub async fn run(consistency: Arc<ConsistencyChecker>) {
     };
     let by_digests = async {
         loop {
-            consistency.prober.difference().await;
+            consistency.prober.wait_for_mismatch().await;
             consistency.compare_digests().await;
         }
     };
@@ -110,10 +114,10 @@ impl ConsistencyChecker {
         let Some(term) = self.reader.member.leadership.leading_term() else {
             return;
         };
-        match self.hashes(HASH_MAX).await {
+        match self.hashes(HASH_TIMEOUT).await {
             Ok((own, found)) => {
-                let place = format!("revision {}", own.hash_revision);
-                self.raise_alarms(&found, term, &place).await;
+                let position = format!("revision {}", own.hash_revision);
+                self.raise_alarms(&found, term, &position).await;
             }
             Err(error) => tracing::warn!(
                 error = error.text(),
@@ -149,10 +153,10 @@ impl ConsistencyChecker {
             // No entry has been applied yet, or the digest isn't comparable yet.
             return Ok(());
         };
-        check_alike(&by_digest, &format!("entry {index} of the log"))?;
+        check_digests_match(&by_digest, &format!("entry {index} of the log"))?;
         let hashes = self.hashes(member.config.request_timeout()).await;
         let (own, by_hash) = hashes.map_err(|error| error.text().to_owned())?;
-        check_alike(&by_hash, &format!("revision {}", own.hash_revision))?;
+        check_digests_match(&by_hash, &format!("revision {}", own.hash_revision))?;
         tracing::info!(
             compared = by_hash.len() - 1,
             "initial corruption checking passed; no corruption"
@@ -162,7 +166,7 @@ impl ConsistencyChecker {
 
     /// Raises the alarm for each member that differs. If the leader itself differs, it transfers
     /// leadership, because its snapshots would spread the damage.
-    async fn raise_alarms(&self, found: &[(u64, u32)], term: u64, place: &str) {
+    async fn raise_alarms(&self, found: &[(u64, u32)], term: u64, position: &str) {
         let member = &self.reader.member;
         let view = member.node.reads().view();
         let voters = voters(&view);
@@ -172,20 +176,20 @@ impl ConsistencyChecker {
             alarms.any(|alarm| alarm.member_id == *id && alarm.alarm() == AlarmType::Corrupt)
         };
         let to_raise: Vec<u64> = verdict
-            .wrong
+            .divergent
             .iter()
             .copied()
             .filter(|id| !is_known(id))
             .collect();
         drop(view);
         for member_id in to_raise {
-            let which = match verdict.right.is_empty() {
+            let which = match verdict.majority.is_empty() {
                 true => "members differ, and there is no majority to tell which is right",
                 false => "a member differs from the majority",
             };
             tracing::error!(
                 member = format!("{member_id:x}"),
-                at = place,
+                at = position,
                 "data corruption: {which}. All writes are refused from now on (alarm CORRUPT): {ADVICE}"
             );
             let change = AlarmChange {
@@ -201,8 +205,8 @@ impl ConsistencyChecker {
                 );
             }
         }
-        if verdict.wrong.contains(&member.identity.member_id)
-            && let Some(transfer_target) = verdict.right.iter().find(|id| voters.contains(id))
+        if verdict.divergent.contains(&member.identity.member_id)
+            && let Some(transfer_target) = verdict.majority.iter().find(|id| voters.contains(id))
             && let Err(error) = member.node.transfer_leader(*transfer_target).await
         {
             tracing::warn!(%error, "leadership transfer failed; this corrupt member still leads");
@@ -211,7 +215,7 @@ impl ConsistencyChecker {
 }
 
 /// Fails if other members' digests differ from the first one, which is this member's.
-fn check_alike(found: &[(u64, u32)], place: &str) -> Result<(), String> {
+fn check_digests_match(found: &[(u64, u32)], position: &str) -> Result<(), String> {
     let [(own, digest), others @ ..] = found else {
         return Ok(());
     };
@@ -221,7 +225,7 @@ fn check_alike(found: &[(u64, u32)], place: &str) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "{own:x} found data inconsistency with peers: at {place} its data differs from that of {}. If this member is \
+        "{own:x} found data inconsistency with peers: at {position} its data differs from that of {}. If this member is \
          the corrupt one, {ADVICE}",
         differ.join(", ")
     ))
@@ -238,8 +242,11 @@ mod tests {
     use super::*;
 
     fn verdict(found: &[(u64, u32)], voters: &[u64]) -> (Vec<u64>, Vec<u64>) {
-        let Verdict { wrong, right } = Verdict::of(found, voters);
-        (wrong, right)
+        let Verdict {
+            divergent,
+            majority,
+        } = Verdict::of(found, voters);
+        (divergent, majority)
     }
 
     #[test]
@@ -253,17 +260,17 @@ mod tests {
 
     #[test]
     fn members_that_differ_from_the_majority_are_flagged() {
-        let (wrong, right) = verdict(&[(1, 8), (2, 7), (3, 7)], &[1, 2, 3]);
-        assert_eq!((wrong, right), (vec![1], vec![2, 3]));
+        let (divergent, majority) = verdict(&[(1, 8), (2, 7), (3, 7)], &[1, 2, 3]);
+        assert_eq!((divergent, majority), (vec![1], vec![2, 3]));
         // A learner can be corrupt, but doesn't count for the majority.
-        let (wrong, right) = verdict(&[(1, 7), (2, 7), (4, 8), (5, 8)], &[1, 2, 3]);
-        assert_eq!((wrong, right), (vec![4, 5], vec![1, 2]));
+        let (divergent, majority) = verdict(&[(1, 7), (2, 7), (4, 8), (5, 8)], &[1, 2, 3]);
+        assert_eq!((divergent, majority), (vec![4, 5], vec![1, 2]));
     }
 
     #[test]
     fn initial_check_fails_if_a_peer_differs() {
-        check_alike(&[(1, 7), (2, 7)], "entry 5").unwrap();
-        let refused = check_alike(&[(1, 7), (2, 7), (0xa, 8)], "entry 5").unwrap_err();
+        check_digests_match(&[(1, 7), (2, 7)], "entry 5").unwrap();
+        let refused = check_digests_match(&[(1, 7), (2, 7), (0xa, 8)], "entry 5").unwrap_err();
         assert!(refused.starts_with("1 found data inconsistency with peers: at entry 5"));
         assert!(refused.contains("that of a. "), "{refused}");
     }

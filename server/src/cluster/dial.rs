@@ -63,8 +63,8 @@ impl Dial for CountedDial {
                     } else {
                         "http"
                     };
-                    let place = format!("{scheme}://{}", parsed.authority);
-                    self.tls.dial(&place).await?
+                    let endpoint = format!("{scheme}://{}", parsed.authority);
+                    self.tls.dial(&endpoint).await?
                 }
                 // The member list may contain a URL that was accepted by an older version and would
                 // be rejected today.

@@ -17,13 +17,13 @@ pub async fn run(prober: Arc<Prober>) {
         loop {
             match changes.next().await {
                 None => return,
-                Some(ChangeItem::Next(chunk)) if !chunk.changes.iter().any(concerns) => {}
+                Some(ChangeItem::Next(chunk)) if !chunk.changes.iter().any(is_relevant) => {}
                 Some(ChangeItem::Next(_) | ChangeItem::Lagged) => break,
             }
         }
     }
 }
 
-fn concerns(change: &StateChange) -> bool {
+fn is_relevant(change: &StateChange) -> bool {
     matches!(change, StateChange::Members | StateChange::Auth)
 }

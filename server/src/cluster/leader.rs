@@ -4,7 +4,7 @@ use crate::{error::ApiError, member::Member};
 use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
 use sternpost_proto::internal::{
-    self as pb, change_members_request::Change as Asked, duties_client::DutiesClient,
+    self as pb, change_members_request::Change as ChangeRequest, duties_client::DutiesClient,
 };
 use sternpost_raft::{
     Identity,
@@ -17,7 +17,7 @@ use tokio::{
 use tonic::{Code, Request, Response, Status, transport::Channel};
 
 /// The pause before a request to the leader is repeated, as in etcd.
-const RETRY_EVERY: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The current leader.
 pub enum CurrentLeader {
@@ -112,7 +112,7 @@ impl LeaderLink {
 
     /// Pauses between two attempts; fails if `deadline` is reached.
     pub async fn pause_before_retry(&self, deadline: Instant) -> Result<(), ApiError> {
-        let until = (Instant::now() + RETRY_EVERY).min(deadline);
+        let until = (Instant::now() + RETRY_INTERVAL).min(deadline);
         tokio::time::sleep_until(until).await;
         if until < deadline {
             Ok(())
@@ -138,12 +138,12 @@ impl LeaderLink {
         let answer = tokio::select! {
             biased;
             answer = timeout_at(deadline, call(client, request)) => answer,
-            () = self.member.leadership.lost(leader.0) => return Err(CallError::Perhaps),
+            () = self.member.leadership.lost(leader.0) => return Err(CallError::OutcomeUnknown),
         };
         match answer {
             Ok(Ok(answer)) => Ok(answer.into_inner()),
             Ok(Err(status)) => Err(status.into()),
-            Err(_elapsed) => Err(CallError::Perhaps),
+            Err(_elapsed) => Err(CallError::OutcomeUnknown),
         }
     }
 
@@ -166,8 +166,8 @@ impl LeaderLink {
         match answer {
             Ok(answer) => Some(answer.ttl_secs),
             // A renewal is safe to retry.
-            Err(CallError::Not | CallError::Perhaps) => None,
-            Err(CallError::By(error)) => {
+            Err(CallError::NotExecuted | CallError::OutcomeUnknown) => None,
+            Err(CallError::Rejected(error)) => {
                 tracing::debug!(error = error.text(), "the leader did not renew a lease");
                 None
             }
@@ -198,7 +198,7 @@ impl LeaderLink {
     pub async fn change_members_at(
         &self,
         leader: &(u64, Vec<String>),
-        change: Asked,
+        change: ChangeRequest,
         deadline: Instant,
     ) -> Result<u64, ForwardError> {
         let request = pb::ChangeMembersRequest {
@@ -214,13 +214,14 @@ impl LeaderLink {
             .await;
         match answer {
             Ok(answer) => Ok(answer.index),
-            Err(CallError::Not) => Err(ForwardError::Again),
+            Err(CallError::NotExecuted) => Err(ForwardError::Retry),
             // A change that was in progress when the leader stopped or timed out may still be
             // committed.
-            Err(CallError::Perhaps | CallError::By(ApiError::Stopped | ApiError::Timeout)) => {
-                Err(ForwardError::Perhaps)
-            }
-            Err(CallError::By(error)) => Err(ForwardError::Refused(error)),
+            Err(
+                CallError::OutcomeUnknown
+                | CallError::Rejected(ApiError::Stopped | ApiError::Timeout),
+            ) => Err(ForwardError::OutcomeUnknown),
+            Err(CallError::Rejected(error)) => Err(ForwardError::Refused(error)),
         }
     }
 }
@@ -228,9 +229,9 @@ impl LeaderLink {
 /// Why a forwarded membership change was not confirmed.
 pub enum ForwardError {
     /// The change was not made: the target isn't the leader or refused the peer call. Retry.
-    Again,
+    Retry,
     /// The outcome is unknown.
-    Perhaps,
+    OutcomeUnknown,
     /// The leader rejected the change.
     Refused(ApiError),
 }
@@ -239,18 +240,18 @@ pub enum ForwardError {
 #[derive(Debug)]
 enum CallError {
     /// The request was not executed.
-    Not,
+    NotExecuted,
     /// The request may have been executed.
-    Perhaps,
+    OutcomeUnknown,
     /// The leader returned this error, which is meant for the client.
-    By(ApiError),
+    Rejected(ApiError),
 }
 
 impl From<Status> for CallError {
     fn from(status: Status) -> Self {
         match ApiError::from_status(&status) {
-            Some(ApiError::NotLeader) => Self::Not,
-            Some(error) => Self::By(error),
+            Some(ApiError::NotLeader) => Self::NotExecuted,
+            Some(error) => Self::Rejected(error),
             // The request didn't reach the handler: for example, the peer belongs to another
             // cluster, or this member was removed.
             None if [
@@ -260,9 +261,9 @@ impl From<Status> for CallError {
             ]
             .contains(&status.code()) =>
             {
-                Self::Not
+                Self::NotExecuted
             }
-            None => Self::Perhaps,
+            None => Self::OutcomeUnknown,
         }
     }
 }

@@ -8,7 +8,7 @@
 //! corruption is detected by the next probe.
 
 use super::{
-    backup_duty::{Answer, BackupDuty},
+    backup_duty::{BackupDuty, BackupStatus},
     leader::LeaderLink,
 };
 use crate::member::Member;
@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use sternpost_inspect::doctor::PeerStates;
 use sternpost_proto::internal::{self as pb, ProbeRequest, duties_client::DutiesClient};
-use sternpost_raft::peer::says_removed;
+use sternpost_raft::peer::is_removal_error;
 use sternpost_storage::StateDigest;
 use tokio::{
     sync::Notify,
@@ -26,14 +26,14 @@ use tokio::{
 use tonic::{Request, transport::Channel};
 
 /// The interval between probes. It is short, so that a removed member stops soon.
-const PROBE_EVERY: Duration = Duration::from_secs(2);
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// The probe interval for inactive members, equal to etcd's reconnect interval. It is short,
 /// because membership changes count a member as healthy only after it has been active for a while.
-const PROBE_LOST_EVERY: Duration = Duration::from_millis(100);
+const INACTIVE_PROBE_INTERVAL: Duration = Duration::from_millis(100);
 /// A member that takes longer to answer counts as inactive.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The retry delay when a member hasn't yet applied the entry whose digest was requested.
-const DIGEST_RETRY_EVERY: Duration = Duration::from_millis(50);
+const DIGEST_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The health of the other members.
 #[derive(Default)]
@@ -56,16 +56,16 @@ impl Probes {
         since.is_some_and(|since| since.elapsed() >= time)
     }
 
-    fn heard_of(&self, id: u64) {
+    fn set_active(&self, id: u64) {
         let mut all = self.since.lock();
         all.entry(id).or_default().get_or_insert_with(Instant::now);
     }
 
     /// Records the result of a probe that was started at `begun`. Returns true if the member has
     /// just become inactive.
-    fn note(&self, id: u64, active: bool, begun: Instant) -> bool {
+    fn record_probe(&self, id: u64, active: bool, begun: Instant) -> bool {
         if active {
-            self.heard_of(id);
+            self.set_active(id);
             return false;
         }
         let mut all = self.since.lock();
@@ -102,10 +102,10 @@ pub struct Prober {
 /// Probes until the server stops.
 pub async fn run(prober: Arc<Prober>) {
     loop {
-        let next = Instant::now() + PROBE_EVERY;
+        let next = Instant::now() + PROBE_INTERVAL;
         prober.probe_all().await;
-        while prober.rest(next).await {
-            prober.probe_lost().await;
+        while prober.wait_for_next_probe(next).await {
+            prober.probe_inactive().await;
         }
     }
 }
@@ -132,7 +132,7 @@ impl Prober {
     }
 
     /// Waits until a probe finds a member whose state differs.
-    pub async fn difference(&self) {
+    pub async fn wait_for_mismatch(&self) {
         self.differs.notified().await;
     }
 
@@ -147,7 +147,7 @@ impl Prober {
         let own = self.member.node.reads().digest_at(u64::MAX)?;
         let others = self.others().into_iter();
         let asked = others.map(|(id, client)| async move {
-            let digest = timeout(ANSWER_MAX, self.digest_of(id, client, own.index)).await;
+            let digest = timeout(PROBE_TIMEOUT, self.digest_of(id, client, own.index)).await;
             Some((id, digest.ok()??))
         });
         let mut found = vec![(self.member.identity.member_id, own.digest)];
@@ -164,14 +164,14 @@ impl Prober {
         loop {
             let message = ProbeRequest {
                 digest_at: Some(index),
-                take_backups: self.backup_duty.asks(id),
+                take_backups: self.backup_duty.is_assigned_to(id),
             };
             let request = self.leader_link.request(id, message);
             let state = client.probe(request).await.ok()?.into_inner().state?;
             if state.index == index {
                 return Some(state.digest);
             }
-            tokio::time::sleep(DIGEST_RETRY_EVERY).await;
+            tokio::time::sleep(DIGEST_RETRY_INTERVAL).await;
         }
     }
 
@@ -188,9 +188,9 @@ impl Prober {
     }
 
     /// Waits until the next probe is due. Returns true if only inactive members need a probe.
-    async fn rest(&self, all_at: Instant) -> bool {
+    async fn wait_for_next_probe(&self, all_at: Instant) -> bool {
         let has_lost = self.probes.since.lock().values().any(Option::is_none);
-        let lost_at = Instant::now() + PROBE_LOST_EVERY;
+        let lost_at = Instant::now() + INACTIVE_PROBE_INTERVAL;
         let only_lost = has_lost && lost_at < all_at;
         tokio::select! {
             () = self.changed.notified() => false,
@@ -200,12 +200,12 @@ impl Prober {
 
     /// Probes all other members now.
     pub async fn probe_all(&self) {
-        self.choose_who_takes_backups();
+        self.assign_backup_duty();
         let probes = self.others().into_iter();
         join_all(probes.map(|(id, client)| self.probe(id, client))).await;
     }
 
-    fn choose_who_takes_backups(&self) {
+    fn assign_backup_duty(&self) {
         let member = &self.member;
         let leads = member.leadership.leading_term().is_some();
         let leads_since = member.leadership.elected_at().filter(|_| leads);
@@ -214,13 +214,13 @@ impl Prober {
         let view = member.node.reads().view();
         let others = view.members().iter().map(|(id, _)| id.0);
         let others: Vec<u64> = others.filter(|id| *id != own).collect();
-        let near = others.iter().copied();
-        let near: Vec<u64> = near.filter(|id| progress.has_caught_up(*id)).collect();
+        let caught_up = others.iter().copied();
+        let caught_up: Vec<u64> = caught_up.filter(|id| progress.has_caught_up(*id)).collect();
         let duty = &self.backup_duty;
-        duty.choose(own, leads_since, &near, others.is_empty());
+        duty.choose(own, leads_since, &caught_up, others.is_empty());
     }
 
-    async fn probe_lost(&self) {
+    async fn probe_inactive(&self) {
         let mut lost = self.others();
         lost.retain(|(id, _)| !self.probes.is_active_for(*id, Duration::ZERO));
         join_all(lost.into_iter().map(|(id, client)| self.probe(id, client))).await;
@@ -230,7 +230,7 @@ impl Prober {
     pub fn mark_active(&self, id: u64) {
         let view = self.member.node.reads().view();
         if view.members().iter().any(|(known, _)| known.0 == id) {
-            self.probes.heard_of(id);
+            self.probes.set_active(id);
         }
     }
 
@@ -259,19 +259,19 @@ impl Prober {
         let applied = self.member.node.reads().view().applied();
         let message = ProbeRequest {
             digest_at: applied.map(|mark| mark.index),
-            take_backups: self.backup_duty.asks(id),
+            take_backups: self.backup_duty.is_assigned_to(id),
         };
         let request = self.leader_link.request(id, message);
         let begun = Instant::now();
-        let answered = timeout(ANSWER_MAX, client.probe(request)).await;
+        let answered = timeout(PROBE_TIMEOUT, client.probe(request)).await;
         let answer = answered.iter().flatten().next().map(|it| it.get_ref());
         let applied = applied.map_or(0, |mark| mark.index + 1);
         self.states.record(id, answer, begun.elapsed(), applied);
         let active = answer.is_some();
         if let Some(answer) = answer {
-            let backups = Answer {
-                can: answer.can_take_backups,
-                takes: answer.takes_backups,
+            let backups = BackupStatus {
+                capable: answer.can_take_backups,
+                is_active: answer.takes_backups,
                 at: Instant::now(),
             };
             self.backup_duty.answered(id, backups);
@@ -280,7 +280,7 @@ impl Prober {
             }
         }
         if let Ok(Err(refusal)) = &answered
-            && says_removed(refusal)
+            && is_removal_error(refusal)
         {
             self.member.role.set_removed();
         }
@@ -298,7 +298,7 @@ impl Prober {
                 .with_label_values(&[remote.as_str()])
                 .inc();
         }
-        if self.probes.note(id, active, begun) {
+        if self.probes.record_probe(id, active, begun) {
             let losses = &peers.disconnected;
             losses.with_label_values(&[local.as_str(), &remote]).inc();
             tracing::warn!(
@@ -316,15 +316,15 @@ mod tests {
     #[test]
     fn failed_probe_resets_active_time() {
         let probes = Probes::default();
-        let note = |active| probes.note(2, active, Instant::now());
-        assert!(!note(false), "the member was never active");
-        assert!(!note(true));
+        let record_probe = |active| probes.record_probe(2, active, Instant::now());
+        assert!(!record_probe(false), "the member was never active");
+        assert!(!record_probe(true));
         assert!(probes.is_active_for(2, Duration::ZERO));
         assert!(!probes.is_active_for(2, Duration::from_secs(60)));
         let since = probes.since.lock()[&2];
-        assert!(!note(true));
+        assert!(!record_probe(true));
         assert_eq!(probes.since.lock()[&2], since);
-        assert!(note(false) && !note(false));
+        assert!(record_probe(false) && !record_probe(false));
         assert!(!probes.is_active_for(2, Duration::ZERO));
         assert_eq!(probes.active(), [(2, false)]);
     }
@@ -334,10 +334,10 @@ mod tests {
         let probes = Probes::default();
         let before = Instant::now();
         while Instant::now() == before {}
-        probes.heard_of(2);
+        probes.set_active(2);
         let since = probes.since.lock()[&2];
-        assert!(!probes.note(2, false, before) && !probes.note(2, true, before));
+        assert!(!probes.record_probe(2, false, before) && !probes.record_probe(2, true, before));
         assert_eq!(probes.since.lock()[&2], since);
-        assert!(probes.note(2, false, Instant::now()));
+        assert!(probes.record_probe(2, false, Instant::now()));
     }
 }

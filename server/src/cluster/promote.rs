@@ -8,12 +8,12 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::MissedTickBehavior;
 
 /// How often the leader checks for learners that have caught up.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Promotes learners while this member leads, until the server stops.
 pub async fn run(membership: Arc<Membership>) {
     let member = &membership.member;
-    let mut ticks = tokio::time::interval(LOOK_EVERY);
+    let mut ticks = tokio::time::interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
@@ -21,7 +21,7 @@ pub async fn run(membership: Arc<Membership>) {
             continue;
         }
         for id in ready(member) {
-            let promoted = membership.change_here(&Change::Promote { id }).await;
+            let promoted = membership.change_as_leader(&Change::Promote { id }).await;
             if let Err(error) = promoted {
                 let waiting = format!("{id:x}");
                 tracing::warn!(waiting, error = error.text(), "learner not promoted yet");

@@ -11,23 +11,23 @@ use sternpost_storage::MemberId;
 use tokio_util::sync::CancellationToken;
 
 /// The pause after a failed attempt.
-const RETRY_EVERY: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Publishes the attributes, then signals success by cancelling `published`. Each attempt first
 /// reads the current state, so that a proposal that timed out but took effect is not repeated.
 pub async fn run(reader: Arc<Reader>, proposer: Arc<Proposer>, published: CancellationToken) {
-    while let Err(error) = step_all(&reader, &proposer).await {
+    while let Err(error) = try_publish(&reader, &proposer).await {
         tracing::warn!(
             error = error.text(),
             "publishing this member failed; retrying"
         );
-        tokio::time::sleep(RETRY_EVERY).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
     published.cancel();
     version::decide(&proposer).await;
 }
 
-async fn step_all(reader: &Reader, proposer: &Proposer) -> Result<(), ApiError> {
+async fn try_publish(reader: &Reader, proposer: &Proposer) -> Result<(), ApiError> {
     let member = &reader.member;
     reader.read_index().await?;
     let view = member.node.reads().view();

@@ -11,7 +11,7 @@ use sternpost_proto::internal::{ClusterVersion, DigestBase, command::Verb};
 use sternpost_storage::ReadView;
 
 /// How often the leader checks the version. Reading the current view is cheap.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Checks the version until the server stops. Every member runs this loop, because a new leader may
 /// have to finish what its predecessor left undone.
@@ -27,7 +27,7 @@ pub async fn decide(proposer: &Proposer) {
         }
         let view = member.node.reads().view();
         let (next, is_comparable) = (next(&view), view.digest_is_comparable());
-        let etcd_term = view.taken_over().map_or(0, |log| log.last_term);
+        let etcd_term = view.takeover_terms().map_or(0, |log| log.last_term);
         drop(view);
         if let Some(next) = next
             && let Err(error) = propose(proposer, &next).await
@@ -40,7 +40,7 @@ pub async fn decide(proposer: &Proposer) {
             let error = error.text();
             tracing::warn!(error, "setting the state digest base failed; retrying");
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

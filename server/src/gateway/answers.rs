@@ -77,8 +77,8 @@ impl ResponseMessages {
             prefix.advance(1);
             self.announced = Some(prefix.get_u32() as usize);
         }
-        let is_there = |length: &usize| self.received.remaining() >= *length;
-        let length = self.announced.take_if(|length| is_there(length))?;
+        let is_complete = |length: &usize| self.received.remaining() >= *length;
+        let length = self.announced.take_if(|length| is_complete(length))?;
         Some(self.received.split_to(length))
     }
 }

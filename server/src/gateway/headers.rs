@@ -10,7 +10,7 @@ const TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 const METADATA: &str = "grpc-metadata-";
 
 /// Headers that belong to the gRPC protocol itself. Clients of the gateway can't set them.
-const OF_CALLS: [&str; 8] = [
+const RESERVED_HEADERS: [&str; 8] = [
     "content-type",
     "grpc-encoding",
     "grpc-message",
@@ -23,7 +23,7 @@ const OF_CALLS: [&str; 8] = [
 
 /// The headers of the gRPC call. grpc-gateway also adds `grpcgateway-*` and `x-forwarded-*`, which
 /// are omitted here because no method uses them.
-pub fn of_call(headers: &HeaderMap) -> Result<HeaderMap, Status> {
+pub fn grpc_headers(headers: &HeaderMap) -> Result<HeaderMap, Status> {
     let mut passed = HeaderMap::new();
     if let Some(given) = headers.get(TIMEOUT)
         && let Some(timeout) = timeout(given)?
@@ -32,7 +32,7 @@ pub fn of_call(headers: &HeaderMap) -> Result<HeaderMap, Status> {
     }
     for (name, value) in headers {
         let metadata = name.as_str().strip_prefix(METADATA);
-        let metadata = metadata.filter(|name| !OF_CALLS.contains(name));
+        let metadata = metadata.filter(|name| !RESERVED_HEADERS.contains(name));
         if *name == AUTHORIZATION {
             passed.append(AUTHORIZATION, value.clone());
         } else if let Some(Ok(name)) = metadata.map(HeaderName::try_from)
@@ -96,7 +96,7 @@ mod tests {
             HeaderName::from_static(name),
             HeaderValue::from_bytes(value).unwrap(),
         )]);
-        let passed = of_call(&headers).map_err(|status| status.message().to_owned())?;
+        let passed = grpc_headers(&headers).map_err(|status| status.message().to_owned())?;
         Ok(passed.iter().next().map(|(name, value)| {
             let value = value.to_str().unwrap().to_owned();
             (name.to_string(), value)

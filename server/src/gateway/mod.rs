@@ -52,7 +52,7 @@ impl Gateway {
 
     /// Returns an error text if the request must be rejected because the client's certificate names
     /// a user. Such a client expects that user's permissions, but the gateway ignores certificates.
-    pub fn refuses(&self, path: &[u8], connection: &Connection) -> Option<&'static str> {
+    pub fn rejection_reason(&self, path: &[u8], connection: &Connection) -> Option<&'static str> {
         let has_name = connection
             .certificate
             .as_deref()
@@ -66,7 +66,7 @@ impl Gateway {
 
     /// Answers an HTTP request or opens a WebSocket.
     pub async fn answer(&self, request: Request<Body>, connection: &Connection) -> Response<Body> {
-        if websocket::is_wanted(request.headers()) {
+        if websocket::is_upgrade_request(request.headers()) {
             return websocket::open(&self.translator, request, connection);
         }
         self.translator.answer(request, connection).await

@@ -4,7 +4,7 @@
 use super::{
     answers::ResponseMessages,
     errors,
-    translator::{TOGETHER_BYTES, Translator, framed, page},
+    translator::{CHUNK_BYTES, Translator, framed, page},
     values::JsonValues,
 };
 use crate::actor::Connection;
@@ -96,7 +96,7 @@ impl Lines {
             let schema = self.schema.clone();
             self.printer = Some(Printer::new(schema, self.answer, answer, Escapes::Html));
         }
-        let printed = self.printer.as_mut()?.print(&mut part, TOGETHER_BYTES);
+        let printed = self.printer.as_mut()?.print(&mut part, CHUNK_BYTES);
         if let Ok(true) = printed {
             part.push_str("}\n");
             self.printer = None;

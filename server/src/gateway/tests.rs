@@ -5,7 +5,7 @@ use crate::{
     actor::{Actor, Client},
     api::{
         self,
-        tests::{Bench, config},
+        tests::{TestServer, config},
     },
     rpc::{Admission, Methods, SlowCallLog},
 };
@@ -33,57 +33,57 @@ pub(super) fn gateway(services: &Arc<Services>) -> Arc<Gateway> {
     Arc::new(Gateway::new(calls, services))
 }
 
-async fn ask(gateway: &Arc<Gateway>, path: &str, body: Body) -> Response<Body> {
+async fn send_request(gateway: &Arc<Gateway>, path: &str, body: Body) -> Response<Body> {
     let request = Request::post(path).header("authorization", "Bearer x.1");
     let request = request.header("cookie", "a=b").body(body).unwrap();
     gateway.answer(request, &Connection::default()).await
 }
 
-async fn told(gateway: &Arc<Gateway>, path: &str, body: &'static str) -> (u16, String) {
-    let response = ask(gateway, path, body.into()).await;
+async fn post_json(gateway: &Arc<Gateway>, path: &str, body: &'static str) -> (u16, String) {
+    let response = send_request(gateway, path, body.into()).await;
     let status = response.status().as_u16();
     let body = response.into_body().collect().await.unwrap().to_bytes();
     (status, String::from_utf8(body.to_vec()).unwrap())
 }
 
-pub(super) async fn member() -> Bench {
-    Bench::on(Arc::new(tempfile::tempdir().unwrap()), config()).await
+pub(super) async fn member() -> TestServer {
+    TestServer::on(Arc::new(tempfile::tempdir().unwrap()), config()).await
 }
 
 #[tokio::test]
 async fn json_request_is_executed_and_counted_as_a_grpc_call() {
-    let bench = member().await;
-    let gateway = gateway(&bench.services);
+    let server = member().await;
+    let gateway = gateway(&server.services);
     let put = r#"{"key":"YQ==","value":"MQ=="}"#;
-    assert_eq!(told(&gateway, "/v3/kv/put", put).await.0, 200);
-    let (status, found) = told(&gateway, "/v3/kv/range", r#"{"key":"YQ=="}"#).await;
+    assert_eq!(post_json(&gateway, "/v3/kv/put", put).await.0, 200);
+    let (status, found) = post_json(&gateway, "/v3/kv/range", r#"{"key":"YQ=="}"#).await;
     assert_eq!(status, 200);
     let kv = r#""kvs":[{"key":"YQ==","create_revision":"2","mod_revision":"2","version":"1","value":"MQ=="}],"count":"1"}"#;
     assert!(found.ends_with(kv), "{found}");
-    let refused = told(&gateway, "/v3/kv/range", "").await;
+    let refused = post_json(&gateway, "/v3/kv/range", "").await;
     let text = r#"{"code":3,"message":"etcdserver: key is not provided"}"#;
     assert_eq!(refused, (400, text.to_owned()));
-    let range = bench.member.metrics.grpc.method("/etcdserverpb.KV/Range");
+    let range = server.member.metrics.grpc.method("/etcdserverpb.KV/Range");
     let handled = [0, 3].map(|code: usize| range.unwrap().handled[code].get());
     assert_eq!(handled, [1, 1]);
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn learner_rejects_gateway_requests() {
-    let bench = Bench::learner().await;
-    let gateway = gateway(&bench.services);
+    let server = TestServer::learner().await;
+    let gateway = gateway(&server.services);
     let text = r#"{"code":9,"message":"etcdserver: rpc not supported for learner"}"#;
-    let refused = told(&gateway, "/v3/kv/put", r#"{"key":"YQ=="}"#).await;
+    let refused = post_json(&gateway, "/v3/kv/put", r#"{"key":"YQ=="}"#).await;
     assert_eq!(refused, (400, text.to_owned()));
     // A stream that fails immediately has the error as its only line.
-    let refused = told(&gateway, "/v3/watch", "{}").await;
+    let refused = post_json(&gateway, "/v3/watch", "{}").await;
     assert_eq!(refused, (400, format!("{{\"error\":{text}}}\n")));
-    bench.stop().await;
+    server.stop().await;
 }
 
 /// A put handler that only records the caller.
-async fn note(
+async fn record_caller(
     seen: Arc<Mutex<Vec<Actor>>>,
     actor: Actor,
     _: pb::PutRequest,
@@ -94,15 +94,16 @@ async fn note(
 
 #[tokio::test]
 async fn actor_is_marked_as_a_gateway_client() {
-    let bench = member().await;
+    let server = member().await;
     let seen = Arc::new(Mutex::new(Vec::new()));
-    let methods = Methods::new(&bench.member.metrics).with("/etcdserverpb.KV/Put", &seen, note);
+    let methods =
+        Methods::new(&server.member.metrics).with("/etcdserverpb.KV/Put", &seen, record_caller);
     let gateway = Arc::new(Gateway::new(
-        calls(&bench.services, methods),
-        &bench.services,
+        calls(&server.services, methods),
+        &server.services,
     ));
     assert_eq!(
-        told(&gateway, "/v3/kv/put", "{}").await,
+        post_json(&gateway, "/v3/kv/put", "{}").await,
         (200, "{}".to_owned())
     );
     let by_gateway = |actor: &Actor| {
@@ -116,18 +117,18 @@ async fn actor_is_marked_as_a_gateway_client() {
     };
     assert!(seen.lock().iter().all(by_gateway));
     assert_eq!(seen.lock().len(), 1);
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn stream_accepts_requests_while_sending_responses() {
-    let bench = member().await;
-    let gateway = gateway(&bench.services);
-    let (ask_more, asked) = tokio::sync::mpsc::channel::<Result<&str, std::io::Error>>(1);
-    let body = Body::from_stream(tokio_stream::wrappers::ReceiverStream::new(asked));
+    let server = member().await;
+    let gateway = gateway(&server.services);
+    let (sender, receiver) = tokio::sync::mpsc::channel::<Result<&str, std::io::Error>>(1);
+    let body = Body::from_stream(tokio_stream::wrappers::ReceiverStream::new(receiver));
     let create = r#"{"create_request":{"key":"YQ==","watch_id":"7"}}"#;
-    ask_more.send(Ok(create)).await.unwrap();
-    let mut lines = ask(&gateway, "/v3/watch", body)
+    sender.send(Ok(create)).await.unwrap();
+    let mut lines = send_request(&gateway, "/v3/watch", body)
         .await
         .into_body()
         .into_data_stream();
@@ -138,7 +139,7 @@ async fn stream_accepts_requests_while_sending_responses() {
             .await
             .ends_with("\"watch_id\":\"7\",\"created\":true}}\n")
     );
-    ask_more
+    sender
         .send(Ok(r#"{"cancel_request":{"watch_id":7}}"#))
         .await
         .unwrap();
@@ -147,13 +148,13 @@ async fn stream_accepts_requests_while_sending_responses() {
             .await
             .ends_with("\"watch_id\":\"7\",\"canceled\":true}}\n")
     );
-    bench.stop().await;
+    server.stop().await;
 }
 
 /// A voter that loses its leader when the token is cancelled.
-struct Forsaken(CancellationToken);
+struct LosesLeader(CancellationToken);
 
-impl Admission for Forsaken {
+impl Admission for LosesLeader {
     fn is_learner(&self) -> bool {
         false
     }
@@ -162,27 +163,27 @@ impl Admission for Forsaken {
         true
     }
 
-    fn absence(&self) -> CancellationToken {
+    fn leader_loss(&self) -> CancellationToken {
         self.0.clone()
     }
 }
 
 #[tokio::test]
 async fn aborted_stream_ends_with_an_error_line() {
-    let bench = member().await;
+    let server = member().await;
     let error =
         |message| format!("{{\"error\":{{\"code\":14,\"message\":\"etcdserver: {message}\"}}}}\n");
-    for (leader_goes, last) in [(true, error("no leader")), (false, error("server stopped"))] {
+    for (loses_leader, last) in [(true, error("no leader")), (false, error("server stopped"))] {
         let end = CancellationToken::new();
-        let mut calls = calls(&bench.services, api::methods(&bench.services));
+        let mut calls = calls(&server.services, api::methods(&server.services));
         let rpc = Arc::get_mut(&mut calls).unwrap();
-        match leader_goes {
-            true => rpc.admission = Arc::new(Forsaken(end.clone())),
+        match loses_leader {
+            true => rpc.admission = Arc::new(LosesLeader(end.clone())),
             false => rpc.stopping = end.clone(),
         }
         let request = Request::post("/v3/watch").header("grpc-metadata-hasleader", "true");
         let request = request.body(r#"{"create_request":{"key":"YQ=="}}"#.into());
-        let gateway = Gateway::new(calls, &bench.services);
+        let gateway = Gateway::new(calls, &server.services);
         let answer = gateway
             .answer(request.unwrap(), &Connection::default())
             .await;
@@ -193,5 +194,5 @@ async fn aborted_stream_ends_with_an_error_line() {
         assert_eq!(lines.next().await.unwrap().unwrap(), last);
         assert!(lines.next().await.is_none());
     }
-    bench.stop().await;
+    server.stop().await;
 }

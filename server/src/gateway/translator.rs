@@ -20,12 +20,12 @@ use sternpost_protojson::{Escapes, MessageId, Printer, Route, Schema};
 use tonic::Status;
 
 /// Responses are printed in parts of about this size.
-pub const TOGETHER_BYTES: usize = 64 << 10;
+pub const CHUNK_BYTES: usize = 64 << 10;
 /// Requests above this size are parsed on a reader thread instead of the RPC thread.
 const SHORT_JSON_BYTES: usize = 64 << 10;
 
 /// The only header of the gRPC response that is passed on. Its value is always the same.
-const CONTENT_TYPE_OF_CALL: HeaderName = HeaderName::from_static("grpc-metadata-content-type");
+const GRPC_CONTENT_TYPE_HEADER: HeaderName = HeaderName::from_static("grpc-metadata-content-type");
 
 /// Converts and executes requests.
 pub struct Translator {
@@ -57,7 +57,7 @@ impl Translator {
     pub async fn answer(&self, request: Request<Body>, connection: &Connection) -> Response<Body> {
         let (parts, body) = request.into_parts();
         let asked = self.route(parts.uri.path(), &parts.method);
-        let asked = asked.and_then(|route| Ok((route, headers::of_call(&parts.headers)?)));
+        let asked = asked.and_then(|route| Ok((route, headers::grpc_headers(&parts.headers)?)));
         let answered = match asked {
             Ok((route, headers)) if route.server_streaming => {
                 self.stream(route, headers, body, connection).await
@@ -92,18 +92,18 @@ impl Translator {
         let schema = self.schema.clone();
         let mut printer = Printer::new(schema, route.answer, answer, Escapes::Json);
         let mut first = String::new();
-        let printed = printer.print(&mut first, TOGETHER_BYTES);
-        let is_over = printed.map_err(|error| Status::internal(error.to_string()))?;
-        if is_over {
+        let printed = printer.print(&mut first, CHUNK_BYTES);
+        let is_done = printed.map_err(|error| Status::internal(error.to_string()))?;
+        if is_done {
             return Ok(page(Body::from(first)));
         }
-        let mut is_over = false;
+        let mut is_done = false;
         let rest = iter::from_fn(move || {
             let mut part = String::new();
-            let printed = (!is_over).then(|| printer.print(&mut part, TOGETHER_BYTES))?;
+            let printed = (!is_done).then(|| printer.print(&mut part, CHUNK_BYTES))?;
             // Each part counts as progress for the memory watchdog.
             answers.moved(part.len());
-            is_over = *printed.as_ref().unwrap_or(&true);
+            is_done = *printed.as_ref().unwrap_or(&true);
             Some(printed.map(|_| part))
         });
         let parts = futures_util::stream::iter(iter::once(Ok(first)).chain(rest));
@@ -161,7 +161,7 @@ pub fn page(body: Body) -> Response<Body> {
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, JSON);
     headers.insert(
-        CONTENT_TYPE_OF_CALL,
+        GRPC_CONTENT_TYPE_HEADER,
         HeaderValue::from_static("application/grpc"),
     );
     response

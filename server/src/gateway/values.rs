@@ -34,7 +34,7 @@ pub struct JsonValues {
     scanner: Scanner,
     bytes_max: usize,
     /// Memory reservation for received bytes of an incomplete value.
-    waiting: MemoryReservation,
+    reservation: MemoryReservation,
 }
 
 /// The status for invalid JSON, as grpc-gateway returns it.
@@ -51,13 +51,13 @@ impl JsonValues {
             scanned: 0,
             scanner: Scanner::default(),
             bytes_max: json_bytes_max(message_max),
-            waiting: ConnectionMemory::default().charge(0),
+            reservation: ConnectionMemory::default().charge(0),
         }
     }
 
     /// Charges incomplete values to this connection's memory.
     pub fn on(mut self, account: &ConnectionMemory) -> Self {
-        self.waiting = account.charge(0);
+        self.reservation = account.charge(0);
         self
     }
 
@@ -79,7 +79,7 @@ impl JsonValues {
             if self.scanner.is_before() {
                 // Drop the buffer that held the last value, because the stream may stay idle.
                 (self.received, self.scanned) = (BytesMut::new(), 0);
-                self.waiting.set(0);
+                self.reservation.set(0);
             }
             if self.received.len() > self.bytes_max {
                 let refusal = message_too_large(self.received.len(), self.bytes_max);
@@ -89,8 +89,8 @@ impl JsonValues {
                 Some(Ok(frame)) => {
                     if let Ok(data) = frame.into_data() {
                         self.received.extend_from_slice(&data);
-                        self.waiting.set(self.received.len());
-                        self.waiting.moved(data.len());
+                        self.reservation.set(self.received.len());
+                        self.reservation.moved(data.len());
                     }
                 }
                 Some(Err(error)) => {
@@ -98,7 +98,7 @@ impl JsonValues {
                     return Poll::Ready(Some(Err(status)));
                 }
                 None if self.scanner.is_before() => return Poll::Ready(None),
-                None if self.scanner.is_whole_at_end() => {
+                None if self.scanner.is_complete_at_eof() => {
                     let value = self.take(self.scanned);
                     return Poll::Ready(Some(Ok(value)));
                 }

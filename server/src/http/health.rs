@@ -10,7 +10,7 @@ use sternpost_proto::etcdserverpb::{AlarmType, RangeRequest};
 use tokio::time::timeout;
 
 /// How often to check for a stuck disk while a health check waits for a read.
-const STUCK_LOOK: Duration = Duration::from_millis(100);
+const STUCK_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A check of `/livez` or `/readyz`. Its name is also its sub-path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -268,7 +268,7 @@ async fn until_stuck(member: &Member) -> String {
         if let Some(why) = write_blocked_reason(member) {
             return why;
         }
-        tokio::time::sleep(STUCK_LOOK).await;
+        tokio::time::sleep(STUCK_POLL_INTERVAL).await;
     }
 }
 

@@ -32,20 +32,20 @@ use tower::Service as _;
 #[derive(Clone)]
 pub struct Pages {
     router: Router,
-    guard: Option<Arc<OriginPolicy>>,
+    policy: Option<Arc<OriginPolicy>>,
     gateway: Option<Arc<Gateway>>,
     console: Option<Arc<Console>>,
 }
 
 impl Pages {
     /// The pages of a client URL.
-    pub fn client(services: &Arc<Services>, guard: OriginPolicy) -> Self {
+    pub fn client(services: &Arc<Services>, policy: OriginPolicy) -> Self {
         let router = checks()
             .route("/version", any(version))
             .route("/debug/vars", any(debug::vars));
         Self {
             router: finish(router, services),
-            guard: Some(Arc::new(guard)),
+            policy: Some(Arc::new(policy)),
             gateway: None,
             console: None,
         }
@@ -65,7 +65,7 @@ impl Pages {
     pub fn metrics(services: &Arc<Services>) -> Self {
         Self {
             router: finish(checks(), services),
-            guard: None,
+            policy: None,
             gateway: None,
             console: None,
         }
@@ -78,7 +78,7 @@ impl Pages {
             .route("/members", any(members));
         Self {
             router: finish(router, services),
-            guard: None,
+            policy: None,
             gateway: None,
             console: None,
         }
@@ -95,23 +95,23 @@ impl Pages {
         let Some(path) = Path::of(request.uri()) else {
             return reply::bad_request();
         };
-        let path = match self.guard {
+        let path = match self.policy {
             Some(_) => path.with_current_prefix(),
             None => path,
         };
-        let allowed = match &self.guard {
+        let allowed = match &self.policy {
             None => None,
-            Some(guard) => match guard.check(&request, connection.is_encrypted) {
+            Some(policy) => match policy.check(&request, connection.is_encrypted) {
                 Ok(origin) => origin,
                 Err(why) => return reply::text(StatusCode::MISDIRECTED_REQUEST, why),
             },
         };
         if let Some(gateway) = &self.gateway
-            && let Some(why) = gateway.refuses(path.decoded(), connection)
+            && let Some(why) = gateway.rejection_reason(path.decoded(), connection)
         {
             return reply::text(StatusCode::BAD_REQUEST, format!("{why}\n"));
         }
-        let options = self.guard.is_some() && request.method() == Method::OPTIONS;
+        let options = self.policy.is_some() && request.method() == Method::OPTIONS;
         let mut response = if options {
             Response::new(Body::empty())
         } else {

@@ -94,7 +94,7 @@ pub fn allow(headers: &mut HeaderMap, origin: HeaderValue) {
 mod tests {
     use super::*;
 
-    fn asked(host: &str, origin: &str) -> Request<Body> {
+    fn request_with(host: &str, origin: &str) -> Request<Body> {
         Request::builder()
             .header("host", host)
             .header("origin", origin)
@@ -102,7 +102,7 @@ mod tests {
             .unwrap()
     }
 
-    fn guard(origins: &[&str], hosts: &[&str]) -> OriginPolicy {
+    fn policy(origins: &[&str], hosts: &[&str]) -> OriginPolicy {
         let owned = |list: &[&str]| list.iter().map(|text| (*text).to_owned()).collect();
         OriginPolicy {
             origins: owned(origins),
@@ -112,30 +112,34 @@ mod tests {
 
     #[test]
     fn wildcards_allow_every_host_and_origin() {
-        let origin = guard(&["*"], &["*"])
-            .check(&asked("x:1", "http://y"), false)
+        let origin = policy(&["*"], &["*"])
+            .check(&request_with("x:1", "http://y"), false)
             .unwrap();
         assert_eq!(origin.unwrap(), "*");
     }
 
     #[test]
     fn only_listed_hosts_and_origins_pass() {
-        let guard = guard(&["http://a"], &["example.com", "::1"]);
+        let policy = policy(&["http://a"], &["example.com", "::1"]);
         assert_eq!(
-            guard
-                .check(&asked("example.com:2379", "http://a"), false)
+            policy
+                .check(&request_with("example.com:2379", "http://a"), false)
                 .unwrap()
                 .unwrap(),
             "http://a"
         );
         assert!(
-            guard
-                .check(&asked("[::1]:2379", "http://b"), false)
+            policy
+                .check(&request_with("[::1]:2379", "http://b"), false)
                 .unwrap()
                 .is_none()
         );
-        assert!(guard.check(&asked("evil.com", "http://a"), true).is_ok());
-        let refusal = guard.check(&asked("evil.com", "http://a"), false);
+        assert!(
+            policy
+                .check(&request_with("evil.com", "http://a"), true)
+                .is_ok()
+        );
+        let refusal = policy.check(&request_with("evil.com", "http://a"), false);
         let refusal = refusal.err().unwrap();
         assert!(
             refusal.contains("--host-whitelist=\"evil.com\""),

@@ -10,7 +10,7 @@ use std::fmt::Write as _;
 const GATEWAY: &str = "/v3/";
 const GATEWAY_BETA: &str = "/v3beta/";
 
-const ENDLESS: &str = "writing to a String can't fail";
+const INFALLIBLE: &str = "writing to a String can't fail";
 
 /// The path of a request.
 pub struct Path {
@@ -105,7 +105,7 @@ impl Path {
             for byte in query.bytes() {
                 match byte.is_ascii() {
                     true => location.push(char::from(byte)),
-                    false => write!(location, "%{byte:x}").expect(ENDLESS),
+                    false => write!(location, "%{byte:x}").expect(INFALLIBLE),
                 }
             }
         }
@@ -156,7 +156,7 @@ fn escape(path: &[u8]) -> String {
     for byte in path {
         match is_safe(*byte) {
             true => escaped.push(char::from(*byte)),
-            false => write!(escaped, "%{byte:02X}").expect(ENDLESS),
+            false => write!(escaped, "%{byte:02X}").expect(INFALLIBLE),
         }
     }
     escaped

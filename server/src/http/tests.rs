@@ -3,21 +3,21 @@
 use super::*;
 use crate::auth::Tokens;
 use crate::member::NodeObserver;
-use crate::{api::tests::Bench, metrics::Metrics};
+use crate::{api::tests::TestServer, metrics::Metrics};
 use http_body_util::BodyExt as _;
 use sternpost_config::Config;
 use sternpost_datadir::bootstrap::{DataDir, open_node};
 use sternpost_proto::internal::{AlarmChange, Command, CommandHeader, command::Verb};
 use sternpost_raft::peer::GrpcTransport;
 
-struct World {
+struct Fixture {
     services: Arc<Services>,
     pages: Pages,
     _dir: DataDir,
     _files: tempfile::TempDir,
 }
 
-impl World {
+impl Fixture {
     async fn new() -> Self {
         let files = tempfile::tempdir().unwrap();
         let config = Config {
@@ -47,7 +47,7 @@ impl World {
         }
     }
 
-    async fn ask(&self, method: Method, uri: &str) -> (u16, http::HeaderMap, String) {
+    async fn send_request(&self, method: Method, uri: &str) -> (u16, http::HeaderMap, String) {
         let request = Request::builder()
             .method(method)
             .uri(uri)
@@ -66,7 +66,7 @@ impl World {
     }
 
     async fn get(&self, uri: &str) -> (u16, String) {
-        let (status, _, body) = self.ask(Method::GET, uri).await;
+        let (status, _, body) = self.send_request(Method::GET, uri).await;
         (status, body)
     }
 
@@ -105,7 +105,7 @@ impl World {
 
 #[tokio::test]
 async fn healthy_member_passes_all_health_endpoints() {
-    let world = World::new().await;
+    let world = Fixture::new().await;
     let table = [
         ("/health", "{\"health\":\"true\",\"reason\":\"\"}"),
         (
@@ -135,7 +135,7 @@ async fn healthy_member_passes_all_health_endpoints() {
 
 #[tokio::test]
 async fn other_paths_and_methods_are_answered_as_go_does() {
-    let world = World::new().await;
+    let world = Fixture::new().await;
     for uri in ["/", "/nope", "/readyz/nope", "/v2/keys"] {
         assert_eq!(
             world.get(uri).await,
@@ -144,7 +144,7 @@ async fn other_paths_and_methods_are_answered_as_go_does() {
         );
     }
     for uri in ["/health", "/livez", "/readyz/non_learner", "/version"] {
-        let (status, headers, body) = world.ask(Method::POST, uri).await;
+        let (status, headers, body) = world.send_request(Method::POST, uri).await;
         assert_eq!(
             (status, body.as_str(), &headers["allow"]),
             (405, "Method Not Allowed\n", &"GET".parse().unwrap()),
@@ -153,7 +153,7 @@ async fn other_paths_and_methods_are_answered_as_go_does() {
         assert_eq!(headers["access-control-allow-origin"], "*", "{uri}");
         assert_eq!(headers["x-content-type-options"], "nosniff", "{uri}");
     }
-    let (status, headers, body) = world.ask(Method::OPTIONS, "/v3/kv/range").await;
+    let (status, headers, body) = world.send_request(Method::OPTIONS, "/v3/kv/range").await;
     assert_eq!((status, body.as_str()), (200, ""));
     assert_eq!(
         headers["access-control-allow-methods"],
@@ -164,7 +164,7 @@ async fn other_paths_and_methods_are_answered_as_go_does() {
 
 #[tokio::test]
 async fn alarms_fail_health_but_only_corruption_fails_readyz() {
-    let world = World::new().await;
+    let world = Fixture::new().await;
     world.raise(1).await;
     let nospace = "{\"health\":\"false\",\"reason\":\"ALARM NOSPACE\"}\n".to_owned();
     assert_eq!(world.get("/health").await, (503, nospace));
@@ -186,7 +186,7 @@ async fn alarms_fail_health_but_only_corruption_fails_readyz() {
 
 #[tokio::test]
 async fn metrics_hold_each_sample_once() {
-    let world = World::new().await;
+    let world = Fixture::new().await;
     world
         .services
         .member
@@ -226,13 +226,13 @@ async fn metrics_hold_each_sample_once() {
 }
 
 #[tokio::test]
-async fn who_can_not_serve_lives_and_is_not_ready() {
+async fn member_that_cannot_serve_is_live_but_not_ready() {
     let table = [
-        (Bench::without_quorum(), "linearizable_read"),
-        (Bench::learner().await, "non_learner"),
+        (TestServer::without_quorum(), "linearizable_read"),
+        (TestServer::learner().await, "non_learner"),
     ];
-    for (bench, check) in table {
-        let pages = Pages::client(&bench.services, OriginPolicy::new(&bench.member.config));
+    for (server, check) in table {
+        let pages = Pages::client(&server.services, OriginPolicy::new(&server.member.config));
         let status = async |uri: &str| {
             let request = Request::builder().uri(uri).header("host", "localhost");
             let response = pages
@@ -243,6 +243,6 @@ async fn who_can_not_serve_lives_and_is_not_ready() {
         assert_eq!(status("/livez").await, StatusCode::OK, "{check}");
         let ready = status(&format!("/readyz/{check}")).await;
         assert_eq!(ready, StatusCode::SERVICE_UNAVAILABLE, "{check}");
-        bench.stop().await;
+        server.stop().await;
     }
 }

@@ -20,7 +20,7 @@ use sternpost_storage::LeaseInfo;
 /// The number of shards. The lease ID determines the shard.
 const SHARDS: usize = 64;
 /// The interval between checkpoints. Only leases with more time left than this get one.
-pub const CHECKPOINT_EVERY_US: u64 = 5 * 60 * 1_000_000;
+pub const CHECKPOINT_INTERVAL_US: u64 = 5 * 60 * 1_000_000;
 /// Stale wake-ups are removed when a heap holds more than two entries per lease plus this many.
 const STALE_MAX: usize = 64;
 
@@ -159,9 +159,9 @@ impl Countdown {
         } else {
             lease.ttl_secs
         };
-        let is_long = to_us(left_secs) > CHECKPOINT_EVERY_US;
+        let is_long = to_us(left_secs) > CHECKPOINT_INTERVAL_US;
         lease.checkpoint_wake_us =
-            (self.checkpoints_on && is_long).then_some(now_us + CHECKPOINT_EVERY_US);
+            (self.checkpoints_on && is_long).then_some(now_us + CHECKPOINT_INTERVAL_US);
         if let Some(wake_us) = lease.checkpoint_wake_us {
             checkpoints.push(Reverse((wake_us, id)));
         }
@@ -255,16 +255,16 @@ impl Countdown {
         shard.leases.get(&id).is_some_and(|lease| lease.expiring)
     }
 
-    /// Schedules a retry at `again_us` for a lease whose revocation has failed. The lease still
+    /// Schedules a retry at `retry_at_us` for a lease whose revocation has failed. The lease still
     /// can't be renewed.
-    pub fn retry_expiry(&self, id: i64, again_us: u64) {
+    pub fn retry_expiry(&self, id: i64, retry_at_us: u64) {
         let mut shard = self.shard(id).lock();
         let Shard {
             leases, expiries, ..
         } = &mut *shard;
         if let Some(lease) = leases.get_mut(&id) {
-            lease.expiry_wake_us = again_us;
-            expiries.push(Reverse((again_us, id)));
+            lease.expiry_wake_us = retry_at_us;
+            expiries.push(Reverse((retry_at_us, id)));
         }
     }
 

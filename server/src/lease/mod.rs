@@ -39,7 +39,7 @@ use tokio::{
 };
 
 /// How often the leader looks for expired leases, as in etcd.
-const EXPIRY_EVERY: Duration = Duration::from_millis(500);
+const EXPIRY_INTERVAL: Duration = Duration::from_millis(500);
 /// The maximum number of expired leases in the revocation queue. The limit keeps a burst of
 /// expiries from delaying client requests. etcd's limit is 500.
 const EXPIRIES_PER_TICK: usize = 1000;
@@ -88,8 +88,8 @@ impl Leases {
     }
 
     /// The TTL to grant: the requested one, raised to the minimum TTL.
-    pub fn granted_ttl_secs(&self, asked_secs: i64) -> i64 {
-        asked_secs.max(self.ttl_min_secs)
+    pub fn granted_ttl_secs(&self, requested_secs: i64) -> i64 {
+        requested_secs.max(self.ttl_min_secs)
     }
 
     fn now_us(&self) -> u64 {
@@ -152,7 +152,7 @@ struct CountdownTask {
     term: Option<u64>,
     /// Expired leases whose revocation has not started yet.
     expired: VecDeque<i64>,
-    under_way: FuturesUnordered<BoxFuture<'static, Done>>,
+    in_flight: FuturesUnordered<BoxFuture<'static, Done>>,
     revokes: usize,
 }
 
@@ -169,7 +169,7 @@ impl CountdownTask {
             term: None,
             changes: leases.member.node.feed().changes(),
             expired: VecDeque::new(),
-            under_way: FuturesUnordered::new(),
+            in_flight: FuturesUnordered::new(),
             revokes: 0,
             leases,
         }
@@ -177,7 +177,7 @@ impl CountdownTask {
 
     async fn run(mut self) {
         let mut leadership = self.leases.member.node.leadership();
-        let mut ticks = tokio::time::interval(EXPIRY_EVERY);
+        let mut ticks = tokio::time::interval(EXPIRY_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         self.follow_leadership().await;
         loop {
@@ -192,7 +192,7 @@ impl CountdownTask {
                     None => return,
                 },
                 _ = ticks.tick(), if self.term.is_some() => self.tick(),
-                Some(done) = self.under_way.next() => {
+                Some(done) = self.in_flight.next() => {
                     if matches!(done, Done::Revoke) {
                         self.revokes -= 1;
                     }
@@ -278,7 +278,7 @@ impl CountdownTask {
             .countdown
             .take_checkpoints(CHECKPOINT_BATCH, leases.now_us());
         if !due.is_empty() {
-            self.under_way
+            self.in_flight
                 .push(Box::pin(checkpoint(self.leases.clone(), due, term)));
         }
         self.start_revokes();
@@ -294,7 +294,7 @@ impl CountdownTask {
                 continue;
             }
             self.revokes += 1;
-            self.under_way
+            self.in_flight
                 .push(Box::pin(revoke(self.leases.clone(), id, term)));
         }
     }

@@ -22,11 +22,11 @@ use sternpost_storage::{LeaseId, ReadBudget, ReadError, ReadView, Rights};
 use tokio::time::{Instant, timeout_at};
 
 /// How long the leader waits until committed entries are applied, as in etcd.
-const APPLIED_MAX: Duration = Duration::from_secs(1);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Read budget for checking the permissions on a lease's keys on an RPC thread. Larger checks run
 /// on the read pool.
-const RENEWAL_CHECK: ReadBudget = ReadBudget {
+const RENEWAL_CHECK_BUDGET: ReadBudget = ReadBudget {
     rows: 64,
     bytes: 64 << 10,
 };
@@ -46,9 +46,9 @@ impl Leases {
             return Ok(ttl_secs);
         }
         drop(view);
-        let asker = actor.principal();
+        let principal = actor.principal();
         Box::pin(async {
-            self.check_renewal(asker, id).await?;
+            self.check_renewal(principal, id).await?;
             self.renew_with_retries(id).await
         })
         .await
@@ -63,15 +63,15 @@ impl Leases {
         id: i64,
     ) -> Result<Option<i64>, ApiError> {
         if !view.auth().is_enabled() {
-            return Ok(self.renew_known(id));
+            return Ok(self.try_renew(id));
         }
         // A lease can have any number of keys. If it has many, the slow path checks them.
-        let bounded = view.with_budget(RENEWAL_CHECK);
+        let bounded = view.with_budget(RENEWAL_CHECK_BUDGET);
         let permitted = actor.check_permission(&bounded, |rights| may_renew(rights, id));
         if bounded.budget_exceeded() {
             return Ok(None);
         }
-        permitted.map(|()| self.renew_known(id))
+        permitted.map(|()| self.try_renew(id))
     }
 
     /// Checks the permissions for all keys of a lease on the read pool.
@@ -84,8 +84,8 @@ impl Leases {
         self.reader.pool.run(ReadClass::Short, check).await?
     }
 
-    fn renew_known(&self, id: i64) -> Option<i64> {
-        let term = self.counting_term()?;
+    fn try_renew(&self, id: i64) -> Option<i64> {
+        let term = self.loaded_term()?;
         if !self.is_renewal_safe() {
             return None;
         }
@@ -97,9 +97,7 @@ impl Leases {
             // In a single-member cluster, a lease missing from the countdown doesn't exist, unless
             // the term ended meanwhile. With several members, it may have been granted through a
             // member that is ahead of this one.
-            Renewal::Unknown
-                if self.member.node.is_alone() && self.counting_term() == Some(term) =>
-            {
+            Renewal::Unknown if self.member.node.is_alone() && self.loaded_term() == Some(term) => {
                 Some(0)
             }
             Renewal::Unknown
@@ -155,10 +153,10 @@ impl Leases {
         deadline: Instant,
     ) -> Result<Option<(i64, i64)>, ApiError> {
         loop {
-            let term = self.wait_to_count(deadline).await?;
+            let term = self.wait_loaded(deadline).await?;
             let remaining = self.countdown.remaining(id, self.now_us());
             // If the term has ended in the meantime, `remaining` may be wrong.
-            if self.counting_term() != Some(term) {
+            if self.loaded_term() != Some(term) {
                 return Err(ApiError::LeaderChanged);
             }
             if remaining.is_some() {
@@ -175,9 +173,9 @@ impl Leases {
 
     /// The keys that are attached to a lease. The user needs read permission for all of them.
     pub async fn keys(&self, actor: &Actor, id: i64) -> Result<Vec<Bytes>, ApiError> {
-        let (view, asker) = (self.member.node.reads().view(), actor.principal());
+        let (view, principal) = (self.member.node.reads().view(), actor.principal());
         let read = move || -> Result<_, ApiError> {
-            asker.check_permission(&view, |rights| rights.read_lease(LeaseId(id)))?;
+            principal.check_permission(&view, |rights| rights.read_lease(LeaseId(id)))?;
             Ok(view.lease_keys(LeaseId(id))?)
         };
         self.reader.pool.run(ReadClass::Short, read).await?
@@ -186,11 +184,11 @@ impl Leases {
     /// The IDs of all leases, sorted by deadline on the leader and by ID on other members. The user
     /// needs read permission for the keys of all leases.
     pub async fn list(self: &Arc<Self>, actor: &Actor) -> Result<Vec<i64>, ApiError> {
-        let (leases, asker) = (self.clone(), actor.principal());
+        let (leases, principal) = (self.clone(), actor.principal());
         let read = move || -> Result<_, ApiError> {
             let view = leases.member.node.reads().view();
             let known: BTreeSet<i64> = view.leases()?.iter().map(|lease| lease.id.0).collect();
-            let ids: Vec<i64> = match leases.counting_term() {
+            let ids: Vec<i64> = match leases.loaded_term() {
                 Some(_) => {
                     let mut ids = leases.countdown.by_deadline();
                     // The countdown may still contain a lease that was just revoked.
@@ -199,7 +197,7 @@ impl Leases {
                 }
                 None => known.into_iter().collect(),
             };
-            asker.check_permission(&view, |rights| -> Result<(), ReadError> {
+            principal.check_permission(&view, |rights| -> Result<(), ReadError> {
                 rights.login()?;
                 let mut each = ids.iter();
                 each.try_for_each(|id| rights.read_lease(LeaseId(*id)))
@@ -210,18 +208,18 @@ impl Leases {
     }
 
     /// The term in which this member leads, if all leases are loaded for that term.
-    fn counting_term(&self) -> Option<u64> {
+    fn loaded_term(&self) -> Option<u64> {
         self.member
             .leadership
             .leading_term()
             .filter(|term| *term == self.term.load(SeqCst))
     }
 
-    async fn wait_to_count(&self, deadline: Instant) -> Result<u64, ApiError> {
+    async fn wait_loaded(&self, deadline: Instant) -> Result<u64, ApiError> {
         let mut followed = self.followed.subscribe();
         loop {
             followed.borrow_and_update();
-            if let Some(term) = self.counting_term() {
+            if let Some(term) = self.loaded_term() {
                 return Ok(term);
             }
             if self.member.leadership.leading_term().is_none() {
@@ -242,7 +240,7 @@ impl Leases {
             return Ok(false);
         }
         let committed = self.member.node.status().committed_index;
-        let limit = (Instant::now() + APPLIED_MAX).min(deadline);
+        let limit = (Instant::now() + APPLY_TIMEOUT).min(deadline);
         if let Some(last) = committed.checked_sub(1) {
             let applied = self.member.wait_applied(last, limit).await;
             applied.map_err(|_| ApiError::TimeoutWaitAppliedIndex)?;
@@ -288,7 +286,7 @@ impl Leases {
     pub async fn renew_here(&self, id: i64, deadline: Instant) -> Result<i64, ApiError> {
         let mut followed = self.followed.subscribe();
         loop {
-            let term = self.wait_to_count(deadline).await?;
+            let term = self.wait_loaded(deadline).await?;
             if !self.is_renewal_safe() && !self.is_confirmed(term, deadline).await {
                 // The caller has to ask the new leader.
                 return Err(ApiError::NotLeader);
@@ -299,7 +297,7 @@ impl Leases {
                     self.member.metrics.lease.renewed.inc();
                     return Ok(ttl_secs);
                 }
-                Renewal::Unknown if self.counting_term() == Some(term) => {
+                Renewal::Unknown if self.loaded_term() == Some(term) => {
                     if !self.may_be_granted(id, deadline).await? {
                         return Ok(0);
                     }

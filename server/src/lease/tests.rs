@@ -3,7 +3,7 @@
 use super::*;
 use crate::{
     actor::Actor,
-    api::tests::{Bench, config},
+    api::tests::{TestServer, config},
 };
 use sternpost_config::Config;
 use sternpost_proto::internal::LeaseGrant;
@@ -13,15 +13,18 @@ const ID: i64 = 7;
 const TTL_SECS: i64 = 1000;
 
 /// Starts a member that is in its second term and has one lease. Also returns the term.
-async fn bench() -> (Bench, u64) {
+async fn server() -> (TestServer, u64) {
     let directory = Arc::new(tempfile::tempdir().unwrap());
-    Bench::on(directory.clone(), config()).await.stop().await;
-    let bench = Bench::on(directory, config()).await;
-    let mut leadership = bench.member.node.leadership();
+    TestServer::on(directory.clone(), config())
+        .await
+        .stop()
+        .await;
+    let server = TestServer::on(directory, config()).await;
+    let mut leadership = server.member.node.leadership();
     let term = leadership.wait_for(|now| now.leads).await.unwrap().term;
     assert!(term > 1);
-    grant(&bench.services.leases).await;
-    (bench, term)
+    grant(&server.services.leases).await;
+    (server, term)
 }
 
 async fn grant(leases: &Leases) {
@@ -47,20 +50,20 @@ fn remaining_secs(leases: &Leases) -> Option<i64> {
 
 #[tokio::test]
 async fn an_expiry_of_an_earlier_term_never_ends_a_lease() {
-    let (bench, term) = bench().await;
-    let leases = &bench.services.leases;
+    let (server, term) = server().await;
+    let leases = &server.services.leases;
     revoke(leases.clone(), ID, term - 1).await;
     assert_eq!(remaining_secs(leases), Some(0));
     assert_eq!(leases.renew(&Actor::System, ID).await, Ok(TTL_SECS));
     revoke(leases.clone(), ID, term).await;
     assert_eq!(remaining_secs(leases), None);
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn a_checkpoint_of_an_earlier_term_changes_no_lease() {
-    let (bench, term) = bench().await;
-    let leases = &bench.services.leases;
+    let (server, term) = server().await;
+    let leases = &server.services.leases;
     checkpoint(leases.clone(), vec![(ID, 5)], term - 1).await;
     assert_eq!(remaining_secs(leases), Some(0));
     checkpoint(leases.clone(), vec![(ID, 5)], term).await;
@@ -68,7 +71,7 @@ async fn a_checkpoint_of_an_earlier_term_changes_no_lease() {
     // A new leader must not use the old checkpoint and shorten the renewed lease.
     assert_eq!(leases.renew(&Actor::System, ID).await, Ok(TTL_SECS));
     assert_eq!(remaining_secs(leases), Some(0));
-    bench.stop().await;
+    server.stop().await;
 }
 
 /// A checkpoint gives the next leader the remaining time of a lease. If that leader renews the
@@ -84,51 +87,51 @@ async fn renewal_after_a_checkpoint_survives_a_leader_change() {
             election_timeout: Duration::from_secs(100),
             ..config()
         };
-        Bench::on(directory.clone(), config)
+        TestServer::on(directory.clone(), config)
     };
-    let left_us = async |bench: &Bench| {
-        let left = bench.services.leases.remaining(&Actor::System, ID).await;
+    let left_us = async |server: &TestServer| {
+        let left = server.services.leases.remaining(&Actor::System, ID).await;
         left.unwrap().unwrap().0
     };
-    let bench = next_leader().await;
-    grant(&bench.services.leases).await;
-    let term = bench.member.leadership.leading_term().unwrap();
-    checkpoint(bench.services.leases.clone(), vec![(ID, 5)], term).await;
-    bench.stop().await;
+    let server = next_leader().await;
+    grant(&server.services.leases).await;
+    let term = server.member.leadership.leading_term().unwrap();
+    checkpoint(server.services.leases.clone(), vec![(ID, 5)], term).await;
+    server.stop().await;
 
-    let bench = next_leader().await;
-    assert!(left_us(&bench).await < 106 * US);
-    let renewed = bench.services.leases.renew(&Actor::System, ID).await;
+    let server = next_leader().await;
+    assert!(left_us(&server).await < 106 * US);
+    let renewed = server.services.leases.renew(&Actor::System, ID).await;
     assert_eq!(renewed, Ok(TTL_SECS));
-    bench.stop().await;
+    server.stop().await;
 
-    let bench = next_leader().await;
-    assert!(left_us(&bench).await > TTL_SECS * US);
-    bench.stop().await;
+    let server = next_leader().await;
+    assert!(left_us(&server).await > TTL_SECS * US);
+    server.stop().await;
 }
 
 /// Expired leases wait in a queue to be revoked. If such a lease is revoked by a client and its ID
 /// granted again, the queued revocation must not end the new lease.
 #[tokio::test]
 async fn queued_revocation_skips_a_regranted_lease() {
-    let (bench, term) = bench().await;
-    let mut driver = CountdownTask::new(bench.services.leases.clone());
+    let (server, term) = server().await;
+    let mut driver = CountdownTask::new(server.services.leases.clone());
     driver.term = Some(term);
     // The lease was revoked and granted again while this ID was in the queue.
     driver.expired.push_back(ID);
     driver.start_revokes();
-    assert!(driver.under_way.is_empty() && driver.expired.is_empty());
+    assert!(driver.in_flight.is_empty() && driver.expired.is_empty());
     drop(driver);
-    bench.stop().await;
+    server.stop().await;
 }
 
 /// The countdown follows the store with a delay. A client that has seen the deletion of a lease's
 /// keys must not be told that the lease still exists.
 #[tokio::test]
 async fn revoked_lease_is_not_reported_while_the_countdown_lags() {
-    let (bench, term) = bench().await;
-    let leases = &bench.services.leases;
-    let lease = bench.member.node.reads().view().lease(LeaseId(ID));
+    let (server, term) = server().await;
+    let leases = &server.services.leases;
+    let lease = server.member.node.reads().view().lease(LeaseId(ID));
     let revoked = Verb::LeaseRevoke(LeaseRevoke {
         id: ID,
         expired_in_term: term,
@@ -141,5 +144,5 @@ async fn revoked_lease_is_not_reported_while_the_countdown_lags() {
     leases.countdown.granted(&lease, leases.now_us());
     assert_eq!(leases.remaining(&Actor::System, ID).await, Ok(None));
     assert_eq!(leases.list(&Actor::System).await, Ok(Vec::new()));
-    bench.stop().await;
+    server.stop().await;
 }

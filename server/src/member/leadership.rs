@@ -12,14 +12,14 @@ use tokio_util::sync::CancellationToken;
 
 /// If there is no leader for this many election timeouts, streams that require a leader end, as in
 /// etcd.
-const ABSENCE_ELECTIONS: u32 = 3;
+const LEADER_LOSS_ELECTIONS: u32 = 3;
 
 /// The current leadership, and when it was first seen.
 pub struct LeadershipView {
     member_id: u64,
     receiver: watch::Receiver<Leadership>,
     elected_at: Mutex<Option<Instant>>,
-    absence: Mutex<CancellationToken>,
+    leader_loss: Mutex<CancellationToken>,
 }
 
 impl LeadershipView {
@@ -29,7 +29,7 @@ impl LeadershipView {
             member_id,
             receiver,
             elected_at: Mutex::new(None),
-            absence: Mutex::default(),
+            leader_loss: Mutex::default(),
         }
     }
 
@@ -51,8 +51,8 @@ impl LeadershipView {
 
     /// A token that is cancelled once there has been no leader for three election timeouts.
     /// Requests that require a leader end then.
-    pub fn absence(&self) -> CancellationToken {
-        self.absence.lock().clone()
+    pub fn leader_loss(&self) -> CancellationToken {
+        self.leader_loss.lock().clone()
     }
 
     /// When the current leader was first seen.
@@ -117,8 +117,8 @@ impl LeadershipView {
     }
 
     /// Ends the streams that require a leader when there has been none for too long.
-    pub async fn watch_absence(&self, election_timeout: Duration) {
-        let limit = ABSENCE_ELECTIONS * election_timeout;
+    pub async fn watch_leader_loss(&self, election_timeout: Duration) {
+        let limit = LEADER_LOSS_ELECTIONS * election_timeout;
         let mut leadership = self.receiver.clone();
         loop {
             if leadership
@@ -135,7 +135,7 @@ impl LeadershipView {
                 Err(_elapsed) => {}
             }
             // Streams get the new token from now on. They only start while there is a leader.
-            std::mem::take(&mut *self.absence.lock()).cancel();
+            std::mem::take(&mut *self.leader_loss.lock()).cancel();
             if leadership
                 .wait_for(|now| now.leader.is_some())
                 .await

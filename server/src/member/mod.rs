@@ -30,7 +30,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// How often to check whether an entry is applied.
-const APPLIED_POLL_EVERY: Duration = Duration::from_millis(1);
+const APPLIED_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// A running member. A process has exactly one.
 pub struct Member {
@@ -64,7 +64,7 @@ impl Member {
         config: Config,
         node: RaftNode,
         metrics: Metrics,
-        standing: Arc<MemberRole>,
+        member_role: Arc<MemberRole>,
         tokens: Tokens,
     ) -> Self {
         let identity = node.identity();
@@ -78,7 +78,7 @@ impl Member {
             started: Instant::now(),
             db_bytes_at_start: node.reads().sizes().db_bytes,
             identity,
-            role: standing,
+            role: member_role,
             tokens,
             leadership: LeadershipView::new(identity.member_id, node.leadership()),
             stopping: CancellationToken::new(),
@@ -109,12 +109,12 @@ impl Member {
     pub fn check_permission<E>(
         &self,
         actor: &Actor,
-        ask: impl FnOnce(&Rights<'_>) -> Result<(), E>,
+        check: impl FnOnce(&Rights<'_>) -> Result<(), E>,
     ) -> Result<(), ApiError>
     where
         ApiError: From<E>,
     {
-        actor.check_permission(&self.node.reads().view(), ask)
+        actor.check_permission(&self.node.reads().view(), check)
     }
 
     /// Records a range request in the per-prefix usage statistics.
@@ -143,7 +143,7 @@ impl Member {
             if self.stopping.is_cancelled() {
                 return Err(ApiError::Stopped);
             }
-            tokio::time::sleep(APPLIED_POLL_EVERY).await;
+            tokio::time::sleep(APPLIED_POLL_INTERVAL).await;
         }
         Ok(())
     }
@@ -162,8 +162,8 @@ impl Admission for Member {
         self.leadership.has_leader()
     }
 
-    fn absence(&self) -> CancellationToken {
-        self.leadership.absence()
+    fn leader_loss(&self) -> CancellationToken {
+        self.leadership.leader_loss()
     }
 
     fn credentials(
@@ -177,8 +177,8 @@ impl Admission for Member {
             return None;
         }
         let certificates_count = self.config.client_cert_auth;
-        let shown = extract_credential(headers, connection, by_gateway, certificates_count)?;
-        Some(Arc::new(Credentials::new(shown, self.tokens.clone())))
+        let credential = extract_credential(headers, connection, by_gateway, certificates_count)?;
+        Some(Arc::new(Credentials::new(credential, self.tokens.clone())))
     }
 
     fn catch_up(&self, credentials: &Credentials) -> Option<BoxFuture<'_, Result<(), ApiError>>> {

@@ -121,21 +121,21 @@ impl Observer for NodeObserver {
             .set(i64::try_from(now.as_secs()).unwrap_or(i64::MAX));
     }
 
-    fn snapshot_transfer_began(&self, way: TransferDirection) {
-        if let TransferDirection::From(_) = way {
-            self.metrics.server.states_installing.inc();
+    fn snapshot_transfer_began(&self, direction: TransferDirection) {
+        if let TransferDirection::From(_) = direction {
+            self.metrics.server.snapshots_installing.inc();
         }
-        self.metrics.peers.snapshot_started(way);
+        self.metrics.peers.snapshot_started(direction);
     }
 
-    fn snapshot_transfer_ended(&self, way: TransferDirection, took: Option<Duration>) {
-        if let TransferDirection::From(_) = way {
-            self.metrics.server.states_installing.dec();
+    fn snapshot_transfer_ended(&self, direction: TransferDirection, took: Option<Duration>) {
+        if let TransferDirection::From(_) = direction {
+            self.metrics.server.snapshots_installing.dec();
             if let Some(took) = took {
-                self.metrics.disk.state_saving.observe(took.as_secs_f64());
+                self.metrics.disk.snapshot_save.observe(took.as_secs_f64());
             }
         }
-        self.metrics.peers.snapshot_finished(way, took);
+        self.metrics.peers.snapshot_finished(direction, took);
     }
 
     fn removed(&self) {

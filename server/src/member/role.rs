@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 #[derive(Debug, Default)]
 pub struct MemberRole {
     learner: AtomicBool,
-    asks_who: AtomicBool,
+    requires_auth: AtomicBool,
     removed: CancellationToken,
 }
 
@@ -21,7 +21,7 @@ impl MemberRole {
     /// Whether requests need authentication: it is enabled, or may have been enabled by an entry
     /// that this member hasn't applied yet.
     pub fn requires_authentication(&self) -> bool {
-        self.asks_who.load(Relaxed)
+        self.requires_auth.load(Relaxed)
     }
 
     /// Records that this member was removed from the cluster. Removal is permanent.
@@ -41,8 +41,8 @@ impl MemberRole {
         if self.learner.swap(learner, Relaxed) && record.is_some() && !learner {
             tracing::info!("promoted to voting member");
         }
-        let asks_who = view.auth().is_enabled() || view.members().len() > 1;
-        self.asks_who.store(asks_who, Relaxed);
+        let requires_auth = view.auth().is_enabled() || view.members().len() > 1;
+        self.requires_auth.store(requires_auth, Relaxed);
         if view.is_removed_member(own) {
             self.set_removed();
         }

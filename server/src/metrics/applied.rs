@@ -56,7 +56,7 @@ pub struct Operations {
     puts: u64,
     deletes: u64,
     /// Commands with more than one operation.
-    several: u64,
+    txns: u64,
     put_bytes: usize,
 }
 
@@ -77,7 +77,7 @@ impl Operations {
             }
             _ => {}
         }
-        self.several += u64::from(self.all() > before + 1);
+        self.txns += u64::from(self.all() > before + 1);
     }
 
     /// Counts the operations of the branch that a transaction executed.
@@ -112,7 +112,7 @@ impl Mvcc {
     pub fn count_ranges(&self, ranges: usize) {
         self.count(&Operations {
             ranges: ranges as u64,
-            several: u64::from(ranges > 1),
+            txns: u64::from(ranges > 1),
             ..Operations::default()
         });
     }
@@ -121,7 +121,7 @@ impl Mvcc {
         self.range_total.inc_by(operations.ranges);
         self.put_total.inc_by(operations.puts);
         self.delete_total.inc_by(operations.deletes);
-        self.txn_total.inc_by(operations.several);
+        self.txn_total.inc_by(operations.txns);
         let bytes = i64::try_from(operations.put_bytes).unwrap_or(i64::MAX);
         self.total_put_size.add(bytes);
     }

@@ -70,7 +70,7 @@ pub enum Buckets {
     /// `count` bounds from `start` on, each twice the previous one.
     Doubling(f64, usize),
     /// Prometheus's default buckets.
-    Usual,
+    Default,
 }
 
 impl Buckets {
@@ -79,7 +79,7 @@ impl Buckets {
         match self {
             Self::Doubling(start, count) => exponential_buckets(start, 2.0, count)
                 .expect("start is positive and count is not 0"),
-            Self::Usual => prometheus::DEFAULT_BUCKETS.to_vec(),
+            Self::Default => prometheus::DEFAULT_BUCKETS.to_vec(),
         }
     }
 }

@@ -105,7 +105,7 @@ families! {
         /// Duration of sending a snapshot to a client.
         backend_snapshot: histogram("etcd_disk_backend_snapshot_duration_seconds", Buckets::Doubling(0.01, 17));
         /// Duration of receiving and installing a snapshot from another member.
-        state_saving: histogram("etcd_snap_db_save_total_duration_seconds", Buckets::Doubling(0.1, 10));
+        snapshot_save: histogram("etcd_snap_db_save_total_duration_seconds", Buckets::Doubling(0.1, 10));
         /// 1 during a defragmentation.
         defrag_inflight: gauge("etcd_disk_defrag_inflight");
     }

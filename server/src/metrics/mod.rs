@@ -143,7 +143,7 @@ impl Metrics {
     /// concurrent scrapes wait meanwhile.
     pub fn text(&self, mirror: impl FnOnce()) -> String {
         self.scrapes_in_flight.inc();
-        let _alone = self.scraping.lock();
+        let _guard = self.scraping.lock();
         mirror();
         self.process.read();
         let text = TextEncoder.encode_to_string(&self.registry.gather());

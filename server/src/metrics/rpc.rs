@@ -99,7 +99,7 @@ impl Grpc {
                 "grpc_server_handling_seconds",
                 "Time of an RPC.",
                 &labels,
-                Buckets::Usual,
+                Buckets::Default,
             )
         });
         let known = known_methods();
@@ -120,7 +120,7 @@ impl Grpc {
                         .as_ref()
                         .map(|family| family.with_label_values(&values)),
                     streams: kind != "unary",
-                    is_endless: kind == "bidi_stream" || WAITING.contains(&path.as_str()),
+                    is_endless: kind == "bidi_stream" || BLOCKING_METHODS.contains(&path.as_str()),
                     received_bytes: network.client_received_bytes.clone(),
                     sent_bytes: network.client_sent_bytes.clone(),
                     slow_reads: slow_reads.clone(),
@@ -134,7 +134,7 @@ impl Grpc {
 }
 
 /// Methods that wait for other clients and so, like bidirectional streams, can last forever.
-const WAITING: [&str; 3] = [
+const BLOCKING_METHODS: [&str; 3] = [
     "/v3lockpb.Lock/Lock",
     "/v3electionpb.Election/Campaign",
     "/v3electionpb.Election/Observe",

@@ -27,7 +27,7 @@ families! {
         /// Heartbeats that this leader sent more than two intervals late.
         heartbeats_late: counter("etcd_server_heartbeat_send_failures_total");
         /// Snapshots from other members that are being received or installed.
-        states_installing: gauge("etcd_server_snapshot_apply_in_progress_total");
+        snapshots_installing: gauge("etcd_server_snapshot_apply_in_progress_total");
         /// Proposals waiting to be committed.
         proposals_pending: gauge("etcd_server_proposals_pending");
         /// Proposals that failed or timed out.

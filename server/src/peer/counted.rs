@@ -13,7 +13,7 @@ use std::{
 pub struct CountedBody<B> {
     body: B,
     bytes: Arc<PeerBytes>,
-    is_answer: bool,
+    is_response: bool,
 }
 
 impl<B> CountedBody<B> {
@@ -22,7 +22,7 @@ impl<B> CountedBody<B> {
         Self {
             body,
             bytes,
-            is_answer: false,
+            is_response: false,
         }
     }
 
@@ -31,7 +31,7 @@ impl<B> CountedBody<B> {
         Self {
             body,
             bytes,
-            is_answer: true,
+            is_response: true,
         }
     }
 }
@@ -48,7 +48,7 @@ impl<B: Body<Data = Bytes> + Unpin> Body for CountedBody<B> {
         if let Some(Ok(frame)) = &frame
             && let Some(data) = frame.data_ref()
         {
-            let count = match self.is_answer {
+            let count = match self.is_response {
                 true => &self.bytes.sent,
                 false => &self.bytes.received,
             };

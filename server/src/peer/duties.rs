@@ -54,7 +54,7 @@ impl Duties for DutiesService {
     ) -> Result<Response<pb::ProbeResponse>, Status> {
         let request = self.open(request)?;
         let duty = &self.0.prober.backup_duty;
-        let (can_take_backups, takes_backups) = duty.probed(request.take_backups);
+        let (can_take_backups, takes_backups) = duty.handle_probe(request.take_backups);
         let found = request
             .digest_at
             .and_then(|index| self.0.member.node.reads().digest_at(index));
@@ -92,7 +92,7 @@ impl Duties for DutiesService {
     ) -> Result<Response<pb::ChangeMembersResponse>, Status> {
         let change = self.open(request)?.change;
         let change: Change = change.ok_or(ApiError::UnexpectedAnswer)?.into();
-        let index = self.0.membership.change_here(&change).await?;
+        let index = self.0.membership.change_as_leader(&change).await?;
         Ok(Response::new(pb::ChangeMembersResponse { index }))
     }
 }

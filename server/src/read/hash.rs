@@ -25,13 +25,13 @@ impl Reader {
         let started = Instant::now();
         let reader = self.clone();
         let hashed = move || -> Result<HashKv, ReadError> {
-            let mut pace = Throttle::new(&reader);
+            let mut throttle = Throttle::new(&reader);
             let mut task = view.hash_kv(revision)?;
             loop {
                 if let Some(hash) = task.step(HASH_STEP_ROWS)? {
                     return Ok(hash);
                 }
-                pace.pause();
+                throttle.pause();
             }
         };
         let hash = self.pool.run(ReadClass::Hashes, hashed).await??;

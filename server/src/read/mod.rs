@@ -34,7 +34,7 @@ use tokio::time::{Instant, timeout_at};
 const INLINE_KEYS_MAX: u64 = 64;
 /// Additional rows that the RPC thread may read to count the keys beyond a request's limit. The
 /// count table covers whole blocks of keys, so only the blocks at both ends of the range are read.
-const INLINE_COUNTED_MAX: u64 = 1024;
+const INLINE_COUNT_ROWS: u64 = 1024;
 /// Bytes that a range may read on the RPC thread. Reading them takes less than a millisecond, even
 /// if the data is compressed.
 const INLINE_BYTES_MAX: u64 = 512 << 10;
@@ -43,7 +43,7 @@ const INLINE_BYTES_MAX: u64 = 512 << 10;
 const UNCHARGED_BYTES_MAX: u64 = 64 << 10;
 /// Ranges that may have more keys than this go directly to the pool. Smaller ranges are first tried
 /// on the RPC thread, where most of them finish.
-const TRIED_KEYS_MAX: u64 = 4096;
+const TRY_INLINE_KEYS_MAX: u64 = 4096;
 /// Limit for a short read on the pool. A read that exceeds it is repeated as a long one.
 const SHORT_READ: ReadBudget = ReadBudget {
     rows: 16 << 10,
@@ -52,7 +52,7 @@ const SHORT_READ: ReadBudget = ReadBudget {
 /// The minimum size of a key with its value, for estimating the size of a response.
 const KEY_BYTES_MIN: u64 = 256;
 /// The pause before a read index is requested again.
-const READ_INDEX_RETRY_EVERY: Duration = Duration::from_millis(20);
+const READ_INDEX_RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// The result of a read, and its size in bytes.
 type Read<T> = Result<(T, u64), ApiError>;
@@ -66,7 +66,7 @@ enum Weight {
     /// A single key, read on the RPC thread.
     Point,
     /// Tried on the RPC thread within this budget, and repeated on the pool if it exceeds it.
-    Tried(u64, ReadBudget),
+    TryInline(u64, ReadBudget),
     /// On the pool.
     Long(u64),
 }
@@ -80,7 +80,7 @@ struct Task<F> {
 }
 
 impl<T, F: Fn(&ReadView) -> Read<T>> Task<F> {
-    fn whole(&self, view: &ReadView) -> Read<T> {
+    fn run_unbounded(&self, view: &ReadView) -> Read<T> {
         let started = std::time::Instant::now();
         let result = (self.read)(view);
         (self.observe)(&self.metrics, result.is_ok(), started.elapsed());
@@ -88,7 +88,7 @@ impl<T, F: Fn(&ReadView) -> Read<T>> Task<F> {
     }
 
     /// Runs the read with a limit. `None` if it exceeds the limit.
-    fn within(&self, view: &ReadView, budget: ReadBudget) -> Option<Read<T>> {
+    fn run_bounded(&self, view: &ReadView, budget: ReadBudget) -> Option<Read<T>> {
         let started = std::time::Instant::now();
         let bounded = view.with_budget(budget);
         let result = (self.read)(&bounded);
@@ -147,7 +147,7 @@ impl Reader {
             match timeout_at(deadline, self.member.node.read_index()).await {
                 Ok(Ok(())) => return Ok(()),
                 Ok(Err(ReadIndexError::NoLeader)) => {
-                    tokio::time::sleep(READ_INDEX_RETRY_EVERY).await
+                    tokio::time::sleep(READ_INDEX_RETRY_DELAY).await
                 }
                 Ok(Err(error)) => return Err(self.read_index_failed(error)),
                 Err(_elapsed) => return Err(self.read_index_failed(ReadIndexError::TimedOut)),
@@ -200,9 +200,9 @@ impl Reader {
         let observe: Observe = |metrics, is_ok, duration| {
             metrics.server.range_duration.observe(is_ok, duration);
         };
-        let asker = actor.principal();
+        let principal = actor.principal();
         let read = move |view: &ReadView| {
-            may_range(&asker, view, &request)?;
+            may_range(&principal, view, &request)?;
             read(view, &request)
         };
         let task = self.task(read, observe);
@@ -222,9 +222,9 @@ impl Reader {
         }
         let view = self.member.node.reads().view();
         let weight = txn_weight(&view, &request);
-        let asker = actor.principal();
+        let principal = actor.principal();
         let read = move |view: &ReadView| {
-            asker.check_permission(view, |rights| {
+            principal.check_permission(view, |rights| {
                 rights.txn(&request)?;
                 Ok::<_, ReadError>(rights.check_auth_revision()?)
             })?;
@@ -256,8 +256,8 @@ impl Reader {
         F: Fn(&ReadView) -> Read<T> + Send + 'static,
     {
         let (keys, inline) = match weight {
-            Weight::Point => (1, Some(task.whole(&view))),
-            Weight::Tried(keys, budget) => (keys, task.within(&view, budget)),
+            Weight::Point => (1, Some(task.run_unbounded(&view))),
+            Weight::TryInline(keys, budget) => (keys, task.run_bounded(&view, budget)),
             Weight::Long(keys) => (keys, None),
         };
         if let Some(result) = inline {
@@ -289,7 +289,7 @@ impl Reader {
         let mut bytes = keys.saturating_mul(self.bytes_per_key());
         if keys <= SHORT_READ.rows {
             let short = move || {
-                let tried = task.within(&task.node.reads().view(), SHORT_READ);
+                let tried = task.run_bounded(&task.node.reads().view(), SHORT_READ);
                 let (result, bytes) = tried.map(sized).unzip();
                 ((result, task), bytes.unwrap_or(0))
             };
@@ -302,7 +302,7 @@ impl Reader {
             task = again;
             bytes = bytes.max(SHORT_READ.bytes);
         }
-        let long = move || sized(task.whole(&task.node.reads().view()));
+        let long = move || sized(task.run_unbounded(&task.node.reads().view()));
         let read = self
             .pool
             .run_reserved(&memory, ReadClass::Long, bytes, long);
@@ -320,11 +320,11 @@ impl Reader {
 
 /// Checks the permission to read a range.
 fn may_range(
-    asker: &Principal,
+    principal: &Principal,
     view: &ReadView,
     request: &pb::RangeRequest,
 ) -> Result<(), ApiError> {
-    asker.check_permission(view, |rights| {
+    principal.check_permission(view, |rights| {
         rights.range(&request.key, &request.range_end)?;
         rights.check_auth_revision()
     })
@@ -352,40 +352,40 @@ fn range_weight(view: &ReadView, request: &pb::RangeRequest) -> Weight {
     if request.range_end.is_empty() {
         return Weight::Point;
     }
-    let limit_counts = request.sort_target() == SortTarget::Key
+    let limit_applies = request.sort_target() == SortTarget::Key
         && request.sort_order() != pb::range_request::SortOrder::Descend
         && !has_revision_filter(request);
     let mut keys = view.count_at_most(&request.key, &request.range_end);
     let mut rows = INLINE_KEYS_MAX;
     match u64::try_from(request.limit) {
-        _ if request.count_only => rows = INLINE_COUNTED_MAX,
-        Ok(limit) if limit_counts && limit > 0 => {
+        _ if request.count_only => rows = INLINE_COUNT_ROWS,
+        Ok(limit) if limit_applies && limit > 0 => {
             keys = keys.min(limit);
             if limit <= INLINE_KEYS_MAX {
-                rows += INLINE_COUNTED_MAX;
+                rows += INLINE_COUNT_ROWS;
             }
         }
         _ => {}
     }
     let is_newest = request.revision <= 0 || request.revision == view.revision();
-    if !is_newest || (keys > TRIED_KEYS_MAX && !request.count_only) {
+    if !is_newest || (keys > TRY_INLINE_KEYS_MAX && !request.count_only) {
         return Weight::Long(keys);
     }
     let bytes = INLINE_BYTES_MAX;
-    Weight::Tried(keys, ReadBudget { rows, bytes })
+    Weight::TryInline(keys, ReadBudget { rows, bytes })
 }
 
 /// Classifies a transaction by the total of its ranges.
 fn txn_weight(view: &ReadView, request: &pb::TxnRequest) -> Weight {
     let (mut all, mut is_long) = (0, false);
     let mut budget = ReadBudget {
-        rows: INLINE_KEYS_MAX + INLINE_COUNTED_MAX,
+        rows: INLINE_KEYS_MAX + INLINE_COUNT_ROWS,
         bytes: INLINE_BYTES_MAX,
     };
     for range in branches(request).filter_map(as_range) {
         all += match range_weight(view, range) {
             Weight::Point => 1,
-            Weight::Tried(keys, alone) => {
+            Weight::TryInline(keys, alone) => {
                 budget.rows = budget.rows.min(alone.rows);
                 keys
             }
@@ -398,7 +398,7 @@ fn txn_weight(view: &ReadView, request: &pb::TxnRequest) -> Weight {
     if is_long {
         return Weight::Long(all);
     }
-    Weight::Tried(all, budget)
+    Weight::TryInline(all, budget)
 }
 
 /// The operations of both branches.

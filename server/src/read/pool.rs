@@ -5,7 +5,7 @@
 //! response may be larger than the whole budget.
 //!
 //! The reservation lasts until the client has received the response, but a slow client must not
-//! block other reads. So the reservation is released after [`SENDING_MAX`], and from then on only
+//! block other reads. So the reservation is released after [`SLOW_CLIENT_AFTER`], and from then on only
 //! the shared connection budget (`memory.rs`) limits the responses of slow clients. While the
 //! connection budget is exceeded, reservations aren't released early, and further reads wait.
 //!
@@ -33,9 +33,9 @@ const SHORT_BYTES_MAX: u64 = 64 << 20;
 /// The granularity of the budgets.
 const UNIT_BYTES: u64 = 4 << 10;
 /// How long sending a response may take before the client counts as slow.
-const SENDING_MAX: Duration = Duration::from_secs(1);
+const SLOW_CLIENT_AFTER: Duration = Duration::from_secs(1);
 /// How often a waiting read checks for slow clients whose reservations can be released.
-const SLOW_LOOK_EVERY: Duration = Duration::from_millis(50);
+const SLOW_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a read waits for memory before it fails. The time is long, because if many clients list
 /// everything at once, the last one has to wait for all others.
 const BUDGET_WAIT_MAX: Duration = Duration::from_secs(300);
@@ -86,7 +86,7 @@ impl ReadPool {
     }
 
     /// Whether reads use at least as many threads as there are cores.
-    pub fn is_crowded(&self) -> bool {
+    pub fn is_saturated(&self) -> bool {
         let free: usize = self
             .classes
             .iter()
@@ -126,9 +126,9 @@ impl ReadPool {
         read: impl FnOnce() -> (T, u64) + Send + 'static,
     ) -> Result<(T, ResponseReservation), ApiError> {
         // Reserve memory first, so that a waiting read doesn't occupy a thread.
-        let charge = self.room(class).charge(bytes, memory).await?;
+        let charge = self.budget(class).charge(bytes, memory).await?;
         let (result, bytes) = self.run(class, read).await?;
-        Ok((result, self.room(class).sending(charge, bytes)))
+        Ok((result, self.budget(class).sending(charge, bytes)))
     }
 
     /// Reserves memory for a response that already exists, or returns `None` if the budget is used
@@ -139,7 +139,7 @@ impl ReadPool {
         Some(self.short.sending(charge.ok()?, bytes))
     }
 
-    fn room(&self, class: ReadClass) -> &ResponseBudget {
+    fn budget(&self, class: ReadClass) -> &ResponseBudget {
         match class {
             ReadClass::Short => &self.short,
             ReadClass::Long | ReadClass::Hashes | ReadClass::Snapshots | ReadClass::Leases => {
@@ -176,17 +176,17 @@ impl ResponseBudget {
     ) -> Result<OwnedSemaphorePermit, ApiError> {
         let charge = self.free.clone();
         let mut charge = std::pin::pin!(charge.acquire_many_owned(units(bytes, self.bytes_max)));
-        let refused_at = Instant::now() + BUDGET_WAIT_MAX;
+        let deadline = Instant::now() + BUDGET_WAIT_MAX;
         loop {
             tokio::select! {
                 biased;
                 charged = &mut charge => return Ok(charged.expect(NEVER_CLOSED)),
-                () = sleep(SLOW_LOOK_EVERY) => {}
+                () = sleep(SLOW_POLL_INTERVAL) => {}
             }
             if !memory.is_budget_exceeded() {
                 self.release_slow();
             }
-            if refused_at <= Instant::now() {
+            if deadline <= Instant::now() {
                 return Err(ApiError::RequestTooManyRequests);
             }
         }
@@ -216,7 +216,7 @@ impl ResponseBudget {
     /// Releases the reservations of slow clients.
     fn release_slow(&self) {
         self.sending.lock().retain(|(since, sent)| {
-            let is_slow = since.elapsed() >= SENDING_MAX;
+            let is_slow = since.elapsed() >= SLOW_CLIENT_AFTER;
             if is_slow && let Some(permit) = sent.upgrade() {
                 permit.lock().take();
             }

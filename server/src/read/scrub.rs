@@ -6,11 +6,11 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
 
 /// The interval between steps. Each step reads `--sternpost-scrub-rate` bytes.
-const STEP_EVERY: Duration = Duration::from_secs(1);
+const STEP_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a step, as a multiple of its duration. It limits the load on a slow disk.
-const RESTS: u32 = 20;
+const PAUSE_FACTOR: u32 = 20;
 /// The minimum time between the starts of two scrubs.
-const ROUND_EVERY: Duration = Duration::from_secs(24 * 60 * 60);
+const SCRUB_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 
 const ADVICE: &str = "the data read differs from what was written. Replace this member soon: etcdctl member remove, \
      then member add with an empty data directory on another disk";
@@ -24,7 +24,7 @@ pub async fn run(reader: Arc<Reader>) {
     }
     let metrics = &member.metrics.mvcc;
     let mut scrubber = member.node.scrubber();
-    let mut ticks = interval(STEP_EVERY);
+    let mut ticks = interval(STEP_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let begun = Instant::now();
@@ -43,7 +43,7 @@ pub async fn run(reader: Arc<Reader>) {
                 return;
             };
             scrubber = back;
-            sleep(started.elapsed() * RESTS).await;
+            sleep(started.elapsed() * PAUSE_FACTOR).await;
             match read {
                 Ok(Some(read)) => metrics.scrubbed(i64::try_from(read).unwrap_or(i64::MAX)),
                 Ok(None) => break,
@@ -54,6 +54,6 @@ pub async fn run(reader: Arc<Reader>) {
             }
         }
         metrics.scrub_completed();
-        sleep_until(begun + ROUND_EVERY).await;
+        sleep_until(begun + SCRUB_INTERVAL).await;
     }
 }

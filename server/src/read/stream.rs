@@ -116,7 +116,7 @@ impl Streams {
             true => ReadClass::Long,
             false => ReadClass::Short,
         };
-        let (asker, account) = (actor.principal(), actor.account());
+        let (principal, account) = (actor.principal(), actor.account());
         let bytes_max = reader.member.config.max_request_bytes;
         let opened = move || -> Result<_, ApiError> {
             // Other requests of the same client may have used up its memory limit since this one
@@ -125,7 +125,7 @@ impl Streams {
                 return Err(ApiError::RequestTooManyRequests);
             }
             let view = reads.view();
-            may_range(&asker, &view, &request)?;
+            may_range(&principal, &view, &request)?;
             let mut cursor = view.cursor(&request)?;
             let ready = cursor.next_chunk(FIRST_KEYS, bytes_max)?;
             let current = view.revision();
@@ -137,7 +137,7 @@ impl Streams {
             Ok((cursor, ready, current, revision))
         };
         let (cursor, ready, current, revision) = reader.pool.run(class, opened).await??;
-        let kept = actor.account().charge(bytes(&ready));
+        let charge = actor.account().charge(bytes(&ready));
         let parts = ChunkedRange {
             bytes_max,
             keys_max: FIRST_KEYS,
@@ -147,7 +147,7 @@ impl Streams {
             revision,
             ready,
         };
-        let parts = stream::unfold((Some(parts), kept), |(parts, mut kept)| async move {
+        let parts = stream::unfold((Some(parts), charge), |(parts, mut charge)| async move {
             // The next chunk is polled only after the client has received the previous one.
             let parts = parts?;
             Some(match parts.next().await {
@@ -157,11 +157,11 @@ impl Streams {
                         .as_ref()
                         .map_or(0, |part| bytes(&part.kvs));
                     let ready = rest.as_ref().map_or(0, |rest| bytes(&rest.ready));
-                    kept.set(sent + ready);
-                    kept.moved(sent);
-                    (Ok(part), (rest, kept))
+                    charge.set(sent + ready);
+                    charge.moved(sent);
+                    (Ok(part), (rest, charge))
                 }
-                Err(error) => (Err(error.into()), (None, kept)),
+                Err(error) => (Err(error.into()), (None, charge)),
             })
         });
         Ok(Box::pin(parts))
@@ -188,13 +188,13 @@ async fn sorted(
         let bytes = answer.encoded_len() as u64;
         Ok(((answer, view.revision()), bytes))
     };
-    let ((mut answer, revision), held) = reader.range_with(actor, request, read).await?;
+    let ((mut answer, revision), reservation) = reader.range_with(actor, request, read).await?;
     let charge = actor.account().charge(bytes(&answer.kvs));
     answer.header = Some(reader.member.header(revision));
-    let parts = cut(answer, reader.member.config.max_request_bytes);
+    let parts = split_chunks(answer, reader.member.config.max_request_bytes);
     Ok(Box::pin(stream::iter(parts).map(move |part| {
         // The memory stays reserved until the last chunk is sent.
-        let _ = &held;
+        let _ = &reservation;
         charge.moved(bytes(&part.kvs));
         Ok(pb::RangeStreamResponse {
             range_response: Some(part),
@@ -204,7 +204,7 @@ async fn sorted(
 
 /// Splits a response into chunks of about `bytes_max`. The first one has few keys. The last one has
 /// the fields that describe the whole range.
-fn cut(mut whole: pb::RangeResponse, bytes_max: usize) -> Vec<pb::RangeResponse> {
+fn split_chunks(mut whole: pb::RangeResponse, bytes_max: usize) -> Vec<pb::RangeResponse> {
     let mut parts = Vec::new();
     let (mut part, mut bytes) = (pb::RangeResponse::default(), 0);
     for kv in std::mem::take(&mut whole.kvs) {

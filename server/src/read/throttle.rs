@@ -5,20 +5,20 @@ use super::Reader;
 use std::time::{Duration, Instant};
 
 /// Throttling continues for this long after the last applied entry.
-const TRAFFIC: Duration = Duration::from_millis(100);
+const WRITE_WINDOW: Duration = Duration::from_millis(100);
 
 /// The length of a pause, as a multiple of the preceding step's duration.
-const RESTS: u32 = 2;
+const PAUSE_FACTOR: u32 = 2;
 /// The maximum length of a pause. A step may have been slow merely because its thread was
 /// descheduled.
-const REST_MAX: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_millis(20);
 
 /// Throttles one long operation, which calls `pause` after each step.
 pub struct Throttle<'a> {
     reader: &'a Reader,
     applied: Option<u64>,
     /// When the applied index was last seen to advance.
-    traffic: Option<Instant>,
+    last_write: Option<Instant>,
     /// The end of the last pause.
     step: Option<Instant>,
 }
@@ -29,7 +29,7 @@ impl<'a> Throttle<'a> {
         Self {
             reader,
             applied: None,
-            traffic: None,
+            last_write: None,
             step: None,
         }
     }
@@ -40,21 +40,23 @@ impl<'a> Throttle<'a> {
         let applied = self.reader.member.node.status().applied_index;
         let last = self.applied.replace(applied);
         if last.is_some_and(|last| last != applied) {
-            self.traffic = Some(Instant::now());
+            self.last_write = Some(Instant::now());
         }
         // The first call can't tell whether entries are being applied.
         if let Some(begun) = self.step
-            && self.traffic.is_some_and(|at| at.elapsed() < TRAFFIC)
+            && self
+                .last_write
+                .is_some_and(|at| at.elapsed() < WRITE_WINDOW)
         {
-            std::thread::sleep((begun.elapsed() * RESTS).min(REST_MAX));
+            std::thread::sleep((begun.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX));
         }
         self.step = Some(Instant::now());
     }
 
     /// Like `pause`, for work that a client waits for: it only pauses while the pool uses as many
     /// threads as there are cores.
-    pub fn pause_if_crowded(&mut self) {
-        if self.reader.pool.is_crowded() {
+    pub fn pause_if_saturated(&mut self) {
+        if self.reader.pool.is_saturated() {
             self.pause();
         } else {
             self.step = Some(Instant::now());

@@ -28,19 +28,19 @@ pub struct RequestBody<B> {
     message_max: usize,
     failed: bool,
     /// Memory reserved for an incomplete message.
-    waiting: MemoryReservation,
+    reservation: MemoryReservation,
     /// Bytes received so far, if the call waits for the whole body.
-    gathered: Option<usize>,
+    buffered: Option<usize>,
 }
 
 impl<B> RequestBody<B> {
-    /// Counts messages for `method` and rejects those above `message_max` bytes. `waiting` accounts
+    /// Counts messages for `method` and rejects those above `message_max` bytes. `reservation` accounts
     /// for the memory of incomplete messages.
     pub fn new(
         body: B,
         method: Arc<Method>,
         message_max: usize,
-        waiting: MemoryReservation,
+        reservation: MemoryReservation,
     ) -> Self {
         Self {
             body,
@@ -48,29 +48,29 @@ impl<B> RequestBody<B> {
             method,
             message_max,
             failed: false,
-            waiting,
-            gathered: None,
+            reservation,
+            buffered: None,
         }
     }
 
     /// Marks a call that buffers its whole body, so that all received bytes count as held memory.
-    pub fn gathered(mut self) -> Self {
-        self.gathered = Some(0);
+    pub fn buffered(mut self) -> Self {
+        self.buffered = Some(0);
         self
     }
 
     /// Reserves memory for the received bytes. A body in one piece, the usual case, needs none.
-    fn keep(&mut self, received: usize, is_over: bool) {
-        let kept = match &mut self.gathered {
-            Some(_) if is_over => return,
-            Some(gathered) => {
-                *gathered += received;
-                *gathered
+    fn reserve(&mut self, received: usize, is_last: bool) {
+        let kept = match &mut self.buffered {
+            Some(_) if is_last => return,
+            Some(buffered) => {
+                *buffered += received;
+                *buffered
             }
             None => self.frames.unfinished(),
         };
-        self.waiting.set(kept);
-        self.waiting.moved(received);
+        self.reservation.set(kept);
+        self.reservation.moved(received);
     }
 }
 
@@ -102,9 +102,9 @@ where
                 let refusal = message_too_large(seen.largest, self.message_max);
                 return Poll::Ready(Some(Err(refusal.into())));
             }
-            let (came, is_over) = (data.len(), self.body.is_end_stream());
-            self.keep(came, is_over);
-            if self.waiting.is_overdrawn() {
+            let (received, is_last) = (data.len(), self.body.is_end_stream());
+            self.reserve(received, is_last);
+            if self.reservation.is_over_limit() {
                 self.failed = true;
                 let refusal = Status::from(ApiError::RequestTooManyRequests);
                 return Poll::Ready(Some(Err(refusal.into())));
@@ -159,7 +159,7 @@ pub struct CallBody {
     recorder: CallRecorder,
     deadline: Option<Pin<Box<Sleep>>>,
     stopping: Option<Pin<Box<WaitForCancellationFutureOwned>>>,
-    absence: Option<Pin<Box<WaitForCancellationFutureOwned>>>,
+    leader_loss: Option<Pin<Box<WaitForCancellationFutureOwned>>>,
     ended: bool,
     _charge: MemoryReservation,
 }
@@ -171,34 +171,34 @@ pub struct StreamLimits<'a> {
     /// Cancelled at shutdown; ends the streams that would otherwise run forever.
     pub stopping: &'a CancellationToken,
     /// Cancelled when the leader is lost, if the client requires one.
-    pub absence: Option<CancellationToken>,
+    pub leader_loss: Option<CancellationToken>,
     /// The memory reserved until the call ends.
     pub charge: MemoryReservation,
 }
 
 impl CallBody {
     /// The body for a stream of encoded messages.
-    pub fn new(body: axum::body::Body, recorder: CallRecorder, ends: StreamLimits<'_>) -> Self {
+    pub fn new(body: axum::body::Body, recorder: CallRecorder, limits: StreamLimits<'_>) -> Self {
         let method = recorder.method();
-        let deadline = ends
+        let deadline = limits
             .deadline
             .filter(|_| method.streams)
             .map(|at| Box::pin(sleep_until(at)));
         let stopping = method
             .is_endless
-            .then(|| Box::pin(ends.stopping.clone().cancelled_owned()));
-        let absence = ends
-            .absence
-            .map(|absence| Box::pin(absence.cancelled_owned()));
+            .then(|| Box::pin(limits.stopping.clone().cancelled_owned()));
+        let leader_loss = limits
+            .leader_loss
+            .map(|leader_loss| Box::pin(leader_loss.cancelled_owned()));
         Self {
             body,
             frames: Frames::default(),
             recorder,
             deadline,
             stopping,
-            absence,
+            leader_loss,
             ended: false,
-            _charge: ends.charge,
+            _charge: limits.charge,
         }
     }
 
@@ -208,7 +208,7 @@ impl CallBody {
     }
 
     /// Returns the final status once the deadline passes, the server stops or the leader is lost.
-    fn poll_cut(&mut self, cx: &mut Context<'_>) -> Poll<Status> {
+    fn poll_abort(&mut self, cx: &mut Context<'_>) -> Poll<Status> {
         if self
             .deadline
             .as_mut()
@@ -224,9 +224,9 @@ impl CallBody {
             return Poll::Ready(ApiError::Stopped.into());
         }
         if self
-            .absence
+            .leader_loss
             .as_mut()
-            .is_some_and(|absence| absence.as_mut().poll(cx).is_ready())
+            .is_some_and(|leader_loss| leader_loss.as_mut().poll(cx).is_ready())
         {
             return Poll::Ready(ApiError::NoLeader.into());
         }
@@ -239,7 +239,7 @@ impl CallBody {
         }
         let polled = Pin::new(&mut self.body).poll_frame(cx);
         if polled.is_pending() {
-            let status = ready!(self.poll_cut(cx));
+            let status = ready!(self.poll_abort(cx));
             self.end(status.code());
             let mut trailers = HeaderMap::new();
             // Fails only if the text isn't valid in a header.

@@ -123,7 +123,7 @@ impl CallRecorder {
         if let Some(handling) = &self.method.handling {
             handling.observe(took.as_secs_f64());
         }
-        self.slow.look(&self.method, &self.message, code, took);
+        self.slow.check(&self.method, &self.message, code, took);
     }
 }
 

@@ -47,7 +47,7 @@ pub struct Entry {
     /// Properties and metrics of the method.
     pub method: Arc<Method>,
     /// Which callers are allowed.
-    pub needs: MethodPolicy,
+    pub policy: MethodPolicy,
     /// Its handler.
     pub handler: Handler,
 }
@@ -173,7 +173,7 @@ impl Methods {
         self.entries.push(Entry {
             path,
             method,
-            needs: method_policy(path),
+            policy: method_policy(path),
             handler,
         });
     }

@@ -12,7 +12,7 @@
 //!    there is none, or if the connection holds too much memory. Otherwise `admit` creates the
 //!    [`Actor`], which carries the caller's identity.
 //! 3. `requests` reads the message, limits its size and decompresses it.
-//! 4. `identify` checks the policy of the method, such as "only `root`".
+//! 4. `authorize` checks the policy of the method, such as "only `root`".
 //! 5. The handler decodes the message and returns the encoded response.
 //! 6. `finish` records metrics, the audit log entry and slow calls.
 //!
@@ -73,7 +73,7 @@ pub trait Admission: Send + Sync {
     /// Whether this member knows the current leader.
     fn has_leader(&self) -> bool;
     /// A token that is cancelled when there has been no leader for a long time.
-    fn absence(&self) -> CancellationToken;
+    fn leader_loss(&self) -> CancellationToken;
     /// The credentials of a call. `None` if it has none, or if they will never be checked. Streams
     /// always keep their credentials, because a permission check may come much later.
     fn credentials(
@@ -95,7 +95,7 @@ pub trait Admission: Send + Sync {
         None
     }
     /// Checks the policy of a method.
-    fn check(&self, _actor: &Actor, _needs: MethodPolicy) -> Result<(), ApiError> {
+    fn check(&self, _actor: &Actor, _policy: MethodPolicy) -> Result<(), ApiError> {
         Err(ApiError::PermissionDenied)
     }
 }
@@ -131,7 +131,7 @@ struct Admitted {
     charge: MemoryReservation,
     recorder: CallRecorder,
     deadline: Option<Instant>,
-    absence: Option<CancellationToken>,
+    leader_loss: Option<CancellationToken>,
 }
 
 impl RpcServer {
@@ -155,16 +155,16 @@ impl RpcServer {
             Err(refusal) => return ready_response(refusal.into_http().map(ResponseBody::Page)),
         };
         let (parts, body) = request.into_parts();
-        let waiting = connection.account.charge(0);
-        let body = RequestBody::new(body, entry.method.clone(), self.receive_max, waiting);
+        let reservation = connection.account.charge(0);
+        let body = RequestBody::new(body, entry.method.clone(), self.receive_max, reservation);
         let encoding = match requests::encoding(&parts.headers) {
             Ok(encoding) => encoding,
             Err(refusal) => return ready_response(self.finish(call, Err(refusal))),
         };
-        let (needs, deadline) = (entry.needs, call.deadline);
+        let (policy, deadline) = (entry.policy, call.deadline);
         match &entry.handler {
             Handler::Unary(handler) => {
-                let (handler, mut body) = (handler.clone(), body.gathered());
+                let (handler, mut body) = (handler.clone(), body.buffered());
                 let is_endless = entry.method.is_endless;
                 let stopping = is_endless.then(|| self.stopping.clone());
                 let answering: ResponseFuture = Box::pin(async move {
@@ -174,18 +174,18 @@ impl RpcServer {
                                 requests::read_message(&mut body, encoding, self.receive_max)
                                     .await?;
                             call.recorder.record_request(&message);
-                            if needs != MethodPolicy::PerRequest || actor.credentials().is_some() {
-                                self.identify(&actor, needs).await?;
+                            if policy != MethodPolicy::PerRequest || actor.credentials().is_some() {
+                                self.authorize(&actor, policy).await?;
                             }
                             handler(actor, message).await
                         });
-                        in_time(deadline, answer).await
+                        with_deadline(deadline, answer).await
                     };
                     self.finish(call, answered)
                 });
                 match stopping {
                     None => answering,
-                    Some(stopping) => Box::pin(until(stopping, answering)),
+                    Some(stopping) => Box::pin(until_shutdown(stopping, answering)),
                 }
             }
             Handler::BidiStreaming(handler) => {
@@ -193,10 +193,10 @@ impl RpcServer {
                     body: axum::body::Body::new(body),
                     encoding,
                     bytes_max: self.receive_max,
-                    needs_leader: call.absence.is_some(),
+                    needs_leader: call.leader_loss.is_some(),
                 };
                 let handler = handler.clone();
-                self.stream(handler, requests, actor, call, needs)
+                self.stream(handler, requests, actor, call, policy)
             }
         }
     }
@@ -217,10 +217,10 @@ impl RpcServer {
         }
         Box::pin(async move {
             let identified = pin!(async {
-                self.identify(&actor, policy).await?;
+                self.authorize(&actor, policy).await?;
                 Ok(HandlerResponse::Stream(handler(actor, requests)))
             });
-            let answered = in_time(call.deadline, identified).await;
+            let answered = with_deadline(call.deadline, identified).await;
             self.finish(call, answered)
         })
     }
@@ -234,7 +234,7 @@ impl RpcServer {
 
     /// Waits until this member can verify the caller's token, then checks the policy of the method.
     /// The permission for particular keys is checked when the request is executed.
-    async fn identify(&self, actor: &Actor, policy: MethodPolicy) -> Result<(), ApiError> {
+    async fn authorize(&self, actor: &Actor, policy: MethodPolicy) -> Result<(), ApiError> {
         if let Some(credentials) = actor.credentials()
             && let Some(caught_up) = self.admission.catch_up(credentials)
         {
@@ -255,7 +255,7 @@ impl RpcServer {
             charge,
             mut recorder,
             deadline,
-            absence,
+            leader_loss,
         } = call;
         match answered {
             Ok(HandlerResponse::Single(mut answer)) => {
@@ -264,13 +264,13 @@ impl RpcServer {
                 response(ResponseBody::Framed(answer))
             }
             Ok(HandlerResponse::Stream(answers)) => {
-                let ends = StreamLimits {
+                let limits = StreamLimits {
                     deadline,
                     stopping: &self.stopping,
-                    absence,
+                    leader_loss,
                     charge,
                 };
-                response(ResponseBody::Call(CallBody::new(answers, recorder, ends)))
+                response(ResponseBody::Call(CallBody::new(answers, recorder, limits)))
             }
             Err(status) => {
                 recorder.finish(status.code());
@@ -317,8 +317,8 @@ impl RpcServer {
             recorder.finish(status.code());
             return Err(status);
         }
-        let absence =
-            (method.streams && call::wants_leader(headers)).then(|| self.admission.absence());
+        let leader_loss =
+            (method.streams && call::wants_leader(headers)).then(|| self.admission.leader_loss());
         let actor = Actor::Client(Client {
             credentials,
             connection: connection.clone(),
@@ -330,7 +330,7 @@ impl RpcServer {
             charge: connection.account.charge(CALL_BYTES),
             recorder,
             deadline,
-            absence,
+            leader_loss,
         };
         Ok((admitted, actor))
     }
@@ -358,7 +358,7 @@ impl RpcServer {
 }
 
 /// Waits for `answer` until `deadline`.
-async fn in_time<F>(
+async fn with_deadline<F>(
     deadline: Option<Instant>,
     answer: Pin<&mut F>,
 ) -> Result<HandlerResponse, Status>
@@ -374,7 +374,10 @@ where
 }
 
 /// Runs a call that may wait forever, and fails it at shutdown.
-async fn until(stopping: CancellationToken, answering: ResponseFuture) -> Response<ResponseBody> {
+async fn until_shutdown(
+    stopping: CancellationToken,
+    answering: ResponseFuture,
+) -> Response<ResponseBody> {
     let answered = stopping.run_until_cancelled_owned(answering).await;
     answered.unwrap_or_else(|| {
         Status::from(ApiError::Stopped)

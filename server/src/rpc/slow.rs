@@ -32,14 +32,14 @@ impl SlowCallLog {
     };
 
     /// Logs a call that took too long. `message` is empty if the request was too long to keep.
-    pub fn look(&self, method: &Method, message: &Bytes, code: Code, took: Duration) {
+    pub fn check(&self, method: &Method, message: &Bytes, code: Code, took: Duration) {
         if !method.streams && (took > self.read || took > self.call) {
-            self.tell(method, message, code, took);
+            self.log(method, message, code, took);
         }
     }
 
     #[cold]
-    fn tell(&self, method: &Method, message: &Bytes, code: Code, took: Duration) {
+    fn log(&self, method: &Method, message: &Bytes, code: Code, took: Duration) {
         let request = match message.is_empty() {
             true => Value::Null,
             false => describe_request(&method.path, message),
@@ -107,17 +107,17 @@ mod tests {
             read: Duration::from_millis(100),
             ..SlowCallLog::NEVER
         };
-        let look = |path, message: &Bytes, millis| {
+        let check = |path, message: &Bytes, millis| {
             let method = metrics.grpc.method(path).unwrap();
-            slow.look(method, message, Code::Ok, Duration::from_millis(millis));
+            slow.check(method, message, Code::Ok, Duration::from_millis(millis));
             metrics.server.slow_apply.get()
         };
         let (range, kv) = (RangeRequest::default(), "/etcdserverpb.KV/Txn");
-        assert_eq!(look("/etcdserverpb.KV/Range", &Bytes::new(), 100), 0);
-        assert_eq!(look("/etcdserverpb.KV/Range", &Bytes::new(), 101), 1);
-        assert_eq!(look("/etcdserverpb.KV/Put", &Bytes::new(), 101), 1);
-        assert_eq!(look(kv, &txn(Request::RequestRange(range)), 101), 2);
+        assert_eq!(check("/etcdserverpb.KV/Range", &Bytes::new(), 100), 0);
+        assert_eq!(check("/etcdserverpb.KV/Range", &Bytes::new(), 101), 1);
+        assert_eq!(check("/etcdserverpb.KV/Put", &Bytes::new(), 101), 1);
+        assert_eq!(check(kv, &txn(Request::RequestRange(range)), 101), 2);
         let delete = Request::RequestDeleteRange(DeleteRangeRequest::default());
-        assert_eq!(look(kv, &txn(delete), 101), 2);
+        assert_eq!(check(kv, &txn(delete), 101), 2);
     }
 }

@@ -13,17 +13,17 @@ use std::{
 use tonic::Code;
 
 /// Timeout for events that must happen.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const PUT: &str = "/etcdserverpb.KV/Put";
 
 /// A member with a configurable role and leader.
-struct Gated {
+struct FakeAdmission {
     learner: bool,
     leader: Arc<AtomicBool>,
-    absence: CancellationToken,
+    leader_loss: CancellationToken,
 }
 
-impl Admission for Gated {
+impl Admission for FakeAdmission {
     fn is_learner(&self) -> bool {
         self.learner
     }
@@ -32,16 +32,16 @@ impl Admission for Gated {
         self.leader.load(Ordering::Relaxed)
     }
 
-    fn absence(&self) -> CancellationToken {
-        self.absence.clone()
+    fn leader_loss(&self) -> CancellationToken {
+        self.leader_loss.clone()
     }
 }
 
-fn admission(learner: bool, leader: bool) -> Arc<Gated> {
-    Arc::new(Gated {
+fn admission(learner: bool, leader: bool) -> Arc<FakeAdmission> {
+    Arc::new(FakeAdmission {
         learner,
         leader: Arc::new(AtomicBool::new(leader)),
-        absence: CancellationToken::new(),
+        leader_loss: CancellationToken::new(),
     })
 }
 
@@ -87,15 +87,18 @@ fn request(path: &str, headers: &[(&str, &str)], message: usize) -> Request<Full
     request.body(Full::from(body)).unwrap()
 }
 
-async fn ask(front: &ListenerService, request: Request<Full<Bytes>>) -> Response<ResponseBody> {
-    let served = front.for_connection(Connection::default());
+async fn send_request(
+    service: &ListenerService,
+    request: Request<Full<Bytes>>,
+) -> Response<ResponseBody> {
+    let served = service.for_connection(Connection::default());
     let Ok(response) = served.call(request).await;
     response
 }
 
 /// The status of a response, in the headers for an error and in the trailers after a message.
-async fn status(front: &ListenerService, request: Request<Full<Bytes>>) -> (Code, String) {
-    let response = ask(front, request).await;
+async fn status(service: &ListenerService, request: Request<Full<Bytes>>) -> (Code, String) {
+    let response = send_request(service, request).await;
     let status = match Status::from_header_map(response.headers()) {
         Some(refusal) => refusal,
         None => {
@@ -108,15 +111,15 @@ async fn status(front: &ListenerService, request: Request<Full<Bytes>>) -> (Code
 
 #[tokio::test]
 async fn unknown_methods_and_services_fail_as_in_grpc_go() {
-    let front = ListenerService::new(Some(calls(echo()).into()), None);
+    let service = ListenerService::new(Some(calls(echo()).into()), None);
     let text = "unknown method Nope for service etcdserverpb.KV".to_owned();
     assert_eq!(
-        status(&front, request("/etcdserverpb.KV/Nope", &[], 1)).await,
+        status(&service, request("/etcdserverpb.KV/Nope", &[], 1)).await,
         (Code::Unimplemented, text)
     );
     let text = "unknown service a.B".to_owned();
     assert_eq!(
-        status(&front, request("/a.B/C", &[], 1)).await,
+        status(&service, request("/a.B/C", &[], 1)).await,
         (Code::Unimplemented, text)
     );
 }
@@ -125,8 +128,8 @@ async fn unknown_methods_and_services_fail_as_in_grpc_go() {
 async fn a_call_is_counted_once_with_its_code_and_bytes() {
     let calls = calls(echo());
     let metrics = calls.methods.metrics.clone();
-    let front = ListenerService::new(Some(calls.into()), None);
-    assert_eq!(status(&front, request(PUT, &[], 700)).await.0, Code::Ok);
+    let service = ListenerService::new(Some(calls.into()), None);
+    assert_eq!(status(&service, request(PUT, &[], 700)).await.0, Code::Ok);
     let method = metrics.grpc.method(PUT).unwrap();
     assert_eq!(
         (
@@ -149,21 +152,21 @@ async fn a_call_is_counted_once_with_its_code_and_bytes() {
 
 #[tokio::test]
 async fn oversized_message_is_rejected_as_in_grpc_go() {
-    let front = ListenerService::new(Some(calls(echo()).into()), None);
+    let service = ListenerService::new(Some(calls(echo()).into()), None);
     let text = "grpc: received message larger than max (1001 vs. 1000)".to_owned();
     assert_eq!(
-        status(&front, request(PUT, &[], 1001)).await,
+        status(&service, request(PUT, &[], 1001)).await,
         (Code::ResourceExhausted, text)
     );
-    assert_eq!(status(&front, request(PUT, &[], 1000)).await.0, Code::Ok);
+    assert_eq!(status(&service, request(PUT, &[], 1000)).await.0, Code::Ok);
 }
 
 #[tokio::test]
 async fn a_deadline_ends_a_call_that_does_not_answer() {
     let calls = calls(unary(std::future::pending));
     let metrics = calls.methods.metrics.clone();
-    let front = ListenerService::new(Some(calls.into()), None);
-    let ended = status(&front, request(PUT, &[("grpc-timeout", "20m")], 1)).await;
+    let service = ListenerService::new(Some(calls.into()), None);
+    let ended = status(&service, request(PUT, &[("grpc-timeout", "20m")], 1)).await;
     assert_eq!(
         ended,
         (
@@ -179,8 +182,8 @@ async fn a_deadline_ends_a_call_that_does_not_answer() {
 /// already passed.
 #[tokio::test]
 async fn expired_deadline_rejects_the_call() {
-    let front = ListenerService::new(Some(calls(echo()).into()), None);
-    let ended = status(&front, request(PUT, &[("grpc-timeout", "1n")], 1)).await;
+    let service = ListenerService::new(Some(calls(echo()).into()), None);
+    let ended = status(&service, request(PUT, &[("grpc-timeout", "1n")], 1)).await;
     assert_eq!(ended.0, Code::DeadlineExceeded);
 }
 
@@ -192,9 +195,9 @@ fn silent_stream() -> Methods {
     })
 }
 
-async fn trailers(front: &ListenerService, headers: &[(&str, &str)]) -> (Code, String) {
-    let response = ask(front, request("/etcdserverpb.Watch/Watch", headers, 1)).await;
-    let collected = tokio::time::timeout(PATIENCE, response.into_body().collect()).await;
+async fn trailers(service: &ListenerService, headers: &[(&str, &str)]) -> (Code, String) {
+    let response = send_request(service, request("/etcdserverpb.Watch/Watch", headers, 1)).await;
+    let collected = tokio::time::timeout(TIMEOUT, response.into_body().collect()).await;
     let collected = collected.expect("the stream ends").unwrap();
     let status = Status::from_header_map(collected.trailers().unwrap()).unwrap();
     (status.code(), status.message().to_owned())
@@ -202,8 +205,8 @@ async fn trailers(front: &ListenerService, headers: &[(&str, &str)]) -> (Code, S
 
 #[tokio::test]
 async fn a_deadline_ends_a_stream_with_trailers() {
-    let front = ListenerService::new(Some(calls(silent_stream()).into()), None);
-    let ended = trailers(&front, &[("grpc-timeout", "20m")]).await;
+    let service = ListenerService::new(Some(calls(silent_stream()).into()), None);
+    let ended = trailers(&service, &[("grpc-timeout", "20m")]).await;
     assert_eq!(
         ended,
         (
@@ -217,8 +220,8 @@ async fn a_deadline_ends_a_stream_with_trailers() {
 async fn shutdown_ends_bidirectional_streams() {
     let calls = calls(silent_stream());
     let stopping = calls.stopping.clone();
-    let front = ListenerService::new(Some(calls.into()), None);
-    let (ended, ()) = tokio::join!(trailers(&front, &[]), async { stopping.cancel() });
+    let service = ListenerService::new(Some(calls.into()), None);
+    let (ended, ()) = tokio::join!(trailers(&service, &[]), async { stopping.cancel() });
     assert_eq!(
         ended,
         (Code::Unavailable, "etcdserver: server stopped".to_owned())
@@ -228,20 +231,20 @@ async fn shutdown_ends_bidirectional_streams() {
 #[tokio::test]
 async fn require_leader_stream_ends_after_prolonged_leader_loss() {
     let admission = admission(false, true);
-    let absence = admission.absence.clone();
+    let leader_loss = admission.leader_loss.clone();
     let calls = RpcServer {
         admission,
         ..calls(silent_stream())
     };
-    let front = ListenerService::new(Some(calls.into()), None);
-    let with = trailers(&front, &[("hasleader", "true")]);
-    let (ended, ()) = tokio::join!(with, async { absence.cancel() });
+    let service = ListenerService::new(Some(calls.into()), None);
+    let with = trailers(&service, &[("hasleader", "true")]);
+    let (ended, ()) = tokio::join!(with, async { leader_loss.cancel() });
     assert_eq!(
         ended,
         (Code::Unavailable, "etcdserver: no leader".to_owned())
     );
     // A client that doesn't require a leader keeps its stream: only the deadline ends it.
-    let without = trailers(&front, &[("grpc-timeout", "20m")]).await;
+    let without = trailers(&service, &[("grpc-timeout", "20m")]).await;
     assert_eq!(without.0, Code::DeadlineExceeded);
 }
 
@@ -253,13 +256,13 @@ async fn require_leader_call_is_rejected_without_a_leader() {
         admission,
         ..calls(echo())
     };
-    let front = ListenerService::new(Some(calls.into()), None);
+    let service = ListenerService::new(Some(calls.into()), None);
     let with = [("hasleader", "true")];
     let refusal = (Code::Unavailable, "etcdserver: no leader".to_owned());
-    assert_eq!(status(&front, request(PUT, &with, 1)).await, refusal);
-    assert_eq!(status(&front, request(PUT, &[], 1)).await.0, Code::Ok);
+    assert_eq!(status(&service, request(PUT, &with, 1)).await, refusal);
+    assert_eq!(status(&service, request(PUT, &[], 1)).await.0, Code::Ok);
     has_leader.store(true, Ordering::Relaxed);
-    assert_eq!(status(&front, request(PUT, &with, 1)).await.0, Code::Ok);
+    assert_eq!(status(&service, request(PUT, &with, 1)).await.0, Code::Ok);
 }
 
 #[tokio::test]
@@ -269,37 +272,37 @@ async fn learner_serves_only_a_few_methods() {
         "/etcdserverpb.Watch/Watch",
         "/etcdserverpb.Cluster/MemberList",
     ];
-    let let_in = [
+    let admitted = [
         "/etcdserverpb.Maintenance/Status",
         "/etcdserverpb.KV/Range",
         "/etcdserverpb.Maintenance/Snapshot",
     ];
     let (nothing, none) = (Arc::new(()), Methods::new(&Metrics::default()));
-    let methods = refused.into_iter().chain(let_in).fold(none, |all, path| {
+    let methods = refused.into_iter().chain(admitted).fold(none, |all, path| {
         all.with_bytes(path, &nothing, |_, _, _| async { Framed::of(&()) })
     });
     let calls = RpcServer {
         admission: admission(true, true),
         ..calls(methods)
     };
-    let front = ListenerService::new(Some(calls.into()), None);
+    let service = ListenerService::new(Some(calls.into()), None);
     let refusal = (
         Code::FailedPrecondition,
         "etcdserver: rpc not supported for learner".to_owned(),
     );
     for path in refused {
-        assert_eq!(status(&front, request(path, &[], 1)).await, refusal);
+        assert_eq!(status(&service, request(path, &[], 1)).await, refusal);
     }
-    for path in let_in {
-        assert_ne!(status(&front, request(path, &[], 1)).await, refusal);
+    for path in admitted {
+        assert_ne!(status(&service, request(path, &[], 1)).await, refusal);
     }
 }
 
 #[tokio::test]
 async fn plaintext_http2_serves_only_grpc() {
-    let front = ListenerService::new(Some(calls(echo()).into()), None);
+    let service = ListenerService::new(Some(calls(echo()).into()), None);
     let page = request("/health", &[("content-type", "text/html")], 1);
-    let response = ask(&front, page).await;
+    let response = send_request(&service, page).await;
     assert_eq!(response.status(), StatusCode::UNSUPPORTED_MEDIA_TYPE);
     assert_eq!(response.headers()["grpc-status"], "3");
 }

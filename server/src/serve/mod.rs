@@ -41,7 +41,7 @@ use sternpost_tls::Tls;
 use tokio::signal::unix::SignalKind;
 
 /// The time that requests in flight get to finish at shutdown.
-const DRAIN_MAX: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs a server and returns its exit code. After a shutdown on a signal, the process re-raises
 /// that signal, as etcd does.
@@ -65,7 +65,7 @@ pub fn run(program: &str, arguments: &[String]) -> i32 {
             notices,
             why,
         }) => {
-            start_log_of_refusal(&mut config);
+            start_error_log(&mut config);
             report::notices(&notices);
             report::refusal(&why);
             return 1;
@@ -89,7 +89,7 @@ pub fn run(program: &str, arguments: &[String]) -> i32 {
     }
     let member_dir = config.data_dir.join("member");
     match with_host(config).and_then(serve) {
-        Ok(ExitReason::Told(signal)) => exit_by_signal(signal),
+        Ok(ExitReason::Signal(signal)) => exit_by_signal(signal),
         Ok(ExitReason::Removed) => 0,
         Ok(ExitReason::Restart(how)) => {
             report::fatal(&restart::exec(how, &member_dir));
@@ -116,7 +116,7 @@ fn with_host(mut config: Config) -> Result<Config, String> {
 /// Starts logging for a rejected configuration. If the log goes only to a file, stderr is added,
 /// because the operator looks there first. If the log settings themselves are invalid, stderr is
 /// the only output.
-fn start_log_of_refusal(config: &mut Config) {
+fn start_error_log(config: &mut Config) {
     let outputs = &mut config.log_outputs;
     if !outputs
         .iter()
@@ -177,7 +177,7 @@ fn serve(mut config: Config) -> Result<ExitReason, String> {
     tls.expiries.iter().for_each(|gauge| metrics.add(gauge));
     let mut join = match AutoJoin::start(&config, &tls, &metrics)? {
         ControlFlow::Continue(join) => join,
-        ControlFlow::Break(signal) => return Ok(ExitReason::Told(signal)),
+        ControlFlow::Break(signal) => return Ok(ExitReason::Signal(signal)),
     };
     let sockets = Sockets::bind(&config, &tls)?;
     let dir = DataDir::open(&config)?;
@@ -225,7 +225,7 @@ fn open_audit_log(config: &Config) -> Result<Option<Arc<Audit>>, String> {
 /// Why the server exits.
 enum ExitReason {
     /// It received a signal.
-    Told(SignalKind),
+    Signal(SignalKind),
     /// The cluster has removed this member.
     Removed,
     /// Automatic membership requires a restart.
@@ -256,7 +256,7 @@ async fn ended(
         reason
     };
     tokio::select! {
-        signal = signals.next() => ExitReason::Told(signal),
+        signal = signals.next() => ExitReason::Signal(signal),
         reason = removed => reason,
     }
 }
@@ -291,7 +291,7 @@ async fn run_member(
         services.spawn(supervisor.run());
     }
     let supervisor = supervisor.as_deref();
-    let fronts = ListenerServices::new(&services, &transport, audit.clone(), supervisor);
+    let handlers = ListenerServices::new(&services, &transport, audit.clone(), supervisor);
     if member.config.feature_gates.enabled("InitialCorruptCheck")
         && let Err(why) = services.consistency.check_at_start().await
     {
@@ -301,10 +301,10 @@ async fn run_member(
     }
     report::serving(member, &sockets.peer, &sockets.metrics);
     for listener in sockets.peer {
-        peers.listen(listener, fronts.peer.clone())?;
+        peers.listen(listener, handlers.peer.clone())?;
     }
     for listener in sockets.metrics {
-        transport.listen(listener, fronts.metrics.clone(), ListenerClass::Probes)?;
+        transport.listen(listener, handlers.metrics.clone(), ListenerClass::Probes)?;
     }
     let why = tokio::select! {
         () = prepare(&services, supervisor, root_password) => None,
@@ -316,21 +316,25 @@ async fn run_member(
         None => {
             report::ready(member, &sockets.client, &sockets.client_http);
             for listener in sockets.client {
-                transport.listen(listener, fronts.client.clone(), ListenerClass::Clients)?;
+                transport.listen(listener, handlers.client.clone(), ListenerClass::Clients)?;
             }
             for listener in sockets.client_http {
-                transport.listen(listener, fronts.client_http.clone(), ListenerClass::Clients)?;
+                transport.listen(
+                    listener,
+                    handlers.client_http.clone(),
+                    ListenerClass::Clients,
+                )?;
             }
             notify::ready();
             ended(member, supervisor, &mut signals).await
         }
     };
     match &why {
-        ExitReason::Told(signal) => report::signal(*signal),
+        ExitReason::Signal(signal) => report::signal(*signal),
         ExitReason::Removed => report::removed(),
         ExitReason::Restart(_) => {}
     }
-    let leaving = supervisor.filter(|_| matches!(why, ExitReason::Told(_)));
+    let leaving = supervisor.filter(|_| matches!(why, ExitReason::Signal(_)));
     tokio::select! {
         () = close(&services, transport, peers, leaving) => {}
         // A second signal ends the process immediately. All acknowledged data is on disk.
@@ -352,7 +356,7 @@ async fn close(
     let member = &services.member;
     report::closing(&member.config, "closing etcd server");
     transport.stop();
-    let drained = tokio::task::spawn_blocking(move || transport.drain(DRAIN_MAX));
+    let drained = tokio::task::spawn_blocking(move || transport.drain(DRAIN_TIMEOUT));
     match drained.await {
         Ok(0) => {}
         Ok(cut) => tracing::warn!(

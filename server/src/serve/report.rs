@@ -170,14 +170,14 @@ pub fn ready(member: &Member, client: &[Listener], http: &[Listener]) {
         .chain(http.iter().map(|listener| (listener, "http")));
     for (listener, traffic) in kinds {
         let address = &listener.address;
-        if listener.wire.plain {
+        if listener.protocols.plain {
             tracing::info!(
                 traffic,
                 address,
                 "serving client traffic insecurely; this is strongly discouraged!"
             );
         }
-        if listener.wire.tls.is_some() {
+        if listener.protocols.tls.is_some() {
             tracing::info!(traffic, address, "serving client traffic securely");
         }
     }

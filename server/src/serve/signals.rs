@@ -10,9 +10,9 @@ pub struct Signals {
     terminate: Signal,
     interrupt: Signal,
     /// SIGUSR1: log level `debug`.
-    louder: Signal,
+    enable_debug: Signal,
     /// SIGUSR2: back to the level of `--log-level`.
-    usual: Signal,
+    reset_level: Signal,
     log_level: LogLevel,
 }
 
@@ -22,8 +22,8 @@ impl Signals {
         Ok(Self {
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
-            louder: signal(SignalKind::user_defined1())?,
-            usual: signal(SignalKind::user_defined2())?,
+            enable_debug: signal(SignalKind::user_defined1())?,
+            reset_level: signal(SignalKind::user_defined2())?,
             log_level,
         })
     }
@@ -34,8 +34,8 @@ impl Signals {
             tokio::select! {
                 _ = self.terminate.recv() => return SignalKind::terminate(),
                 _ = self.interrupt.recv() => return SignalKind::interrupt(),
-                _ = self.louder.recv() => logging::change_level(LogLevel::Debug),
-                _ = self.usual.recv() => logging::change_level(self.log_level),
+                _ = self.enable_debug.recv() => logging::change_level(LogLevel::Debug),
+                _ = self.reset_level.recv() => logging::change_level(self.log_level),
             }
         }
     }

@@ -7,11 +7,11 @@ use sternpost_process::logging::notify;
 use sternpost_raft::Stores;
 
 /// The interval of progress checks.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Startup progress so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Reached {
+struct Progress {
     applied: u64,
     /// Received bytes of a snapshot from another member.
     received: u64,
@@ -20,14 +20,14 @@ struct Reached {
 /// Extends the service manager's timeout for as long as the start makes progress. Never returns.
 pub async fn report_progress(member: &Member) -> ! {
     let incoming = Stores::new(member.config.data_dir.join("member/state")).incoming();
-    let reached = || Reached {
+    let progress = || Progress {
         applied: member.node.status().applied_index,
         received: bytes_in(&incoming),
     };
-    let mut last = reached();
+    let mut last = progress();
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
-        let now = reached();
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let now = progress();
         if let Some(status) = status(last, now) {
             notify::starting(&status);
         }
@@ -37,7 +37,7 @@ pub async fn report_progress(member: &Member) -> ! {
 
 /// The status line; `None` without progress, so that a stalled member hits the service manager's
 /// timeout.
-fn status(last: Reached, now: Reached) -> Option<String> {
+fn status(last: Progress, now: Progress) -> Option<String> {
     if now.received > last.received {
         let mebibytes = now.received >> 20;
         return Some(format!(
@@ -60,12 +60,12 @@ mod tests {
 
     #[test]
     fn status_is_reported_only_after_progress() {
-        let reached = |applied, received| Reached { applied, received };
+        let progress = |applied, received| Progress { applied, received };
         let line = |last, now| status(last, now).unwrap_or_default();
-        assert_eq!(line(reached(7, 9), reached(7, 9)), "");
-        assert!(line(reached(7, 9), reached(8, 9)).ends_with("entry 8"));
-        assert!(line(reached(7, 0), reached(7, 3 << 20)).ends_with("3 MiB"));
+        assert_eq!(line(progress(7, 9), progress(7, 9)), "");
+        assert!(line(progress(7, 9), progress(8, 9)).ends_with("entry 8"));
+        assert!(line(progress(7, 0), progress(7, 3 << 20)).ends_with("3 MiB"));
         // The received snapshot has been installed, so its directory is empty.
-        assert!(line(reached(7, 9), reached(90, 0)).ends_with("entry 90"));
+        assert!(line(progress(7, 9), progress(90, 0)).ends_with("entry 90"));
     }
 }

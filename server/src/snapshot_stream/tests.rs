@@ -1,5 +1,5 @@
 use super::*;
-use crate::api::tests::{Bench, config};
+use crate::api::tests::{TestServer, config};
 use futures_util::StreamExt as _;
 use std::pin::pin;
 use sternpost_datadir::snapshot::{File, hash_kv};
@@ -8,10 +8,10 @@ use sternpost_storage::Rejection;
 use tonic::Code;
 
 /// A member with some mebibytes of data, partly compacted.
-async fn filled() -> Bench {
+async fn filled() -> TestServer {
     let directory = Arc::new(tempfile::tempdir().unwrap());
-    let bench = Bench::on(directory, config()).await;
-    let propose = |verb| bench.services.proposer.propose(&Actor::System, verb);
+    let server = TestServer::on(directory, config()).await;
+    let propose = |verb| server.services.proposer.propose(&Actor::System, verb);
     for number in 0..12u8 {
         let put = pb::PutRequest {
             key: vec![b'k', number % 7].into(),
@@ -25,21 +25,21 @@ async fn filled() -> Bench {
         physical: false,
     };
     propose(Verb::Compaction(compaction)).await.unwrap();
-    bench
+    server
 }
 
 /// Waits for a condition. There is no timeout here, because each test has a time limit.
-async fn until(mut is_so: impl FnMut() -> bool) {
-    while !is_so() {
+async fn until(mut condition: impl FnMut() -> bool) {
+    while !condition() {
         tokio::task::yield_now().await;
     }
 }
 
 #[tokio::test]
 async fn streamed_snapshot_is_a_valid_etcd_file() {
-    let bench = filled().await;
-    let view = bench.member.node.reads().view();
-    let mut stream = pin!(bench.services.snapshots.start(&Actor::System).unwrap());
+    let server = filled().await;
+    let view = server.member.node.reads().view();
+    let mut stream = pin!(server.services.snapshots.start(&Actor::System).unwrap());
     let (mut file, mut left) = (Vec::new(), None);
     while let Some(message) = stream.next().await {
         let message = message.unwrap();
@@ -69,36 +69,36 @@ async fn streamed_snapshot_is_a_valid_etcd_file() {
     let expected = [Rejection::Compacted, Rejection::FutureRevision];
     assert_eq!(refused, expected.map(Err));
     drop(view);
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn snapshot_is_aborted_if_the_client_stops_reading() {
-    let bench = filled().await;
+    let server = filled().await;
     let snapshots = Snapshots {
-        taken_within: Duration::from_millis(50),
-        ..Snapshots::new(bench.services.reader.clone())
+        read_timeout: Duration::from_millis(50),
+        ..Snapshots::new(server.services.reader.clone())
     };
     let mut stream = pin!(snapshots.start(&Actor::System).unwrap());
     stream.next().await.unwrap().unwrap();
     until(|| snapshots.free.available_permits() == SNAPSHOTS_MAX).await;
-    until(|| bench.member.node.reads().sizes().pinned_views == 0).await;
+    until(|| server.member.node.reads().sizes().pinned_views == 0).await;
     let mut last = None;
     while let Some(next) = stream.next().await {
         last = Some(next);
     }
     assert_eq!(last.unwrap().unwrap_err().code(), Code::Aborted);
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn concurrent_snapshots_are_limited() {
-    let bench = filled().await;
-    let snapshots = &bench.services.snapshots;
+    let server = filled().await;
+    let snapshots = &server.services.snapshots;
     let start = || snapshots.start(&Actor::System);
     let all: Vec<_> = (0..SNAPSHOTS_MAX).map(|_| start().ok().unwrap()).collect();
     assert_eq!(start().err(), Some(ApiError::RequestTooManyRequests));
     drop(all);
     until(|| start().is_ok()).await;
-    bench.stop().await;
+    server.stop().await;
 }

@@ -67,16 +67,16 @@ fn corpus_and_mutated_inputs_violate_no_invariant() {
         }
         let mut rng = StdRng::seed_from_u64(cases.into());
         for _ in 0..cases {
-            let input = Tried(corpus, damaged(&inputs, &mut rng));
+            let input = PrintOnPanic(corpus, mutated(&inputs, &mut rng));
             target(&input.1);
         }
     }
 }
 
 /// An input that is printed if its target panics, so that it can be added to the corpus.
-struct Tried(&'static str, Vec<u8>);
+struct PrintOnPanic(&'static str, Vec<u8>);
 
-impl Drop for Tried {
+impl Drop for PrintOnPanic {
     fn drop(&mut self) {
         if thread::panicking() {
             println!("{}: b\"{}\"", self.0, self.1.escape_ascii());
@@ -85,7 +85,7 @@ impl Drop for Tried {
 }
 
 /// Picks a random corpus input and mutates it in a few places.
-fn damaged(inputs: &[Vec<u8>], rng: &mut StdRng) -> Vec<u8> {
+fn mutated(inputs: &[Vec<u8>], rng: &mut StdRng) -> Vec<u8> {
     let mut input = inputs[rng.random_range(0..inputs.len())].clone();
     for _ in 0..rng.random_range(1..6) {
         let at = rng.random_range(0..=input.len());

@@ -20,39 +20,39 @@ use sternpost_process::descriptors::{self, ConnectionSlot, ConnectionSlots, List
 
 /// The pause after a failed `accept`, between checks for a free descriptor, and after closing a
 /// connection (its socket takes a moment to be released).
-const REST: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// How often an idle listener checks whether enough descriptors are left for opening files.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum interval between two warnings about the descriptor limit.
-const TOLD_EVERY: Duration = Duration::from_secs(60);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 struct AcceptLoop {
     listener: Arc<Listener>,
-    places: ConnectionSlots,
+    slots: ConnectionSlots,
     workers: Arc<[Worker]>,
     stopping: Arc<AtomicBool>,
     /// Time of the last warning about the descriptor limit.
-    told: Option<Instant>,
+    warned_at: Option<Instant>,
 }
 
 impl AcceptLoop {
     /// Accepts connections until `stopping` is set and the listener is closed.
-    fn run(mut self, front: &ListenerService) {
+    fn run(mut self, service: &ListenerService) {
         let mut first = 0;
         while !self.is_closed() {
             match self.listener.socket.accept() {
                 Ok((socket, address)) => {
-                    let place = self.places.take(&socket);
-                    let Some(place) = place.or_else(|| self.wait_for_slot()) else {
+                    let slot = self.slots.take(&socket);
+                    let Some(slot) = slot.or_else(|| self.wait_for_slot()) else {
                         continue;
                     };
                     first = (first + 1) % self.workers.len();
-                    lightest(&self.workers, first).serve(Accepted {
+                    least_loaded(&self.workers, first).serve(Accepted {
                         socket,
                         remote: address.as_socket(),
-                        wire: self.listener.wire.clone(),
-                        front: front.clone(),
-                        place,
+                        protocols: self.listener.protocols.clone(),
+                        service: service.clone(),
+                        slot,
                     });
                 }
                 Err(error) => self.failed(&error),
@@ -77,7 +77,7 @@ impl AcceptLoop {
             _ if descriptors::are_exhausted(error) => drop(self.wait_for_slot()),
             _ => {
                 tracing::warn!(%error, address, "accept failed");
-                thread::sleep(REST);
+                thread::sleep(RETRY_DELAY);
             }
         }
     }
@@ -85,45 +85,51 @@ impl AcceptLoop {
     /// Waits for a free connection slot. New clients wait in the backlog meanwhile: as with etcd,
     /// they are connected but not served. `None` if the listener is closed first.
     fn wait_for_slot(&mut self) -> Option<ConnectionSlot> {
-        if self.told.is_none_or(|told| told.elapsed() > TOLD_EVERY) {
+        if self
+            .warned_at
+            .is_none_or(|warned_at| warned_at.elapsed() > WARNING_INTERVAL)
+        {
             let address = &self.listener.address;
             tracing::warn!(
                 address,
                 "file descriptor limit reached; new connections wait until others close"
             );
-            self.told = Some(Instant::now());
+            self.warned_at = Some(Instant::now());
         }
         while !self.is_closed() {
-            if let Some(place) = self.lowest().and_then(|free| self.places.take(&free)) {
-                return Some(place);
+            if let Some(slot) = self
+                .lowest_free_fd()
+                .and_then(|free| self.slots.take(&free))
+            {
+                return Some(slot);
             }
             self.close_newest_clients();
-            thread::sleep(REST);
+            thread::sleep(RETRY_DELAY);
         }
         None
     }
 
     /// Duplicates the listener's socket for a moment, to learn the lowest free descriptor.
-    fn lowest(&self) -> Option<Socket> {
+    fn lowest_free_fd(&self) -> Option<Socket> {
         self.listener.socket.try_clone().ok()
     }
 
     /// Closes the newest client connections until the descriptors reserved for files are free.
     fn close_newest_clients(&self) {
-        if self.places.share() != ListenerClass::Clients {
+        if self.slots.share() != ListenerClass::Clients {
             return;
         }
         let mut cut = 0;
         while !descriptors::has_reserve(&self.listener.socket) {
-            let fullest = self
+            let busiest = self
                 .workers
                 .iter()
                 .max_by_key(|worker| worker.connections());
-            if !fullest.is_some_and(Worker::cut_youngest) {
+            if !busiest.is_some_and(Worker::close_newest) {
                 break;
             }
             cut += 1;
-            thread::sleep(REST);
+            thread::sleep(RETRY_DELAY);
         }
         if cut > 0 {
             tracing::warn!(
@@ -135,7 +141,7 @@ impl AcceptLoop {
 }
 
 /// The RPC thread with the fewest connections. Ties are resolved in round-robin order.
-fn lightest(workers: &[Worker], first: usize) -> &Worker {
+fn least_loaded(workers: &[Worker], first: usize) -> &Worker {
     let turn = workers[first..].iter().chain(&workers[..first]);
     turn.min_by_key(|worker| worker.connections())
         .expect("there is a worker")
@@ -152,23 +158,23 @@ impl AcceptThread {
     /// Starts the thread.
     pub fn start(
         listener: Listener,
-        front: ListenerService,
+        service: ListenerService,
         workers: Arc<[Worker]>,
         share: ListenerClass,
     ) -> io::Result<Self> {
-        listener.socket.set_read_timeout(Some(LOOK_EVERY))?;
+        listener.socket.set_read_timeout(Some(POLL_INTERVAL))?;
         let listener = Arc::new(listener);
         let stopping = Arc::new(AtomicBool::new(false));
         let acceptor = AcceptLoop {
             listener: listener.clone(),
-            places: ConnectionSlots::of(share),
+            slots: ConnectionSlots::of(share),
             workers,
             stopping: stopping.clone(),
-            told: None,
+            warned_at: None,
         };
         let thread = thread::Builder::new()
             .name("accept".to_owned())
-            .spawn(move || acceptor.run(&front))?;
+            .spawn(move || acceptor.run(&service))?;
         Ok(Self {
             listener,
             stopping,

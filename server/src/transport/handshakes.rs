@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 /// Maximum number of concurrent handshakes on a thread. Above this limit, the oldest handshake is
 /// cancelled, because its client is most likely idle.
-const UNDER_WAY_MAX: usize = 1024;
+const CONCURRENT_MAX: usize = 1024;
 
 /// The first byte of a TLS connection. No other supported protocol begins with it.
 const HANDSHAKE: u8 = 0x16;
@@ -34,18 +34,18 @@ impl TlsHandshakes {
     pub async fn open(
         &self,
         number: u64,
-        (may_be_plain, incoming): (bool, Arc<TlsAcceptor>),
+        (may_be_plain, acceptor): (bool, Arc<TlsAcceptor>),
         socket: Socket,
         remote: Option<SocketAddr>,
     ) -> Option<(Stream, Connection)> {
         if !may_be_plain {
             let open = move || Stream::new(socket);
-            return self.greet(number, &incoming, open, remote).await;
+            return self.handshake(number, &acceptor, open, remote).await;
         }
         let stream = Stream::new(socket).ok()?;
         if stream.first_byte().await.ok()? == Some(HANDSHAKE) {
             return self
-                .greet(number, &incoming, move || Ok(stream), remote)
+                .handshake(number, &acceptor, move || Ok(stream), remote)
                 .await;
         }
         let context = Connection {
@@ -55,35 +55,35 @@ impl TlsHandshakes {
         Some((stream, context))
     }
 
-    async fn greet(
+    async fn handshake(
         &self,
         number: u64,
-        incoming: &Arc<TlsAcceptor>,
+        acceptor: &Arc<TlsAcceptor>,
         open: impl FnOnce() -> io::Result<Stream> + Send + 'static,
         remote: Option<SocketAddr>,
     ) -> Option<(Stream, Connection)> {
-        let (cut, _under_way) = self.begin(number);
-        let greeted = cut.run_until_cancelled(incoming.accept(open, remote));
-        let greeted = greeted.await.flatten()?;
+        let (cancel, _running) = self.begin(number);
+        let accepted = cancel.run_until_cancelled(acceptor.accept(open, remote));
+        let accepted = accepted.await.flatten()?;
         let context = Connection {
             remote,
             is_encrypted: true,
-            certificate: greeted.certificate,
+            certificate: accepted.certificate,
             ..Connection::default()
         };
-        Some((Stream::Tls(Box::new(greeted.stream)), context))
+        Some((Stream::Tls(Box::new(accepted.stream)), context))
     }
 
     fn begin(&self, number: u64) -> (CancellationToken, RunningHandshake<'_>) {
-        let cut = CancellationToken::new();
+        let cancel = CancellationToken::new();
         let mut all = self.0.lock();
-        all.insert(number, cut.clone());
-        if all.len() > UNDER_WAY_MAX
+        all.insert(number, cancel.clone());
+        if all.len() > CONCURRENT_MAX
             && let Some((_, oldest)) = all.pop_first()
         {
             oldest.cancel();
         }
-        (cut, RunningHandshake(self, number))
+        (cancel, RunningHandshake(self, number))
     }
 }
 
@@ -94,11 +94,11 @@ mod tests {
     #[test]
     fn oldest_handshake_is_cancelled_at_the_limit() {
         let handshakes = TlsHandshakes::default();
-        let mut all: Vec<_> = (0..=UNDER_WAY_MAX as u64)
+        let mut all: Vec<_> = (0..=CONCURRENT_MAX as u64)
             .map(|number| handshakes.begin(number))
             .collect();
-        let cut = all.iter().map(|(cut, _)| cut.is_cancelled());
-        assert_eq!(cut.collect::<Vec<_>>()[..2], [true, false]);
+        let cancel = all.iter().map(|(cancel, _)| cancel.is_cancelled());
+        assert_eq!(cancel.collect::<Vec<_>>()[..2], [true, false]);
         all.truncate(7);
         assert_eq!(handshakes.0.lock().len(), 6);
         drop(all);

@@ -19,14 +19,14 @@ use std::{
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Writers wait while this many bytes are unsent.
-const GATHERED_MAX: usize = 128 << 10;
+const BUFFERED_MAX: usize = 128 << 10;
 /// A buffer that has grown beyond this size is shrunk when it is empty.
-const KEPT_MAX: usize = 64 << 10;
+const SHRINK_ABOVE: usize = 64 << 10;
 /// Size of a shrunk buffer.
-const KEPT: usize = 16 << 10;
+const SHRINK_TO: usize = 16 << 10;
 /// Time slice for reading. When it is used up, the connection yields to the thread's other
 /// connections. Otherwise a client that sends faster than the server can process would starve them.
-const TURN_MAX: Duration = Duration::from_millis(1);
+const READ_TIME_SLICE: Duration = Duration::from_millis(1);
 
 /// A socket with a write buffer. Clones share the socket.
 pub struct DeferredIo<S>(Arc<Mutex<WriteBuffer<S>>>);
@@ -40,9 +40,9 @@ impl<S> Clone for DeferredIo<S> {
 
 impl<S> Drop for DeferredIo<S> {
     fn drop(&mut self) {
-        let mut gathered = self.0.lock();
-        gathered.clones = gathered.clones.saturating_sub(1);
-        if let Some(owner) = gathered.owner.take() {
+        let mut buffered = self.0.lock();
+        buffered.clones = buffered.clones.saturating_sub(1);
+        if let Some(owner) = buffered.owner.take() {
             owner.wake();
         }
     }
@@ -57,7 +57,7 @@ struct WriteBuffer<S> {
     /// is flushed.
     is_flushed: bool,
     /// A writer is waiting for buffer space.
-    is_wanted: bool,
+    writer_waits: bool,
     /// Number of clones, without the original.
     clones: usize,
     /// The owner no longer calls `push`, so writers send directly.
@@ -68,7 +68,7 @@ struct WriteBuffer<S> {
     owner: Option<Waker>,
     /// The reading task, which `cut` wakes. Set only after `release`.
     reader: Option<Waker>,
-    turn: ReadTimeSlice,
+    time_slice: ReadTimeSlice,
 }
 
 /// Tracks the time slice for reading within one poll of the connection.
@@ -85,7 +85,7 @@ enum ReadTimeSlice {
 
 impl ReadTimeSlice {
     fn is_over(self) -> bool {
-        matches!(self, Self::Since(begun) if begun.elapsed() > TURN_MAX)
+        matches!(self, Self::Since(begun) if begun.elapsed() > READ_TIME_SLICE)
     }
 
     fn read(&mut self) {
@@ -117,8 +117,8 @@ impl<S: AsyncWrite + Unpin> WriteBuffer<S> {
         }
         self.bytes.clear();
         self.sent = 0;
-        if self.bytes.capacity() > KEPT_MAX {
-            self.bytes.shrink_to(KEPT);
+        if self.bytes.capacity() > SHRINK_ABOVE {
+            self.bytes.shrink_to(SHRINK_TO);
         }
         if !self.is_flushed {
             ready!(Pin::new(&mut self.socket).poll_flush(cx))?;
@@ -128,21 +128,21 @@ impl<S: AsyncWrite + Unpin> WriteBuffer<S> {
     }
 
     fn poll_take(&mut self, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
-        if self.unsent() >= GATHERED_MAX {
-            self.is_wanted = true;
+        if self.unsent() >= BUFFERED_MAX {
+            self.writer_waits = true;
             return Poll::Pending;
         }
         // If the client reads slowly but steadily, the buffer may never be empty, so remove the
         // sent part.
-        if self.sent >= GATHERED_MAX {
+        if self.sent >= BUFFERED_MAX {
             self.bytes.drain(..self.sent);
             self.sent = 0;
         }
         let total = slices.iter().map(|slice| slice.len()).sum();
         let needed = self.bytes.len() + total;
-        if needed > KEPT_MAX && needed > self.bytes.capacity() {
+        if needed > SHRINK_ABOVE && needed > self.bytes.capacity() {
             // The response is long, so reserve space for its next parts.
-            self.bytes.reserve(total + GATHERED_MAX);
+            self.bytes.reserve(total + BUFFERED_MAX);
         }
         for slice in slices {
             self.bytes.extend_from_slice(slice);
@@ -159,13 +159,13 @@ impl<S: AsyncWrite + Unpin> DeferredIo<S> {
             bytes: Vec::new(),
             sent: 0,
             is_flushed: true,
-            is_wanted: false,
+            writer_waits: false,
             clones: 0,
             is_released: false,
             is_cut: false,
             owner: None,
             reader: None,
-            turn: ReadTimeSlice::Begun,
+            time_slice: ReadTimeSlice::Begun,
         })))
     }
 
@@ -186,20 +186,20 @@ impl<S: AsyncWrite + Unpin> DeferredIo<S> {
     }
 
     /// Ready when all clones are dropped.
-    pub fn poll_alone(&self, cx: &mut Context<'_>) -> Poll<()> {
-        let mut gathered = self.0.lock();
-        if gathered.clones == 0 {
+    pub fn poll_unshared(&self, cx: &mut Context<'_>) -> Poll<()> {
+        let mut buffered = self.0.lock();
+        if buffered.clones == 0 {
             return Poll::Ready(());
         }
-        gathered.owner = Some(cx.waker().clone());
+        buffered.owner = Some(cx.waker().clone());
         Poll::Pending
     }
 
     /// Ends the stream for readers of the clones.
     pub fn cut(&self) {
-        let mut gathered = self.0.lock();
-        gathered.is_cut = true;
-        if let Some(reader) = gathered.reader.take() {
+        let mut buffered = self.0.lock();
+        buffered.is_cut = true;
+        if let Some(reader) = buffered.reader.take() {
             reader.wake();
         }
     }
@@ -207,10 +207,10 @@ impl<S: AsyncWrite + Unpin> DeferredIo<S> {
     /// Sends as much of the buffer as the socket accepts. Wakes `cx` when the socket accepts more,
     /// or if a writer is waiting for buffer space.
     pub fn push(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut gathered = self.0.lock();
-        gathered.turn = ReadTimeSlice::Begun;
-        ready!(gathered.poll_send(cx))?;
-        if std::mem::take(&mut gathered.is_wanted) {
+        let mut buffered = self.0.lock();
+        buffered.time_slice = ReadTimeSlice::Begun;
+        ready!(buffered.poll_send(cx))?;
+        if std::mem::take(&mut buffered.writer_waits) {
             // Yield: this task continues after the other tasks of the thread.
             cx.waker().wake_by_ref();
         }
@@ -224,19 +224,19 @@ impl<S: AsyncRead + Unpin> AsyncRead for DeferredIo<S> {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let mut gathered = self.0.lock();
-        if gathered.is_released {
-            if gathered.is_cut {
+        let mut buffered = self.0.lock();
+        if buffered.is_released {
+            if buffered.is_cut {
                 return Poll::Ready(Ok(()));
             }
-            gathered.reader = Some(cx.waker().clone());
-        } else if gathered.turn.is_over() {
+            buffered.reader = Some(cx.waker().clone());
+        } else if buffered.time_slice.is_over() {
             // Yield: this task continues after the other tasks of the thread.
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
-        ready!(Pin::new(&mut gathered.socket).poll_read(cx, buffer))?;
-        gathered.turn.read();
+        ready!(Pin::new(&mut buffered.socket).poll_read(cx, buffer))?;
+        buffered.time_slice.read();
         Poll::Ready(Ok(()))
     }
 }
@@ -255,11 +255,11 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for DeferredIo<S> {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let mut gathered = self.0.lock();
-        if gathered.is_released {
-            ready!(gathered.poll_send(cx))?;
+        let mut buffered = self.0.lock();
+        if buffered.is_released {
+            ready!(buffered.poll_send(cx))?;
         }
-        gathered.poll_take(slices)
+        buffered.poll_take(slices)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -267,17 +267,17 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for DeferredIo<S> {
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut gathered = self.0.lock();
-        if gathered.is_released {
-            return gathered.poll_send(cx);
+        let mut buffered = self.0.lock();
+        if buffered.is_released {
+            return buffered.poll_send(cx);
         }
         Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut gathered = self.0.lock();
-        ready!(gathered.poll_send(cx))?;
-        Pin::new(&mut gathered.socket).poll_shutdown(cx)
+        let mut buffered = self.0.lock();
+        ready!(buffered.poll_send(cx))?;
+        Pin::new(&mut buffered.socket).poll_shutdown(cx)
     }
 }
 
@@ -320,7 +320,7 @@ mod tests {
             far.read_to_end(&mut all).await.unwrap();
             all
         });
-        let pieces: Vec<u8> = (0..8 * GATHERED_MAX).map(|n| (n / 7) as u8).collect();
+        let pieces: Vec<u8> = (0..8 * BUFFERED_MAX).map(|n| (n / 7) as u8).collect();
         let (mut polls, mut total) = (0, 0);
         while total < pieces.len() {
             // Polls like an RPC thread: write until pending, then push.
@@ -335,7 +335,7 @@ mod tests {
             })
             .await
             .unwrap();
-            assert!(written < GATHERED_MAX + 10_000, "{written}");
+            assert!(written < BUFFERED_MAX + 10_000, "{written}");
             (polls, total) = (polls + 1, total + written);
             // Lets the reader run when the socket is full.
             tokio::task::yield_now().await;
@@ -390,7 +390,7 @@ mod tests {
                 .poll_read(&mut cx, &mut ReadBuf::new(&mut bytes))
                 .is_ready()
             {}
-            assert!(begun.elapsed() >= TURN_MAX);
+            assert!(begun.elapsed() >= READ_TIME_SLICE);
             assert!(near.push(&mut cx).is_ready());
         }
     }
@@ -413,10 +413,10 @@ mod tests {
             }
         })
         .await;
-        let gathered = near.unsent();
+        let buffered = near.unsent();
         assert!(
-            gathered >= GATHERED_MAX && gathered < GATHERED_MAX + piece.len(),
-            "{gathered}"
+            buffered >= BUFFERED_MAX && buffered < BUFFERED_MAX + piece.len(),
+            "{buffered}"
         );
         let reader = tokio::spawn(async move {
             let mut all = Vec::new();
@@ -424,7 +424,7 @@ mod tests {
             all.len()
         });
         near.shutdown().await.unwrap();
-        assert!(near.0.lock().bytes.capacity() <= KEPT_MAX);
+        assert!(near.0.lock().bytes.capacity() <= SHRINK_ABOVE);
         drop(near);
         assert_eq!(reader.await.unwrap(), written);
     }
@@ -456,13 +456,13 @@ mod tests {
 
     /// A socket that buffers data until it is flushed, which succeeds at the second attempt.
     #[derive(Default)]
-    struct Keeping {
+    struct Buffering {
         kept: usize,
         passed: usize,
         tried: bool,
     }
 
-    impl AsyncWrite for Keeping {
+    impl AsyncWrite for Buffering {
         fn poll_write(
             mut self: Pin<&mut Self>,
             _: &mut Context<'_>,
@@ -489,7 +489,7 @@ mod tests {
     #[test]
     fn push_flushes_data_buffered_by_the_socket() {
         let mut cx = Context::from_waker(std::task::Waker::noop());
-        let mut near = DeferredIo::new(Keeping::default());
+        let mut near = DeferredIo::new(Buffering::default());
         let written = Pin::new(&mut near).poll_write(&mut cx, b"a last record");
         assert!(matches!(written, Poll::Ready(Ok(13))));
         assert!(near.push(&mut cx).is_pending());
@@ -512,7 +512,7 @@ mod tests {
         far.read_exact(&mut got).await.unwrap();
         assert_eq!(&got, b"before after");
         let reader = tokio::spawn(async move { near.read(&mut [0; 9]).await.unwrap() });
-        let mut alone = std::pin::pin!(poll_fn(|cx| owner.poll_alone(cx)));
+        let mut alone = std::pin::pin!(poll_fn(|cx| owner.poll_unshared(cx)));
         while !reader.is_finished() {
             assert!(futures_util::poll!(&mut alone).is_pending());
             owner.cut();
@@ -529,12 +529,12 @@ mod tests {
         let mut cx = Context::from_waker(std::task::Waker::noop());
         let mut near = DeferredIo::new(Slow(false));
         let mut written = 0;
-        while written < 100 * GATHERED_MAX {
+        while written < 100 * BUFFERED_MAX {
             while let Poll::Ready(result) = Pin::new(&mut near).poll_write(&mut cx, &[7; 1000]) {
                 written += result.unwrap();
             }
             assert!(near.push(&mut cx).is_pending());
-            assert!(near.0.lock().bytes.capacity() <= 4 * GATHERED_MAX);
+            assert!(near.0.lock().bytes.capacity() <= 4 * BUFFERED_MAX);
         }
     }
 }

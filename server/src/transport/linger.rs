@@ -20,7 +20,7 @@ use tokio::{
 /// How long to keep discarding: enough for the longest requests on all but the slowest networks.
 const LINGER_MAX: Duration = Duration::from_secs(30);
 /// A client that sends nothing for this long has read the response, or never will.
-const SILENCE_MAX: Duration = Duration::from_secs(1);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Bytes per read.
 const PIECE_BYTES: usize = 16 << 10;
 
@@ -29,7 +29,7 @@ pub async fn linger<S: AsyncRead + AsyncWrite + Unpin>(io: &DeferredIo<S>) {
     let mut rest = pin!(timeout(LINGER_MAX, ignore_rest(io.clone())));
     poll_fn(|cx| {
         let polled = rest.as_mut().poll(cx);
-        // Starts a new time slice for reading, see `TURN_MAX` in `io`.
+        // Starts a new time slice for reading, see `READ_TIME_SLICE` in `io`.
         let _ = io.push(cx);
         polled.map(drop)
     })
@@ -39,6 +39,6 @@ pub async fn linger<S: AsyncRead + AsyncWrite + Unpin>(io: &DeferredIo<S>) {
 async fn ignore_rest<S: AsyncRead + AsyncWrite + Unpin>(mut io: DeferredIo<S>) -> io::Result<()> {
     io.shutdown().await?;
     let mut piece = vec![0; PIECE_BYTES];
-    while timeout(SILENCE_MAX, io.read(&mut piece)).await?? > 0 {}
+    while timeout(IDLE_TIMEOUT, io.read(&mut piece)).await?? > 0 {}
     Ok(())
 }

@@ -49,7 +49,7 @@ use worker::Worker;
 const WORKERS_MIN: usize = 2;
 
 /// How often `drain` checks whether all connections are closed.
-const POLL_EVERY: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Running listeners and RPC threads.
 pub struct Transport {
@@ -58,7 +58,7 @@ pub struct Transport {
     threads: Vec<thread::JoinHandle<()>>,
     stopping: CancellationToken,
     killed: CancellationToken,
-    _guard: MemoryWatchdog,
+    _watchdog: MemoryWatchdog,
 }
 
 impl Transport {
@@ -78,7 +78,7 @@ impl Transport {
         let workers: Arc<[Worker]> = workers.into();
         Ok(Self {
             acceptors: Vec::new(),
-            _guard: MemoryWatchdog::start(budget, workers.clone())?,
+            _watchdog: MemoryWatchdog::start(budget, workers.clone())?,
             workers,
             threads,
             stopping,
@@ -90,12 +90,12 @@ impl Transport {
     pub fn listen(
         &mut self,
         listener: Listener,
-        front: ListenerService,
+        service: ListenerService,
         share: ListenerClass,
     ) -> std::io::Result<()> {
         let workers = self.workers.clone();
         self.acceptors
-            .push(AcceptThread::start(listener, front, workers, share)?);
+            .push(AcceptThread::start(listener, service, workers, share)?);
         Ok(())
     }
 
@@ -119,7 +119,7 @@ impl Transport {
         let deadline = Instant::now() + grace;
         while Instant::now() < deadline && !self.threads.iter().all(thread::JoinHandle::is_finished)
         {
-            thread::park_timeout(POLL_EVERY);
+            thread::park_timeout(POLL_INTERVAL);
         }
         let cut = self.workers.iter().map(Worker::connections).sum();
         self.killed.cancel();
@@ -149,11 +149,11 @@ impl PeerListeners {
     }
 
     /// Starts to accept connections.
-    pub fn listen(&mut self, listener: Listener, front: ListenerService) -> std::io::Result<()> {
+    pub fn listen(&mut self, listener: Listener, service: ListenerService) -> std::io::Result<()> {
         let workers = self.workers.clone();
         self.acceptors.push(AcceptThread::start(
             listener,
-            front,
+            service,
             workers,
             ListenerClass::Peers,
         )?);

@@ -44,7 +44,7 @@ pub struct Listener {
     /// The bound address, with the actual port if the URL has port 0.
     pub address: String,
     /// The protocols that the listener accepts.
-    pub wire: Protocols,
+    pub protocols: Protocols,
     pub(super) socket: Socket,
     file: Option<PathBuf>,
 }
@@ -82,7 +82,7 @@ impl Listener {
         let mut listener = Self {
             url: url.clone(),
             address,
-            wire: Protocols::default(),
+            protocols: Protocols::default(),
             socket,
             file,
         };
@@ -93,9 +93,9 @@ impl Listener {
     /// Accepts the protocol of this URL as well.
     pub fn add_scheme(&mut self, url: &Url, tls: Option<&Arc<TlsAcceptor>>) {
         if url.scheme.is_tls() {
-            self.wire.tls = tls.cloned();
+            self.protocols.tls = tls.cloned();
         } else {
-            self.wire.plain = true;
+            self.protocols.plain = true;
         }
     }
 
@@ -169,11 +169,11 @@ fn is_missing(error: &io::Error) -> bool {
 pub fn default_host() -> Option<IpAddr> {
     // These addresses are reserved for documentation, so only the default route covers them.
     // Connecting a UDP socket selects the route.
-    let ways = [
+    let routes = [
         ("0.0.0.0:0", "203.0.113.1:9"),
         ("[::]:0", "[2001:db8::1]:9"),
     ];
-    ways.into_iter().find_map(|(from, to)| {
+    routes.into_iter().find_map(|(from, to)| {
         let socket = UdpSocket::bind(from).ok()?;
         socket.connect(to).ok()?;
         Some(socket.local_addr().ok()?.ip())

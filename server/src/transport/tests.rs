@@ -29,12 +29,12 @@ impl Admission for Leading {
         true
     }
 
-    fn absence(&self) -> CancellationToken {
+    fn leader_loss(&self) -> CancellationToken {
         CancellationToken::new()
     }
 }
 
-fn front(stopping: &CancellationToken) -> ListenerService {
+fn service(stopping: &CancellationToken) -> ListenerService {
     let calls = RpcServer {
         methods: health::add(Methods::new(&Metrics::default())),
         receive_max: 1 << 20,
@@ -52,9 +52,9 @@ fn started() -> (Transport, String) {
     let listener =
         Listener::bind(&Url::parse("http://127.0.0.1:0").unwrap(), &config, None).unwrap();
     let endpoint = format!("http://{}", listener.address);
-    let front = front(transport.stopping());
+    let service = service(transport.stopping());
     transport
-        .listen(listener, front, ListenerClass::Clients)
+        .listen(listener, service, ListenerClass::Clients)
         .unwrap();
     (transport, endpoint)
 }
@@ -74,12 +74,12 @@ fn started_with_tls(dir: &tempfile::TempDir) -> (Transport, GrpcTransport, [Stri
     let mut listener = Listener::bind(&urls[0], &config, tls.clients.as_ref()).unwrap();
     listener.add_scheme(&urls[1], tls.clients.as_ref());
     let reached = ["https", "http"].map(|scheme| format!("{scheme}://{}", listener.address));
-    let front = front(transport.stopping());
+    let service = service(transport.stopping());
     transport
-        .listen(listener, front, ListenerClass::Clients)
+        .listen(listener, service, ListenerClass::Clients)
         .unwrap();
-    let way = cluster::transport(&config, &Metrics::default(), tls.outgoing, None);
-    (transport, way, reached)
+    let dialer = cluster::transport(&config, &Metrics::default(), tls.outgoing, None);
+    (transport, dialer, reached)
 }
 
 async fn channel(endpoint: &str) -> Result<Channel, tonic::transport::Error> {
@@ -93,7 +93,7 @@ async fn connect(endpoint: &str) -> HealthClient<Channel> {
     HealthClient::new(channel(endpoint).await.unwrap())
 }
 
-fn ask() -> HealthCheckRequest {
+fn check_request() -> HealthCheckRequest {
     HealthCheckRequest::default()
 }
 
@@ -109,7 +109,7 @@ async fn connections_are_spread_over_the_threads() {
     let mut clients = Vec::new();
     for _ in 0..2 * transport.workers.len() {
         let mut client = connect(&endpoint).await;
-        client.check(ask()).await.unwrap();
+        client.check(check_request()).await.unwrap();
         clients.push(client);
     }
     let loads: Vec<usize> = transport.workers.iter().map(Worker::connections).collect();
@@ -121,9 +121,9 @@ async fn connections_are_spread_over_the_threads() {
 async fn a_drain_ends_idle_connections_and_open_streams_of_the_server() {
     let (transport, endpoint) = started();
     let mut client = connect(&endpoint).await;
-    client.check(ask()).await.unwrap();
+    client.check(check_request()).await.unwrap();
     assert_eq!(drain(transport).await, 0);
-    assert!(client.check(ask()).await.is_err());
+    assert!(client.check(check_request()).await.is_err());
     assert!(channel(&endpoint).await.is_err());
 }
 
@@ -133,20 +133,20 @@ async fn newest_connection_is_closed_first() {
     let mut clients = Vec::new();
     for _ in 0..=transport.workers.len() {
         let mut client = connect(&endpoint).await;
-        client.check(ask()).await.unwrap();
+        client.check(check_request()).await.unwrap();
         clients.push(client);
     }
     // The newest connection shares its thread with an older one.
     let shared = transport.workers.iter().find(|w| w.connections() == 2);
-    let mut youngest = clients.pop().unwrap();
-    let mut watch = youngest.watch(ask()).await.unwrap().into_inner();
+    let mut newest = clients.pop().unwrap();
+    let mut watch = newest.watch(check_request()).await.unwrap().into_inner();
     assert!(watch.message().await.unwrap().is_some());
-    assert!(shared.unwrap().cut_youngest());
+    assert!(shared.unwrap().close_newest());
     assert!(watch.message().await.is_err());
     for client in &mut clients {
-        client.check(ask()).await.unwrap();
+        client.check(check_request()).await.unwrap();
     }
-    drop((youngest, watch));
+    drop((newest, watch));
     assert_eq!(drain(transport).await, 0);
 }
 
@@ -165,7 +165,7 @@ fn zero_means_unlimited_streams_and_no_pings() {
 async fn drain_closes_an_endless_stream_after_the_grace_period() {
     let (transport, endpoint) = started();
     let mut client = connect(&endpoint).await;
-    let mut watch = client.watch(ask()).await.unwrap().into_inner();
+    let mut watch = client.watch(check_request()).await.unwrap().into_inner();
     assert!(watch.message().await.unwrap().is_some());
     let cut = tokio::task::spawn_blocking(move || transport.drain(Duration::ZERO))
         .await
@@ -180,7 +180,14 @@ async fn concurrent_responses_arrive_intact() {
     let client = connect(&endpoint).await;
     let asked = (0..500).map(|_| {
         let mut client = client.clone();
-        tokio::spawn(async move { client.check(ask()).await.unwrap().into_inner().status })
+        tokio::spawn(async move {
+            client
+                .check(check_request())
+                .await
+                .unwrap()
+                .into_inner()
+                .status
+        })
     });
     for answer in futures_util::future::join_all(asked).await {
         assert_eq!(answer.unwrap(), 1);
@@ -189,7 +196,7 @@ async fn concurrent_responses_arrive_intact() {
 }
 
 /// Calls the health service frame by frame. Returns the type and the payload of the response frame.
-async fn call_by_hand(endpoint: &str, authority: &str) -> (u8, Vec<u8>) {
+async fn raw_call(endpoint: &str, authority: &str) -> (u8, Vec<u8>) {
     let frame = |kind, flags, stream, payload: &[u8]| {
         let length = u8::try_from(payload.len()).unwrap();
         [&[0, 0, length, kind, flags, 0, 0, 0, stream], payload].concat()
@@ -234,7 +241,7 @@ async fn any_authority_is_served() {
         "127.0.0.1:1,127.0.0.1:2",
         "",
     ] {
-        let (kind, payload) = call_by_hand(&endpoint, authority).await;
+        let (kind, payload) = raw_call(&endpoint, authority).await;
         // A HEADERS frame that begins with the status 200.
         assert_eq!((kind, payload[0]), (1, 0x88), "{authority:?}");
     }
@@ -268,10 +275,10 @@ async fn an_early_answer_reaches_a_client_that_is_still_sending() {
 #[tokio::test]
 async fn both_schemes_answer_at_one_address() {
     let dir = tempfile::tempdir().unwrap();
-    let (transport, way, urls) = started_with_tls(&dir);
+    let (transport, dialer, urls) = started_with_tls(&dir);
     for url in urls {
-        let mut client = HealthClient::new(way.connection(std::slice::from_ref(&url)));
-        client.check(ask()).await.expect(&url);
+        let mut client = HealthClient::new(dialer.connection(std::slice::from_ref(&url)));
+        client.check(check_request()).await.expect(&url);
     }
     assert_eq!(drain(transport).await, 0);
 }
@@ -279,7 +286,7 @@ async fn both_schemes_answer_at_one_address() {
 #[tokio::test]
 async fn stalled_handshakes_do_not_delay_other_clients() {
     let dir = tempfile::tempdir().unwrap();
-    let (transport, way, urls) = started_with_tls(&dir);
+    let (transport, dialer, urls) = started_with_tls(&dir);
     let address = urls[0].strip_prefix("https://").unwrap();
     let mut silent = Vec::new();
     for first in [&b""[..], &[0x16], &[0x16, 3, 1, 2, 0, 1]].repeat(60) {
@@ -289,8 +296,8 @@ async fn stalled_handshakes_do_not_delay_other_clients() {
     }
     let begun = Instant::now();
     for _ in 0..4 {
-        let mut client = HealthClient::new(way.connection(&urls[..1]));
-        client.check(ask()).await.unwrap();
+        let mut client = HealthClient::new(dialer.connection(&urls[..1]));
+        client.check(check_request()).await.unwrap();
     }
     // Handshakes time out after ten seconds, so the stalled handshakes are still pending.
     assert!(begun.elapsed() < Duration::from_secs(5));
@@ -318,9 +325,9 @@ async fn rejected_certificate_is_not_mistaken_for_removal() {
     let mut transport = Transport::start(Limits::new(&config)).unwrap();
     let listener = Listener::bind(&url, &config, tls.clients.as_ref()).unwrap();
     let reached = format!("https://{}", listener.address);
-    let front = front(transport.stopping());
+    let service = service(transport.stopping());
     transport
-        .listen(listener, front, ListenerClass::Clients)
+        .listen(listener, service, ListenerClass::Clients)
         .unwrap();
 
     let [certificate, key] = foreign.issue(dir.path(), "caller", |_| {});
@@ -331,9 +338,9 @@ async fn rejected_certificate_is_not_mistaken_for_removal() {
         ..Config::default()
     };
     let tls = Tls::open(&caller).unwrap();
-    let way = cluster::transport(&caller, &Metrics::default(), tls.outgoing, None);
-    let mut client = HealthClient::new(way.connection(&[reached]));
-    let refusal = PeerError::from(client.check(ask()).await.unwrap_err());
+    let dialer = cluster::transport(&caller, &Metrics::default(), tls.outgoing, None);
+    let mut client = HealthClient::new(dialer.connection(&[reached]));
+    let refusal = PeerError::from(client.check(check_request()).await.unwrap_err());
     assert_ne!(refusal, PeerError::Removed);
     let text = refusal.to_string();
     assert!(text.contains("received fatal alert"), "{text}");

@@ -10,13 +10,13 @@ use tokio::{runtime, time::sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// Interval between two checks while memory is short.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A connection is stalled if transferring the bytes it holds would take more than this many check
 /// intervals (five minutes). Slow clients are closed only while the budget is exceeded.
-const LOOKS_MAX: u64 = 600;
+const STALL_POLLS: u64 = 600;
 
 /// Bytes that each connection had transferred at the last check, by thread and connection number.
-type Seen = HashMap<(usize, u64), u64>;
+type TransferredBytes = HashMap<(usize, u64), u64>;
 
 /// The watchdog thread, which runs until this value is dropped. It is separate from the RPC
 /// threads, because they may be overloaded.
@@ -46,18 +46,18 @@ impl MemoryWatchdog {
 async fn watch(budget: &MemoryBudget, workers: &[Worker]) {
     loop {
         budget.wait_for_pressure().await;
-        let mut seen = Seen::new();
+        let mut seen = TransferredBytes::new();
         while budget.is_under_pressure() {
-            let idle = idle(workers, &mut seen);
-            relieve(budget.excess(), idle);
-            sleep(LOOK_EVERY).await;
+            let stalled = stalled(workers, &mut seen);
+            close_largest(budget.excess(), stalled);
+            sleep(POLL_INTERVAL).await;
         }
     }
 }
 
 /// Stalled connections, with the memory that each of them holds.
-fn idle(workers: &[Worker], seen: &mut Seen) -> Vec<(u64, CancellationToken)> {
-    let mut idle = Vec::new();
+fn stalled(workers: &[Worker], seen: &mut TransferredBytes) -> Vec<(u64, CancellationToken)> {
+    let mut stalled = Vec::new();
     let before = std::mem::take(seen);
     for (thread, worker) in workers.iter().enumerate() {
         worker.each(|number, OpenConnection { account, cut, .. }| {
@@ -68,20 +68,20 @@ fn idle(workers: &[Worker], seen: &mut Seen) -> Vec<(u64, CancellationToken)> {
             let key = (thread, number);
             seen.insert(key, moved);
             if let Some(before) = before.get(&key)
-                && moved.wrapping_sub(*before).saturating_mul(LOOKS_MAX) < bytes
+                && moved.wrapping_sub(*before).saturating_mul(STALL_POLLS) < bytes
             {
-                idle.push((bytes, cut.clone()));
+                stalled.push((bytes, cut.clone()));
             }
         });
     }
-    idle
+    stalled
 }
 
 /// Closes the largest stalled connections until `excess` bytes are free.
-fn relieve(mut excess: u64, mut idle: Vec<(u64, CancellationToken)>) {
-    idle.sort_unstable_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
+fn close_largest(mut excess: u64, mut stalled: Vec<(u64, CancellationToken)>) {
+    stalled.sort_unstable_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
     let (mut cut, mut freed) = (0, 0);
-    for (bytes, connection) in idle {
+    for (bytes, connection) in stalled {
         if excess == 0 {
             break;
         }
@@ -108,7 +108,7 @@ mod tests {
             .map(|bytes| (bytes, CancellationToken::new()))
             .into();
         let cut = |excess| {
-            relieve(excess, connections.clone());
+            close_largest(excess, connections.clone());
             connections
                 .iter()
                 .map(|(_, cut)| cut.is_cancelled())

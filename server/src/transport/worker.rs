@@ -40,9 +40,9 @@ use tokio::{runtime::Handle, sync::mpsc};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// Time limit for sending the rest of the buffer after a connection has finished.
-const LAST_FLUSH_MAX: Duration = Duration::from_secs(5);
-/// The period of the timer in `keep_a_timer_near`. Most request timeouts are longer.
-const NEAR: Duration = Duration::from_secs(1);
+const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+/// The period of the timer in `keep_short_timer_armed`. Most request timeouts are longer.
+const TIMER_PERIOD: Duration = Duration::from_secs(1);
 /// Size limit for the headers of a request; real headers are far smaller. A client can occupy this
 /// much memory with unfinished headers.
 const HEADERS_MAX_BYTES: u32 = 64 << 10;
@@ -60,16 +60,16 @@ const RESETS_MAX: usize = 4096;
 
 /// Number of task polls before the runtime checks its sockets again. Each poll may write
 /// `GATHERED_MAX` bytes of a long response, while a short request waits to be read.
-const POLLS_BEFORE_SOCKETS: u32 = 13;
+const EVENT_INTERVAL: u32 = 13;
 
 /// An accepted socket with the service for its requests.
 pub struct Accepted {
     pub(super) socket: Socket,
     /// Address of the client; `None` for a Unix socket.
     pub(super) remote: Option<SocketAddr>,
-    pub(super) wire: Protocols,
-    pub(super) front: ListenerService,
-    pub(super) place: ConnectionSlot,
+    pub(super) protocols: Protocols,
+    pub(super) service: ListenerService,
+    pub(super) slot: ConnectionSlot,
 }
 
 /// A handle for inspecting and closing an open connection.
@@ -78,7 +78,7 @@ pub struct OpenConnection {
     pub account: ConnectionMemory,
     /// Closes the connection.
     pub cut: CancellationToken,
-    place: ConnectionSlot,
+    slot: ConnectionSlot,
 }
 
 /// The connections of an RPC thread.
@@ -123,7 +123,7 @@ impl Worker {
         // started below and keeps its priority.
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
-            .event_interval(POLLS_BEFORE_SOCKETS)
+            .event_interval(EVENT_INTERVAL)
             .on_thread_start(|| Background::Long.apply_to_this_thread())
             .build()?;
         let connections = live.clone();
@@ -131,7 +131,7 @@ impl Worker {
             .name(format!("rpc-{number}"))
             .spawn(move || {
                 let serving = serve_all(incoming, limits, connections, &stopping);
-                runtime.spawn(keep_a_timer_near());
+                runtime.spawn(keep_short_timer_armed());
                 runtime.block_on(killed.run_until_cancelled(serving));
             })?;
         Ok((Self { queue, live }, thread))
@@ -154,13 +154,13 @@ impl Worker {
 
     /// Closes the newest client connection or, if there is none, the newest connection that doesn't
     /// use a reserved descriptor. Returns whether a connection was closed.
-    pub fn cut_youngest(&self) -> bool {
+    pub fn close_newest(&self) -> bool {
         let mut open = self.live.open.lock();
-        let client = open.iter().rfind(|(_, open)| open.place.is_client());
-        let youngest = client.or_else(|| open.iter().rfind(|(_, open)| !open.place.is_kept()));
-        let number = youngest.map(|(number, _)| *number);
-        let youngest = number.and_then(|number| open.remove(&number));
-        youngest.inspect(|open| open.cut.cancel()).is_some()
+        let client = open.iter().rfind(|(_, open)| open.slot.is_client());
+        let newest = client.or_else(|| open.iter().rfind(|(_, open)| !open.slot.is_reserved()));
+        let number = newest.map(|(number, _)| *number);
+        let newest = number.and_then(|number| open.remove(&number));
+        newest.inspect(|open| open.cut.cancel()).is_some()
     }
 
     /// Calls `visit` for each open connection, with its number.
@@ -178,12 +178,12 @@ impl Worker {
 }
 
 /// Removes a connection from the list when its task ends, for whatever reason.
-struct Live {
+struct ConnectionGuard {
     number: u64,
     all: Arc<Connections>,
 }
 
-impl Drop for Live {
+impl Drop for ConnectionGuard {
     fn drop(&mut self) {
         self.all.open.lock().remove(&self.number);
         self.all.count.fetch_sub(1, Ordering::Relaxed);
@@ -193,9 +193,9 @@ impl Drop for Live {
 /// Saves a system call per request. Tokio wakes the runtime's thread with a system call when a new
 /// timer is earlier than all others, which on a thread with few timers would happen for every
 /// deadline. This task ensures that an earlier timer is always pending.
-async fn keep_a_timer_near() {
+async fn keep_short_timer_armed() {
     loop {
-        tokio::time::sleep(NEAR).await;
+        tokio::time::sleep(TIMER_PERIOD).await;
     }
 }
 
@@ -214,9 +214,9 @@ async fn serve_all(
         let Accepted {
             socket,
             remote,
-            wire,
-            front,
-            place,
+            protocols,
+            service,
+            slot,
         } = connection;
         number += 1;
         let stops = StopTokens {
@@ -227,29 +227,30 @@ async fn serve_all(
         let open = OpenConnection {
             account: account.clone(),
             cut: stops.this.clone(),
-            place,
+            slot,
         };
         all.open.lock().insert(number, open);
-        let live = Live {
+        let live = ConnectionGuard {
             number,
             all: all.clone(),
         };
         let (builder, handshakes) = (builder.clone(), handshakes.clone());
         tasks.spawn(async move {
             let _live = live;
-            let opened = match wire.tls {
-                None if wire.plain => plain(socket, remote),
+            let opened = match protocols.tls {
+                None if protocols.plain => plain(socket, remote),
                 None => None,
                 // Boxed to keep the task small: the handshake state is needed only briefly.
                 Some(incoming) => {
-                    let greeted = handshakes.open(number, (wire.plain, incoming), socket, remote);
-                    let greeted = stops.this.run_until_cancelled(Box::pin(greeted)).await;
-                    greeted.flatten()
+                    let accepted =
+                        handshakes.open(number, (protocols.plain, incoming), socket, remote);
+                    let accepted = stops.this.run_until_cancelled(Box::pin(accepted)).await;
+                    accepted.flatten()
                 }
             };
             if let Some((stream, mut context)) = opened {
                 context.account = account;
-                serve(stream, front.for_connection(context), &builder, &stops).await;
+                serve(stream, service.for_connection(context), &builder, &stops).await;
             }
         });
     }
@@ -327,7 +328,7 @@ async fn serve(
         return serve_upgraded(&io, stops).await;
     }
     if !stops.is_cut() {
-        let flushed = tokio::time::timeout(LAST_FLUSH_MAX, poll_fn(|cx| io.push(cx))).await;
+        let flushed = tokio::time::timeout(FINAL_FLUSH_TIMEOUT, poll_fn(|cx| io.push(cx))).await;
         // HTTP/2 clients need no lingering close: they have the whole response before the
         // connection closes.
         if matches!(flushed, Ok(Ok(()))) && is_http1.load(Ordering::Relaxed) {
@@ -341,7 +342,7 @@ async fn serve(
 /// serves it.
 async fn serve_upgraded(io: &DeferredIo<Stream>, stops: &StopTokens) {
     io.release();
-    let mut over = pin!(poll_fn(|cx| io.poll_alone(cx)));
+    let mut over = pin!(poll_fn(|cx| io.poll_unshared(cx)));
     if stops
         .this
         .run_until_cancelled(over.as_mut())

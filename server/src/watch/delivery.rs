@@ -37,7 +37,7 @@ pub struct Limits {
     /// many slow streams can't exhaust the memory.
     pub all_queues_bytes: usize,
     /// The limit for each queue while `all_queues_bytes` is exceeded.
-    pub crowded_queue_bytes: usize,
+    pub reduced_queue_bytes: usize,
     /// The size at which responses are split, for watches with `fragment`.
     pub fragment_bytes: usize,
 }
@@ -49,7 +49,7 @@ impl Limits {
         Self {
             queue_bytes: 1 << 20,
             all_queues_bytes: 64 << 20,
-            crowded_queue_bytes: 16 << 10,
+            reduced_queue_bytes: 16 << 10,
             fragment_bytes,
         }
     }
@@ -281,7 +281,7 @@ impl Delivery {
         };
         let refused: Vec<_> = self.registry.watches().filter_map(refused).collect();
         for (session, watch_id, refusal) in refused {
-            self.forget(session, watch_id);
+            self.remove_watch(session, watch_id);
             let notice = Notice {
                 revision: self.matched,
                 watch_id,
@@ -295,7 +295,7 @@ impl Delivery {
 
     /// Handles a cancel request. A request for an unknown watch gets no response.
     pub fn cancel(&mut self, key: SessionKey, watch_id: i64, revision: i64) {
-        if self.forget(key, watch_id) {
+        if self.remove_watch(key, watch_id) {
             self.notify(
                 key,
                 Notice {
@@ -401,11 +401,11 @@ impl Delivery {
         if self.queued.bytes < limits.all_queues_bytes {
             limits.queue_bytes
         } else {
-            limits.crowded_queue_bytes
+            limits.reduced_queue_bytes
         }
     }
 
-    fn forget(&mut self, key: SessionKey, watch_id: i64) -> bool {
+    fn remove_watch(&mut self, key: SessionKey, watch_id: i64) -> bool {
         let session = &mut self.sessions[key as usize];
         let Some(watcher) = session.watches.remove(&watch_id) else {
             return false;

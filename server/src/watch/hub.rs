@@ -32,7 +32,7 @@ const TURN_BYTES_MAX: usize = 1 << 20;
 
 /// A watcher that is fewer revisions behind than this is served on the hub's thread, because recent
 /// revisions are still in memory.
-const IN_PLACE_REVISIONS_MAX: i64 = 64;
+const INLINE_REVISIONS_MAX: i64 = 64;
 
 /// If there is no leader for this many election timeouts, streams that require a leader end.
 const LEADERLESS_ELECTIONS_MAX: u32 = 3;
@@ -225,7 +225,7 @@ impl Hub {
             let history = view.history(from, TURN_REVISIONS_MAX, TURN_BYTES_MAX);
             (from, view, history)
         };
-        if behind < IN_PLACE_REVISIONS_MAX {
+        if behind < INLINE_REVISIONS_MAX {
             self.serve(read());
             return None;
         }

@@ -116,7 +116,7 @@ impl Intervals {
     }
 
     /// Calls `hit` with the number of each range that contains `key`.
-    pub fn for_each_holding(&self, key: &[u8], hit: &mut impl FnMut(u32)) {
+    pub fn for_each_containing(&self, key: &[u8], hit: &mut impl FnMut(u32)) {
         self.visit(self.root, key, hit);
     }
 
@@ -305,7 +305,7 @@ mod tests {
                     Op::Remove(_) => {}
                     Op::Lookup(key) => {
                         let mut found = Vec::new();
-                        tree.for_each_holding(&key, &mut |value| found.push(value));
+                        tree.for_each_containing(&key, &mut |value| found.push(value));
                         let expected: Vec<_> =
                             model.iter().filter(|((start, end), _)| holds(start, end, &key)).map(|(_, value)| *value).collect();
                         prop_assert_eq!(found, expected);

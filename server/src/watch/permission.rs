@@ -14,7 +14,7 @@ pub struct Permission(Principal);
 
 impl Permission {
     /// Checks the permission for a create request. An empty key means the smallest key, as in etcd.
-    pub fn ask(
+    pub fn authorize(
         actor: &Actor,
         view: &ReadView,
         key: &[u8],
@@ -27,7 +27,7 @@ impl Permission {
 
     /// The permission of the server itself.
     #[cfg(test)]
-    pub fn own() -> Self {
+    pub fn system() -> Self {
         Self(Principal::System)
     }
 

@@ -101,12 +101,12 @@ pub struct Watcher {
     pub watch: Watch,
     /// Whether no event was sent since the last progress tick.
     pub quiet: bool,
-    place: WatcherState,
+    state: WatcherState,
 }
 
 enum WatcherState {
     Synced(GroupSlot),
-    CatchingUp { seat: GroupSlot, ticket: u64 },
+    CatchingUp { group_slot: GroupSlot, ticket: u64 },
     Stalled,
 }
 
@@ -139,7 +139,7 @@ impl Registry {
         let slot = self.watchers.insert(Watcher {
             watch,
             quiet: true,
-            place: WatcherState::Stalled,
+            state: WatcherState::Stalled,
         });
         let key = WatcherKey::try_from(slot).expect("fewer watchers than u32::MAX");
         if synced {
@@ -168,7 +168,7 @@ impl Registry {
 
     /// Whether a watcher is synced.
     pub fn is_synced(&self, key: WatcherKey) -> bool {
-        matches!(self.get(key).place, WatcherState::Synced(_))
+        matches!(self.get(key).state, WatcherState::Synced(_))
     }
 
     /// All watches.
@@ -190,21 +190,21 @@ impl Registry {
     pub fn set_synced(&mut self, key: WatcherKey) {
         self.leave(key);
         let selector = &self.watchers[key as usize].watch.selector;
-        let seat = self.synced.join(selector, key);
+        let group_slot = self.synced.join(selector, key);
         self.synced_total += 1;
-        self.watchers[key as usize].place = WatcherState::Synced(seat);
+        self.watchers[key as usize].state = WatcherState::Synced(group_slot);
     }
 
     /// Marks a watcher as catching up, and puts it at the end of the queue for turns.
     pub fn set_catching_up(&mut self, key: WatcherKey) {
         self.leave(key);
         let watch = &self.watchers[key as usize].watch;
-        let seat = self.unsynced.join(&watch.selector, key);
+        let group_slot = self.unsynced.join(&watch.selector, key);
         self.by_revision.insert((watch.next_revision, key));
         let ticket = self.tickets;
         self.tickets += 1;
         self.turns.insert(ticket, key);
-        self.watchers[key as usize].place = WatcherState::CatchingUp { seat, ticket };
+        self.watchers[key as usize].state = WatcherState::CatchingUp { group_slot, ticket };
     }
 
     /// Marks a watcher as stalled.
@@ -216,7 +216,7 @@ impl Registry {
     pub fn advance(&mut self, key: WatcherKey, next_revision: i64) {
         let watcher = &mut self.watchers[key as usize];
         let before = std::mem::replace(&mut watcher.watch.next_revision, next_revision);
-        if let WatcherState::CatchingUp { .. } = watcher.place {
+        if let WatcherState::CatchingUp { .. } = watcher.state {
             self.by_revision.remove(&(before, key));
             self.by_revision.insert((next_revision, key));
         }
@@ -228,7 +228,7 @@ impl Registry {
         let next = self.tickets;
         self.tickets += 1;
         self.turns.insert(next, key);
-        match &mut self.watchers[key as usize].place {
+        match &mut self.watchers[key as usize].state {
             WatcherState::CatchingUp { ticket, .. } => *ticket = next,
             WatcherState::Synced(_) | WatcherState::Stalled => {
                 unreachable!("only watchers that catch up have a ticket")
@@ -259,7 +259,7 @@ impl Registry {
         let synced = self
             .watchers
             .iter()
-            .filter(|(_, watcher)| matches!(watcher.place, WatcherState::Synced(_)));
+            .filter(|(_, watcher)| matches!(watcher.state, WatcherState::Synced(_)));
         synced.map(|(slot, _)| slot as WatcherKey).collect()
     }
 
@@ -281,32 +281,33 @@ impl Registry {
 
     /// The group of a watcher that is catching up; `None` for other watchers.
     pub fn catching_up_group(&self, key: WatcherKey) -> Option<GroupKey> {
-        match self.get(key).place {
-            WatcherState::CatchingUp { seat, .. } => Some(seat.group),
+        match self.get(key).state {
+            WatcherState::CatchingUp { group_slot, .. } => Some(group_slot.group),
             WatcherState::Synced(_) | WatcherState::Stalled => None,
         }
     }
 
     fn leave(&mut self, key: WatcherKey) {
         let watcher = &mut self.watchers[key as usize];
-        let place = std::mem::replace(&mut watcher.place, WatcherState::Stalled);
-        let (index, seat) = match place {
+        let state = std::mem::replace(&mut watcher.state, WatcherState::Stalled);
+        let (index, group_slot) = match state {
             WatcherState::Stalled => return,
-            WatcherState::Synced(seat) => {
+            WatcherState::Synced(group_slot) => {
                 self.synced_total -= 1;
-                (&mut self.synced, seat)
+                (&mut self.synced, group_slot)
             }
-            WatcherState::CatchingUp { seat, ticket } => {
+            WatcherState::CatchingUp { group_slot, ticket } => {
                 self.by_revision.remove(&(watcher.watch.next_revision, key));
                 self.turns.remove(&ticket);
-                (&mut self.unsynced, seat)
+                (&mut self.unsynced, group_slot)
             }
         };
-        if let Some(moved) = index.leave(seat) {
-            match &mut self.watchers[moved as usize].place {
-                WatcherState::Synced(other) | WatcherState::CatchingUp { seat: other, .. } => {
-                    other.position = seat.position
-                }
+        if let Some(moved) = index.leave(group_slot) {
+            match &mut self.watchers[moved as usize].state {
+                WatcherState::Synced(other)
+                | WatcherState::CatchingUp {
+                    group_slot: other, ..
+                } => other.position = group_slot.position,
                 WatcherState::Stalled => unreachable!("a stalled watcher is in no group"),
             }
         }
@@ -338,12 +339,12 @@ impl Index {
 
     /// Removes a watcher from its group. Returns the watcher that was moved to its position, if
     /// any.
-    fn leave(&mut self, seat: GroupSlot) -> Option<WatcherKey> {
-        let group = &mut self.groups[seat.group as usize];
-        group.members.swap_remove(seat.position as usize);
-        let moved = group.members.get(seat.position as usize).copied();
+    fn leave(&mut self, group_slot: GroupSlot) -> Option<WatcherKey> {
+        let group = &mut self.groups[group_slot.group as usize];
+        group.members.swap_remove(group_slot.position as usize);
+        let moved = group.members.get(group_slot.position as usize).copied();
         if group.members.is_empty() {
-            let group = self.groups.remove(seat.group as usize);
+            let group = self.groups.remove(group_slot.group as usize);
             match &group.selector {
                 Selector::Key(key) => self.exact.remove(key),
                 Selector::Range(start, end) => self.ranges.remove(start, end),
@@ -393,7 +394,7 @@ impl Index {
             if let Some(group) = exact.get(&event.key) {
                 hit(*group);
             }
-            ranges.for_each_holding(&event.key, &mut hit);
+            ranges.for_each_containing(&event.key, &mut hit);
         }
         touched
             .into_iter()

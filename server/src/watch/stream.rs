@@ -66,7 +66,7 @@ pub struct WatchStream<R> {
     responses_since_request: u32,
     burst: Burst,
     ticker: Ticker,
-    over: bool,
+    finished: bool,
     /// The memory of the stream's watches, charged to the connection.
     charge: MemoryReservation,
 }
@@ -99,7 +99,7 @@ impl<R> WatchStream<R> {
             responses_since_request: 0,
             burst: Burst::default(),
             ticker,
-            over: false,
+            finished: false,
         }
     }
 
@@ -109,7 +109,7 @@ impl<R> WatchStream<R> {
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => {
                 let permission =
-                    Permission::ask(&self.actor, &view, &create.key, &create.range_end);
+                    Permission::authorize(&self.actor, &view, &create.key, &create.range_end);
                 let refusal = permission.as_ref().err().copied();
                 let request = parse(&create);
                 let created = self
@@ -161,7 +161,7 @@ impl<R> WatchStream<R> {
                 }))
             }
             Err(end) => {
-                self.over = true;
+                self.finished = true;
                 Some(Err(Ended::Server(end)))
             }
         }
@@ -194,7 +194,7 @@ where
                 Ok(false)
             }
             Poll::Ready(Some(Err(error))) => {
-                self.over = true;
+                self.finished = true;
                 Err(Ended::Requests(error))
             }
         }
@@ -209,7 +209,7 @@ where
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
-        if this.over {
+        if this.finished {
             return Poll::Ready(None);
         }
         if this.ticker.poll(cx) {

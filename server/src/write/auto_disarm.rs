@@ -14,15 +14,15 @@ use sternpost_storage::MemberId;
 use tokio::time::MissedTickBehavior;
 
 /// How often the size is checked.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The fraction of the quota that must be free: a tenth. With less free space, the next writes
 /// would raise the alarm again.
-const FREE_PART: u64 = 10;
+const FREE_DIVISOR: u64 = 10;
 
 /// Whether a store of this size is far enough below its limit.
 fn has_free_quota(db_bytes: u64, limit: Option<u64>) -> bool {
-    limit.is_none_or(|limit| db_bytes <= limit - limit / FREE_PART)
+    limit.is_none_or(|limit| db_bytes <= limit - limit / FREE_DIVISOR)
 }
 
 impl Quota {
@@ -32,7 +32,7 @@ impl Quota {
         if !member.config.sternpost_disarm_nospace {
             return;
         }
-        let mut ticks = tokio::time::interval(LOOK_EVERY);
+        let mut ticks = tokio::time::interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
@@ -64,30 +64,32 @@ impl Quota {
         let leads = member.leadership.leading_term().is_some();
         let alarms = view.alarms().iter();
         let full = alarms.filter(|alarm| alarm.alarm() == AlarmType::Nospace);
-        let ends = |id: &u64| match *id == own {
+        let is_clearable = |id: &u64| match *id == own {
             true => has_free_quota(member.node.reads().sizes().db_bytes, self.limit()),
             false => leads && view.is_removed_member(MemberId(*id)),
         };
-        full.map(|alarm| alarm.member_id).filter(ends).collect()
+        full.map(|alarm| alarm.member_id)
+            .filter(is_clearable)
+            .collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::tests::{Bench, config};
+    use crate::api::tests::{TestServer, config};
     use std::sync::Arc;
     use sternpost_config::Config;
 
     /// The members whose alarms this one would clear.
-    async fn outdated(quota_backend_bytes: i64) -> Vec<u64> {
+    async fn clearable(quota_backend_bytes: i64) -> Vec<u64> {
         let config = Config {
             quota_backend_bytes,
             ..config()
         };
-        let bench = Bench::on(Arc::new(tempfile::tempdir().unwrap()), config).await;
-        let own = bench.member.identity.member_id;
-        let quota = &bench.services.quota;
+        let server = TestServer::on(Arc::new(tempfile::tempdir().unwrap()), config).await;
+        let own = server.member.identity.member_id;
+        let quota = &server.services.quota;
         for member_id in [own, own + 1] {
             let raised = AlarmChange {
                 clear: false,
@@ -97,17 +99,17 @@ mod tests {
             let raised = quota.proposer.propose(&Actor::System, Verb::Alarm(raised));
             raised.await.unwrap();
         }
-        let outdated = quota.clearable_alarms();
-        bench.stop().await;
-        outdated.into_iter().map(|id| id - own).collect()
+        let clearable = quota.clearable_alarms();
+        server.stop().await;
+        clearable.into_iter().map(|id| id - own).collect()
     }
 
     #[tokio::test]
     async fn member_clears_only_its_own_alarm_and_only_with_free_space() {
         // This member is the leader and has free space. It leaves the second member's alarm alone,
         // because it doesn't know the size of that member's store.
-        assert_eq!(outdated(1 << 30).await, [0]);
-        assert!(outdated(1).await.is_empty());
+        assert_eq!(clearable(1 << 30).await, [0]);
+        assert!(clearable(1).await.is_empty());
     }
 
     #[test]

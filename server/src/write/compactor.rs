@@ -8,10 +8,10 @@ use sternpost_proto::{etcdserverpb as pb, internal::command::Verb};
 use tokio::time::Instant;
 
 /// How often the compaction by revision runs.
-const REVISION_EVERY: Duration = Duration::from_secs(5 * 60);
+const REVISION_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// The maximum interval of the periodic compaction. With a longer retention period, it still runs
 /// this often.
-const PERIODIC_EVERY_MAX: Duration = Duration::from_secs(60 * 60);
+const PERIODIC_INTERVAL_MAX: Duration = Duration::from_secs(60 * 60);
 /// How often the periodic compaction samples the current revision per compaction interval.
 const SAMPLES: u32 = 10;
 
@@ -27,7 +27,7 @@ pub async fn run(proposer: Arc<Proposer>) {
     };
     loop {
         plan.sample(member.node.reads().view().revision());
-        tokio::time::sleep(plan.rest()).await;
+        tokio::time::sleep(plan.interval()).await;
         if member.leadership.leading_term().is_none() {
             continue;
         }
@@ -86,10 +86,10 @@ impl Plan {
         }
     }
 
-    fn rest(&self) -> Duration {
+    fn interval(&self) -> Duration {
         match self {
             Self::Periodic(periodic) => periodic.sample_every,
-            Self::Revision { .. } => REVISION_EVERY,
+            Self::Revision { .. } => REVISION_INTERVAL,
         }
     }
 
@@ -132,7 +132,7 @@ struct Periodic {
 
 impl Periodic {
     fn new(period: Duration, now: Instant) -> Self {
-        let compact_every = period.min(PERIODIC_EVERY_MAX);
+        let compact_every = period.min(PERIODIC_INTERVAL_MAX);
         // A period of nanoseconds must not cause a busy loop.
         let sample_every = (compact_every / SAMPLES).max(Duration::from_millis(1));
         let samples_max = period.as_nanos() / sample_every.as_nanos() + 1;

@@ -23,7 +23,7 @@ const FEATURE_LEVEL: u32 = 1;
 
 /// The maximum number of concurrent writes whose responses may contain values. Each value is copied
 /// once before it is sent, so with maximum-size values these writes need 512 MiB of memory.
-const TURNS: usize = 128;
+const RESPONSE_PERMITS: usize = 128;
 
 /// The result of a command.
 #[derive(Debug)]
@@ -137,7 +137,7 @@ impl Proposer {
         Self {
             request_ids: RequestIds::new(member.identity.member_id),
             member,
-            response_permits: Semaphore::new(TURNS),
+            response_permits: Semaphore::new(RESPONSE_PERMITS),
         }
     }
 
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn request_ids_are_of_the_member_and_differ() {
+    fn request_ids_have_the_member_prefix_and_increase() {
         let ids = RequestIds::new(0x2e12_59d4_15f2_a040);
         let (first, second) = (ids.next(), ids.next());
         assert_eq!(first >> 48, 0xa040);

@@ -123,7 +123,7 @@ impl Quota {
         if self.has_raised_no_space() || self.raising.swap(true, Relaxed) {
             return;
         }
-        let _lowered = ClearOnDrop(&self.raising);
+        let _guard = ClearOnDrop(&self.raising);
         tracing::warn!(
             "quota-size-bytes" = self.limit.0,
             "message exceeded backend quota; raising alarm"

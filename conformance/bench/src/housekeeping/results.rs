@@ -49,7 +49,7 @@ fn pairs_of(figures: &Figures, work: MaintenanceOperation) -> &[Pair] {
 }
 
 fn row(work: MaintenanceOperation, etcd: &[Pair], ours: &[Pair]) -> Row {
-    let both = |of, unit| compare(middle(etcd, of), middle(ours, of), unit);
+    let both = |of, unit| compare(median_of(etcd, of), median_of(ours, of), unit);
     Row {
         name: work.option(),
         load: format!("Puts during {}", work.name()),
@@ -78,20 +78,20 @@ fn detail(text: &mut String, server: &str, work: MaintenanceOperation, pairs: &[
         text,
         "| {} | {server} | {} | {} | {} | {} | {} | {} | {} | {} | {} |",
         work.name(),
-        number(middle(pairs, |pair| pair.busy.secs)),
+        number(median_of(pairs, |pair| pair.busy.secs)),
         pairs.iter().map(|pair| pair.times).sum::<u64>(),
-        number(middle(pairs, |pair| pair.busy.p50)),
+        number(median_of(pairs, |pair| pair.busy.p50)),
         cell(&|pair| pair.busy.p999),
         cell(&|pair| pair.busy.longest),
-        number(middle(pairs, |pair| pair.quiet.p50)),
+        number(median_of(pairs, |pair| pair.quiet.p50)),
         cell(&|pair| pair.quiet.p999),
         cell(&|pair| pair.quiet.longest),
-        number(middle(pairs, |pair| pair.busy.rss_peak)),
+        number(median_of(pairs, |pair| pair.busy.rss_peak)),
     );
 }
 
 /// The median, or NaN without pairs.
-fn middle(pairs: &[Pair], of: fn(&Pair) -> f64) -> f64 {
+fn median_of(pairs: &[Pair], of: fn(&Pair) -> f64) -> f64 {
     match pairs {
         [] => f64::NAN,
         _ => median(&pairs.iter().map(of).collect::<Vec<_>>()),
@@ -118,8 +118,8 @@ fn checks(etcd: &Figures, ours: &Figures) -> Vec<Check> {
         if *work == MaintenanceOperation::Defragment && !theirs.is_empty() {
             checks.push(Check::ratio(
                 "defragmentation: longest put compared with etcd",
-                middle(pairs, |pair| pair.busy.longest),
-                middle(theirs, |pair| pair.busy.longest),
+                median_of(pairs, |pair| pair.busy.longest),
+                median_of(theirs, |pair| pair.busy.longest),
                 Limit::AtMost(0.03),
             ));
         }

@@ -10,7 +10,7 @@ const HEALED_WITHIN: Duration = Duration::from_secs(30);
 const RETIRED: &str = "removed a lost member";
 
 /// Copies a pod's volume, calls `meanwhile`, and puts the copy back.
-fn put_back(set: &mut StatefulSet, pod: usize, meanwhile: impl FnOnce(&mut StatefulSet)) {
+fn roll_back_volume(set: &mut StatefulSet, pod: usize, meanwhile: impl FnOnce(&mut StatefulSet)) {
     set.kill(pod);
     let copy = set.kubelet.dir("copies").join("volume");
     let copied = Command::new("cp")
@@ -31,7 +31,7 @@ fn an_empty_or_older_volume_heals() {
             let pod = random.random_range(0..3);
             match round % 2 {
                 0 => set.wipe(pod),
-                _ => put_back(set, pod, |set| drop(ledger.check(set))),
+                _ => roll_back_volume(set, pod, |set| drop(ledger.check(set))),
             }
             let begun = Instant::now();
             set.roll_out();
@@ -51,7 +51,7 @@ fn an_empty_or_older_volume_heals() {
 #[test]
 fn a_copy_from_before_the_cluster_grew_serves_nothing() {
     with_release("replicaCount=1", |set, ledger| {
-        put_back(set, 0, |set| {
+        roll_back_volume(set, 0, |set| {
             set.scale(3);
             ledger.check(set);
         });

@@ -24,7 +24,7 @@ fn a_cluster_is_bootstrapped_only_once() {
 }
 
 #[test]
-fn replicas_come_and_go() {
+fn replicas_scale_up_and_down() {
     with_release("", |set, ledger| {
         let sizes = rounds(30).flat_map(|_| [5, 3]);
         for replicas in sizes.chain([1, 3]) {

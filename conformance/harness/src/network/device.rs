@@ -56,7 +56,7 @@ pub struct Device {
 impl Device {
     /// Moves the calling thread into a new network namespace and creates the device there.
     pub fn create(protocol: Protocol, number: u8) -> Result<Self, String> {
-        leave()?;
+        unshare_network()?;
         let file = File::options().read(true).write(true).open("/dev/net/tun");
         let file = file.map_err(|error| format!("/dev/net/tun: {error}"))?;
         let mut request = request(NAME);
@@ -91,11 +91,11 @@ impl Device {
 /// # Errors
 /// When network namespaces are not available. They require root and Linux.
 pub fn isolate_thread() -> Result<(), String> {
-    leave()?;
+    unshare_network()?;
     set_up(socket(libc::AF_INET)?.as_raw_fd(), "lo")
 }
 
-fn leave() -> Result<(), String> {
+fn unshare_network() -> Result<(), String> {
     // SAFETY: the call only changes the network namespace of this thread.
     match unsafe { libc::unshare(libc::CLONE_NEWNET) } {
         0 => Ok(()),

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 const RESOLVER: &str = "/etc/resolv.conf";
 /// Interval of checks whether the server has to stop.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const TYPE_A: u16 = 1;
 const TYPE_SRV: u16 = 33;
 const CLASS_INTERNET: [u8; 2] = [0, 1];
@@ -47,17 +47,17 @@ impl DnsServer {
         let file = dir.path().join("resolv.conf");
         std::fs::write(&file, "nameserver 127.0.0.1\n")
             .expect("the temporary directory is writable");
-        put_over(&file, Path::new(RESOLVER))?;
+        bind_mount(&file, Path::new(RESOLVER))?;
         let socket = UdpSocket::bind("127.0.0.1:53").map_err(|error| error.to_string())?;
-        let timeout = socket.set_read_timeout(Some(LOOK_EVERY));
+        let timeout = socket.set_read_timeout(Some(POLL_INTERVAL));
         timeout.expect("the timeout is not zero");
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
         let server = std::thread::spawn(move || {
-            let mut question = [0; 512];
+            let mut query = [0; 512];
             while !stopped.load(Ordering::Relaxed) {
-                if let Ok((length, from)) = socket.recv_from(&mut question)
-                    && let Some(answer) = answer(&question[..length], &table)
+                if let Ok((length, from)) = socket.recv_from(&mut query)
+                    && let Some(answer) = answer(&query[..length], &table)
                 {
                     let _ = socket.send_to(&answer, from);
                 }
@@ -82,7 +82,7 @@ impl Drop for DnsServer {
 
 /// Mounts `file` over `place` in a new mount namespace. Only this thread and the processes that it
 /// starts see the change.
-fn put_over(file: &Path, place: &Path) -> Result<(), String> {
+fn bind_mount(file: &Path, place: &Path) -> Result<(), String> {
     let text =
         |path: &Path| CString::new(path.as_os_str().as_bytes()).expect("a path has no NUL byte");
     let (from, to, root) = (text(file), text(place), text(Path::new("/")));
@@ -99,29 +99,29 @@ fn put_over(file: &Path, place: &Path) -> Result<(), String> {
 }
 
 /// Encodes the response to a query. Returns `None` if the query is malformed.
-fn answer(question: &[u8], table: &[(&str, Record)]) -> Option<Vec<u8>> {
+fn answer(query: &[u8], table: &[(&str, Record)]) -> Option<Vec<u8>> {
     let mut labels = Vec::new();
     let mut at = 12;
-    while let Some(length) = question.get(at).copied().filter(|length| *length > 0) {
-        let label = question.get(at + 1..=at + usize::from(length))?;
+    while let Some(length) = query.get(at).copied().filter(|length| *length > 0) {
+        let label = query.get(at + 1..=at + usize::from(length))?;
         labels.push(String::from_utf8_lossy(label).to_lowercase());
         at += 1 + label.len();
     }
     let name = labels.join(".");
     let end = at + 5;
-    let kind = u16::from_be_bytes(*question.get(at + 1..)?.first_chunk()?);
+    let kind = u16::from_be_bytes(*query.get(at + 1..)?.first_chunk()?);
     let found: Vec<Vec<u8>> = table
         .iter()
         .filter(|(known, _)| *known == name)
         .filter_map(|(_, record)| data(record, kind))
         .collect();
     let is_known = table.iter().any(|(known, _)| *known == name);
-    let mut answer = question.get(..2)?.to_vec();
+    let mut answer = query.get(..2)?.to_vec();
     // Flags: a response with recursion available, and code 3 (NXDOMAIN) for unknown names.
     answer.extend([0x81, if is_known { 0x80 } else { 0x83 }, 0, 1]);
     answer.extend(u16::try_from(found.len()).ok()?.to_be_bytes());
     answer.extend([0; 4]);
-    answer.extend(question.get(12..end)?);
+    answer.extend(query.get(12..end)?);
     for data in found {
         // A reference to the name in the query; the TTL is a minute.
         answer.extend([0xc0, 12]);

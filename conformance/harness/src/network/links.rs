@@ -12,7 +12,7 @@ pub struct Rule {
     /// Percentage of lost packets.
     pub loss_percent: u32,
     /// Percentage of duplicated packets.
-    pub twice_percent: u32,
+    pub duplicate_percent: u32,
     /// Minimum delay.
     pub delay: Duration,
     /// Maximum of the random delay in addition to `delay`, which reorders packets.
@@ -26,7 +26,7 @@ impl Rule {
     pub const CUT: Self = Self {
         cut: true,
         loss_percent: 0,
-        twice_percent: 0,
+        duplicate_percent: 0,
         delay: Duration::ZERO,
         jitter: Duration::ZERO,
         bytes_per_sec: None,
@@ -52,7 +52,7 @@ impl Links {
     }
 
     /// Removes all rules.
-    pub fn mend(&self) {
+    pub fn heal(&self) {
         self.rules().clear();
     }
 

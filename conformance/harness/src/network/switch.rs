@@ -11,22 +11,22 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// Number of packets read from one device before the next device is served.
-const TURN: usize = 64;
+const READ_BATCH: usize = 64;
 /// Limit of delayed packets. Further ones are dropped.
-const ON_THE_WAY_MAX: usize = 20_000;
+const DELAYED_MAX: usize = 20_000;
 /// Interval of checks whether the switch has to stop.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A delayed packet: delivery time, sequence number (for packets with the same time), receiver and
 /// content.
-type Later = Reverse<(Instant, u64, u8, Vec<u8>)>;
+type DelayedPacket = Reverse<(Instant, u64, u8, Vec<u8>)>;
 
 /// The switch.
 pub struct Switch {
     devices: Vec<Device>,
     links: Arc<Links>,
     rng: StdRng,
-    on_the_way: BinaryHeap<Later>,
+    delayed: BinaryHeap<DelayedPacket>,
     /// The time at which a link with a bandwidth limit can send the next packet.
     free_at: BTreeMap<(u8, u8), Instant>,
     number: u64,
@@ -39,7 +39,7 @@ impl Switch {
             devices,
             links,
             rng: StdRng::seed_from_u64(seed),
-            on_the_way: BinaryHeap::new(),
+            delayed: BinaryHeap::new(),
             free_at: BTreeMap::new(),
             number: 0,
         }
@@ -51,12 +51,12 @@ impl Switch {
         while !stop.load(Ordering::Relaxed) {
             self.wait();
             for nth in 0..self.devices.len() {
-                for _ in 0..TURN {
+                for _ in 0..READ_BATCH {
                     let Some(length) = self.devices[nth].receive(&mut buffer) else {
                         break;
                     };
                     let from = self.devices[nth].number;
-                    self.take(from, &buffer[..length]);
+                    self.forward(from, &buffer[..length]);
                 }
             }
             self.deliver_due();
@@ -65,9 +65,9 @@ impl Switch {
 
     /// Waits until a packet arrives or a delayed one is due.
     fn wait(&self) {
-        let due = self.on_the_way.peek().map(|Reverse(packet)| packet.0);
+        let due = self.delayed.peek().map(|Reverse(packet)| packet.0);
         let until_due = due.map(|at| at.saturating_duration_since(Instant::now()));
-        let limit = until_due.unwrap_or(LOOK).min(LOOK);
+        let limit = until_due.unwrap_or(POLL_INTERVAL).min(POLL_INTERVAL);
         let mut waits: Vec<libc::pollfd> = self
             .devices
             .iter()
@@ -94,7 +94,7 @@ impl Switch {
     }
 
     /// Applies the link's rule to a packet.
-    fn take(&mut self, from: u8, packet: &[u8]) {
+    fn forward(&mut self, from: u8, packet: &[u8]) {
         let Some(to) = receiver(packet) else {
             return;
         };
@@ -102,7 +102,7 @@ impl Switch {
         if rule.cut || self.chance(rule.loss_percent) {
             return;
         }
-        let copies = 1 + usize::from(self.chance(rule.twice_percent));
+        let copies = 1 + usize::from(self.chance(rule.duplicate_percent));
         for _ in 0..copies {
             let mut wait = rule.delay;
             if !rule.jitter.is_zero() {
@@ -117,10 +117,10 @@ impl Switch {
             }
             if wait.is_zero() && rule.bytes_per_sec.is_none() {
                 self.deliver(to, packet);
-            } else if self.on_the_way.len() < ON_THE_WAY_MAX {
+            } else if self.delayed.len() < DELAYED_MAX {
                 self.number += 1;
                 let later = (at, self.number, to, packet.to_vec());
-                self.on_the_way.push(Reverse(later));
+                self.delayed.push(Reverse(later));
             }
         }
     }
@@ -131,11 +131,11 @@ impl Switch {
 
     fn deliver_due(&mut self) {
         let now = Instant::now();
-        while let Some(Reverse(packet)) = self.on_the_way.peek() {
+        while let Some(Reverse(packet)) = self.delayed.peek() {
             if packet.0 > now {
                 return;
             }
-            if let Some(Reverse((_, _, to, packet))) = self.on_the_way.pop() {
+            if let Some(Reverse((_, _, to, packet))) = self.delayed.pop() {
                 self.deliver(to, &packet);
             }
         }

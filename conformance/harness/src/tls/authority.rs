@@ -111,7 +111,7 @@ impl Subject {
 
     /// Uses another type of key.
     #[must_use]
-    pub fn keyed(mut self, key: Key) -> Self {
+    pub fn with_key(mut self, key: Key) -> Self {
         self.key = key;
         self
     }

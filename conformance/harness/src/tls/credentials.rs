@@ -38,11 +38,11 @@ pub struct Credentials {
     token: Arc<OnceLock<HeaderValue>>,
 }
 
-/// TLS settings for gRPC (`calls`) and HTTP/1.1 (`pages`), which differ in the ALPN protocol.
+/// TLS settings for gRPC (`grpc`) and HTTP/1.1 (`http1`), which differ in the ALPN protocol.
 #[derive(Clone)]
 struct Secured {
-    calls: Arc<ClientConfig>,
-    pages: Arc<ClientConfig>,
+    grpc: Arc<ClientConfig>,
+    http1: Arc<ClientConfig>,
 }
 
 impl Credentials {
@@ -76,10 +76,10 @@ impl Credentials {
     /// Accepts every server certificate, and sends any certificate chain with any key, even if they
     /// don't match.
     #[must_use]
-    pub fn with_any_chain(shown: CertifiedKey) -> Self {
+    pub fn with_any_chain(client_key: CertifiedKey) -> Self {
         let config = builder().dangerous();
         let config = config.with_custom_certificate_verifier(Arc::new(AcceptAnyServer));
-        Self::of(config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(shown))))
+        Self::of(config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(client_key))))
     }
 
     fn with(config: ConfigBuilder<ClientConfig, WantsClientCert>, own: Option<&Issued>) -> Self {
@@ -94,14 +94,14 @@ impl Credentials {
         })
     }
 
-    fn of(mut calls: ClientConfig) -> Self {
-        let mut pages = calls.clone();
-        calls.alpn_protocols = vec![b"h2".to_vec()];
-        pages.alpn_protocols = vec![b"http/1.1".to_vec()];
+    fn of(mut grpc: ClientConfig) -> Self {
+        let mut http1 = grpc.clone();
+        grpc.alpn_protocols = vec![b"h2".to_vec()];
+        http1.alpn_protocols = vec![b"http/1.1".to_vec()];
         Self {
             secured: Some(Secured {
-                calls: Arc::new(calls),
-                pages: Arc::new(pages),
+                grpc: Arc::new(grpc),
+                http1: Arc::new(http1),
             }),
             token: Arc::default(),
         }
@@ -163,7 +163,7 @@ impl Credentials {
         let Some(secured) = &self.secured else {
             return Ok(Box::new(stream));
         };
-        let connector = TlsConnector::from(Arc::clone(&secured.calls));
+        let connector = TlsConnector::from(Arc::clone(&secured.grpc));
         let stream = connector.connect(host(endpoint)?, stream).await?;
         Ok(Box::new(stream))
     }
@@ -208,7 +208,7 @@ impl Credentials {
         let Some(secured) = &self.secured else {
             return Ok(Box::new(stream));
         };
-        let connection = ClientConnection::new(Arc::clone(&secured.pages), host(endpoint)?);
+        let connection = ClientConnection::new(Arc::clone(&secured.http1), host(endpoint)?);
         let connection = connection.map_err(io::Error::other)?;
         Ok(Box::new(StreamOwned::new(connection, stream)))
     }

@@ -22,8 +22,8 @@ const PIECE_MAX: usize = 24;
 /// All encodings of all parts, by their first bytes.
 type Forms = HashMap<[u8; START], Vec<String>>;
 
-static NOTED: LazyLock<RwLock<Forms>> = LazyLock::new(|| {
-    process::search_logs(|log| first_in(log, &NOTED.read().expect("no holder panics")));
+static SECRETS: LazyLock<RwLock<Forms>> = LazyLock::new(|| {
+    process::search_logs(|log| first_in(log, &SECRETS.read().expect("no holder panics")));
     RwLock::default()
 });
 
@@ -32,7 +32,7 @@ static NOTED: LazyLock<RwLock<Forms>> = LazyLock::new(|| {
 /// # Panics
 /// Never: no thread panics while it holds the lock.
 pub fn note(secret: &str) {
-    let mut noted = NOTED.write().expect("no holder panics");
+    let mut noted = SECRETS.write().expect("no holder panics");
     for form in pieces(secret).flat_map(forms) {
         let start = *form
             .as_bytes()
@@ -101,7 +101,7 @@ mod tests {
     use crate::tls::authority::Key;
 
     fn found(log: &str) -> Option<String> {
-        first_in(&mut log.as_bytes(), &NOTED.read().unwrap())
+        first_in(&mut log.as_bytes(), &SECRETS.read().unwrap())
     }
 
     #[test]

@@ -52,7 +52,7 @@ impl Faults {
     /// When there is no C compiler.
     #[must_use]
     pub fn new() -> Self {
-        Self::found_by("STERNPOST_FAULTS")
+        Self::with_variable("STERNPOST_FAULTS")
     }
 
     /// Like `new`, but the server reads the path of the control file from this environment
@@ -62,7 +62,7 @@ impl Faults {
     /// # Panics
     /// When there is no C compiler.
     #[must_use]
-    pub fn found_by(variable: &'static str) -> Self {
+    pub fn with_variable(variable: &'static str) -> Self {
         let dir = tempfile::Builder::new().prefix("faults-").tempdir();
         let dir = dir.expect("the temporary directory is writable");
         let library = preload::library(
@@ -177,7 +177,7 @@ unsafe impl Sync for Faults {}
 
 impl Drop for Faults {
     fn drop(&mut self) {
-        // SAFETY: the mapping was created in `found_by`, and no reference into it remains.
+        // SAFETY: the mapping was created in `with_variable`, and no reference into it remains.
         unsafe { libc::munmap(self.control.cast(), CONTROL_BYTES) };
     }
 }

@@ -15,7 +15,7 @@ pub struct SlowDisk {
 impl Default for SlowDisk {
     fn default() -> Self {
         Self {
-            faults: Faults::found_by("STERNPOST_SLOW_DISK"),
+            faults: Faults::with_variable("STERNPOST_SLOW_DISK"),
         }
     }
 }

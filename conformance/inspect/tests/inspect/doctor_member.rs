@@ -18,15 +18,15 @@ fn at(target: &Target) -> String {
     format!("--endpoints {}", target.endpoint())
 }
 
-/// Asserts that the doctor reports `check` after `planting` has run, but not before.
-async fn plant(target: &Target, check: &str, planting: impl Future<Output = impl Sized>) {
+/// Asserts that the doctor reports `check` after `cause` has run, but not before.
+async fn provoke(target: &Target, check: &str, cause: impl Future<Output = impl Sized>) {
     let before = sternpost(&format!("doctor {}", at(target)));
     assert!(
         before.code < 2 && !before.answer.contains(check),
         "{}",
         before.answer
     );
-    let _planted = planting.await;
+    let _guard = cause.await;
     finds(check, &at(target));
 }
 
@@ -38,9 +38,9 @@ async fn data_and_clients() {
     let client = target.client().await;
     finds("no-fsync", &at(&target));
     let command = async |line| etcdctl(target.endpoint(), line);
-    plant(&target, "endless-leases", command("lease grant 86400000")).await;
-    plant(&target, "downgrade", command("downgrade enable 3.6")).await;
-    plant(
+    provoke(&target, "endless-leases", command("lease grant 86400000")).await;
+    provoke(&target, "downgrade", command("downgrade enable 3.6")).await;
+    provoke(
         &target,
         "large-keys",
         put_all(&client, [("large", 1_200_000)]),
@@ -56,13 +56,13 @@ async fn data_and_clients() {
                 .expect_err("the key is empty");
         }
     };
-    plant(&target, "failing-client", failing).await;
+    provoke(&target, "failing-client", failing).await;
     let idle = async {
         (0..730)
             .map(|_| TcpStream::connect(target.endpoint()))
             .collect::<Vec<_>>()
     };
-    plant(&target, "descriptors", idle).await;
+    provoke(&target, "descriptors", idle).await;
     let unread = async {
         let watches = Watches::open(&target, Spread::OneStream, 1).await;
         for _ in 0..40 {
@@ -74,8 +74,8 @@ async fn data_and_clients() {
         }
         watches
     };
-    plant(&target, "slow-watchers", unread).await;
-    plant(
+    provoke(&target, "slow-watchers", unread).await;
+    provoke(
         &target,
         "no-compaction",
         put_all(
@@ -103,9 +103,9 @@ async fn a_quota_fills() {
             }
         }
     };
-    plant(&target, "quota-trend", fill(2_200_000)).await;
-    plant(&target, "quota-near", fill(3_300_000)).await;
-    plant(&target, "alarm-nospace", fill(i64::MAX)).await;
+    provoke(&target, "quota-trend", fill(2_200_000)).await;
+    provoke(&target, "quota-near", fill(3_300_000)).await;
+    provoke(&target, "alarm-nospace", fill(i64::MAX)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

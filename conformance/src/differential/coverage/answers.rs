@@ -1,7 +1,7 @@
 //! Response classes for the coverage report. Responses are counted too, because a request that
 //! always gets an empty response tests very little.
 
-use super::tally::{Class, Now, Tally};
+use super::tally::{Class, StoreState, Tally};
 use crate::differential::op::{Op, Reply};
 use sternpost_proto::etcdserverpb as pb;
 use sternpost_proto::mvccpb::{Event, KeyValue};
@@ -9,7 +9,7 @@ use sternpost_proto::mvccpb::{Event, KeyValue};
 use pb::response_op::Response;
 
 /// A dummy store state, because response classes don't depend on the current revision.
-const NO_MATTER: Now = Now {
+const DUMMY_STATE: StoreState = StoreState {
     revision: 0,
     compacted: 0,
 };
@@ -137,18 +137,18 @@ pub fn count(tally: &mut Tally, op: &Op, reply: &Reply) -> u64 {
     0
 }
 
-fn other(tally: &mut Tally, place: usize, holds: bool) {
+fn other(tally: &mut Tally, index: usize, holds: bool) {
     if holds {
-        tally.hit("other responses", place);
+        tally.hit("other responses", index);
     }
 }
 
 fn kv(tally: &mut Tally, kv: &KeyValue) {
-    tally.look("KeyValue", KEY_VALUE, kv, NO_MATTER);
+    tally.count("KeyValue", KEY_VALUE, kv, DUMMY_STATE);
 }
 
 fn range(tally: &mut Tally, reply: &pb::RangeResponse) {
-    tally.look("RangeResponse", RANGE, reply, NO_MATTER);
+    tally.count("RangeResponse", RANGE, reply, DUMMY_STATE);
     reply.kvs.iter().for_each(|one| kv(tally, one));
 }
 
@@ -179,7 +179,7 @@ fn txn(tally: &mut Tally, reply: &pb::TxnResponse) {
 fn watch(tally: &mut Tally, op: &Op, replies: &[pb::WatchResponse]) -> u64 {
     let mut events = 0;
     for reply in replies {
-        tally.look("WatchResponse", WATCH, reply, NO_MATTER);
+        tally.count("WatchResponse", WATCH, reply, DUMMY_STATE);
         if matches!(op, Op::LargeRevision { .. }) {
             events += reply
                 .events
@@ -192,6 +192,6 @@ fn watch(tally: &mut Tally, op: &Op, replies: &[pb::WatchResponse]) -> u64 {
 }
 
 fn count_event(tally: &mut Tally, event: &Event) -> u64 {
-    tally.look("Event", EVENT, event, NO_MATTER);
+    tally.count("Event", EVENT, event, DUMMY_STATE);
     1
 }

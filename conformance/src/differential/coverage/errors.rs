@@ -137,11 +137,11 @@ pub const NOT_REACHED: &[(&str, &str)] = &[
     ("raft proposal dropped", ALONE),
     (
         "bcrypt: password length exceeds 72 bytes",
-        "a unit test of the server: what_would_not_count_is_refused",
+        "a unit test of the server: password_that_bcrypt_would_truncate_is_rejected",
     ),
     (
         "auth: token signing attempted with verify-only key",
-        "a unit test of the server: who_has_the_public_key_alone_signs_nothing",
+        "a unit test of the server: public_key_alone_cannot_sign",
     ),
     ("mutex: session is expired", ELECTION),
     ("\"leader\" field must be provided", ELECTION),
@@ -164,12 +164,12 @@ pub fn list_of_users(tally: &mut Tally) {
 
 /// Counts an error.
 pub fn count(tally: &mut Tally, text: &str) {
-    if let Some(place) = REACHED.iter().position(|listed| text.starts_with(listed)) {
-        tally.hit("errors", place);
+    if let Some(index) = REACHED.iter().position(|listed| text.starts_with(listed)) {
+        tally.hit("errors", index);
     }
     let mut of_users = REACHED_BY_USERS.iter();
-    if let Some(place) = of_users.position(|listed| text.starts_with(listed)) {
-        tally.hit("errors with authentication", place);
+    if let Some(index) = of_users.position(|listed| text.starts_with(listed)) {
+        tally.hit("errors with authentication", index);
     }
 }
 

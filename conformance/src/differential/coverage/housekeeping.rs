@@ -1,7 +1,7 @@
 //! Classes of Lease, Maintenance, Cluster and Auth requests.
 
-use super::tally::{Class, Now, Tally};
-use crate::differential::op::{Guarded, Op};
+use super::tally::{Class, StoreState, Tally};
+use crate::differential::op::{Op, RpcKind};
 use sternpost_proto::etcdserverpb as pb;
 
 const GRANT: &[Class<pb::LeaseGrantRequest>] = &[
@@ -137,27 +137,27 @@ pub fn list(tally: &mut Tally) {
 }
 
 /// Counts a request.
-pub fn count(tally: &mut Tally, op: &Op, now: Now) {
+pub fn count(tally: &mut Tally, op: &Op, now: StoreState) {
     let empty = "requests without fields";
     match op {
-        Op::Grant(request) => tally.look("LeaseGrantRequest", GRANT, request, now),
+        Op::Grant(request) => tally.count("LeaseGrantRequest", GRANT, request, now),
         Op::GrantAny(ttl) => {
             let request = pb::LeaseGrantRequest { ttl: *ttl, id: 0 };
-            tally.look("LeaseGrantRequest", GRANT, &request, now);
+            tally.count("LeaseGrantRequest", GRANT, &request, now);
         }
-        Op::Revoke(request) => tally.look("LeaseRevokeRequest", REVOKE, request, now),
+        Op::Revoke(request) => tally.count("LeaseRevokeRequest", REVOKE, request, now),
         Op::TimeToLive(request) => {
-            tally.look("LeaseTimeToLiveRequest", TIME_TO_LIVE, request, now);
+            tally.count("LeaseTimeToLiveRequest", TIME_TO_LIVE, request, now);
         }
-        Op::KeepAlive(ids) => tally.look("LeaseKeepAliveRequest", KEEP_ALIVE, ids, now),
-        Op::Alarm(request) => tally.look("AlarmRequest", ALARM, request, now),
-        Op::HashKv(revision) => tally.look("HashKVRequest", HASH_KV, revision, now),
+        Op::KeepAlive(ids) => tally.count("LeaseKeepAliveRequest", KEEP_ALIVE, ids, now),
+        Op::Alarm(request) => tally.count("AlarmRequest", ALARM, request, now),
+        Op::HashKv(revision) => tally.count("HashKVRequest", HASH_KV, revision, now),
         Op::Members(linearizable) => {
-            tally.look("MemberListRequest", MEMBER_LIST, linearizable, now);
+            tally.count("MemberListRequest", MEMBER_LIST, linearizable, now);
         }
-        Op::Authenticate(request) => tally.look("AuthenticateRequest", AUTHENTICATE, request, now),
-        Op::MoveLeader(Some(target)) => tally.look("MoveLeaderRequest", MOVE_LEADER, target, now),
-        Op::Downgrade(request) => tally.look("DowngradeRequest", DOWNGRADE, request, now),
+        Op::Authenticate(request) => tally.count("AuthenticateRequest", AUTHENTICATE, request, now),
+        Op::MoveLeader(Some(target)) => tally.count("MoveLeaderRequest", MOVE_LEADER, target, now),
+        Op::Downgrade(request) => tally.count("DowngradeRequest", DOWNGRADE, request, now),
         Op::Status => tally.hit(empty, 0),
         Op::Defragment => tally.hit(empty, 1),
         Op::Leases => tally.hit(empty, 2),
@@ -165,13 +165,13 @@ pub fn count(tally: &mut Tally, op: &Op, now: Now) {
         Op::AuthStatus => tally.hit(empty, 4),
         Op::MoveLeader(None) => tally.hit(empty, 5),
         Op::BadClientVersion(call, _) => {
-            let place = match call {
-                Guarded::Range => 0,
-                Guarded::RangeStream => 1,
-                Guarded::Watch => 2,
-                Guarded::KeepAlive => 3,
+            let index = match call {
+                RpcKind::Range => 0,
+                RpcKind::RangeStream => 1,
+                RpcKind::Watch => 2,
+                RpcKind::KeepAlive => 3,
             };
-            tally.hit("metadata", place);
+            tally.hit("metadata", index);
         }
         Op::RequireLeader(_) => tally.hit("metadata", 4),
         _ => {}

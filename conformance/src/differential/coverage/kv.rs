@@ -1,6 +1,6 @@
 //! Classes of KV requests, whether sent alone or inside a transaction.
 
-use super::tally::{Class, Now, Tally};
+use super::tally::{Class, StoreState, Tally};
 use crate::differential::op::Op;
 use sternpost_proto::etcdserverpb as pb;
 
@@ -289,7 +289,7 @@ fn grid<'a>(
     })
 }
 
-fn place(one: i32, two: i32, three: bool, of_two: usize) -> usize {
+fn index(one: i32, two: i32, three: bool, of_two: usize) -> usize {
     (one as usize * of_two + two as usize) * 2 + usize::from(three)
 }
 
@@ -316,46 +316,46 @@ const STREAM: &[Class<pb::RangeRequest>] = &[
 ];
 
 /// Counts a request, including the operations inside a transaction.
-pub fn count(tally: &mut Tally, op: &Op, now: Now) {
+pub fn count(tally: &mut Tally, op: &Op, now: StoreState) {
     match op {
-        Op::Put(request) => tally.look("PutRequest", PUT, request, now),
+        Op::Put(request) => tally.count("PutRequest", PUT, request, now),
         Op::Range(request) => range(tally, request, now),
         Op::RangeStream(request) => {
             range(tally, request, now);
-            tally.look("RangeRequest of RangeStream", STREAM, request, now);
+            tally.count("RangeRequest of RangeStream", STREAM, request, now);
         }
-        Op::Delete(request) => tally.look("DeleteRangeRequest", DELETE, request, now),
+        Op::Delete(request) => tally.count("DeleteRangeRequest", DELETE, request, now),
         Op::Txn(request) => txn(tally, request, now),
-        Op::Compact(request) => tally.look("CompactionRequest", COMPACT, request, now),
+        Op::Compact(request) => tally.count("CompactionRequest", COMPACT, request, now),
         _ => {}
     }
 }
 
-fn range(tally: &mut Tally, request: &pb::RangeRequest, now: Now) {
-    tally.look("RangeRequest", RANGE, request, now);
+fn range(tally: &mut Tally, request: &pb::RangeRequest, now: StoreState) {
+    tally.count("RangeRequest", RANGE, request, now);
     if (0..5).contains(&request.sort_target) && (0..3).contains(&request.sort_order) {
-        let place = place(
+        let index = index(
             request.sort_target,
             request.sort_order,
             request.limit > 0,
             SORT_ORDERS.len(),
         );
-        tally.hit("RangeRequest sort_target x sort_order", place);
+        tally.hit("RangeRequest sort_target x sort_order", index);
     }
 }
 
-fn txn(tally: &mut Tally, request: &pb::TxnRequest, now: Now) {
-    tally.look("TxnRequest", TXN, request, now);
+fn txn(tally: &mut Tally, request: &pb::TxnRequest, now: StoreState) {
+    tally.count("TxnRequest", TXN, request, now);
     for one in &request.compare {
         compare(tally, one, now);
     }
     for op in request.success.iter().chain(&request.failure) {
-        tally.look("RequestOp", REQUEST_OP, op, now);
+        tally.count("RequestOp", REQUEST_OP, op, now);
         match &op.request {
             Some(Request::RequestRange(request)) => range(tally, request, now),
-            Some(Request::RequestPut(request)) => tally.look("PutRequest", PUT, request, now),
+            Some(Request::RequestPut(request)) => tally.count("PutRequest", PUT, request, now),
             Some(Request::RequestDeleteRange(request)) => {
-                tally.look("DeleteRangeRequest", DELETE, request, now);
+                tally.count("DeleteRangeRequest", DELETE, request, now);
             }
             Some(Request::RequestTxn(request)) => txn(tally, request, now),
             None => {}
@@ -363,12 +363,12 @@ fn txn(tally: &mut Tally, request: &pb::TxnRequest, now: Now) {
     }
 }
 
-fn compare(tally: &mut Tally, compare: &pb::Compare, now: Now) {
-    tally.look("Compare", COMPARE, compare, now);
+fn compare(tally: &mut Tally, compare: &pb::Compare, now: StoreState) {
+    tally.count("Compare", COMPARE, compare, now);
     if (0..5).contains(&compare.target) && (0..4).contains(&compare.result) {
         let ranged = !compare.range_end.is_empty();
-        let place = place(compare.target, compare.result, ranged, RESULTS.len());
-        tally.hit("Compare target x result", place);
+        let index = index(compare.target, compare.result, ranged, RESULTS.len());
+        tally.hit("Compare target x result", index);
     }
 }
 

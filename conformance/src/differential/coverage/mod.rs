@@ -14,7 +14,7 @@ mod users;
 mod watch;
 
 pub use errors::NOT_REACHED;
-pub use tally::Now;
+pub use tally::StoreState;
 
 use super::op::{Op, Reply};
 use super::users::CallerIdentity;
@@ -61,7 +61,7 @@ impl Coverage {
     }
 
     /// Counts an operation and its response.
-    pub fn count(&mut self, who: &CallerIdentity, op: &Op, reply: &Reply, now: Now) {
+    pub fn count(&mut self, caller: &CallerIdentity, op: &Op, reply: &Reply, now: StoreState) {
         let (all, refused) = self.kinds.entry(op.kind()).or_default();
         *all += 1;
         *refused += u64::from(reply.is_error());
@@ -70,7 +70,7 @@ impl Coverage {
         watch::count(&mut self.tally, op, now);
         if self.has_users {
             users::count(&mut self.tally, op, reply, now);
-            users::count_who(&mut self.tally, who, reply);
+            users::count_caller(&mut self.tally, caller, reply);
         }
         self.events += answers::count(&mut self.tally, op, reply);
         for text in errors::of(reply) {

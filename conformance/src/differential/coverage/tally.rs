@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 /// The state of the store at the time of a request. It decides whether a requested revision counts
 /// as past or future.
 #[derive(Clone, Copy, Debug)]
-pub struct Now {
+pub struct StoreState {
     /// The newest revision.
     pub revision: i64,
     /// The revision of the last compaction; -1 before the first.
@@ -13,7 +13,7 @@ pub struct Now {
 }
 
 /// A class of values of a message: a label that begins with the field name, and a predicate.
-pub type Class<T> = (&'static str, fn(&T, Now) -> bool);
+pub type Class<T> = (&'static str, fn(&T, StoreState) -> bool);
 
 /// Counts by message and class.
 #[derive(Default)]
@@ -36,18 +36,24 @@ impl Tally {
     }
 
     /// Counts every class that the value belongs to.
-    pub fn look<T>(&mut self, message: &'static str, classes: &[Class<T>], value: &T, now: Now) {
-        for (place, (_, holds)) in classes.iter().enumerate() {
+    pub fn count<T>(
+        &mut self,
+        message: &'static str,
+        classes: &[Class<T>],
+        value: &T,
+        now: StoreState,
+    ) {
+        for (index, (_, holds)) in classes.iter().enumerate() {
             if holds(value, now) {
-                self.hit(message, place);
+                self.hit(message, index);
             }
         }
     }
 
     /// Counts a name by its index.
-    pub fn hit(&mut self, message: &'static str, place: usize) {
+    pub fn hit(&mut self, message: &'static str, index: usize) {
         let listed = self.messages.get_mut(message);
-        listed.expect("the message was registered")[place].1 += 1;
+        listed.expect("the message was registered")[index].1 += 1;
     }
 
     /// Adds the counts of another tally with the same classes.

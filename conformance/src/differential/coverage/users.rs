@@ -1,6 +1,6 @@
 //! Classes of requests about users and roles, and of the callers of all requests.
 
-use super::tally::{Class, Now, Tally};
+use super::tally::{Class, StoreState, Tally};
 use crate::differential::op::{Op, Reply};
 use crate::differential::users::{AuthRequest, CallerIdentity};
 use sternpost_proto::authpb::Permission;
@@ -94,7 +94,7 @@ const OTHERS: [&str; 7] = [
 ];
 
 /// Kinds of callers, with the outcome of the request.
-const WHO: [&str; 5] = [
+const CALLERS: [&str; 5] = [
     "the run's own connection",
     "an invalid token, rejected",
     "a user's token, accepted",
@@ -114,23 +114,23 @@ pub fn list(tally: &mut Tally) {
     }
     let others = OTHERS.iter().map(|name| (*name).to_owned());
     tally.list_names("users and roles", others);
-    tally.list_names("callers", WHO.iter().map(|name| (*name).to_owned()));
+    tally.list_names("callers", CALLERS.iter().map(|name| (*name).to_owned()));
 }
 
 /// Counts a request about users or roles.
-pub fn count(tally: &mut Tally, op: &Op, reply: &Reply, now: Now) {
+pub fn count(tally: &mut Tally, op: &Op, reply: &Reply, now: StoreState) {
     if let (Op::Authenticate(_), Reply::Authenticate(_)) = (op, reply) {
         tally.hit("users and roles", 6);
     }
-    let Op::Users(ask) = op else { return };
-    match ask {
+    let Op::Users(auth_op) = op else { return };
+    match auth_op {
         AuthRequest::Enable => tally.hit("users and roles", 0),
         AuthRequest::Disable => tally.hit("users and roles", 1),
         AuthRequest::UserList => tally.hit("users and roles", 2),
         AuthRequest::RoleList => tally.hit("users and roles", 3),
-        AuthRequest::UserAdd(request) => tally.look("AuthUserAddRequest", USER_ADD, request, now),
+        AuthRequest::UserAdd(request) => tally.count("AuthUserAddRequest", USER_ADD, request, now),
         AuthRequest::ChangePassword(request) => {
-            tally.look(
+            tally.count(
                 "AuthUserChangePasswordRequest",
                 CHANGE_PASSWORD,
                 request,
@@ -138,18 +138,18 @@ pub fn count(tally: &mut Tally, op: &Op, reply: &Reply, now: Now) {
             );
         }
         AuthRequest::GrantPermission(request) => {
-            tally.look(
+            tally.count(
                 "AuthRoleGrantPermissionRequest",
                 GRANT_PERMISSION,
                 request,
                 now,
             );
             if let Some(permission) = &request.perm {
-                tally.look("Permission", PERMISSION, permission, now);
+                tally.count("Permission", PERMISSION, permission, now);
             }
         }
         AuthRequest::RevokePermission(request) => {
-            tally.look(
+            tally.count(
                 "AuthRoleRevokePermissionRequest",
                 REVOKE_PERMISSION,
                 request,
@@ -180,22 +180,22 @@ pub fn count(tally: &mut Tally, op: &Op, reply: &Reply, now: Now) {
         if response.permissions.len() > 1 {
             tally.hit("users and roles", 4);
         }
-        if matches!(ask, AuthRequest::UserGet(_)) && !response.names.is_empty() {
+        if matches!(auth_op, AuthRequest::UserGet(_)) && !response.names.is_empty() {
             tally.hit("users and roles", 5);
         }
     }
 }
 
 /// Counts the caller of a request.
-pub fn count_who(tally: &mut Tally, who: &CallerIdentity, reply: &Reply) {
-    let place = match (who, reply.is_error()) {
+pub fn count_caller(tally: &mut Tally, caller: &CallerIdentity, reply: &Reply) {
+    let index = match (caller, reply.is_error()) {
         (CallerIdentity::InitialConnection, _) => 0,
         (CallerIdentity::InvalidToken, true) => 1,
         (CallerIdentity::Token(_), false) => 2,
         (CallerIdentity::Token(_), true) => 3,
         _ => 4,
     };
-    tally.hit("callers", place);
+    tally.hit("callers", index);
 }
 
 fn names(tally: &mut Tally, message: &'static str, names: &[&String]) {

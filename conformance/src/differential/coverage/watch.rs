@@ -1,6 +1,6 @@
 //! Classes of Watch requests.
 
-use super::tally::{Class, Now, Tally};
+use super::tally::{Class, StoreState, Tally};
 use crate::differential::op::Op;
 use sternpost_proto::etcdserverpb as pb;
 
@@ -91,14 +91,14 @@ pub fn list(tally: &mut Tally) {
 }
 
 /// Counts a request.
-pub fn count(tally: &mut Tally, op: &Op, now: Now) {
+pub fn count(tally: &mut Tally, op: &Op, now: StoreState) {
     match op {
-        Op::WatchCreate(_, request) => tally.look("WatchCreateRequest", CREATE, request, now),
-        Op::WatchCancel(_, id) => tally.look("WatchCancelRequest", CANCEL, id, now),
+        Op::WatchCreate(_, request) => tally.count("WatchCreateRequest", CREATE, request, now),
+        Op::WatchCancel(_, id) => tally.count("WatchCancelRequest", CANCEL, id, now),
         Op::WatchProgress(_) => tally.hit("WatchRequest", 0),
         Op::WatchOnce(requests) => {
             for (request, _) in requests {
-                tally.look("WatchCreateRequest", CREATE, request, now);
+                tally.count("WatchCreateRequest", CREATE, request, now);
             }
             tally.hit("WatchRequest", if requests.len() > 1 { 1 } else { 2 });
         }

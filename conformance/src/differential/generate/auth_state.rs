@@ -23,8 +23,8 @@ pub struct AuthState {
 impl AuthState {
     /// Records a request that both servers have accepted. Returns true if the request enabled
     /// authentication, in which case all users need new tokens.
-    pub fn learn(&mut self, ask: &AuthRequest, drawn: usize) -> bool {
-        match ask {
+    pub fn learn(&mut self, auth_op: &AuthRequest, drawn: usize) -> bool {
+        match auth_op {
             AuthRequest::Enable if !self.enabled => {
                 self.enabled = true;
                 return true;

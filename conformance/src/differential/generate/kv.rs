@@ -1,7 +1,7 @@
 //! Generates puts, ranges, deletes and compactions.
 
 use super::Generator;
-use crate::differential::op::{Guarded, Op};
+use crate::differential::op::{Op, RpcKind};
 use crate::differential::watch::FUTURE_STREAM;
 use bytes::Bytes;
 use rand::RngExt;
@@ -173,7 +173,7 @@ impl Generator {
     }
 
     /// Requests that must be rejected, and unusual requests that are valid.
-    pub(super) fn wrong(&mut self) -> Op {
+    pub(super) fn invalid(&mut self) -> Op {
         let range = self.range_request();
         let empty = Bytes::new();
         match self.rng.random_range(0..16) {
@@ -190,7 +190,7 @@ impl Generator {
                 range_end: self.key(),
                 ..Default::default()
             }),
-            4..7 => self.wrong_put(),
+            4..7 => self.invalid_put(),
             7 => Op::Range(pb::RangeRequest {
                 sort_order: -1,
                 ..range
@@ -201,20 +201,20 @@ impl Generator {
             }),
             9 => {
                 let calls = [
-                    Guarded::Range,
-                    Guarded::RangeStream,
-                    Guarded::Watch,
-                    Guarded::KeepAlive,
+                    RpcKind::Range,
+                    RpcKind::RangeStream,
+                    RpcKind::Watch,
+                    RpcKind::KeepAlive,
                 ];
                 Op::BadClientVersion(calls[self.rng.random_range(0..4)], range)
             }
             10 => Op::RequireLeader(range),
             11 => self.large(),
-            _ => self.wrong_txn(),
+            _ => self.invalid_txn(),
         }
     }
 
-    fn wrong_put(&mut self) -> Op {
+    fn invalid_put(&mut self) -> Op {
         let request = self.put_request();
         Op::Put(match self.rng.random_range(0..4) {
             0 => pb::PutRequest {
@@ -263,7 +263,7 @@ impl Generator {
                     fragment,
                 };
             }
-            _ => return self.wrong_put(),
+            _ => return self.invalid_put(),
         };
         Op::Put(pb::PutRequest {
             key: self.key(),

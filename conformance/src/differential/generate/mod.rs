@@ -12,7 +12,7 @@ mod upkeep;
 pub mod users;
 mod watch;
 
-use super::coverage::Now;
+use super::coverage::StoreState;
 use super::op::{Op, Reply};
 use auth_state::AuthState;
 use bytes::Bytes;
@@ -92,7 +92,7 @@ impl Generator {
         if let Some(op) = self.queue.pop_front() {
             return op;
         }
-        if let Some(op) = self.about_users() {
+        if let Some(op) = self.next_auth_op() {
             return op;
         }
         match self.rng.random_range(0..1000) {
@@ -101,7 +101,7 @@ impl Generator {
             430..500 => self.range_stream(),
             500..570 => self.delete(),
             570..735 => self.txn(),
-            735..750 => self.wrong(),
+            735..750 => self.invalid(),
             750..840 => self.lease(),
             840..870 => self.watch_create(),
             870..885 => self.watch_cancel(),
@@ -111,7 +111,7 @@ impl Generator {
             950..965 => self.compact(),
             965..970 => self.alarms(),
             970..985 => self.upkeep(),
-            _ => self.wrong(),
+            _ => self.invalid(),
         }
     }
 
@@ -168,8 +168,8 @@ impl Generator {
 
     /// The state of the store for the next operation.
     #[must_use]
-    pub fn now(&self) -> Now {
-        Now {
+    pub fn now(&self) -> StoreState {
+        StoreState {
             revision: self.revision,
             compacted: self.compacted,
         }

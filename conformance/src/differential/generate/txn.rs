@@ -109,7 +109,7 @@ impl Generator {
 
     /// Transactions at and above the limit of operations, with duplicate or empty keys, and with
     /// empty operations, at any depth.
-    pub(super) fn wrong_txn(&mut self) -> Op {
+    pub(super) fn invalid_txn(&mut self) -> Op {
         let put = |key: &'static [u8]| {
             Request::RequestPut(pb::PutRequest {
                 key: Bytes::from_static(key),

@@ -10,7 +10,7 @@ use pb::alarm_request::AlarmAction;
 
 /// Member ids for alarms. An alarm for an unknown member has the same effect as an alarm for the
 /// server itself. Unlike the servers' own ids, these ids are the same on both servers.
-const SOMEBODY: [u64; 3] = [7, 0, u64::MAX];
+const MEMBER_IDS: [u64; 3] = [7, 0, u64::MAX];
 /// Target versions for a downgrade from 3.7. Only the first two are valid.
 const VERSIONS: [&str; 6] = ["3.6", "3.6.0", "3.5.0", "x.y", "", "3.7.0"];
 
@@ -61,7 +61,7 @@ impl Generator {
     /// Activates an alarm, sends requests that it may block, and deactivates it.
     pub(super) fn alarms(&mut self) -> Op {
         let alarm = 1 + i32::from(self.one_in(3));
-        let member_id = SOMEBODY[self.rng.random_range(0..SOMEBODY.len())];
+        let member_id = MEMBER_IDS[self.rng.random_range(0..MEMBER_IDS.len())];
         let alarm_op = |action: AlarmAction, alarm: i32| {
             Op::Alarm(pb::AlarmRequest {
                 action: action as i32,
@@ -69,12 +69,12 @@ impl Generator {
                 alarm,
             })
         };
-        let under_it = [
+        let during_alarm = [
             self.put(),
             self.range(),
             self.delete(),
             self.txn(),
-            self.wrong(),
+            self.invalid(),
             Op::Grant(pb::LeaseGrantRequest { ttl: 5000, id: 9 }),
             Op::Revoke(pb::LeaseRevokeRequest { id: 9 }),
             Op::KeepAlive(vec![1]),
@@ -85,7 +85,7 @@ impl Generator {
         ];
         self.queue.push_back(alarm_op(AlarmAction::Activate, alarm));
         self.queue.push_back(alarm_op(AlarmAction::Activate, alarm));
-        self.queue.extend(under_it);
+        self.queue.extend(during_alarm);
         self.queue
             .push_back(alarm_op(AlarmAction::Deactivate, 3 - alarm));
         self.queue

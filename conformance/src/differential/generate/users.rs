@@ -20,12 +20,12 @@ pub const USERS: [&str; 4] = ["u0", "u1", "u2", "u3"];
 const ROLES: [&str; 4] = ["r0", "r1", "r2", "r3"];
 const PASSWORDS: [&str; 3] = ["one", "two", ""];
 /// Number of operations after which disabled authentication is enabled again.
-const OFF_FOR: usize = 60;
+const AUTH_OFF_OPS: usize = 60;
 /// Limit of permissions for each role. Go's sort is stable only up to this number of elements. The
 /// order of permissions with equal keys matters, because a later grant changes the first of them.
 const PERMISSIONS_MAX: usize = 12;
 /// One in this many operations is about users.
-const SHARE: u32 = 4;
+const AUTH_RATIO: u32 = 4;
 
 impl Generator {
     /// Creates a generator for this seed that also tests authentication. If `certified` is set,
@@ -52,7 +52,7 @@ impl Generator {
             generator.queue.push_back(grant_role(user, role));
         }
         if certified {
-            generator.turn_on();
+            generator.enable_auth();
         } else {
             let logins = USERS.map(|user| generator.log_in(user));
             generator.queue.extend(logins);
@@ -61,7 +61,7 @@ impl Generator {
     }
 
     /// Chooses the caller of the last operation.
-    pub fn who(&mut self, op: &Op) -> CallerIdentity {
+    pub fn caller(&mut self, op: &Op) -> CallerIdentity {
         let Some(users) = &self.users else {
             return CallerIdentity::InitialConnection;
         };
@@ -82,29 +82,29 @@ impl Generator {
     }
 
     /// Generates an operation about users, if it is time for one.
-    pub(super) fn about_users(&mut self) -> Option<Op> {
+    pub(super) fn next_auth_op(&mut self) -> Option<Op> {
         let drawn = self.drawn;
         let users = self.users.as_ref()?;
-        if !users.enabled && drawn > users.off_since + OFF_FOR {
-            self.turn_on();
+        if !users.enabled && drawn > users.off_since + AUTH_OFF_OPS {
+            self.enable_auth();
             return self.queue.pop_front();
         }
-        self.one_in(SHARE).then(|| self.ask())
+        self.one_in(AUTH_RATIO).then(|| self.auth_op())
     }
 
     /// Queues the steps that prepare for enabling authentication: delete root, add root, and grant
     /// it the root role. Each step is followed by an attempt to enable authentication. All attempts
     /// before the last step must be rejected.
-    fn turn_on(&mut self) {
+    fn enable_auth(&mut self) {
         let root = pb::AuthUserDeleteRequest {
             name: ROOT.to_owned(),
         };
-        for ask in [
+        for auth_op in [
             Op::Users(AuthRequest::UserDelete(root)),
             add_user(ROOT),
             grant_role(ROOT, ROOT),
         ] {
-            self.queue.push_back(ask);
+            self.queue.push_back(auth_op);
             self.queue.push_back(Op::Users(AuthRequest::Enable));
         }
     }
@@ -119,7 +119,7 @@ impl Generator {
         })
     }
 
-    fn ask(&mut self) -> Op {
+    fn auth_op(&mut self) -> Op {
         let (user, role) = (self.user(), self.role());
         let certified = self.users.as_ref().is_some_and(|users| users.certified);
         Op::Users(match self.rng.random_range(0..100) {
@@ -235,12 +235,12 @@ impl Generator {
 
     /// Records a response that was the same on both servers.
     pub(super) fn observe_users(&mut self, op: &Op, reply: &Reply) {
-        let (Op::Users(ask), Reply::Users(_)) = (op, reply) else {
+        let (Op::Users(auth_op), Reply::Users(_)) = (op, reply) else {
             return;
         };
         let drawn = self.drawn;
         let users = self.users.as_mut();
-        if users.is_some_and(|users| users.learn(ask, drawn)) {
+        if users.is_some_and(|users| users.learn(auth_op, drawn)) {
             let logins = [ROOT].into_iter().chain(USERS);
             let logins: Vec<Op> = logins.map(|user| self.log_in(user)).collect();
             self.queue.extend(logins);

@@ -1,13 +1,13 @@
 //! Atomic: a response contains all events of a revision, or none.
 
-use super::super::story::Story;
+use super::super::story::ChangeLog;
 use super::super::watch::Watch;
 use crate::history::event::revision;
 use std::collections::BTreeMap;
 
 /// Finds revisions that are split over several responses, or incomplete.
 #[must_use]
-pub fn check(watch: &Watch, story: &Story) -> Vec<String> {
+pub fn check(watch: &Watch, story: &ChangeLog) -> Vec<String> {
     let mut wrong = Vec::new();
     let mut seen = BTreeMap::new();
     for (nth, response) in watch.responses.iter().enumerate() {
@@ -19,7 +19,7 @@ pub fn check(watch: &Watch, story: &Story) -> Vec<String> {
             let first = *seen.entry(at).or_insert(nth);
             let whole = story
                 .between(at, at)
-                .filter(|event| watch.wish.wants(event));
+                .filter(|event| watch.options.wants(event));
             if first != nth || whole.count() != changes.len() {
                 wrong.push(format!(
                     "{}: revision {at} is split or incomplete: {changes:?}",

@@ -3,7 +3,7 @@
 
 use super::super::operation::Refusal;
 use super::super::operation::{Compaction, Outcome};
-use super::super::story::Story;
+use super::super::story::ChangeLog;
 use super::acknowledged::Acknowledged;
 
 /// All compaction requests of a run.
@@ -16,7 +16,7 @@ pub struct Compactions<'a> {
 impl<'a> Compactions<'a> {
     /// Creates the list for a store with this history.
     #[must_use]
-    pub fn new(all: &'a [Compaction], story: &Story) -> Self {
+    pub fn new(all: &'a [Compaction], story: &ChangeLog) -> Self {
         Self {
             all,
             last: story.last(),

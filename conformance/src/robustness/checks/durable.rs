@@ -1,16 +1,16 @@
 //! Durable: the history contains every acknowledged write at the revision of its response.
 
-use super::super::operation::{Ask, Operation};
-use super::super::story::Story;
+use super::super::operation::{OpRequest, Operation};
+use super::super::story::ChangeLog;
 
 /// Finds acknowledged puts that are missing or have another revision, and rejected puts that were
 /// executed.
 #[must_use]
-pub fn check(operations: &[Operation], story: &Story) -> Vec<String> {
+pub fn check(operations: &[Operation], story: &ChangeLog) -> Vec<String> {
     let values = story.values();
     let mut wrong = Vec::new();
     for one in operations {
-        let Ask::Write(change) = &one.ask else {
+        let OpRequest::Write(change) = &one.ask else {
             continue;
         };
         for put in &change.puts {

@@ -6,9 +6,9 @@ use super::super::watch::Watch;
 #[must_use]
 pub fn check(watch: &Watch) -> Vec<String> {
     let unwanted = watch.events().filter(|event| {
-        !watch.wish.wants(event) || (event.prev_kv.is_some() && !watch.wish.previous)
+        !watch.options.wants(event) || (event.prev_kv.is_some() && !watch.options.previous)
     });
     unwanted
-        .map(|event| format!("{}: {:?} received {event:?}", watch.who, watch.wish))
+        .map(|event| format!("{}: {:?} received {event:?}", watch.who, watch.options))
         .collect()
 }

@@ -1,14 +1,14 @@
 //! A serializable read returns the keys as they were at the revision in its response header, and
 //! that revision exists.
 
-use super::super::operation::{Ask, Operation, Row};
-use super::super::story::Story;
+use super::super::operation::{OpRequest, Operation, Row};
+use super::super::story::ChangeLog;
 use crate::history::event::Keys;
 use std::collections::BTreeMap;
 
 /// Finds serializable reads whose result matches no revision.
 #[must_use]
-pub fn check(operations: &[Operation], story: &Story) -> Vec<String> {
+pub fn check(operations: &[Operation], story: &ChangeLog) -> Vec<String> {
     let mut by_revision: BTreeMap<i64, Vec<&Operation>> = BTreeMap::new();
     let of_now = |one: &&Operation| one.local && one.told.known && one.ask.past().is_none();
     for one in operations.iter().filter(of_now) {
@@ -17,7 +17,7 @@ pub fn check(operations: &[Operation], story: &Story) -> Vec<String> {
     let mut wrong = Vec::new();
     for (revision, keys) in story.states() {
         for one in by_revision.remove(&revision).into_iter().flatten() {
-            let Ask::Read { key, prefix } = &one.ask else {
+            let OpRequest::Read { key, prefix } = &one.ask else {
                 continue;
             };
             let rows = rows(&keys, key, *prefix);

@@ -22,7 +22,7 @@ mod tests;
 
 use super::operation::Compaction;
 use super::operation::Operation;
-use super::story::Story;
+use super::story::ChangeLog;
 use super::watch::Watch;
 use acknowledged::Acknowledged;
 use compactions::Compactions;
@@ -33,7 +33,7 @@ const REPORTS_MAX: usize = 5;
 /// The recorded history of a run.
 pub struct History<'a> {
     /// All changes, merged from the events that the watches received.
-    pub story: &'a Story,
+    pub story: &'a ChangeLog,
     /// All watches.
     pub watches: &'a [Watch],
     /// All operations.

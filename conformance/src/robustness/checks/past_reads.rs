@@ -3,7 +3,7 @@
 
 use super::super::operation::PREFIX;
 use super::super::operation::{Operation, Refusal};
-use super::super::story::Story;
+use super::super::story::ChangeLog;
 use super::acknowledged::Acknowledged;
 use super::compactions::Compactions;
 use super::local_reads::rows;
@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 #[must_use]
 pub fn check(
     operations: &[Operation],
-    story: &Story,
+    story: &ChangeLog,
     compactions: &Compactions<'_>,
     acknowledged: &Acknowledged,
 ) -> Vec<String> {

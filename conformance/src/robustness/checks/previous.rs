@@ -1,7 +1,7 @@
 //! `prev_kv` is the key as it was before the event's revision. It may be missing only if that
 //! earlier revision was compacted.
 
-use super::super::story::Story;
+use super::super::story::ChangeLog;
 use super::super::watch::Watch;
 use super::compactions::Compactions;
 use crate::history::event::{Keys, apply, is_put, key, revision};
@@ -11,10 +11,10 @@ use sternpost_proto::mvccpb::KeyValue;
 /// Finds events with a wrong or missing `prev_kv`. It checks all watches at once, so that the
 /// history is replayed only once.
 #[must_use]
-pub fn check(watches: &[Watch], story: &Story, compactions: &Compactions<'_>) -> Vec<String> {
+pub fn check(watches: &[Watch], story: &ChangeLog, compactions: &Compactions<'_>) -> Vec<String> {
     let before = all_before(story);
     let mut wrong = Vec::new();
-    for watch in watches.iter().filter(|watch| watch.wish.previous) {
+    for watch in watches.iter().filter(|watch| watch.options.previous) {
         for response in &watch.responses {
             for event in &response.events {
                 let at = revision(event);
@@ -33,7 +33,7 @@ pub fn check(watches: &[Watch], story: &Story, compactions: &Compactions<'_>) ->
 }
 
 /// The previous version of the key for every event, by revision and key.
-fn all_before(story: &Story) -> BTreeMap<(i64, Vec<u8>), KeyValue> {
+fn all_before(story: &ChangeLog) -> BTreeMap<(i64, Vec<u8>), KeyValue> {
     let mut keys = Keys::new();
     let mut before = BTreeMap::new();
     for event in story.between(2, story.last()) {

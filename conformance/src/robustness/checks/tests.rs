@@ -3,9 +3,9 @@
 
 mod compacted;
 
-use super::super::operation::{Ask, Change, Operation, Put, Row, Told};
-use super::super::story::Story;
-use super::super::watch::{Response, Watch, Wish};
+use super::super::operation::{Change, OpRequest, OpResult, Operation, Put, Row};
+use super::super::story::ChangeLog;
+use super::super::watch::{Response, Watch, WatchOptions};
 use super::*;
 use sternpost_proto::mvccpb::{Event, KeyValue, event::EventType};
 
@@ -58,8 +58,8 @@ fn gone(key: &'static str, at: i64, previous: Option<KeyValue>) -> Event {
     }
 }
 
-fn story() -> Story {
-    let mut story = Story::default();
+fn story() -> ChangeLog {
+    let mut story = ChangeLog::default();
     assert!(story.take_in("all", &happened()).is_empty());
     story
 }
@@ -69,10 +69,10 @@ fn watch(responses: Vec<(i64, Vec<Event>)>) -> Watch {
     let responses = responses.into_iter();
     Watch {
         who: "w".into(),
-        wish: Wish {
+        options: WatchOptions {
             start: 2,
             previous: true,
-            ..Wish::default()
+            ..WatchOptions::default()
         },
         created: 1,
         responses: responses
@@ -87,11 +87,11 @@ fn watch(responses: Vec<(i64, Vec<Event>)>) -> Watch {
 }
 
 fn found(watch: &Watch) -> Vec<String> {
-    found_beside(watch, &[])
+    found_with(watch, &[])
 }
 
 /// The violated guarantees for a watch and these compactions.
-fn found_beside(watch: &Watch, compactions: &[Compaction]) -> Vec<String> {
+fn found_with(watch: &Watch, compactions: &[Compaction]) -> Vec<String> {
     let history = History {
         story: &story(),
         watches: std::slice::from_ref(watch),
@@ -117,7 +117,7 @@ fn correct_watch_has_no_violations() {
     ]);
     assert_eq!(found(&sound), Vec::<String>::new());
     let mut deletions = watch(vec![(4, vec![all[3].clone()]), (5, Vec::new())]);
-    deletions.wish.no_puts = true;
+    deletions.options.no_puts = true;
     assert_eq!(found(&deletions), Vec::<String>::new());
 }
 
@@ -135,7 +135,7 @@ fn wrong_watch_events_are_detected() {
     let late = watch(vec![(5, all[1..].to_vec())]);
     assert_eq!(found(&late), ["resumable", "reliable"]);
     let mut unwanted = watch(vec![(5, all.clone())]);
-    unwanted.wish.no_puts = true;
+    unwanted.options.no_puts = true;
     assert!(found(&unwanted).contains(&"filtered".to_owned()));
     let mut forged = all.clone();
     forged[0] = put("k1", "x", 2, None);
@@ -183,7 +183,7 @@ fn lease_end_is_distinguished_from_a_delete() {
         event.kv.as_mut().expect("an event has a key").lease = 7;
         event
     };
-    let mut story = Story::default();
+    let mut story = ChangeLog::default();
     let events = [
         leased("k1", 2),
         leased("k2", 3),
@@ -199,7 +199,7 @@ fn lease_end_is_distinguished_from_a_delete() {
 
 #[test]
 fn traffic_ends_at_the_first_write_not_from_a_worker() {
-    let mut story = Story::default();
+    let mut story = ChangeLog::default();
     let _ = story.take_in("all", &[put("k1", "x", 2, None)]);
     assert_eq!(story.traffic_end(), i64::MAX);
     let late = [put("last0", "", 3, None), put("k1", "late", 4, None)];
@@ -207,7 +207,7 @@ fn traffic_ends_at_the_first_write_not_from_a_worker() {
     assert_eq!(story.traffic_end(), 3);
 }
 
-fn operation(ask: Ask, told: Told, local: bool) -> Operation {
+fn operation(ask: OpRequest, told: OpResult, local: bool) -> Operation {
     Operation {
         client: 1,
         member: 0,
@@ -219,8 +219,8 @@ fn operation(ask: Ask, told: Told, local: bool) -> Operation {
     }
 }
 
-fn written(value: &str, response: Told) -> Vec<String> {
-    let ask = Ask::Write(Change {
+fn written(value: &str, response: OpResult) -> Vec<String> {
+    let ask = OpRequest::Write(Change {
         puts: vec![Put {
             key: "k1".into(),
             value: value.into(),
@@ -233,11 +233,11 @@ fn written(value: &str, response: Told) -> Vec<String> {
 
 #[test]
 fn a_lost_write_is_found() {
-    let done = |revision| Told {
+    let done = |revision| OpResult {
         known: true,
         succeeded: true,
         revision,
-        ..Told::default()
+        ..OpResult::default()
     };
     assert!(written("a", done(2)).is_empty());
     assert_eq!(
@@ -247,10 +247,10 @@ fn a_lost_write_is_found() {
     );
     assert_eq!(written("lost", done(6)).len(), 1);
     assert!(
-        written("lost", Told::default()).is_empty(),
+        written("lost", OpResult::default()).is_empty(),
         "not acknowledged"
     );
-    let refused = Told {
+    let refused = OpResult {
         succeeded: false,
         ..done(3)
     };
@@ -272,16 +272,16 @@ fn row(value: &str, modified: i64) -> Row {
 #[test]
 fn serializable_read_of_a_nonexistent_state_is_detected() {
     let read = |revision, rows| {
-        let ask = Ask::Read {
+        let ask = OpRequest::Read {
             key: "k".into(),
             prefix: true,
         };
-        let response = Told {
+        let response = OpResult {
             known: true,
             succeeded: true,
             revision,
             rows,
-            ..Told::default()
+            ..OpResult::default()
         };
         local_reads::check(&[operation(ask, response, true)], &story()).len()
     };

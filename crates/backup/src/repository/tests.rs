@@ -21,7 +21,7 @@ fn name(unix_secs: i64) -> Name {
 }
 
 #[tokio::test]
-async fn a_backup_comes_back_as_it_was_saved() {
+async fn backup_round_trips() {
     let dir = tempfile::tempdir().unwrap();
     let url = dir.path().join("new/backups").display().to_string();
     let backups = Repository::create(&Location::parse(&url).unwrap()).unwrap();
@@ -72,7 +72,7 @@ async fn unrelated_files_are_neither_listed_nor_deleted() {
     assert_eq!(found.incomplete.len(), 2);
     let later = chrono::DateTime::from_timestamp(2 * UPLOAD_SECS_MAX, 0).unwrap();
     assert_eq!(backups.prune(None, 1, later).await.unwrap(), []);
-    assert_eq!(backups.list(None).await.unwrap(), Found::default());
+    assert_eq!(backups.list(None).await.unwrap(), Listing::default());
     assert!(foreign.iter().all(|path| path.exists()));
 }
 
@@ -119,7 +119,7 @@ async fn increments_are_downloaded_in_order() {
     assert_eq!(read, (1..=40).collect::<Vec<i64>>());
     assert_eq!(
         backups.list(Some("00000000000000ab")).await,
-        Ok(Found::default())
+        Ok(Listing::default())
     );
 }
 

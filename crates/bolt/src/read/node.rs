@@ -4,7 +4,8 @@ use super::pages::Pages;
 use crate::{
     error::Error,
     format::{
-        BRANCH, BUCKET_BYTES, ELEMENT_BYTES, HEAD_BYTES, Head, IS_BUCKET, LEAF, u32_at, u64_at,
+        BRANCH, BUCKET_BYTES, ELEMENT_BYTES, HEADER_BYTES, IS_BUCKET, LEAF, PageHeader, u32_at,
+        u64_at,
     },
 };
 
@@ -59,7 +60,7 @@ impl Node {
         let mut bytes = vec![0; file.page_bytes];
         let offset = page * file.page_bytes as u64;
         file.source.read_at(offset, &mut bytes)?;
-        let head = Head::decode(&bytes).expect("a page is longer than its head");
+        let head = PageHeader::decode(&bytes).expect("a page is longer than its head");
         if head.page != page {
             return damaged("wrong page number in the header");
         }
@@ -77,7 +78,7 @@ impl Node {
             }
             Ok(())
         };
-        let elements = (HEAD_BYTES + usize::from(head.count) * ELEMENT_BYTES) as u64;
+        let elements = (HEADER_BYTES + usize::from(head.count) * ELEMENT_BYTES) as u64;
         if elements > length {
             return damaged("too many elements for the page");
         }
@@ -100,17 +101,17 @@ impl Node {
     /// Decodes the leaf of an inline bucket.
     fn inline(page: u64, bytes: Vec<u8>) -> Result<Self, Error> {
         let damaged = |detail| Err(Error::damaged(page, detail));
-        let Some(head) = Head::decode(&bytes) else {
+        let Some(head) = PageHeader::decode(&bytes) else {
             return damaged("truncated inline bucket");
         };
-        let elements = HEAD_BYTES + usize::from(head.count) * ELEMENT_BYTES;
+        let elements = HEADER_BYTES + usize::from(head.count) * ELEMENT_BYTES;
         if head.kind != LEAF || elements > bytes.len() {
             return damaged("inline bucket without a leaf");
         }
         Self::new(page, head, bytes)
     }
 
-    fn new(page: u64, head: Head, bytes: Vec<u8>) -> Result<Self, Error> {
+    fn new(page: u64, head: PageHeader, bytes: Vec<u8>) -> Result<Self, Error> {
         let is_leaf = match head.kind {
             LEAF => true,
             BRANCH => false,
@@ -135,7 +136,7 @@ impl Node {
     }
 
     fn number(&self, element: usize, at: usize) -> u32 {
-        let place = HEAD_BYTES + element * ELEMENT_BYTES + at;
+        let place = HEADER_BYTES + element * ELEMENT_BYTES + at;
         u32_at(&self.bytes, place).expect("all elements have been read")
     }
 
@@ -150,7 +151,7 @@ impl Node {
 
     /// Returns the child page of a branch element.
     pub(super) fn child(&self, element: usize) -> u64 {
-        let place = HEAD_BYTES + element * ELEMENT_BYTES + 8;
+        let place = HEADER_BYTES + element * ELEMENT_BYTES + 8;
         u64_at(&self.bytes, place).expect("all elements have been read")
     }
 
@@ -160,7 +161,7 @@ impl Node {
         if mark > IS_BUCKET {
             return Err(self.damaged("unknown element flags"));
         }
-        let from = HEAD_BYTES + element * ELEMENT_BYTES + self.number(element, 4) as usize;
+        let from = HEADER_BYTES + element * ELEMENT_BYTES + self.number(element, 4) as usize;
         let (key_bytes, value_bytes) = (self.number(element, 8), self.number(element, 12));
         let split = || {
             let (key, rest) = self

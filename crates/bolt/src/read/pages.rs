@@ -74,11 +74,11 @@ fn newest_meta(source: &dyn Source, bytes: u64) -> Result<Meta, Error> {
             return Ok(None);
         }
         source.read_at(offset, &mut head)?;
-        let is_sound = |meta: &Meta| {
+        let is_valid = |meta: &Meta| {
             meta.page_bytes.is_power_of_two()
                 && (PAGE_BYTES_MIN..=PAGE_BYTES_MAX).contains(&meta.page_bytes)
         };
-        Ok(Meta::decode(&head).filter(is_sound))
+        Ok(Meta::decode(&head).filter(is_valid))
     };
     let first = meta_at(0)?;
     let mut newest = first;

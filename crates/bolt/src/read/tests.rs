@@ -135,7 +135,7 @@ fn a_page_that_points_to_itself_ends_the_iteration() {
 }
 
 #[test]
-fn the_older_meta_page_stands_in_for_a_damaged_one() {
+fn damaged_meta_page_falls_back_to_the_older_one() {
     let buckets = Buckets::from([(b"b".to_vec(), numbered(10, 20))]);
     for page in [0, 1] {
         let mut file = written(&buckets);

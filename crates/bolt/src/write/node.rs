@@ -50,15 +50,15 @@ impl Node {
         let mut before = 0;
         for (at, element) in self.elements.iter().enumerate() {
             // The offset of the key is relative to its element.
-            let place = (self.elements.len() - at) * ELEMENT_BYTES + before;
-            let place = (place as u32).to_le_bytes();
+            let offset = (self.elements.len() - at) * ELEMENT_BYTES + before;
+            let offset = (offset as u32).to_le_bytes();
             if kind == LEAF {
                 out.extend_from_slice(&(element.number as u32).to_le_bytes());
-                out.extend_from_slice(&place);
+                out.extend_from_slice(&offset);
                 out.extend_from_slice(&element.key_bytes.to_le_bytes());
                 out.extend_from_slice(&element.value_bytes.to_le_bytes());
             } else {
-                out.extend_from_slice(&place);
+                out.extend_from_slice(&offset);
                 out.extend_from_slice(&element.key_bytes.to_le_bytes());
                 out.extend_from_slice(&element.number.to_le_bytes());
             }

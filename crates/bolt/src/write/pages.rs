@@ -1,7 +1,7 @@
 //! Assigns page numbers and encodes pages in file order.
 
 use super::node::Node;
-use crate::format::{FREELIST, HEAD_BYTES, Head, Meta};
+use crate::format::{FREELIST, HEADER_BYTES, Meta, PageHeader};
 
 /// etcd's page size on nearly all machines. Readers use the size in the meta page.
 pub(super) const PAGE_BYTES: usize = 4096;
@@ -42,7 +42,7 @@ impl Pages {
             out.extend_from_slice(&meta.encode(page));
             fill(&mut out);
         }
-        let head = Head {
+        let head = PageHeader {
             page: FREELIST_PAGE,
             kind: FREELIST,
             count: 0,
@@ -59,10 +59,10 @@ impl Pages {
     /// Assigns the next page to a node and returns its number.
     pub(super) fn put(&mut self, node: &Node, kind: u16) -> u64 {
         let page = self.next;
-        let pages = (HEAD_BYTES + node.bytes()).div_ceil(PAGE_BYTES);
+        let pages = (HEADER_BYTES + node.bytes()).div_ceil(PAGE_BYTES);
         self.next += pages as u64;
         if let Some(out) = &mut self.out {
-            let head = Head {
+            let head = PageHeader {
                 page,
                 kind,
                 count: u16::try_from(node.len()).expect("a node has at most u16::MAX elements"),

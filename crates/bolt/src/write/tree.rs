@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     error::Error,
-    format::{BRANCH, ELEMENT_BYTES, HEAD_BYTES, KEY_BYTES_MAX, LEAF, VALUE_BYTES_MAX},
+    format::{BRANCH, ELEMENT_BYTES, HEADER_BYTES, KEY_BYTES_MAX, LEAF, VALUE_BYTES_MAX},
 };
 
 /// Size limit of a leaf, exceeded only by very long rows. A leaf spans several
@@ -54,7 +54,7 @@ impl Tree {
             self.open.push(Node::default());
         }
         let node = &self.open[level];
-        let bytes = HEAD_BYTES + node.bytes() + ELEMENT_BYTES + key.len() + value.len();
+        let bytes = HEADER_BYTES + node.bytes() + ELEMENT_BYTES + key.len() + value.len();
         let bytes_max = match level {
             0 => LEAF_BYTES,
             _ => BRANCH_BYTES,

@@ -79,7 +79,7 @@ impl Extract {
         let keys = self.keys().map_err(Failure::Work)?;
         if let Some(cluster) = cluster {
             let mut on_change = |change: PutBack, key: &[u8]| {
-                println!("{}\t{}", change.name(), shown(key));
+                println!("{}\t{}", change.name(), printable(key));
             };
             let changed = migrate::put_back(&cluster, &keys, self.dry_run, &mut on_change);
             let changed = changed.map_err(Failure::Work)?;
@@ -184,7 +184,7 @@ fn quoted(key: &[u8]) -> String {
 }
 
 /// Formats a key for display. Control characters are escaped so they can't affect the terminal.
-fn shown(key: &[u8]) -> String {
+fn printable(key: &[u8]) -> String {
     let text = String::from_utf8_lossy(key);
     let escaped = text.chars().map(|character| match character.is_control() {
         true => character.escape_default().to_string(),
@@ -196,15 +196,15 @@ fn shown(key: &[u8]) -> String {
 /// Writes each value to a file. The file name is the key without the prefix, with all unusual
 /// characters percent-encoded.
 fn write_files(directory: &Path, prefix: &str, keys: &[KeyValue]) -> Result<(), String> {
-    let wrong = |path: &Path, error: io::Error| format!("{}: {error}", path.display());
-    fs::create_dir_all(directory).map_err(|error| wrong(directory, error))?;
+    let path_error = |path: &Path, error: io::Error| format!("{}: {error}", path.display());
+    fs::create_dir_all(directory).map_err(|error| path_error(directory, error))?;
     for kv in keys {
         let path = directory.join(file_name(&kv.key[prefix.len()..]));
         let mut options = fs::OpenOptions::new();
         // Never overwrite an existing file: it may contain the user's work.
         let file = options.write(true).create_new(true).mode(0o600).open(&path);
         let written = file.and_then(|mut file| file.write_all(&kv.value));
-        written.map_err(|error| wrong(&path, error))?;
+        written.map_err(|error| path_error(&path, error))?;
     }
     Ok(())
 }
@@ -252,7 +252,7 @@ mod tests {
             command,
             "printf %s AHZhbHVl | base64 -d | etcdctl put -- '-key'"
         );
-        assert_eq!(shown(b"a\x1b[2Jb"), r"a\u{1b}[2Jb");
+        assert_eq!(printable(b"a\x1b[2Jb"), r"a\u{1b}[2Jb");
     }
 
     #[test]

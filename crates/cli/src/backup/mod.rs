@@ -286,7 +286,7 @@ fn fields(backup: &Saved) -> Vec<Field> {
         column,
         name,
         key,
-        shown: value.clone(),
+        display: value.clone(),
         value: value.into(),
     };
     vec![
@@ -294,7 +294,7 @@ fn fields(backup: &Saved) -> Vec<Field> {
         text("TakenAt", "taken at", "takenAt", taken_at(backup)),
         Field::number("Revision", "revision", "revision", backup.name.revision),
         Field {
-            shown: length(backup.bytes),
+            display: length(backup.bytes),
             ..Field::number("Size", "size", "size", backup.bytes)
         },
     ]

@@ -7,8 +7,8 @@ use clap::Args;
 use futures_util::StreamExt as _;
 use std::{path::PathBuf, pin::pin};
 use sternpost_backup::{
-    Identities, Keys, Location, Moment, NO_IDENTITY, Name, Needed, Part, Position, Replay,
-    Repository,
+    Identities, Keys, Location, Moment, NO_IDENTITY, Name, Position, Replay, Repository,
+    RestoreSet, RevisionRange,
 };
 use sternpost_datadir::snapshot::{self, File};
 use sternpost_proto::internal::Increment;
@@ -75,7 +75,7 @@ pub struct Recovery {
     pub file: File,
     repository: Repository,
     runtime: Runtime,
-    needed: Needed,
+    needed: RestoreSet,
     position: Position,
     _scratch: TempDir,
 }
@@ -106,7 +106,7 @@ impl Recovery {
             }
         }
         let moment = moment.unwrap_or(Moment::Latest);
-        let needed = Needed::select(&found, cluster.as_deref(), moment)?;
+        let needed = RestoreSet::select(&found, cluster.as_deref(), moment)?;
         let full = &needed.full;
         eprintln!("reading the backup {full}, taken at {}", taken_at(full));
         let scratch = scratch()?;
@@ -128,7 +128,7 @@ impl Recovery {
     /// Calls `visit` on each increment, up to the target point in time. Returns the last revision.
     pub fn each_part(
         &mut self,
-        visit: &mut dyn FnMut(&Increment, Part) -> Result<(), String>,
+        visit: &mut dyn FnMut(&Increment, RevisionRange) -> Result<(), String>,
     ) -> Result<i64, String> {
         let increments = std::mem::take(&mut self.needed.increments);
         let bytes = increments.iter().map(|increment| increment.bytes).sum();

@@ -9,7 +9,7 @@
 //! The store and the log form a pair: a member refuses to start if it has only one of them.
 
 use super::{
-    directory::{has_store, lock, make, path_error},
+    directory::{has_store, lock, make_dir, path_error},
     etcd,
 };
 use std::{fs::File, path::PathBuf};
@@ -46,15 +46,15 @@ impl DataDir {
                 config.data_dir.display()
             ));
         }
-        make(&config.data_dir)?;
-        make(&member)?;
+        make_dir(&config.data_dir)?;
+        make_dir(&member)?;
         let lock = lock(&member)?;
         let wal = if config.wal_dir.as_os_str().is_empty() {
             member.join("wal")
         } else {
             config.wal_dir.clone()
         };
-        let left = etcd::take_over(config, &member, &wal)?;
+        let etcd_lock = etcd::take_over(config, &member, &wal)?;
         let state = member.join("state");
         let newest = Stores::new(&state).newest();
         let newest = newest.map_err(|error| path_error(&member, &error))?;
@@ -73,11 +73,11 @@ impl DataDir {
                 wal.display()
             ));
         }
-        make(&wal)?;
-        make(&newest)?;
+        make_dir(&wal)?;
+        make_dir(&newest)?;
         let of_etcd = member.join("snap");
         if of_etcd.exists() {
-            make(&of_etcd)?;
+            make_dir(&of_etcd)?;
         }
         Ok(Self {
             wal,
@@ -85,7 +85,7 @@ impl DataDir {
             member,
             initialized: found.has_entries,
             _lock: lock,
-            _etcd_lock: left,
+            _etcd_lock: etcd_lock,
         })
     }
 }
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn an_installed_store_takes_the_place_of_the_first() {
+    fn installed_store_replaces_the_initial_store() {
         let dir = tempfile::tempdir().unwrap();
         let config = config(dir.path());
         let first = DataDir::open(&config).unwrap();

@@ -17,10 +17,10 @@ const LOCK: &str = "lock";
 /// Whether a directory contains a store. Other files don't count: the directory may be a volume,
 /// which is never completely empty.
 pub(super) fn has_store(dir: &Path) -> bool {
-    let is_of_one = |name: &str| name == "CURRENT" || name.ends_with(".sst");
+    let is_store_file = |name: &str| name == "CURRENT" || name.ends_with(".sst");
     fs::read_dir(dir).is_ok_and(|entries| {
         let mut names = entries.flatten().map(|entry| entry.file_name());
-        names.any(|name| name.to_str().is_some_and(is_of_one))
+        names.any(|name| name.to_str().is_some_and(is_store_file))
     })
 }
 
@@ -31,7 +31,7 @@ pub(super) fn path_error(path: &Path, error: &io::Error) -> String {
 /// Creates a directory with mode 0700. An existing directory may be a volume or belong to the
 /// operator, so its mode is left unchanged, with a warning if it differs. Only the member's files
 /// in it are made private.
-pub(super) fn make(dir: &Path) -> Result<(), String> {
+pub(super) fn make_dir(dir: &Path) -> Result<(), String> {
     DirBuilder::new()
         .recursive(true)
         .mode(PRIVATE)
@@ -78,7 +78,7 @@ fn restrict_access(dir: &Path) -> io::Result<()> {
             // Every file in a store's directory belongs to the store.
             false => {
                 data.is_file()
-                    && (is_store || name == LOCK || is_of_log(&name) || is_of_etcd(&name))
+                    && (is_store || name == LOCK || is_log_file(&name) || is_etcd_file(&name))
             }
         };
         let mode = data.permissions().mode();
@@ -91,7 +91,7 @@ fn restrict_access(dir: &Path) -> io::Result<()> {
 }
 
 /// Whether a file belongs to the raft log: a numbered segment or the spare one.
-fn is_of_log(name: &str) -> bool {
+fn is_log_file(name: &str) -> bool {
     let stem = name.strip_suffix(".log");
     let is_number = |stem: &str| stem.len() == 16 && stem.bytes().all(|b| b.is_ascii_hexdigit());
     stem.is_some_and(|stem| stem == "spare" || is_number(stem))
@@ -99,7 +99,7 @@ fn is_of_log(name: &str) -> bool {
 
 /// Whether a file belongs to etcd: a segment of its log, a snapshot or its database. etcd creates
 /// snapshots with the mode that the umask allows.
-fn is_of_etcd(name: &str) -> bool {
+fn is_etcd_file(name: &str) -> bool {
     name == "db"
         || [".wal", ".snap", ".snap.db"]
             .iter()
@@ -182,7 +182,7 @@ mod tests {
             fs::set_permissions(place, Permissions::from_mode(0o755)).unwrap();
         }
         for place in [&[dir.path().to_owned()], &places[..]].concat() {
-            make(&place).unwrap();
+            make_dir(&place).unwrap();
         }
         assert_eq!(places.map(|place| mode(&place)), [PRIVATE; 3]);
         for (place, name, expected) in table {

@@ -34,8 +34,8 @@ pub(super) fn take_over(
     member: &Path,
     wal: &Path,
 ) -> Result<Option<EtcdLock>, String> {
-    let building = PendingTakeover::of(member, wal);
-    building.install()?;
+    let pending = PendingTakeover::of(member, wal);
+    pending.install()?;
     let stores = Stores::new(member.join("state"));
     let state = stores
         .newest()
@@ -48,48 +48,46 @@ pub(super) fn take_over(
     let database = source.snap.join("db");
     if !database.exists() {
         return match is_done {
-            true => building
-                .remove()
-                .map_err(|error| path_error(member, &error)),
+            true => pending.remove().map_err(|error| path_error(member, &error)),
             false => check_no_log(&source, &database),
         }
         .map(|()| None);
     }
-    let left = EtcdLock {
+    let etcd_lock = EtcdLock {
         _lock: lock(&database)?,
     };
     let replaced = match is_done {
         false => {
-            check_first(&source, &state, building.has_begun())?;
-            building.remove_old_log()?;
+            check_first(&source, &state, pending.has_begun())?;
+            pending.remove_old_log()?;
             ReplacedLog::default()
         }
-        true => match check_retakeover(&source, &state, &building)? {
+        true => match check_retakeover(&source, &state, &pending)? {
             Some(replaced) => replaced,
             None => {
-                building
+                pending
                     .remove()
                     .map_err(|error| path_error(member, &error))?;
-                return Ok(Some(left));
+                return Ok(Some(etcd_lock));
             }
         },
     };
-    let built = build(config, &source, &building, replaced);
+    let built = build(config, &source, &pending, replaced);
     if built.is_err() {
         // Remove the files of the failed attempt. If the removal fails, the next start cleans up.
-        let _ = building.remove();
+        let _ = pending.remove();
     }
     let why = |why: String| {
         format!("the takeover of etcd's data has failed, and nothing was changed: {why}")
     };
     built.map_err(why)?;
-    building.install()?;
+    pending.install()?;
     tracing::info!(
         database = %database.display(),
         log = %wal.display(),
         "takeover: etcd's data has been converted; its files are unchanged and no longer used"
     );
-    Ok(Some(left))
+    Ok(Some(etcd_lock))
 }
 
 /// Fails if there is an etcd log but no database. Such data is incomplete, and must not be mistaken
@@ -136,7 +134,7 @@ fn check_first(source: &Source, state: &Path, has_begun: bool) -> Result<(), Str
 fn check_retakeover(
     source: &Source,
     state: &Path,
-    building: &PendingTakeover<'_>,
+    pending: &PendingTakeover<'_>,
 ) -> Result<Option<ReplacedLog>, String> {
     let found = Contents::of(&source.wal).map_err(|error| path_error(&source.wal, &error))?;
     if !found.has_log {
@@ -144,7 +142,7 @@ fn check_retakeover(
         // missing log.
         return Ok(None);
     }
-    let note = building.record_path();
+    let note = pending.record_path();
     let Divergence {
         etcd,
         ours,
@@ -191,19 +189,19 @@ fn conflict_error(source: &Source, state: &Path) -> String {
 fn build(
     config: &Config,
     source: &Source,
-    building: &PendingTakeover<'_>,
+    pending: &PendingTakeover<'_>,
     replaced: ReplacedLog,
 ) -> Result<(), String> {
     let files = takeover::stamps(source)?;
-    building.begin(&files)?;
-    let (state, wal) = (building.state(), building.log());
+    pending.begin(&files)?;
+    let (state, wal) = (pending.state(), pending.log());
     let target = Target {
         state: &state,
         wal: &wal,
         replaced,
     };
     let last = takeover::take_over(config, source, &target)?;
-    building.finish(&TakeoverNote::new(last, files))
+    pending.finish(&TakeoverNote::new(last, files))
 }
 
 /// Locks the database file. The lock conflicts with the one that a running etcd holds.

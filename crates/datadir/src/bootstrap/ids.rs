@@ -4,7 +4,7 @@
 use sha1::{Digest as _, Sha1};
 use sternpost_config::{InitialPeer, names, urls_of};
 
-fn first_eight(hash: Sha1) -> u64 {
+fn truncate_to_u64(hash: Sha1) -> u64 {
     let digest = hash.finalize();
     let first = digest.first_chunk::<8>().expect("SHA-1 has 20 bytes");
     u64::from_be_bytes(*first)
@@ -17,7 +17,7 @@ pub fn member_id(peer_urls: &[String], token: &str) -> u64 {
         hash.update(url);
     }
     hash.update(token);
-    first_eight(hash)
+    truncate_to_u64(hash)
 }
 
 /// The ID of a member that is added later, from its sorted peer URLs and the time in seconds since
@@ -34,7 +34,7 @@ pub fn cluster_id(member_ids: &[u64]) -> u64 {
     for id in sorted {
         hash.update(id.to_be_bytes());
     }
-    first_eight(hash)
+    truncate_to_u64(hash)
 }
 
 /// The ID of a cluster that is restored from a snapshot. The ID depends on the data, so that a
@@ -43,7 +43,7 @@ pub fn restored_cluster_id(cluster_id: u64, digest: u32) -> u64 {
     let mut hash = Sha1::new();
     hash.update(cluster_id.to_be_bytes());
     hash.update(digest.to_be_bytes());
-    first_eight(hash)
+    truncate_to_u64(hash)
 }
 
 /// An initial member.

@@ -16,13 +16,13 @@ use sternpost_proto::internal::{ClusterMember, MembersResponse, Node};
 use sternpost_raft::{Bootstrap, Identity, peer::GrpcTransport};
 
 /// How long to wait for a response from a member in `--initial-cluster`, as in etcd.
-const ANSWER_MAX: Duration = Duration::from_secs(10);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Fetches the member list from a listed member and compares `--initial-cluster` with it.
 pub fn existing_cluster(config: &Config, members: &GrpcTransport) -> Result<Bootstrap, String> {
     let listed = listed(config)?;
     let others = peer_urls_of_others(config, &listed);
-    let running = member_list::fetch_first(members, &others, ANSWER_MAX).ok_or_else(|| {
+    let running = member_list::fetch_first(members, &others, FETCH_TIMEOUT).ok_or_else(|| {
         "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs"
             .to_owned()
     })?;

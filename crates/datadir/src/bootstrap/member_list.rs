@@ -12,7 +12,7 @@ pub fn fetch_all(
     urls: &[String],
     limit: Duration,
 ) -> Vec<MembersResponse> {
-    ask(&members.with_patience(limit), urls, limit, usize::MAX)
+    fetch(&members.with_idle_timeout(limit), urls, limit, usize::MAX)
 }
 
 /// Asks all members in parallel; returns the first response with a non-empty member list.
@@ -21,11 +21,11 @@ pub fn fetch_first(
     urls: &[String],
     limit: Duration,
 ) -> Option<MembersResponse> {
-    let members = members.with_patience(limit);
-    ask(&members, urls, limit, 1).into_iter().next()
+    let members = members.with_idle_timeout(limit);
+    fetch(&members, urls, limit, 1).into_iter().next()
 }
 
-fn ask(
+fn fetch(
     members: &GrpcTransport,
     urls: &[String],
     limit: Duration,
@@ -37,9 +37,11 @@ fn ask(
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
-    let asking = async {
-        let mut answers: FuturesUnordered<_> =
-            urls.iter().map(|url| one(members, url, limit)).collect();
+    let fetching = async {
+        let mut answers: FuturesUnordered<_> = urls
+            .iter()
+            .map(|url| fetch_one(members, url, limit))
+            .collect();
         let mut known = Vec::new();
         while known.len() < wanted
             && let Some(answer) = answers.next().await
@@ -50,15 +52,15 @@ fn ask(
     };
     // Use a separate thread, because the calling thread may already be running a Tokio runtime.
     std::thread::scope(|scope| {
-        let asked = scope.spawn(|| match runtime {
-            Ok(runtime) => runtime.block_on(asking),
+        let worker = scope.spawn(|| match runtime {
+            Ok(runtime) => runtime.block_on(fetching),
             Err(_) => Vec::new(),
         });
-        asked.join().unwrap_or_default()
+        worker.join().unwrap_or_default()
     })
 }
 
-async fn one(members: &GrpcTransport, url: &str, limit: Duration) -> Option<MembersResponse> {
+async fn fetch_one(members: &GrpcTransport, url: &str, limit: Duration) -> Option<MembersResponse> {
     let channel = members.channel(Route {
         caller: Caller::new(0, 0, 0),
         urls: vec![url.to_owned()],

@@ -6,7 +6,7 @@
 //! aside, then moves the new log and the new store into place. At any moment there is one usable
 //! pair of log and store; the old pair is removed last.
 
-use super::directory::{make, path_error, remove};
+use super::directory::{make_dir, path_error, remove};
 use crate::takeover::{EntryId, FileStamp, TakeoverNote};
 use std::{
     fs::{self, File},
@@ -71,7 +71,7 @@ impl<'a> PendingTakeover<'a> {
     /// resumed, if etcd's files haven't changed since.
     pub(super) fn begin(&self, files: &[FileStamp]) -> Result<(), String> {
         let (dir, begun) = (self.dir(), self.dir().join(BEGUN));
-        make(&dir)?;
+        make_dir(&dir)?;
         let is_same = TakeoverNote::read(&begun).is_some_and(|note| note.is_of(files));
         let cleared = match is_same {
             true => Ok(()),
@@ -82,8 +82,8 @@ impl<'a> PendingTakeover<'a> {
             .and_then(|()| sync(self.member))
             .and_then(|()| remove(&self.log()))
             .map_err(|error| path_error(&dir, &error))?;
-        make(&self.state())?;
-        make(&self.log())
+        make_dir(&self.state())?;
+        make_dir(&self.log())
     }
 
     /// Removes an unfinished log that Sternpost 0.1 wrote directly into the log directory. Without
@@ -170,38 +170,38 @@ mod tests {
 
     const SEGMENT: &str = "0000000000000001.log";
 
-    struct Place {
+    struct Fixture {
         member: PathBuf,
         wal: PathBuf,
     }
 
-    impl Place {
-        fn building(&self) -> PendingTakeover<'_> {
+    impl Fixture {
+        fn pending(&self) -> PendingTakeover<'_> {
             PendingTakeover::of(&self.member, &self.wal)
         }
 
         /// A member with an old store and log in place, and a complete new pair.
-        fn make(dir: &Path) -> Self {
-            let place = Self {
+        fn make_dir(dir: &Path) -> Self {
+            let fixture = Self {
                 member: dir.join("member"),
                 wal: dir.join("wal"),
             };
-            let old = place.member.join("state.2");
+            let old = fixture.member.join("state.2");
             fs::create_dir_all(&old).unwrap();
-            fs::create_dir_all(place.member.join("state")).unwrap();
-            fs::create_dir_all(&place.wal).unwrap();
+            fs::create_dir_all(fixture.member.join("state")).unwrap();
+            fs::create_dir_all(&fixture.wal).unwrap();
             fs::write(old.join("CURRENT"), "old").unwrap();
             for name in [SEGMENT, "0000000000000002.log"] {
-                fs::write(place.wal.join(name), "old").unwrap();
+                fs::write(fixture.wal.join(name), "old").unwrap();
             }
-            let building = place.building();
-            building.begin(&[]).unwrap();
-            fs::write(building.state().join("CURRENT"), "new").unwrap();
-            fs::write(building.log().join(SEGMENT), "new").unwrap();
+            let pending = fixture.pending();
+            pending.begin(&[]).unwrap();
+            fs::write(pending.state().join("CURRENT"), "new").unwrap();
+            fs::write(pending.log().join(SEGMENT), "new").unwrap();
             TakeoverNote::new(EntryId::default(), Vec::new())
-                .write(&building.dir().join(BUILT))
+                .write(&pending.dir().join(BUILT))
                 .unwrap();
-            place
+            fixture
         }
 
         /// Checks that the new pair is in place and that nothing else is left.
@@ -223,54 +223,54 @@ mod tests {
     /// Simulates a crash after each step.
     #[test]
     fn install_resumes_after_a_crash_at_any_step() {
-        type Step = fn(&Place) -> io::Result<()>;
-        let aside = |place: &Place| place.building().log().join(PREVIOUS);
+        type Step = fn(&Fixture) -> io::Result<()>;
+        let aside = |fixture: &Fixture| fixture.pending().log().join(PREVIOUS);
         let steps: [Step; 6] = [
             |_| Ok(()),
-            |place| {
-                let previous = place.building().log().join(PREVIOUS);
+            |fixture| {
+                let previous = fixture.pending().log().join(PREVIOUS);
                 fs::create_dir_all(&previous)?;
-                fs::rename(place.wal.join(SEGMENT), previous.join(SEGMENT))
+                fs::rename(fixture.wal.join(SEGMENT), previous.join(SEGMENT))
             },
-            |place| {
-                let previous = place.building().dir().join(PREVIOUS);
+            |fixture| {
+                let previous = fixture.pending().dir().join(PREVIOUS);
                 fs::create_dir_all(&previous)?;
-                move_log(&place.wal, &place.building().log().join(PREVIOUS))?;
-                fs::rename(place.member.join("state.2"), previous.join("state.2"))
+                move_log(&fixture.wal, &fixture.pending().log().join(PREVIOUS))?;
+                fs::rename(fixture.member.join("state.2"), previous.join("state.2"))
             },
-            |place| place.building().set_aside(),
-            |place| move_log(&place.building().log(), &place.wal),
-            |place| place.building().replace(),
+            |fixture| fixture.pending().set_aside(),
+            |fixture| move_log(&fixture.pending().log(), &fixture.wal),
+            |fixture| fixture.pending().replace(),
         ];
         for done in 1..=steps.len() {
             let dir = tempfile::tempdir().unwrap();
-            let place = Place::make(dir.path());
+            let fixture = Fixture::make_dir(dir.path());
             for step in &steps[..done] {
-                step(&place).unwrap();
+                step(&fixture).unwrap();
             }
-            assert!(done < 2 || aside(&place).exists());
-            place.building().install().unwrap();
-            place.check();
-            place.building().install().unwrap();
-            place.check();
+            assert!(done < 2 || aside(&fixture).exists());
+            fixture.pending().install().unwrap();
+            fixture.check();
+            fixture.pending().install().unwrap();
+            fixture.check();
         }
     }
 
     #[test]
     fn partial_store_is_kept_while_etcd_files_are_unchanged() {
         let dir = tempfile::tempdir().unwrap();
-        let place = Place::make(dir.path());
-        let building = place.building();
+        let fixture = Fixture::make_dir(dir.path());
+        let pending = fixture.pending();
         let files = |name: &str| -> Vec<FileStamp> {
             let text = format!(r#"[{{"name":"{name}","bytes":1,"modified":[1,2]}}]"#);
             serde_json::from_str(&text).unwrap()
         };
         for (name, kept) in [("a", false), ("a", true), ("b", false)] {
-            building.begin(&files(name)).unwrap();
-            assert_eq!(building.state().join("CURRENT").exists(), kept);
-            assert!(!building.log().join(SEGMENT).exists());
-            fs::write(building.state().join("CURRENT"), "").unwrap();
-            fs::write(building.log().join(SEGMENT), "").unwrap();
+            pending.begin(&files(name)).unwrap();
+            assert_eq!(pending.state().join("CURRENT").exists(), kept);
+            assert!(!pending.log().join(SEGMENT).exists());
+            fs::write(pending.state().join("CURRENT"), "").unwrap();
+            fs::write(pending.log().join(SEGMENT), "").unwrap();
         }
     }
 }

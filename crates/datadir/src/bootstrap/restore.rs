@@ -5,7 +5,7 @@
 
 use super::{
     data_dir::RESTORING,
-    directory::{lock, make, path_error, remove},
+    directory::{lock, make_dir, path_error, remove},
     first::{initial_identity, nodes},
     ids::restored_cluster_id,
 };
@@ -20,7 +20,7 @@ use sternpost_raft::InitialCluster;
 use sternpost_storage::{Importer, StorageOptions};
 
 /// The directory that a new ext4 volume contains.
-const OF_A_VOLUME: &str = "lost+found";
+const LOST_AND_FOUND: &str = "lost+found";
 
 /// The directory for temporary files.
 const SCRATCH: &str = "scratch";
@@ -34,19 +34,19 @@ pub fn restore(
 ) -> Result<(), String> {
     let (mut identity, members) = initial_identity(config)?;
     check_free(config)?;
-    make(&config.data_dir)?;
-    let building = config.data_dir.join(RESTORING);
-    make(&building)?;
+    make_dir(&config.data_dir)?;
+    let staging = config.data_dir.join(RESTORING);
+    make_dir(&staging)?;
     // After the rename, this lock file is the member's lock file.
-    let _lock = lock(&building)?;
-    let state = building.join("state");
-    let scratch = building.join(SCRATCH);
+    let _lock = lock(&staging)?;
+    let state = staging.join("state");
+    let scratch = staging.join(SCRATCH);
     // Remove the files of an interrupted restore.
-    for left in [&state, &building.join("wal"), &scratch] {
+    for left in [&state, &staging.join("wal"), &scratch] {
         remove(left).map_err(|error| path_error(left, &error))?;
     }
-    make(&state)?;
-    make(&scratch)?;
+    make_dir(&state)?;
+    make_dir(&scratch)?;
     let text = |error: sternpost_storage::Fault| error.to_string();
     let storage = StorageOptions {
         open_files_max: descriptors::tables_max(),
@@ -59,13 +59,13 @@ pub fn restore(
     let digest = store.finish(compactions, InitialCluster::APPLIED, &origin.membership());
     identity.cluster_id = restored_cluster_id(identity.cluster_id, digest.map_err(text)?);
     let wal = match config.wal_dir.as_os_str().is_empty() {
-        true => building.join("wal"),
+        true => staging.join("wal"),
         false => config.wal_dir.clone(),
     };
-    make(&wal)?;
+    make_dir(&wal)?;
     let made = origin.make_log(&wal, identity);
     made.map_err(|error| error.to_string())?;
-    install(config, &building, &wal).map_err(|error| path_error(&config.data_dir, &error))
+    install(config, &staging, &wal).map_err(|error| path_error(&config.data_dir, &error))
 }
 
 /// Refuses to restore over existing data.
@@ -76,7 +76,7 @@ fn check_free(config: &Config) -> Result<(), String> {
         Ok(mut entries) => entries.all(|entry| {
             entry.is_ok_and(|entry| {
                 let name = entry.file_name();
-                name == RESTORING || name == OF_A_VOLUME
+                name == RESTORING || name == LOST_AND_FOUND
             })
         }),
     };
@@ -94,15 +94,15 @@ fn check_free(config: &Config) -> Result<(), String> {
 }
 
 /// Syncs all directories, then moves the member's directory into place.
-fn install(config: &Config, building: &Path, wal: &Path) -> io::Result<()> {
+fn install(config: &Config, staging: &Path, wal: &Path) -> io::Result<()> {
     let sync = |dir: &Path| File::open(dir)?.sync_all();
-    for dir in [&building.join("state"), wal, building] {
+    for dir in [&staging.join("state"), wal, staging] {
         sync(dir)?;
     }
     for dir in [wal, &config.data_dir] {
         sync(&dir.canonicalize()?.join(".."))?;
     }
-    fs::rename(building, config.data_dir.join("member"))?;
+    fs::rename(staging, config.data_dir.join("member"))?;
     sync(&config.data_dir)
 }
 
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_is_restored_whole_or_not_at_all() {
+    fn restore_of_a_member_is_atomic() {
         let dir = tempfile::tempdir().unwrap();
         let mut config = config(dir.path());
         let cut_off = restore(&config, |_, _| Err("the file is damaged".to_owned()));

@@ -66,7 +66,7 @@ mod tests {
     use std::fs;
 
     #[test]
-    fn only_a_stopped_member_is_opened_and_nothing_is_made() {
+    fn open_needs_a_stopped_member_and_creates_nothing() {
         let dir = tempfile::tempdir().unwrap();
         let refused = || StoppedMember::open(dir.path(), None).unwrap_err();
         assert!(refused().contains("is not a data directory"));

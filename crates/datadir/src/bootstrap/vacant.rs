@@ -6,7 +6,7 @@
 
 use super::{
     DataDir,
-    directory::{lock, make, path_error, remove},
+    directory::{lock, make_dir, path_error, remove},
 };
 use std::{
     fs::{self, File},
@@ -71,7 +71,7 @@ impl VacantDir {
             retire(&self.member)?;
             let (wal, aside) = (&config.wal_dir, config.wal_dir.join(name));
             remove(&aside).map_err(failed)?;
-            make(&aside)?;
+            make_dir(&aside)?;
             let moved = move_log(wal, &aside).and_then(|()| sync(wal));
             moved.map_err(|error| path_error(wal, &error))?;
         }

@@ -11,7 +11,7 @@ use tonic::Code;
 /// The source is asked for its HashKV only if its database is at most this many bytes. etcd blocks
 /// writes while it hashes, for about two seconds per gigabyte, or ten seconds per gigabyte during a
 /// compaction. For a larger source, a new snapshot is downloaded and hashed locally.
-const HASHED_THERE_MAX: u64 = 64 << 20;
+const REMOTE_HASH_BYTES_MAX: u64 = 64 << 20;
 /// Rows that are hashed in one step.
 const STEP_ROWS: usize = 64 << 10;
 /// Keys that are compared in one step.
@@ -37,13 +37,13 @@ pub fn compare(replica: &mut Replica<'_>, scratch: &Path) -> Result<Equal, Migra
         // Both hashes are computed in parallel, because writers may be blocked meanwhile.
         let (ours, theirs) = std::thread::scope(|scope| {
             let ours = scope.spawn(|| hash(&view, revision));
-            let theirs = their_hash(replica, revision, scratch);
+            let theirs = source_hash(replica, revision, scratch);
             (ours.join().expect("a hash does not panic"), theirs)
         });
         let (ours, Some(theirs)) = (ours?, theirs?) else {
             let known = replica.compactions().1;
-            let asked = replica.source.compacted_beyond(known);
-            match replica.runtime.block_on(asked)? {
+            let reply = replica.source.compacted_beyond(known);
+            match replica.runtime.block_on(reply)? {
                 Some(compacted) if compacted > revision => {
                     return Err(MigrateError::Unreachable(
                         "the source was compacted".to_owned(),
@@ -78,12 +78,12 @@ pub fn compare(replica: &mut Replica<'_>, scratch: &Path) -> Result<Equal, Migra
 
 /// The source's hash. `None` if the member that responded is behind, or if the source was
 /// compacted.
-fn their_hash(
+fn source_hash(
     replica: &Replica<'_>,
     revision: i64,
     scratch: &Path,
 ) -> Result<Option<snapshot::HashKv>, MigrateError> {
-    if replica.bytes <= HASHED_THERE_MAX {
+    if replica.bytes <= REMOTE_HASH_BYTES_MAX {
         return match replica.runtime.block_on(replica.source.hash_kv(revision)) {
             Ok(response) => Ok(Some(snapshot::HashKv {
                 hash: response.hash,
@@ -99,7 +99,7 @@ fn their_hash(
 }
 
 fn hash(view: &Arc<ReadView>, revision: i64) -> Result<HashKv, MigrateError> {
-    let mut task = view.hash_kv(revision).map_err(wrong)?;
+    let mut task = view.hash_kv(revision).map_err(read_error)?;
     loop {
         if let Some(hash) = task.step(STEP_ROWS)? {
             return Ok(hash);
@@ -110,8 +110,8 @@ fn hash(view: &Arc<ReadView>, revision: i64) -> Result<HashKv, MigrateError> {
 fn compare_keys(replica: &Replica<'_>, view: &ReadView, revision: i64) -> Result<(), MigrateError> {
     let mut key = ALL.to_vec();
     loop {
-        let asked = replica.source.keys(key.clone(), revision, PAGE_KEYS);
-        let theirs = replica.runtime.block_on(asked)?;
+        let reply = replica.source.keys(key.clone(), revision, PAGE_KEYS);
+        let theirs = replica.runtime.block_on(reply)?;
         let range = RangeRequest {
             key: key.into(),
             range_end: ALL.into(),
@@ -119,12 +119,12 @@ fn compare_keys(replica: &Replica<'_>, view: &ReadView, revision: i64) -> Result
             limit: PAGE_KEYS,
             ..Default::default()
         };
-        let ours = view.range(&range).map_err(wrong)?;
+        let ours = view.range(&range).map_err(read_error)?;
         let pairs = theirs.kvs.iter().zip(&ours.kvs);
         let other = pairs.into_iter().find(|(theirs, ours)| theirs != ours);
         if theirs.count != ours.count || other.is_some() {
             let key = other.map_or(&[][..], |(theirs, _)| &theirs.key);
-            return Err(MigrateError::Final(format!(
+            return Err(MigrateError::Fatal(format!(
                 "the copy differs from the source at revision {revision} (key {:?}, {} keys in the source, {} in the copy): \
                  please report this",
                 String::from_utf8_lossy(key),
@@ -139,6 +139,6 @@ fn compare_keys(replica: &Replica<'_>, view: &ReadView, revision: i64) -> Result
     }
 }
 
-fn wrong(error: ReadError) -> MigrateError {
-    MigrateError::Final(error.to_string())
+fn read_error(error: ReadError) -> MigrateError {
+    MigrateError::Fatal(error.to_string())
 }

@@ -11,14 +11,14 @@ pub enum MigrateError {
     /// The source is temporarily unreachable.
     Unreachable(String),
     /// The error is permanent.
-    Final(String),
+    Fatal(String),
 }
 
 impl MigrateError {
     /// The error text.
     pub fn text(&self) -> &str {
         match self {
-            Self::Missed(text) | Self::Unreachable(text) | Self::Final(text) => text,
+            Self::Missed(text) | Self::Unreachable(text) | Self::Fatal(text) => text,
         }
     }
 }
@@ -30,26 +30,26 @@ impl From<Status> for MigrateError {
             _ if is_transient(&status) => {
                 Self::Unreachable(format!("the source does not answer: {}", status.message()))
             }
-            Code::PermissionDenied => Self::Final(format!(
+            Code::PermissionDenied => Self::Fatal(format!(
                 "{text}: a copy has to read everything, so --user must have the role root"
             )),
-            _ if wants_login(&status) => Self::Final(format!(
+            _ if needs_login(&status) => Self::Fatal(format!(
                 "{text}: use --user and --password to log in as a user with the role root"
             )),
-            _ => Self::Final(text),
+            _ => Self::Fatal(text),
         }
     }
 }
 
 impl From<Fault> for MigrateError {
     fn from(fault: Fault) -> Self {
-        Self::Final(fault.to_string())
+        Self::Fatal(fault.to_string())
     }
 }
 
 impl From<String> for MigrateError {
     fn from(text: String) -> Self {
-        Self::Final(text)
+        Self::Fatal(text)
     }
 }
 
@@ -68,7 +68,7 @@ pub fn is_transient(status: &Status) -> bool {
 }
 
 /// Whether the request may succeed with a new auth token.
-pub fn wants_login(status: &Status) -> bool {
+pub fn needs_login(status: &Status) -> bool {
     let texts = [
         "user name is empty",
         "invalid auth token",

@@ -49,11 +49,11 @@ async fn save(
     path: &Path,
     on_progress: &mut dyn FnMut(u64),
 ) -> Result<(), MigrateError> {
-    let wrong = |error| MigrateError::Final(format!("{}: {error}", path.display()));
-    let mut file = fs::File::create(path).map_err(wrong)?;
+    let path_error = |error| MigrateError::Fatal(format!("{}: {error}", path.display()));
+    let mut file = fs::File::create(path).map_err(path_error)?;
     let (mut parts, mut saved) = (source.snapshot().await?, 0);
     while let Some(part) = parts.message().await? {
-        file.write_all(&part.blob).map_err(wrong)?;
+        file.write_all(&part.blob).map_err(path_error)?;
         saved += part.blob.len() as u64;
         on_progress(saved);
     }

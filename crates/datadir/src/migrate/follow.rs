@@ -7,7 +7,7 @@ use sternpost_proto::{etcdserverpb::WatchResponse, mvccpb::Event};
 use tokio::time::sleep;
 
 /// The pause before a watch is reopened.
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Writes all changes from revision `next` on to the journal, until a change is missed or a
 /// permanent error occurs.
@@ -22,7 +22,7 @@ pub async fn follow(source: Arc<Source>, next: i64, journal: Arc<Journal>) {
             return journal.end(why);
         }
         source.next_endpoint();
-        sleep(PAUSE).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
@@ -67,7 +67,7 @@ impl WatchPosition {
         if answer.canceled {
             let why = answer.cancel_reason;
             return Err(match why.contains("permission denied") {
-                true => MigrateError::Final(format!(
+                true => MigrateError::Fatal(format!(
                     "the source refused the watch ({why}): --user must have the role root"
                 )),
                 false => MigrateError::Unreachable(format!("the source closed the watch: {why}")),
@@ -81,7 +81,7 @@ impl WatchPosition {
         let last = last.map_or(0, |kv| kv.mod_revision);
         journal
             .add(std::mem::take(&mut self.part))
-            .map_err(|error| MigrateError::Final(format!("can't write the journal: {error}")))?;
+            .map_err(|error| MigrateError::Fatal(format!("can't write the journal: {error}")))?;
         self.next = last + 1;
         Ok(())
     }

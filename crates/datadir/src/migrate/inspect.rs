@@ -3,7 +3,7 @@
 
 use super::{
     SourceOptions,
-    source::{HASH_WITHIN, Source},
+    source::{SLOW_RPC_TIMEOUT, Source},
 };
 use std::time::Duration;
 use sternpost_proto::sternpostpb::{self as pb, inspect_client::InspectClient};
@@ -11,7 +11,7 @@ use sternpost_tls::TlsDialer;
 use tonic::{Code, Status};
 
 /// Retries are kept short, because finding that a member is down is a valid result here.
-const PATIENCE: Duration = Duration::from_secs(2);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A client for `sternpost usage` and `sternpost doctor`.
 pub struct Inspector(Source);
@@ -21,20 +21,26 @@ impl Inspector {
     pub fn new(options: &SourceOptions, urls: Vec<String>) -> Result<Self, String> {
         let tls = TlsDialer::of_client(options.tls.clone())?;
         let mut source = Source::new(tls, urls, options.login.clone());
-        source.patience = PATIENCE;
+        source.retry_timeout = RETRY_TIMEOUT;
         Ok(Self(source))
     }
 
     /// The usage by prefix and by client.
     pub async fn usage(&self, request: pb::UsageRequest) -> Result<pb::UsageResponse, String> {
         let call = |channel, request| async { InspectClient::new(channel).usage(request).await };
-        self.0.ask(HASH_WITHIN, request, call).await.map_err(text)
+        self.0
+            .send(SLOW_RPC_TIMEOUT, request, call)
+            .await
+            .map_err(text)
     }
 
     /// The member's state and findings.
     pub async fn report(&self, request: pb::ReportRequest) -> Result<pb::ReportResponse, String> {
         let call = |channel, request| async { InspectClient::new(channel).report(request).await };
-        self.0.ask(HASH_WITHIN, request, call).await.map_err(text)
+        self.0
+            .send(SLOW_RPC_TIMEOUT, request, call)
+            .await
+            .map_err(text)
     }
 }
 

@@ -91,7 +91,7 @@ impl Journal {
             }
         }
         let taken = inner.next();
-        taken.map_err(|error| MigrateError::Final(format!("can't read the journal: {error}")))
+        taken.map_err(|error| MigrateError::Fatal(format!("can't read the journal: {error}")))
     }
 }
 

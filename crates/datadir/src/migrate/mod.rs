@@ -55,19 +55,19 @@ const ATTEMPTS: u32 = 5;
 /// Copies the source until the operator asks to finish and writes to the source have stopped.
 /// `on_progress` receives the progress.
 pub fn migrate(
-    order: MigrateOptions,
+    options: MigrateOptions,
     stop: &StopSignal,
     on_progress: &mut dyn FnMut(MigrateProgress),
 ) -> Result<Report, String> {
     let runtime = runtime()?;
-    let source = connect(&order.source, &runtime)?;
-    let mut session = Session::new(Arc::new(source), &runtime, &order, stop);
+    let source = connect(&options.source, &runtime)?;
+    let mut session = Session::new(Arc::new(source), &runtime, &options, stop);
     let mut attempts = 1..ATTEMPTS;
     loop {
-        match attempt(&mut session, &order, on_progress) {
+        match attempt(&mut session, &options, on_progress) {
             Ok(report) => return Ok(report),
             Err(MigrateError::Missed(why)) if attempts.next().is_some() => {
-                on_progress(MigrateProgress::Again(why));
+                on_progress(MigrateProgress::Restarting(why));
             }
             Err(why) => return Err(why.text().to_owned()),
         }
@@ -98,7 +98,7 @@ fn runtime() -> Result<Runtime, String> {
 
 fn connect(options: &SourceOptions, runtime: &Runtime) -> Result<Source, String> {
     let tls = TlsDialer::of_client(options.tls.clone())?;
-    let _here = runtime.enter();
+    let _guard = runtime.enter();
     Ok(Source::new(
         tls,
         options.urls.clone(),
@@ -108,11 +108,11 @@ fn connect(options: &SourceOptions, runtime: &Runtime) -> Result<Source, String>
 
 fn attempt(
     session: &mut Session<'_>,
-    order: &MigrateOptions,
+    options: &MigrateOptions,
     on_progress: &mut dyn FnMut(MigrateProgress),
 ) -> Result<Report, MigrateError> {
     let mut failure = None;
-    let built = bootstrap::restore(&order.config, |store, scratch| {
+    let built = bootstrap::restore(&options.config, |store, scratch| {
         session.fill(store, scratch, on_progress).map_err(|why| {
             let text = why.text().to_owned();
             failure = Some(why);
@@ -122,11 +122,11 @@ fn attempt(
     let Err(text) = built else {
         return Ok(session.report());
     };
-    let failure = failure.unwrap_or(MigrateError::Final(text));
+    let failure = failure.unwrap_or(MigrateError::Fatal(text));
     // The attempt has failed, so unblock writes on the source.
     match session.release() {
         Ok(()) => Err(failure),
-        Err(why) => Err(MigrateError::Final(format!(
+        Err(why) => Err(MigrateError::Fatal(format!(
             "{}; and the source still refuses writes ({}): `etcdctl alarm disarm` allows them again",
             failure.text(),
             why.text()

@@ -21,7 +21,7 @@ pub struct MigrateOptions {
     /// The configuration of the new member.
     pub config: Config,
     /// Whether to finish as soon as the copy matches the source, without waiting for a stop signal.
-    pub ends_by_itself: bool,
+    pub auto_finish: bool,
     /// Whether to block writes on the source for the final phase.
     pub stops_writes: bool,
 }

@@ -113,8 +113,8 @@ impl<'a> Replica<'a> {
     /// With `all`, known leases are requested again, too, because a lease may have been revoked and
     /// its ID granted again.
     pub fn sync_metadata(&mut self, all: bool, scratch: &Path) -> Result<(), MigrateError> {
-        self.level_leases(all)?;
-        self.level_users(scratch)?;
+        self.sync_leases(all)?;
+        self.sync_users(scratch)?;
         let known = self.compactions.scheduled;
         let compacted = self.runtime.block_on(self.source.compacted_beyond(known))?;
         self.compacted(compacted.unwrap_or(known));
@@ -136,16 +136,16 @@ impl<'a> Replica<'a> {
         Ok(())
     }
 
-    fn level_leases(&mut self, all: bool) -> Result<(), MigrateError> {
-        let there = self.runtime.block_on(self.source.leases())?;
-        for id in &there {
+    fn sync_leases(&mut self, all: bool) -> Result<(), MigrateError> {
+        let source_ids = self.runtime.block_on(self.source.leases())?;
+        for id in &source_ids {
             if all || !self.leases.contains_key(id) {
                 self.add_lease(*id)?;
             }
         }
-        let there: BTreeSet<i64> = there.into_iter().collect();
+        let source_ids: BTreeSet<i64> = source_ids.into_iter().collect();
         let gone: Vec<i64> = self.leases.keys().copied().collect();
-        for id in gone.into_iter().filter(|id| !there.contains(id)) {
+        for id in gone.into_iter().filter(|id| !source_ids.contains(id)) {
             // While the lease still has keys in the copy, the events that delete them are still to
             // come.
             if self.store.end_lease(LeaseId(id))? {
@@ -175,7 +175,7 @@ impl<'a> Replica<'a> {
 
     /// Synchronizes users and roles if they have changed. Only a snapshot contains the password
     /// hashes.
-    fn level_users(&mut self, scratch: &Path) -> Result<(), MigrateError> {
+    fn sync_users(&mut self, scratch: &Path) -> Result<(), MigrateError> {
         let users = self.runtime.block_on(self.source.users())?;
         if users != self.users {
             let file = fetch::snapshot(self.source, self.runtime, scratch, &mut |_| {})?;

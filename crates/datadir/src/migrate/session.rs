@@ -22,21 +22,21 @@ use tokio::runtime::Runtime;
 use tokio_util::task::AbortOnDropHandle;
 
 /// How long to wait for changes before the other periodic tasks are checked.
-const WAIT: Duration = Duration::from_millis(20);
+const JOURNAL_WAIT: Duration = Duration::from_millis(20);
 /// How often the source is asked for its newest revision.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How often leases, users and compactions are synchronized.
-const LEVEL_EVERY: Duration = Duration::from_secs(10);
+const SYNC_INTERVAL: Duration = Duration::from_secs(10);
 /// The interval between comparisons. For a large source, each comparison downloads a new snapshot.
-const COMPARE_EVERY: Duration = Duration::from_secs(600);
+const COMPARE_INTERVAL: Duration = Duration::from_secs(600);
 /// The final comparison is skipped if the previous comparison took longer than this, because writes
 /// are stopped while the final one runs.
-const COMPARE_IN_THE_END: Duration = Duration::from_millis(300);
+const FINAL_COMPARE_MAX: Duration = Duration::from_millis(300);
 /// The source counts as idle after this long without a write. The wait is skipped if this migration
 /// has blocked writes on the source.
-const STANDS_STILL: Duration = Duration::from_millis(200);
+const QUIET_PERIOD: Duration = Duration::from_millis(200);
 /// The copy has caught up if it is at most this many revisions behind.
-const LEVEL_REVISIONS: i64 = 1000;
+const CAUGHT_UP_LAG: i64 = 1000;
 
 /// The progress of a migration.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,11 +54,11 @@ pub enum MigrateProgress {
     Ready,
     /// A stop signal was received, but the source is still taking writes and has advanced by this
     /// many revisions.
-    StillWritten(i64),
+    WritesContinue(i64),
     /// The source doesn't respond, and the request will be retried.
-    Silent(String),
+    Retrying(String),
     /// Changes were missed, so the copy starts again.
-    Again(String),
+    Restarting(String),
 }
 
 /// The result of a migration.
@@ -84,8 +84,8 @@ pub struct Report {
 pub struct Session<'a> {
     source: Arc<Source>,
     runtime: &'a Runtime,
-    order: &'a MigrateOptions,
-    asked: &'a StopSignal,
+    options: &'a MigrateOptions,
+    stop: &'a StopSignal,
     begun: Instant,
     /// The start of the final phase.
     ending: Instant,
@@ -93,9 +93,9 @@ pub struct Session<'a> {
     revision: i64,
     equal: Option<Equal>,
     /// The duration of the last comparison.
-    comparing: Duration,
+    compare_time: Duration,
     lag_max: i64,
-    is_level: bool,
+    caught_up: bool,
 }
 
 impl<'a> Session<'a> {
@@ -103,23 +103,23 @@ impl<'a> Session<'a> {
     pub fn new(
         source: Arc<Source>,
         runtime: &'a Runtime,
-        order: &'a MigrateOptions,
-        asked: &'a StopSignal,
+        options: &'a MigrateOptions,
+        stop: &'a StopSignal,
     ) -> Self {
         let now = Instant::now();
         Self {
             source,
             runtime,
-            order,
-            asked,
+            options,
+            stop,
             begun: now,
             ending: now,
             write_block: WriteBlock::Off,
             revision: 0,
             equal: None,
-            comparing: Duration::ZERO,
+            compare_time: Duration::ZERO,
             lag_max: 0,
-            is_level: false,
+            caught_up: false,
         }
     }
 
@@ -137,7 +137,7 @@ impl<'a> Session<'a> {
         scratch: &Path,
         on_progress: &mut dyn FnMut(MigrateProgress),
     ) -> Result<(i64, i64), MigrateError> {
-        (self.equal, self.is_level) = (None, false);
+        (self.equal, self.caught_up) = (None, false);
         let users = self.runtime.block_on(self.source.users())?;
         let before = self.runtime.block_on(self.source.revision())?;
         let journal = Journal::create(&scratch.join("changes"))
@@ -178,25 +178,25 @@ impl<'a> Session<'a> {
     ) -> Result<(), MigrateError> {
         let [mut polled, mut synced, mut compared] = [None; 3];
         loop {
-            let changes = journal.take(WAIT)?;
+            let changes = journal.take(JOURNAL_WAIT)?;
             let is_idle = changes.is_empty();
             tolerate_unreachable(replica.apply(changes), on_progress)?;
-            if is_due(polled, LOOK_EVERY) || is_idle && !self.is_level {
-                self.check_asked()?;
-                tolerate_unreachable(self.look(replica, on_progress), on_progress)?;
+            if is_due(polled, POLL_INTERVAL) || is_idle && !self.caught_up {
+                self.check_aborted()?;
+                tolerate_unreachable(self.poll_lag(replica, on_progress), on_progress)?;
                 polled = Some(Instant::now());
             }
-            if !self.is_level {
+            if !self.caught_up {
                 continue;
             }
-            if is_due(synced, LEVEL_EVERY) {
+            if is_due(synced, SYNC_INTERVAL) {
                 tolerate_unreachable(replica.sync_metadata(false, scratch), on_progress)?;
                 replica.remove_compacted()?;
                 synced = Some(Instant::now());
             }
             let every = match self.equal {
-                Some(_) => COMPARE_EVERY.max(self.comparing * 20),
-                None => LOOK_EVERY,
+                Some(_) => COMPARE_INTERVAL.max(self.compare_time * 20),
+                None => POLL_INTERVAL,
             };
             if is_due(compared, every) {
                 let is_first = self.equal.is_none();
@@ -210,31 +210,31 @@ impl<'a> Session<'a> {
                 }
                 compared = Some(Instant::now());
             }
-            if self.equal.is_some() && (self.order.ends_by_itself || self.asked.times() > 0) {
+            if self.equal.is_some() && (self.options.auto_finish || self.stop.received() > 0) {
                 return Ok(());
             }
         }
     }
 
     /// Fails after a second stop signal, which aborts the migration.
-    fn check_asked(&self) -> Result<(), MigrateError> {
-        match self.asked.times() {
+    fn check_aborted(&self) -> Result<(), MigrateError> {
+        match self.stop.received() {
             0 | 1 => Ok(()),
-            _ => Err(MigrateError::Final(
+            _ => Err(MigrateError::Fatal(
                 "stopped: the copy is incomplete".to_owned(),
             )),
         }
     }
 
-    fn look(
+    fn poll_lag(
         &mut self,
         replica: &Replica<'_>,
         on_progress: &mut dyn FnMut(MigrateProgress),
     ) -> Result<(), MigrateError> {
         let newest = self.runtime.block_on(self.source.revision())?;
         let lag = newest - replica.revision();
-        self.is_level |= lag <= LEVEL_REVISIONS;
-        if self.is_level {
+        self.caught_up |= lag <= CAUGHT_UP_LAG;
+        if self.caught_up {
             self.lag_max = self.lag_max.max(lag);
         }
         on_progress(MigrateProgress::Following(replica.revision(), newest));
@@ -249,7 +249,7 @@ impl<'a> Session<'a> {
     ) -> Result<(), MigrateError> {
         let begun = Instant::now();
         let equal = compare(replica, scratch)?;
-        self.comparing = begun.elapsed();
+        self.compare_time = begun.elapsed();
         self.equal = Some(equal);
         on_progress(MigrateProgress::Equal(equal));
         Ok(())
@@ -264,20 +264,20 @@ impl<'a> Session<'a> {
         on_progress: &mut dyn FnMut(MigrateProgress),
     ) -> Result<(), MigrateError> {
         self.ending = Instant::now();
-        if self.order.stops_writes {
+        if self.options.stops_writes {
             // Catch up before stopping writes, to keep the write outage short.
             tolerate_unreachable(self.apply_up_to_now(replica, journal, scratch), on_progress)?;
             self.ending = Instant::now();
         }
         let mut reported_at = self.ending;
         loop {
-            self.check_asked()?;
+            self.check_aborted()?;
             let before = replica.revision();
             match self.catch_up(replica, journal, scratch, on_progress) {
                 Ok(0) => return Ok(()),
-                Ok(_) if reported_at.elapsed() < LOOK_EVERY => {}
+                Ok(_) if reported_at.elapsed() < POLL_INTERVAL => {}
                 Ok(_) => {
-                    on_progress(MigrateProgress::StillWritten(replica.revision() - before));
+                    on_progress(MigrateProgress::WritesContinue(replica.revision() - before));
                     reported_at = Instant::now();
                 }
                 done => tolerate_unreachable(done.map(|_| ()), on_progress)?,
@@ -294,17 +294,17 @@ impl<'a> Session<'a> {
         scratch: &Path,
         on_progress: &mut dyn FnMut(MigrateProgress),
     ) -> Result<i64, MigrateError> {
-        if self.order.stops_writes {
+        if self.options.stops_writes {
             let send = async |request| self.source.alarm(request).await;
             self.runtime.block_on(self.write_block.raise(send))?;
         }
         self.apply_up_to_now(replica, journal, scratch)?;
         let newest = self.runtime.block_on(self.source.revision())?;
-        if newest == replica.revision() && self.comparing <= COMPARE_IN_THE_END {
+        if newest == replica.revision() && self.compare_time <= FINAL_COMPARE_MAX {
             self.compare(replica, scratch, on_progress)?;
         }
         if self.write_block != WriteBlock::On {
-            std::thread::sleep(STANDS_STILL);
+            std::thread::sleep(QUIET_PERIOD);
         }
         // Changes to users, and turning authentication on or off, don't create a revision.
         replica.sync_metadata(false, scratch)?;
@@ -321,8 +321,8 @@ impl<'a> Session<'a> {
     ) -> Result<(), MigrateError> {
         let newest = self.runtime.block_on(self.source.revision())?;
         while replica.revision() < newest {
-            self.check_asked()?;
-            replica.apply(journal.take(LOOK_EVERY)?)?;
+            self.check_aborted()?;
+            replica.apply(journal.take(POLL_INTERVAL)?)?;
         }
         replica.sync_metadata(false, scratch)?;
         Ok(replica.store.flush()?)
@@ -355,7 +355,7 @@ fn tolerate_unreachable(
 ) -> Result<(), MigrateError> {
     match done {
         Err(MigrateError::Unreachable(why)) => {
-            on_progress(MigrateProgress::Silent(why));
+            on_progress(MigrateProgress::Retrying(why));
             Ok(())
         }
         done => done,

@@ -31,15 +31,15 @@ use tonic::{
 
 /// The keep-alive timeout of connections. A ping is sent after half of this time. The timeout can't
 /// be much shorter, because etcd closes connections that ping more often than every five seconds.
-const SILENCE_MAX: Duration = Duration::from_secs(12);
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(12);
 /// The timeout of short requests.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+const RPC_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout of requests that read the whole history, such as a hash.
-pub const HASH_WITHIN: Duration = Duration::from_secs(1800);
+pub const SLOW_RPC_TIMEOUT: Duration = Duration::from_secs(1800);
 /// How long a failing request is repeated.
-const PATIENCE: Duration = Duration::from_secs(15);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 /// The pause between two attempts.
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The size limit for responses. A single revision may change any number of keys.
 const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 /// Part of the error message that a login returns when authentication is disabled.
@@ -59,11 +59,11 @@ pub struct Login {
 /// A client of the source cluster.
 pub struct Source {
     /// How long a failing request is repeated.
-    pub patience: Duration,
+    pub retry_timeout: Duration,
     transport: GrpcTransport,
     urls: Vec<String>,
     login: Option<Login>,
-    line: Mutex<ActiveEndpoint>,
+    active: Mutex<ActiveEndpoint>,
     /// The cluster ID, known after the first response.
     cluster: OnceLock<u64>,
 }
@@ -72,25 +72,25 @@ struct ActiveEndpoint {
     channel: Channel,
     token: Option<AsciiMetadataValue>,
     /// The index of the endpoint that is tried first.
-    turn: usize,
+    index: usize,
 }
 
 impl Source {
     /// A client for these URLs. It must be created in the runtime that will use it.
     pub fn new(tls: TlsDialer, urls: Vec<String>, login: Option<Login>) -> Self {
-        let transport = GrpcTransport::new(Arc::new(tls), SILENCE_MAX);
-        let line = ActiveEndpoint {
+        let transport = GrpcTransport::new(Arc::new(tls), KEEPALIVE_TIMEOUT);
+        let active = ActiveEndpoint {
             channel: transport.connection(&urls),
             token: None,
-            turn: 0,
+            index: 0,
         };
         Self {
             transport,
             urls,
             login,
-            line: Mutex::new(line),
+            active: Mutex::new(active),
             cluster: OnceLock::new(),
-            patience: PATIENCE,
+            retry_timeout: RETRY_TIMEOUT,
         }
     }
 
@@ -100,10 +100,10 @@ impl Source {
             key: ALL.into(),
             ..Default::default()
         };
-        let asked = self.ask(ANSWER_WITHIN, range, |channel, request| async move {
+        let reply = self.send(RPC_TIMEOUT, range, |channel, request| async move {
             KvClient::new(channel).range(request).await
         });
-        let header = asked.await?.header.unwrap_or_default();
+        let header = reply.await?.header.unwrap_or_default();
         self.check_cluster(&header)?;
         Ok(header.revision)
     }
@@ -118,7 +118,7 @@ impl Source {
     pub fn check_cluster(&self, header: &pb::ResponseHeader) -> Result<(), MigrateError> {
         match *self.cluster.get_or_init(|| header.cluster_id) == header.cluster_id {
             true => Ok(()),
-            false => Err(MigrateError::Final(format!(
+            false => Err(MigrateError::Fatal(format!(
                 "the endpoints belong to several clusters, or the source was restored meanwhile: \
                  got cluster ID {:x}, expected {:x}",
                 header.cluster_id,
@@ -130,10 +130,10 @@ impl Source {
     /// Downloads a snapshot file, in parts.
     pub async fn snapshot(&self) -> Result<Streaming<pb::SnapshotResponse>, MigrateError> {
         let request = pb::SnapshotRequest {};
-        let asked = self.ask(HASH_WITHIN, request, |channel, request| async move {
+        let reply = self.send(SLOW_RPC_TIMEOUT, request, |channel, request| async move {
             maintenance(channel).snapshot(request).await
         });
-        Ok(asked.await?)
+        Ok(reply.await?)
     }
 
     /// Watches all keys, starting at revision `from`.
@@ -152,7 +152,7 @@ impl Source {
         &self,
         create: pb::WatchCreateRequest,
     ) -> Result<Streaming<pb::WatchResponse>, Status> {
-        self.ask(ANSWER_WITHIN, create, |channel, request| async move {
+        self.send(RPC_TIMEOUT, create, |channel, request| async move {
             let (mut metadata, extensions, create) = request.into_parts();
             // With this header, a member that has lost its leader closes the watch instead of
             // leaving it open without events.
@@ -173,7 +173,7 @@ impl Source {
     /// The HashKV of the source up to a revision.
     pub async fn hash_kv(&self, revision: i64) -> Result<pb::HashKvResponse, Status> {
         let request = pb::HashKvRequest { revision };
-        self.ask(HASH_WITHIN, request, |channel, request| async move {
+        self.send(SLOW_RPC_TIMEOUT, request, |channel, request| async move {
             maintenance(channel).hash_kv(request).await
         })
         .await
@@ -186,10 +186,10 @@ impl Source {
             revision: known.max(1),
             ..Default::default()
         };
-        let asked = self.ask(ANSWER_WITHIN, range, |channel, request| async move {
+        let reply = self.send(RPC_TIMEOUT, range, |channel, request| async move {
             KvClient::new(channel).range(request).await
         });
-        match asked.await {
+        match reply.await {
             Ok(_) => return Ok(None),
             Err(status) if status.code() == Code::OutOfRange => {}
             Err(status) => return Err(status.into()),
@@ -202,7 +202,7 @@ impl Source {
         };
         let mut answers = self.watch_by(create).await?;
         loop {
-            let answer = timeout(ANSWER_WITHIN, answers.message()).await;
+            let answer = timeout(RPC_TIMEOUT, answers.message()).await;
             match answer {
                 Ok(Ok(Some(response))) if response.compact_revision > 0 => {
                     return Ok(Some(response.compact_revision));
@@ -228,12 +228,12 @@ impl Source {
             limit,
             ..Default::default()
         };
-        let asked = self.ask(HASH_WITHIN, range, |channel, request| async move {
+        let reply = self.send(SLOW_RPC_TIMEOUT, range, |channel, request| async move {
             let client = KvClient::new(channel);
             let mut client = client.max_decoding_message_size(MESSAGE_BYTES_MAX);
             client.range(request).await
         });
-        Ok(asked.await?)
+        Ok(reply.await?)
     }
 
     /// A key, if it exists.
@@ -242,42 +242,42 @@ impl Source {
             key,
             ..Default::default()
         };
-        let asked = self.ask(ANSWER_WITHIN, range, |channel, request| async move {
+        let reply = self.send(RPC_TIMEOUT, range, |channel, request| async move {
             let client = KvClient::new(channel);
             let mut client = client.max_decoding_message_size(MESSAGE_BYTES_MAX);
             client.range(request).await
         });
-        Ok(asked.await?.kvs.pop())
+        Ok(reply.await?.kvs.pop())
     }
 
     /// Sends a transaction, and returns whether its comparisons succeeded. The transaction must be
     /// safe to retry.
     pub async fn txn(&self, txn: pb::TxnRequest) -> Result<bool, MigrateError> {
-        let asked = self.ask(ANSWER_WITHIN, txn, |channel, request| async move {
+        let reply = self.send(RPC_TIMEOUT, txn, |channel, request| async move {
             KvClient::new(channel).txn(request).await
         });
-        Ok(asked.await?.succeeded)
+        Ok(reply.await?.succeeded)
     }
 
     /// The IDs of all leases.
     pub async fn leases(&self) -> Result<Vec<i64>, MigrateError> {
         let request = pb::LeaseLeasesRequest {};
-        let asked = self.ask(ANSWER_WITHIN, request, |channel, request| async move {
+        let reply = self.send(RPC_TIMEOUT, request, |channel, request| async move {
             let client = LeaseClient::new(channel);
             let mut client = client.max_decoding_message_size(MESSAGE_BYTES_MAX);
             client.lease_leases(request).await
         });
-        let leases = asked.await?.leases;
+        let leases = reply.await?.leases;
         Ok(leases.into_iter().map(|lease| lease.id).collect())
     }
 
     /// The granted TTL of a lease in seconds, or `None` if it doesn't exist.
     pub async fn granted_secs(&self, id: i64) -> Result<Option<i64>, MigrateError> {
         let request = pb::LeaseTimeToLiveRequest { id, keys: false };
-        let asked = self.ask(ANSWER_WITHIN, request, |channel, request| async move {
+        let reply = self.send(RPC_TIMEOUT, request, |channel, request| async move {
             LeaseClient::new(channel).lease_time_to_live(request).await
         });
-        let lease = asked.await?;
+        let lease = reply.await?;
         Ok((lease.granted_ttl > 0).then_some(lease.granted_ttl))
     }
 
@@ -286,10 +286,10 @@ impl Source {
     /// roles. The list doesn't include passwords.
     pub async fn users(&self) -> Result<String, MigrateError> {
         let request = pb::AuthStatusRequest {};
-        let asked = self.ask(ANSWER_WITHIN, request, |channel, request| async move {
+        let reply = self.send(RPC_TIMEOUT, request, |channel, request| async move {
             AuthClient::new(channel).auth_status(request).await
         });
-        match asked.await {
+        match reply.await {
             Ok(status) => Ok(format!("{} {}", status.enabled, status.auth_revision)),
             Err(status) if status.code() == Code::Unimplemented => self.all_users().await,
             Err(status) => Err(status.into()),
@@ -300,10 +300,10 @@ impl Source {
     /// name returns.
     async fn has_authentication(&self) -> Result<bool, MigrateError> {
         let empty_login = pb::AuthenticateRequest::default();
-        let asked = self.ask(ANSWER_WITHIN, empty_login, |channel, request| async move {
+        let reply = self.send(RPC_TIMEOUT, empty_login, |channel, request| async move {
             AuthClient::new(channel).authenticate(request).await
         });
-        match asked.await {
+        match reply.await {
             Err(status) if status.message().contains(NOT_ENABLED) => Ok(false),
             Err(status) if status.code() != Code::InvalidArgument => Err(status.into()),
             _ => Ok(true),
@@ -313,23 +313,23 @@ impl Source {
     async fn all_users(&self) -> Result<String, MigrateError> {
         let mut all = format!("{}\n", self.has_authentication().await?);
         let request = pb::AuthUserListRequest {};
-        let users = self.ask(ANSWER_WITHIN, request, |channel, request| async move {
+        let users = self.send(RPC_TIMEOUT, request, |channel, request| async move {
             AuthClient::new(channel).user_list(request).await
         });
         for name in users.await?.users {
             let request = pb::AuthUserGetRequest { name: name.clone() };
-            let user = self.ask(ANSWER_WITHIN, request, |channel, request| async move {
+            let user = self.send(RPC_TIMEOUT, request, |channel, request| async move {
                 AuthClient::new(channel).user_get(request).await
             });
             all += &format!("{name:?} {:?}\n", user.await?.roles);
         }
         let request = pb::AuthRoleListRequest {};
-        let roles = self.ask(ANSWER_WITHIN, request, |channel, request| async move {
+        let roles = self.send(RPC_TIMEOUT, request, |channel, request| async move {
             AuthClient::new(channel).role_list(request).await
         });
         for role in roles.await?.roles {
             let request = pb::AuthRoleGetRequest { role: role.clone() };
-            let permissions = self.ask(ANSWER_WITHIN, request, |channel, request| async move {
+            let permissions = self.send(RPC_TIMEOUT, request, |channel, request| async move {
                 AuthClient::new(channel).role_get(request).await
             });
             all += &format!("{role:?} {:?}\n", permissions.await?.perm);
@@ -339,7 +339,7 @@ impl Source {
 
     /// Lists, activates or deactivates alarms.
     pub async fn alarm(&self, request: pb::AlarmRequest) -> Result<pb::AlarmResponse, Status> {
-        self.ask(ANSWER_WITHIN, request, |channel, request| async move {
+        self.send(RPC_TIMEOUT, request, |channel, request| async move {
             maintenance(channel).alarm(request).await
         })
         .await
@@ -347,16 +347,16 @@ impl Source {
 
     /// Switches to the next endpoint.
     pub fn next_endpoint(&self) {
-        let mut line = self.line.lock();
-        line.turn = (line.turn + 1) % self.urls.len();
+        let mut active = self.active.lock();
+        active.index = (active.index + 1) % self.urls.len();
         let mut urls = self.urls.clone();
-        urls.rotate_left(line.turn);
-        line.channel = self.transport.connection(&urls);
+        urls.rotate_left(active.index);
+        active.channel = self.transport.connection(&urls);
     }
 
-    pub async fn ask<Q, A, F>(
+    pub async fn send<Q, A, F>(
         &self,
-        within: Duration,
+        limit: Duration,
         message: Q,
         call: impl Fn(Channel, Request<Q>) -> F,
     ) -> Result<A, Status>
@@ -364,9 +364,9 @@ impl Source {
         Q: Clone,
         F: Future<Output = Result<Response<A>, Status>>,
     {
-        let until = Instant::now() + self.patience;
+        let until = Instant::now() + self.retry_timeout;
         loop {
-            let status = match self.ask_once(within, message.clone(), &call).await {
+            let status = match self.send_once(limit, message.clone(), &call).await {
                 Ok(answer) => return Ok(answer),
                 Err(status) if self.login_helps(&status) => match self.log_in().await {
                     Ok(()) if Instant::now() < until => continue,
@@ -379,34 +379,34 @@ impl Source {
                 return Err(status);
             }
             self.next_endpoint();
-            sleep(PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
     /// Whether logging in may fix this error. Without a token, etcd uses the name in the client
     /// certificate, and that user may have fewer permissions.
     fn login_helps(&self, status: &Status) -> bool {
-        let is_other = || self.line.lock().token.is_none();
+        let has_no_token = || self.active.lock().token.is_none();
         self.login.is_some()
-            && (errors::wants_login(status)
-                || status.code() == Code::PermissionDenied && is_other())
+            && (errors::needs_login(status)
+                || status.code() == Code::PermissionDenied && has_no_token())
     }
 
-    async fn ask_once<Q, A, F>(
+    async fn send_once<Q, A, F>(
         &self,
-        within: Duration,
+        limit: Duration,
         message: Q,
         call: impl Fn(Channel, Request<Q>) -> F,
     ) -> Result<A, Status>
     where
         F: Future<Output = Result<Response<A>, Status>>,
     {
-        let (channel, mut metadata) = (self.line.lock().channel.clone(), MetadataMap::new());
-        if let Some(token) = self.line.lock().token.clone() {
+        let (channel, mut metadata) = (self.active.lock().channel.clone(), MetadataMap::new());
+        if let Some(token) = self.active.lock().token.clone() {
             metadata.insert("token", token);
         }
         let request = Request::from_parts(metadata, tonic::Extensions::default(), message);
-        match timeout(within, call(channel, request)).await {
+        match timeout(limit, call(channel, request)).await {
             Ok(answer) => Ok(answer?.into_inner()),
             Err(_) => Err(Status::deadline_exceeded("no answer")),
         }
@@ -417,14 +417,14 @@ impl Source {
         let Some(Login { name, password }) = self.login.clone() else {
             return Ok(());
         };
-        self.line.lock().token = None;
+        self.active.lock().token = None;
         let request = pb::AuthenticateRequest { name, password };
-        let asked = self.ask_once(ANSWER_WITHIN, request, |channel, request| async move {
+        let reply = self.send_once(RPC_TIMEOUT, request, |channel, request| async move {
             AuthClient::new(channel).authenticate(request).await
         });
-        let token = asked.await?.token.parse();
+        let token = reply.await?.token.parse();
         let token = token.map_err(|_| Status::internal("the source's token is not valid text"))?;
-        self.line.lock().token = Some(token);
+        self.active.lock().token = Some(token);
         Ok(())
     }
 }
@@ -450,15 +450,15 @@ mod tests {
 
     /// The service `Auth` of an etcd 3.4 without users. It doesn't support `AuthStatus`.
     #[derive(Clone)]
-    struct Old {
+    struct OldAuthService {
         has_authentication: bool,
     }
 
-    impl NamedService for Old {
+    impl NamedService for OldAuthService {
         const NAME: &'static str = "etcdserverpb.Auth";
     }
 
-    impl Service<http::Request<Body>> for Old {
+    impl Service<http::Request<Body>> for OldAuthService {
         type Response = http::Response<Body>;
         type Error = Infallible;
         type Future = future::Ready<Result<Self::Response, Infallible>>;
@@ -496,7 +496,7 @@ mod tests {
     async fn users(has_authentication: bool) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let server = Server::builder().add_service(Old { has_authentication });
+        let server = Server::builder().add_service(OldAuthService { has_authentication });
         let _serving = AbortOnDropHandle::new(tokio::spawn(
             server.serve_with_incoming(TcpListenerStream::new(listener)),
         ));

@@ -14,7 +14,7 @@ use tokio::{
 };
 
 /// The process exits immediately after this many signals.
-const TIMES_MAX: u32 = 3;
+const SIGNALS_MAX: u32 = 3;
 
 /// The number of stop signals received so far.
 #[derive(Clone, Debug, Default)]
@@ -24,20 +24,20 @@ impl StopSignal {
     /// Counts signals from now on. `is_ready` returns whether the copy is ready to be finished.
     /// While it is not, the first signal exits the process.
     pub fn by_signals(is_ready: impl Fn() -> bool + Send + 'static) -> io::Result<Self> {
-        let asked = Self::default();
+        let stop = Self::default();
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let signals = {
-            let _here = runtime.enter();
+            let _guard = runtime.enter();
             [
                 signal(SignalKind::interrupt())?,
                 signal(SignalKind::terminate())?,
             ]
         };
-        let counted = asked.clone();
+        let counted = stop.clone();
         thread::Builder::new()
             .name("signals".to_owned())
             .spawn(move || runtime.block_on(counted.count(signals, is_ready)))?;
-        Ok(asked)
+        Ok(stop)
     }
 
     async fn count(&self, signals: [Signal; 2], is_ready: impl Fn() -> bool) {
@@ -47,8 +47,8 @@ impl StopSignal {
                 _ = interrupt.recv() => {}
                 _ = terminate.recv() => {}
             }
-            let times = self.0.fetch_add(1, Ordering::Relaxed) + 1;
-            if !is_ready() || times >= TIMES_MAX {
+            let received = self.0.fetch_add(1, Ordering::Relaxed) + 1;
+            if !is_ready() || received >= SIGNALS_MAX {
                 eprintln!("Error: stopped: the copy is incomplete");
                 std::process::exit(1);
             }
@@ -56,7 +56,7 @@ impl StopSignal {
     }
 
     /// The number of signals.
-    pub fn times(&self) -> u32 {
+    pub fn received(&self) -> u32 {
         self.0.load(Ordering::Relaxed)
     }
 }

@@ -62,15 +62,15 @@ impl Export {
         self.layout.map_or(0, |layout| layout.bytes())
     }
 
-    /// Continues the snapshot. `rest` is called after each step to throttle the work. This function
+    /// Continues the snapshot. `pause` is called after each step to throttle the work. This function
     /// must not be called again after it has returned the digest.
-    pub fn next(&mut self, rest: &mut dyn FnMut()) -> Result<Piece, Fault> {
+    pub fn next(&mut self, pause: &mut dyn FnMut()) -> Result<Piece, Fault> {
         for _ in 0..STEPS_MAX {
             if self.pass.ended.is_some() || self.pass.writer.ready() >= PIECE_BYTES {
                 break;
             }
             self.pass.step(&self.view)?;
-            rest();
+            pause();
         }
         if self.layout.is_none() {
             if let Some(layout) = self.pass.ended {
@@ -98,7 +98,7 @@ impl Pass {
         for (bucket, rows) in schema::buckets_before(view) {
             put_all(&mut writer, bucket, rows)?;
         }
-        writer.bucket(schema::KEY.as_bytes()).map_err(broken)?;
+        writer.bucket(schema::KEY.as_bytes()).map_err(write_error)?;
         Ok(Self {
             writer,
             history: view.history_rows(),
@@ -118,13 +118,13 @@ impl Pass {
                 false => ControlFlow::Break(()),
             }
         })?;
-        put.map_err(broken)?;
+        put.map_err(write_error)?;
         if is_last {
             put_all(writer, schema::LEASE, schema::leases(view.leases()?))?;
             for (bucket, rows) in schema::buckets_after(view) {
                 put_all(writer, bucket, rows)?;
             }
-            self.ended = Some(writer.finish().map_err(broken)?);
+            self.ended = Some(writer.finish().map_err(write_error)?);
         }
         Ok(())
     }
@@ -135,14 +135,14 @@ fn put_all(
     bucket: &str,
     rows: impl IntoIterator<Item = schema::Row>,
 ) -> Result<(), Fault> {
-    writer.bucket(bucket.as_bytes()).map_err(broken)?;
+    writer.bucket(bucket.as_bytes()).map_err(write_error)?;
     for (key, value) in rows {
-        writer.put(&key, &value).map_err(broken)?;
+        writer.put(&key, &value).map_err(write_error)?;
     }
     Ok(())
 }
 
 /// Both passes see the same sorted rows, so any error from the writer is a fault.
-fn broken(error: sternpost_bolt::Error) -> Fault {
+fn write_error(error: sternpost_bolt::Error) -> Fault {
     Fault::Backend(format!("the snapshot can't be written: {error}"))
 }

@@ -27,18 +27,18 @@ impl File {
     /// Opens a file and reads its first pages.
     pub fn open(path: &Path) -> Result<Self, String> {
         let name = path.display().to_string();
-        let wrong = |error: &dyn std::fmt::Display| format!("{name}: {error}");
-        let file = fs::File::open(path).map_err(|error| wrong(&error))?;
-        let found = file.metadata().map_err(|error| wrong(&error))?;
+        let file_error = |error: &dyn std::fmt::Display| format!("{name}: {error}");
+        let file = fs::File::open(path).map_err(|error| file_error(&error))?;
+        let found = file.metadata().map_err(|error| file_error(&error))?;
         if !found.is_file() {
-            return Err(wrong(&"not a regular file"));
+            return Err(file_error(&"not a regular file"));
         }
         let has_digest = found.len() % SECTOR_BYTES == DIGEST_BYTES;
         let bytes = match has_digest {
             true => found.len() - DIGEST_BYTES,
             false => found.len(),
         };
-        let reader = Reader::open(file, bytes).map_err(|error| wrong(&error))?;
+        let reader = Reader::open(file, bytes).map_err(|error| file_error(&error))?;
         Ok(Self {
             name,
             bytes,
@@ -55,16 +55,16 @@ impl File {
     /// Reads the whole file and verifies its SHA-256.
     pub fn check(&self) -> Result<(), String> {
         if !self.has_digest {
-            return Err(self.wrong(
+            return Err(self.file_error(
                 "snapshot missing hash but --skip-hash-check=false: a copy of a member's own database has no hash",
             ));
         }
         let (expected, found) = self
             .digests()
-            .map_err(|error| self.wrong(&error.to_string()))?;
+            .map_err(|error| self.file_error(&error.to_string()))?;
         match expected == found.as_ref() {
             true => Ok(()),
-            false => Err(self.wrong(&format!(
+            false => Err(self.file_error(&format!(
                 "expected sha256 {}, got {}: the file is damaged",
                 listed(&expected),
                 listed(found.as_ref())
@@ -92,8 +92,11 @@ impl File {
     /// The names of all buckets.
     pub fn buckets(&self) -> Result<Vec<Vec<u8>>, String> {
         let mut names = Vec::new();
-        let mut buckets = self.reader.buckets().map_err(|error| self.bad(&error))?;
-        while let Some(row) = buckets.next().map_err(|error| self.bad(&error))? {
+        let mut buckets = self
+            .reader
+            .buckets()
+            .map_err(|error| self.bolt_error(&error))?;
+        while let Some(row) = buckets.next().map_err(|error| self.bolt_error(&error))? {
             names.push(row.key.to_vec());
         }
         Ok(names)
@@ -101,15 +104,15 @@ impl File {
 
     /// Calls `visit` for all rows of a bucket, in order. A missing bucket counts as empty.
     pub fn each(&self, bucket: &[u8], visit: &mut Visit<'_>) -> Result<(), String> {
-        let bad = |error| self.bad(&error);
-        let Some(bucket) = self.reader.bucket(bucket).map_err(bad)? else {
+        let bolt_error = |error| self.bolt_error(&error);
+        let Some(bucket) = self.reader.bucket(bucket).map_err(bolt_error)? else {
             return Ok(());
         };
-        let mut rows = self.reader.rows(&bucket).map_err(bad)?;
-        while let Some(row) = rows.next().map_err(bad)? {
+        let mut rows = self.reader.rows(&bucket).map_err(bolt_error)?;
+        while let Some(row) = rows.next().map_err(bolt_error)? {
             // etcd has no nested buckets.
             if let Value::Bytes(value) = row.value {
-                visit(row.key, value).map_err(|error| self.wrong(&error))?;
+                visit(row.key, value).map_err(|error| self.file_error(&error))?;
             }
         }
         Ok(())
@@ -127,11 +130,11 @@ impl File {
         Ok(found)
     }
 
-    fn bad(&self, error: &sternpost_bolt::Error) -> String {
-        self.wrong(&error.to_string())
+    fn bolt_error(&self, error: &sternpost_bolt::Error) -> String {
+        self.file_error(&error.to_string())
     }
 
-    fn wrong(&self, what: &str) -> String {
+    fn file_error(&self, what: &str) -> String {
         format!("{}: {what}", self.name)
     }
 }

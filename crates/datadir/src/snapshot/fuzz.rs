@@ -23,7 +23,7 @@ const BUCKETS: [&str; 8] = [
 /// rejected.
 pub fn fuzz_snapshot(data: &[u8]) {
     thread_local! {
-        static PLACE: TempDir = TempDir::new().expect("a temporary directory");
+        static TEMP_DIR: TempDir = TempDir::new().expect("a temporary directory");
     }
     let mut rows: BTreeMap<&str, BTreeMap<&[u8], &[u8]>> = BTreeMap::new();
     let mut rest = data;
@@ -36,14 +36,14 @@ pub fn fuzz_snapshot(data: &[u8]) {
             rows.entry(bucket).or_default().insert(key, value);
         }
     }
-    PLACE.with(|place| {
-        let path = place.path().join("snapshot");
+    TEMP_DIR.with(|dir| {
+        let path = dir.path().join("snapshot");
         fs::write(&path, written(&rows)).expect("the temporary directory is writable");
         let file = File::open(&path).expect("the snapshot was just written");
         let _ = status(&file);
         let _ = hash_kv(&file, 0);
         let _ = Compactions::of(&file);
-        let store = place.path().join("store");
+        let store = dir.path().join("store");
         // Creating a store is slow, so only some inputs are imported.
         if data.first().is_some_and(|first| first % 16 == 0) {
             let options = StorageOptions::at(&store);

@@ -23,18 +23,18 @@ pub struct HashKv {
 
 /// Selects the rows at or below the compact revision that are hashed.
 #[derive(Default)]
-struct Alive {
+struct LiveKeys {
     /// The newest row of each live key, up to the last row that was added.
     newest: BTreeMap<Vec<u8>, Revision>,
     /// The rows that were live at the compact revision.
     compacted: BTreeSet<Revision>,
-    is_beyond: bool,
+    is_past_compaction: bool,
 }
 
-impl Alive {
+impl LiveKeys {
     fn add(&mut self, compact_revision: i64, row: &Row<'_>) {
         if row.main > compact_revision {
-            self.go_beyond();
+            self.pass_compaction();
         }
         match row.is_deletion {
             true => self.newest.remove(row.key),
@@ -43,8 +43,8 @@ impl Alive {
     }
 
     /// Called when all rows up to the compact revision were added.
-    fn go_beyond(&mut self) {
-        if !std::mem::replace(&mut self.is_beyond, true) {
+    fn pass_compaction(&mut self) {
+        if !std::mem::replace(&mut self.is_past_compaction, true) {
             self.compacted = self.newest.values().copied().collect();
         }
     }
@@ -53,7 +53,7 @@ impl Alive {
     /// rows that are live at the hashed revision. If no row is live there, they are all rows that
     /// the compaction keeps.
     fn counted(mut self) -> BTreeSet<Revision> {
-        self.go_beyond();
+        self.pass_compaction();
         match self.newest.is_empty() {
             true => self.compacted,
             false => self.newest.into_values().collect(),
@@ -73,7 +73,7 @@ pub fn hash_kv(file: &File, revision: i64) -> Result<Result<HashKv, Rejection>, 
         0 => i64::MAX,
         revision => revision,
     };
-    let (mut alive, mut current) = (Alive::default(), compact_revision.max(1));
+    let (mut alive, mut current) = (LiveKeys::default(), compact_revision.max(1));
     file.each(KEY.as_bytes(), &mut |key, value| {
         let row = Row::read(key, value)?;
         current = current.max(row.main);

@@ -99,7 +99,7 @@ pub fn import_auth(file: &File, store: &mut Importer) -> Result<(), String> {
 
 /// Replaces the users and roles of a store with those in `rows`.
 pub fn import_auth_rows(rows: &AuthRows, store: &mut Importer) -> Result<(), String> {
-    store.forget_auth();
+    store.clear_auth();
     let value = |name: &str| {
         let row = rows.status.iter().find(|row| row.key == name);
         row.map(|row| &row.value[..])

@@ -17,7 +17,7 @@ pub struct Database {
     /// The term of that entry. etcd stores it since version 3.5.
     pub term: Option<u64>,
     /// Whether the database contains the member list. This is true for etcd 3.6 and later.
-    pub knows_members: bool,
+    pub has_membership: bool,
 }
 
 impl Database {
@@ -45,7 +45,7 @@ impl Database {
         Ok(Self {
             index: number("consistent_index")?.unwrap_or(0),
             term: number("term")?,
-            knows_members: version.is_some(),
+            has_membership: version.is_some(),
             file,
         })
     }

@@ -211,7 +211,7 @@ impl Traces {
     /// the logs have a common beginning.
     fn shared(&self, other: &Self) -> Option<u64> {
         let both = |index| Some((self.at(index)?, other.at(index)?));
-        let is_same = |index| both(index).is_some_and(|(one, other)| one.is_like(other));
+        let is_same = |index| both(index).is_some_and(|(one, other)| one.is_same_entry(other));
         let range = self.first.max(other.first)..self.end().min(other.end());
         let proven =
             |index: &u64| is_same(*index) && self.at(*index).is_some_and(|trace| trace.id != 0);

@@ -57,7 +57,7 @@ pub struct Frames {
     is_last: bool,
     /// Whether the file is truncated. etcd preallocates its files, so a complete file ends with
     /// zeros.
-    is_cut: bool,
+    is_truncated: bool,
 }
 
 /// A record whose checksum has been verified.
@@ -93,15 +93,15 @@ enum Extent {
 impl Frames {
     /// Opens a file. `crc` is the checksum at the end of the previous file, or 0 for the first one.
     pub fn open(path: PathBuf, crc: u32, is_last: bool) -> Result<Self, String> {
-        let wrong = |error: io::Error| format!("{}: {error}", path.display());
-        let file = fs::File::open(&path).map_err(wrong)?;
-        let bytes = file.metadata().map_err(wrong)?.len();
+        let path_error = |error: io::Error| format!("{}: {error}", path.display());
+        let file = fs::File::open(&path).map_err(path_error)?;
+        let bytes = file.metadata().map_err(path_error)?.len();
         let mut end = [0; LENGTH_BYTES as usize];
         if let Some(at) = bytes.checked_sub(LENGTH_BYTES) {
-            file.read_exact_at(&mut end, at).map_err(wrong)?;
+            file.read_exact_at(&mut end, at).map_err(path_error)?;
         }
         Ok(Self {
-            is_cut: end != [0; LENGTH_BYTES as usize],
+            is_truncated: end != [0; LENGTH_BYTES as usize],
             path,
             file: BufReader::with_capacity(READ_BYTES, file),
             bytes,
@@ -156,9 +156,9 @@ impl Frames {
             Frame::Damaged => false,
         };
         // Only the last write may be incomplete, and only in the last file.
-        let is_cut_off =
+        let is_torn_tail =
             self.is_last && is_torn && !self.has_wrong_length()? && !self.was_synced(entry)?;
-        if !is_cut_off {
+        if !is_torn_tail {
             return Ok(Err(Damaged));
         }
         tracing::warn!(
@@ -195,8 +195,8 @@ impl Frames {
     /// record has a commit index beyond `entry`.
     fn was_synced(&mut self, entry: u64) -> io::Result<bool> {
         let mut at = self.offset;
-        while let Some(place) = self.skip_zeros(at + LENGTH_BYTES)? {
-            at = place;
+        while let Some(word_at) = self.skip_zeros(at + LENGTH_BYTES)? {
+            at = word_at;
             let Some((first, next)) = self.try_record(at)? else {
                 continue;
             };
@@ -238,7 +238,7 @@ impl Frames {
     fn frame(&mut self, offset: u64) -> io::Result<Frame> {
         let (length, next) = match self.extent(offset)? {
             Extent::End => return Ok(Frame::End),
-            Extent::Beyond if self.is_cut => return Ok(Frame::Torn),
+            Extent::Beyond if self.is_truncated => return Ok(Frame::Torn),
             Extent::Beyond => return Ok(Frame::Damaged),
             Extent::Within(length, next) => (length, next),
         };
@@ -345,17 +345,20 @@ fn chained(crc: u32, record: &Record) -> Option<u32> {
 
 /// Reads the record at `offset` again.
 pub fn read_again(path: &Path, file: &fs::File, offset: u64) -> Result<Record, String> {
-    let wrong = |error: io::Error| format!("{}: {error}", path.display());
+    let path_error = |error: io::Error| format!("{}: {error}", path.display());
     let mut length = [0; LENGTH_BYTES as usize];
-    file.read_exact_at(&mut length, offset).map_err(wrong)?;
+    file.read_exact_at(&mut length, offset)
+        .map_err(path_error)?;
     let length = u64::from_le_bytes(length) & (u64::MAX >> 8);
-    if length > file.metadata().map_err(wrong)?.len() {
-        return Err(wrong(io::Error::other("file changed while it was read")));
+    if length > file.metadata().map_err(path_error)?.len() {
+        return Err(path_error(io::Error::other(
+            "file changed while it was read",
+        )));
     }
     let mut data = vec![0; usize::try_from(length).unwrap_or(usize::MAX)];
     let read = file.read_exact_at(&mut data, offset + LENGTH_BYTES);
-    read.map_err(wrong)?;
-    Record::decode(Bytes::from(data)).map_err(|error| wrong(error.into()))
+    read.map_err(path_error)?;
+    Record::decode(Bytes::from(data)).map_err(|error| path_error(error.into()))
 }
 
 /// Decodes a message. `what` names it in the error.

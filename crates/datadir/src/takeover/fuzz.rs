@@ -2,7 +2,7 @@
 
 use super::{
     log::{EtcdLog, testing::Log},
-    request::Rules,
+    request::Translator,
 };
 use std::fs;
 use sternpost_config::Config;
@@ -13,7 +13,7 @@ use tempfile::TempDir;
 /// or be rejected, and each entry that was read must be readable again.
 pub fn fuzz_etcd_log(data: &[u8]) {
     thread_local! {
-        static PLACE: TempDir = TempDir::new().expect("a temporary directory");
+        static TEMP_DIR: TempDir = TempDir::new().expect("a temporary directory");
     }
     let [at, how, records @ ..] = data else {
         return;
@@ -37,20 +37,20 @@ pub fn fuzz_etcd_log(data: &[u8]) {
             .take(1)
             .for_each(|byte| *byte ^= how),
     }
-    PLACE.with(|place| {
-        let file = place.path().join("0000000000000000-0000000000000000.wal");
+    TEMP_DIR.with(|dir| {
+        let file = dir.path().join("0000000000000000-0000000000000000.wal");
         fs::write(file, bytes).expect("the temporary directory is writable");
-        let Ok(log) = EtcdLog::read(place.path(), 0, 0, &mut |_| ()) else {
+        let Ok(log) = EtcdLog::read(dir.path(), 0, 0, &mut |_| ()) else {
             return;
         };
-        let rules = Rules::of(&Config {
+        let translator = Translator::of(&Config {
             bcrypt_cost: 4,
             ..Config::default()
         });
         for (index, position) in log.positions.from(0) {
             let entry = log.entry(position).expect("the entry was read before");
             assert_eq!(entry.index, index);
-            let _ = rules.command(index, &entry.data);
+            let _ = translator.command(index, &entry.data);
         }
     });
 }

@@ -34,7 +34,7 @@ pub struct EtcdLog {
     /// were read.
     pub begins: u64,
     /// The entries that may change the member list, including those that `positions` doesn't cover.
-    pub about_members: Vec<Entry>,
+    pub member_entries: Vec<Entry>,
 }
 
 impl EtcdLog {
@@ -59,7 +59,7 @@ impl EtcdLog {
             snapshot: None,
             received: None,
             positions: Positions::beginning(begins),
-            about_members: Vec::new(),
+            member_entries: Vec::new(),
         };
         let mut crc = 0;
         for (number, path) in files.iter().enumerate() {
@@ -151,11 +151,11 @@ struct Scan {
     snapshot: Option<LogMark>,
     received: Option<LogMark>,
     positions: Positions,
-    about_members: Vec<Entry>,
+    member_entries: Vec<Entry>,
 }
 
 impl Scan {
-    fn take(&mut self, kind: i64, data: &[u8], place: (usize, u64)) -> Result<(), String> {
+    fn take(&mut self, kind: i64, data: &[u8], location: (usize, u64)) -> Result<(), String> {
         match kind {
             kind::METADATA => {
                 let metadata = decode::<Metadata>("the metadata of the log", data)?;
@@ -170,7 +170,7 @@ impl Scan {
                 let is_whole = EntryType::try_from(entry.r#type).is_ok()
                     && (entry.r#type == EntryType::EntryNormal as i32 || !entry.data.is_empty());
                 match is_whole && entry.term > 0 && (1..=LAST_INDEX).contains(&entry.index) {
-                    true => self.take_entry(entry, place),
+                    true => self.take_entry(entry, location),
                     false => Err("an entry is invalid".to_owned()),
                 }
             }
@@ -203,11 +203,11 @@ impl Scan {
         let (term, index) = (entry.term, entry.index);
         // Entries of a new leader replace all older entries from the same index on.
         while self
-            .about_members
+            .member_entries
             .last()
             .is_some_and(|last| last.index >= index)
         {
-            self.about_members.pop();
+            self.member_entries.pop();
         }
         if let Some(snapshot) = self.snapshot
             && snapshot.index + 1 == index
@@ -228,10 +228,10 @@ impl Scan {
             let last = self.positions.last();
             return Err(format!("entry {index} follows entry {last}"));
         }
-        if index > self.members_after && super::members::is_about(&entry) {
+        if index > self.members_after && super::members::affects_members(&entry) {
             // Copy the data, because the record's buffer may be far larger.
             let data = bytes::Bytes::copy_from_slice(&entry.data);
-            self.about_members.push(Entry { data, ..entry });
+            self.member_entries.push(Entry { data, ..entry });
         }
         Ok(())
     }
@@ -271,7 +271,7 @@ impl Scan {
             received: self.received,
             positions: self.positions,
             begins,
-            about_members: self.about_members,
+            member_entries: self.member_entries,
         })
     }
 }

@@ -22,7 +22,7 @@ const MEMBERS: [&str; 2] = ["0", "members"];
 /// The path of the removed members.
 const REMOVED: [&str; 2] = ["0", "removed_members"];
 /// The path of the keys that clients of the v2 API have written.
-const OF_CLIENTS: [&str; 1] = ["1"];
+const V2_KEYSPACE: [&str; 1] = ["1"];
 
 /// A member in etcd's JSON format.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -53,7 +53,7 @@ pub struct Members {
 }
 
 /// Whether an entry may change the member list, or the name or client URLs of a member.
-pub fn is_about(entry: &Entry) -> bool {
+pub fn affects_members(entry: &Entry) -> bool {
     entry.r#type != EntryType::EntryNormal as i32
         || request::published_attributes(&entry.data).is_some()
 }
@@ -71,7 +71,7 @@ impl Members {
             Ok(())
         })?;
         let votes: Votes = match file.value("meta", "confState")? {
-            Some(value) => serde_json::from_slice(&value).map_err(|error| wrong(&error))?,
+            Some(value) => serde_json::from_slice(&value).map_err(|error| parse_error(&error))?,
             None => Votes::default(),
         };
         // etcd 3.5 recorded learner promotions only in `confState`.
@@ -83,9 +83,9 @@ impl Members {
 
     /// The list from a v2 store in JSON. Fails if clients have written keys through the v2 API.
     pub fn of_v2(store: &[u8]) -> Result<Self, String> {
-        let store: Value = serde_json::from_slice(store).map_err(|error| wrong(&error))?;
+        let store: Value = serde_json::from_slice(store).map_err(|error| parse_error(&error))?;
         let root = &store["Root"];
-        if children(root, &OF_CLIENTS).next().is_some() {
+        if children(root, &V2_KEYSPACE).next().is_some() {
             return Err(request::V2_KEYS.to_owned());
         }
         let mut members = Self::default();
@@ -104,7 +104,7 @@ impl Members {
         Ok(members)
     }
 
-    /// Applies an entry for which [`is_about`] is true. Returns false if the entry changes nothing,
+    /// Applies an entry for which [`affects_members`] is true. Returns false if the entry changes nothing,
     /// by the same rules as in etcd.
     pub fn apply(&mut self, entry: &Entry, learners_max: u64) -> Result<bool, String> {
         match entry.r#type() {
@@ -140,7 +140,7 @@ impl Members {
             }
             ConfChangeType::ConfChangeUpdateNode => {
                 let new = member(&change.context)?;
-                if !self.known.contains_key(&id) || self.is_taken(id, &new) {
+                if !self.known.contains_key(&id) || self.has_url_conflict(id, &new) {
                     return Ok(false);
                 }
                 if let Some(known) = self.known.get_mut(&id) {
@@ -157,7 +157,7 @@ impl Members {
                 }
                 let learners = self.known.values().filter(|known| known.is_learner).count();
                 let is_refused = self.known.contains_key(&id)
-                    || self.is_taken(id, &new)
+                    || self.has_url_conflict(id, &new)
                     || new.is_learner && learners as u64 >= learners_max;
                 if !is_refused {
                     self.known.insert(id, new);
@@ -168,7 +168,7 @@ impl Members {
     }
 
     /// Whether another member has one of these peer URLs.
-    fn is_taken(&self, id: u64, new: &Member) -> bool {
+    fn has_url_conflict(&self, id: u64, new: &Member) -> bool {
         let others = self.known.iter().filter(|(other, _)| **other != id);
         let mut urls = others.flat_map(|(_, other)| &other.peer_urls);
         urls.any(|url| new.peer_urls.contains(url))
@@ -249,7 +249,7 @@ fn children<'a>(root: &'a Value, path: &[&str]) -> impl Iterator<Item = (&'a Str
 }
 
 fn member(json: &[u8]) -> Result<Member, String> {
-    serde_json::from_slice(json).map_err(|error| wrong(&error))
+    serde_json::from_slice(json).map_err(|error| parse_error(&error))
 }
 
 fn id(hex: &[u8]) -> Result<u64, String> {
@@ -258,7 +258,7 @@ fn id(hex: &[u8]) -> Result<u64, String> {
     id.ok_or_else(|| "a member ID is not a number".to_owned())
 }
 
-fn wrong(error: &serde_json::Error) -> String {
+fn parse_error(error: &serde_json::Error) -> String {
     format!("the member list can't be read: {error}")
 }
 
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn members_change_by_etcd_s_rules() {
+    fn membership_changes_follow_etcd_rules() {
         use ConfChangeType::{
             ConfChangeAddLearnerNode as Learner, ConfChangeAddNode as Add,
             ConfChangeRemoveNode as Remove, ConfChangeUpdateNode as Update,

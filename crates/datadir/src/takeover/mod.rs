@@ -38,7 +38,7 @@ use database::{Database, v2_store};
 use log::EtcdLog;
 use members::Members;
 use progress::progress;
-use request::Rules;
+use request::Translator;
 use std::path::Path;
 use sternpost_config::Config;
 use sternpost_process::descriptors;
@@ -47,7 +47,7 @@ use sternpost_proto::{
     internal::{Blank, LogEntry, LogId, log_entry::Payload},
 };
 use sternpost_raft::LogBuilder;
-use sternpost_storage::{Importer, LogMark, StorageOptions, TakenOver};
+use sternpost_storage::{Importer, LogMark, StorageOptions, TakeoverTerms};
 
 pub use divergence::{Divergence, ReplacedLog, WrittenEntries, find_divergence};
 pub use note::TakeoverNote;
@@ -137,10 +137,10 @@ impl EtcdData {
                     log.begins
                 ));
             }
-            None if !database.knows_members && log.begins <= 1 => (Members::default(), 0),
+            None if !database.has_membership && log.begins <= 1 => (Members::default(), 0),
             None => (Members::of_database(&database.file)?, applied.index),
         };
-        let changes = log.about_members.iter();
+        let changes = log.member_entries.iter();
         for entry in changes.filter(|entry| (since + 1..=applied.index).contains(&entry.index)) {
             members.apply(entry, config.max_learners)?;
         }
@@ -157,14 +157,14 @@ impl EtcdData {
         source: &Source,
         database: &Database,
     ) -> Result<(EtcdLog, Option<database::V2Store>), String> {
-        let v2 = match database.knows_members {
+        let v2 = match database.has_membership {
             true => None,
             false => v2_store(&source.snap, database.index)?,
         };
         let kept = database
             .index
             .saturating_sub(config.snapshot_catchup_entries);
-        let members_after = match (database.knows_members, &v2) {
+        let members_after = match (database.has_membership, &v2) {
             (true, _) => kept,
             (false, Some(store)) => store.index.min(kept),
             (false, None) => 0,
@@ -195,7 +195,7 @@ impl EtcdData {
     /// Writes our raft log: the entries that the store lacks, or that other members may lack.
     fn write_log(&self, config: &Config, target: &Target<'_>) -> Result<(), String> {
         let text = |error: sternpost_raft::OpenError| error.to_string();
-        let (rules, mut members) = (Rules::of(config), self.members.clone());
+        let (translator, mut members) = (Translator::of(config), self.members.clone());
         let positions = &self.log.positions;
         let before = self.first_kept(target.replaced.end);
         let mut log = LogBuilder::begin(target.wal, self.log.identity, before).map_err(text)?;
@@ -204,7 +204,7 @@ impl EtcdData {
             let entry = self.log.entry(position)?;
             bytes += entry.data.len();
             let payload = match entry.r#type == EntryType::EntryNormal as i32 {
-                true => command(&rules, &entry)?,
+                true => command(&translator, &entry)?,
                 false if members.apply(&entry, config.max_learners)? => {
                     Payload::Membership(members.membership())
                 }
@@ -244,7 +244,7 @@ impl EtcdData {
     /// member must receive a snapshot.
     fn first_kept(&self, replaced: u64) -> LogMark {
         let positions = &self.log.positions;
-        let changes = self.log.about_members.iter().rev();
+        let changes = self.log.member_entries.iter().rev();
         let mut changes = changes.filter(|entry| {
             entry.r#type != EntryType::EntryNormal as i32 && entry.index <= self.applied.index
         });
@@ -286,10 +286,10 @@ impl EtcdData {
 
     /// The last term of etcd's log, and the last term in which an entry is known to have been
     /// committed.
-    fn taken_over(&self) -> TakenOver {
+    fn taken_over(&self) -> TakeoverTerms {
         let positions = &self.log.positions;
         let last_term = positions.term_at(positions.last());
-        TakenOver {
+        TakeoverTerms {
             committed_term: self.committed().term,
             last_term: last_term.unwrap_or(self.applied.term),
         }
@@ -340,12 +340,12 @@ fn applied(database: &Database, log: &EtcdLog) -> Result<LogMark, String> {
     }
 }
 
-fn command(rules: &Rules, entry: &Entry) -> Result<Payload, String> {
+fn command(translator: &Translator, entry: &Entry) -> Result<Payload, String> {
     use prost::Message as _;
     if entry.data.is_empty() {
         return Ok(Payload::Blank(Blank {}));
     }
-    let command = rules.command(entry.index, &entry.data)?;
+    let command = translator.command(entry.index, &entry.data)?;
     Ok(command.map_or(Payload::Blank(Blank {}), |command| {
         Payload::Command(command.encode_to_vec().into())
     }))

@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_s_entries_replace_others() {
+    fn new_leader_overwrites_conflicting_entries() {
         let mut log = Positions::beginning(9);
         for index in 7..10 {
             assert!(log.push(index, at(1)));

@@ -20,12 +20,12 @@ pub const V2_KEYS: &str = "there are keys of the v2 API, which Sternpost does no
                            (ETCDCTL_API=3 etcdctl migrate), or delete them";
 
 /// The settings that affect how a request is translated: the minimum lease TTL and the bcrypt cost.
-pub struct Rules {
+pub struct Translator {
     ttl_min_secs: i64,
     bcrypt_cost: u32,
 }
 
-impl Rules {
+impl Translator {
     /// The rules for these flags. All members must have the same flags, as with etcd.
     pub fn of(config: &Config) -> Self {
         Self {
@@ -45,7 +45,7 @@ impl Rules {
         let header = request.header.unwrap_or_default();
         let verb = request
             .request
-            .map_or(Ok(None), |asked| self.verb(data, asked))?;
+            .map_or(Ok(None), |decoded| self.verb(data, decoded))?;
         Ok(verb.map(|verb| Command {
             header: Some(CommandHeader {
                 id,
@@ -188,14 +188,14 @@ fn attributes(member_id: u64, published: Attributes) -> Verb {
 
 /// The name and client URLs that a member publishes with this entry, if it is such an entry.
 pub fn published_attributes(data: &Bytes) -> Option<(u64, Attributes)> {
-    let asked = InternalRaftRequest::decode(data.clone()).map(|request| request.request);
-    match asked {
-        Ok(Some(Request::V2(request))) => said(&request),
+    let decoded = InternalRaftRequest::decode(data.clone()).map(|request| request.request);
+    match decoded {
+        Ok(Some(Request::V2(request))) => v2_attributes(&request),
         Ok(Some(Request::ClusterMemberAttrSet(request))) => {
             Some((request.member_id, request.member_attributes?))
         }
         Ok(Some(_)) => None,
-        Ok(None) | Err(_) => said(&bare_v2(data)?),
+        Ok(None) | Err(_) => v2_attributes(&bare_v2(data)?),
     }
 }
 
@@ -206,7 +206,7 @@ fn bare_v2(data: &Bytes) -> Option<V2Request> {
     methods.contains(&&*request.method).then_some(request)
 }
 
-fn said(request: &V2Request) -> Option<(u64, Attributes)> {
+fn v2_attributes(request: &V2Request) -> Option<(u64, Attributes)> {
     let path = request.path.strip_prefix("/0/members/")?;
     let id = path.strip_suffix("/attributes")?;
     let id = u64::from_str_radix(id, 16).ok()?;
@@ -232,7 +232,7 @@ fn v2(request: &V2Request) -> Result<Option<Verb>, String> {
         let version = request.val.clone();
         return Ok(Some(Verb::ClusterVersion(ClusterVersion { version })));
     }
-    Ok(said(request).map(|(id, published)| attributes(id, published)))
+    Ok(v2_attributes(request).map(|(id, published)| attributes(id, published)))
 }
 
 /// Hashes a plain-text password from a log entry of etcd 3.4. The salt is derived from the entry,
@@ -255,8 +255,8 @@ mod tests {
             request: Some(request),
             ..InternalRaftRequest::default()
         };
-        let rules = Rules::of(&Config::default());
-        let command = rules.command(7, &request.encode_to_vec().into());
+        let translator = Translator::of(&Config::default());
+        let command = translator.command(7, &request.encode_to_vec().into());
         command.map(|command| command?.verb)
     }
 
@@ -284,9 +284,9 @@ mod tests {
             Ok(Some(expected.clone()))
         );
         // etcd 3.4 stores the v2 request without an enclosing request.
-        let rules = Rules::of(&Config::default());
+        let translator = Translator::of(&Config::default());
         let bare: Bytes = published.encode_to_vec().into();
-        let found = rules.command(7, &bare).unwrap().unwrap();
+        let found = translator.command(7, &bare).unwrap().unwrap();
         assert_eq!(found.verb, Some(expected));
         assert_eq!(published_attributes(&bare).unwrap().0, 10);
         assert_eq!(
@@ -296,11 +296,16 @@ mod tests {
     }
 
     #[test]
-    fn what_is_unknown_is_refused() {
-        let rules = Rules::of(&Config::default());
+    fn unknown_request_is_refused() {
+        let translator = Translator::of(&Config::default());
         // A message that contains only the unknown field 9999.
         let unknown = Bytes::from_static(b"\xfa\xf0\x04\x00");
-        assert!(rules.command(7, &unknown).unwrap_err().contains("entry 7"));
+        assert!(
+            translator
+                .command(7, &unknown)
+                .unwrap_err()
+                .contains("entry 7")
+        );
     }
 
     #[test]

@@ -68,10 +68,10 @@ pub fn number(path: &Path, which: usize) -> Option<u64> {
 /// The current sizes and modification times of etcd's database and of its newest log file.
 pub fn stamps(source: &Source) -> Result<Vec<FileStamp>, String> {
     let mut paths = vec![source.snap.join("db")];
-    let log = files(&source.wal).map_err(|error| wrong(&source.wal, &error))?;
+    let log = files(&source.wal).map_err(|error| path_error(&source.wal, &error))?;
     paths.extend(log.into_iter().next_back());
     let stamp = |path: PathBuf| {
-        let found = fs::metadata(&path).map_err(|error| wrong(&path, &error))?;
+        let found = fs::metadata(&path).map_err(|error| path_error(&path, &error))?;
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         Ok(FileStamp {
             name: name.into_owned(),
@@ -87,9 +87,9 @@ pub fn stamps(source: &Source) -> Result<Vec<FileStamp>, String> {
 /// stores without a takeover note.
 pub fn are_newer(files: &[FileStamp], state: &Path) -> Result<bool, String> {
     let mut made: Option<(i64, i64)> = None;
-    for entry in fs::read_dir(state).map_err(|error| wrong(state, &error))? {
+    for entry in fs::read_dir(state).map_err(|error| path_error(state, &error))? {
         let found = entry.and_then(|entry| entry.metadata());
-        let found = found.map_err(|error| wrong(state, &error))?;
+        let found = found.map_err(|error| path_error(state, &error))?;
         let modified = (found.mtime(), found.mtime_nsec());
         made = Some(made.map_or(modified, |made| made.min(modified)));
     }
@@ -97,7 +97,7 @@ pub fn are_newer(files: &[FileStamp], state: &Path) -> Result<bool, String> {
     Ok(written > made)
 }
 
-fn wrong(path: &Path, error: &io::Error) -> String {
+fn path_error(path: &Path, error: &io::Error) -> String {
     format!("{}: {error}", path.display())
 }
 

@@ -13,7 +13,7 @@ use sternpost_proto::{
 };
 
 /// The term of the entries that add the initial members when etcd bootstraps a cluster.
-const FOUNDING_TERM: u64 = 1;
+const BOOTSTRAP_TERM: u64 = 1;
 
 /// The summary of one entry.
 #[derive(Clone, Copy, Debug)]
@@ -34,10 +34,10 @@ impl Trace {
             return Self {
                 term,
                 id: 0,
-                is_write: term > FOUNDING_TERM,
+                is_write: term > BOOTSTRAP_TERM,
             };
         }
-        let Some(asked) = request::decode_request(&entry.data) else {
+        let Some(decoded) = request::decode_request(&entry.data) else {
             let is_write = !entry.data.is_empty();
             return Self {
                 term,
@@ -47,8 +47,8 @@ impl Trace {
         };
         Self {
             term,
-            id: request::id(&asked),
-            is_write: asked.request.as_ref().is_some_and(changes),
+            id: request::id(&decoded),
+            is_write: decoded.request.as_ref().is_some_and(is_etcd_write),
         }
     }
 
@@ -63,7 +63,7 @@ impl Trace {
                     // replicated between members, so our log may contain some that the local etcd
                     // log never had.
                     let is_etcds = header.member_id == 0;
-                    let is_write = command.verb.as_ref().is_none_or(is_asked_for);
+                    let is_write = command.verb.as_ref().is_none_or(is_client_write);
                     (header.id, is_write && !is_etcds)
                 }
                 Err(_) => (0, true),
@@ -81,13 +81,13 @@ impl Trace {
     }
 
     /// Whether the two traces may describe the same entry.
-    pub fn is_like(&self, other: &Self) -> bool {
+    pub fn is_same_entry(&self, other: &Self) -> bool {
         self.term == other.term && self.id == other.id
     }
 }
 
 /// Whether an etcd request is a write that a client can issue.
-fn changes(request: &Request) -> bool {
+fn is_etcd_write(request: &Request) -> bool {
     match request {
         Request::V2(request) => request.path.starts_with("/1/"),
         Request::Alarm(request) => request.action() != AlarmAction::Get,
@@ -109,7 +109,7 @@ fn changes(request: &Request) -> bool {
 }
 
 /// Whether a client requested this command. All other commands are proposed internally by members.
-fn is_asked_for(verb: &Verb) -> bool {
+fn is_client_write(verb: &Verb) -> bool {
     match verb {
         Verb::LeaseRevoke(revoke) => revoke.expired_in_term == 0,
         Verb::Compaction(_)

@@ -53,7 +53,7 @@ pub fn start(config: &Config) -> io::Result<()> {
     let rotation = config.rotation().ok().flatten();
     let (lines, handle) = reload::Layer::new(LineLayer {
         format: config.log_format,
-        least: filter(config.log_level),
+        max_level: filter(config.log_level),
         fatal_only: is_fatal_only(config.log_level),
         outputs: Arc::new(Mutex::new(open(&config.log_outputs, rotation)?)),
     });
@@ -76,7 +76,7 @@ pub fn start(config: &Config) -> io::Result<()> {
 /// Changes the log level of the running process.
 pub fn change_level(level: LogLevel) {
     let change = |lines: &mut LineLayer| {
-        (lines.least, lines.fatal_only) = (filter(level), is_fatal_only(level));
+        (lines.max_level, lines.fatal_only) = (filter(level), is_fatal_only(level));
     };
     // This fails only if logging was never started.
     if LOG.get().is_some_and(|log| log.modify(change).is_ok()) {
@@ -146,7 +146,7 @@ fn open(names: &[String], rotation: Option<Rotation>) -> io::Result<Vec<Output>>
 /// Formats events and writes them to all outputs.
 struct LineLayer {
     format: LogFormat,
-    least: LevelFilter,
+    max_level: LevelFilter,
     fatal_only: bool,
     outputs: Arc<Mutex<Vec<Output>>>,
 }
@@ -159,19 +159,19 @@ impl<S: Subscriber> Layer<S> for LineLayer {
         // Unless the log level is `debug`, only warnings and errors from libraries are logged:
         // their info messages don't help an operator.
         let ours = metadata.target().starts_with("sternpost");
-        let least = if ours || self.least == LevelFilter::DEBUG {
-            self.least
+        let max_level = if ours || self.max_level == LevelFilter::DEBUG {
+            self.max_level
         } else if metadata.target().starts_with("openraft") {
             // openraft warns about every failed call to a peer. Sternpost logs a lost peer once.
-            self.least.min(LevelFilter::ERROR)
+            self.max_level.min(LevelFilter::ERROR)
         } else {
-            self.least.min(LevelFilter::WARN)
+            self.max_level.min(LevelFilter::WARN)
         };
-        !self.fatal_only && metadata.is_event() && *metadata.level() <= least
+        !self.fatal_only && metadata.is_event() && *metadata.level() <= max_level
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {
-        Some(self.least)
+        Some(self.max_level)
     }
 
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
@@ -332,15 +332,15 @@ mod tests {
         }
     }
 
-    fn logged(format: LogFormat, level: LogLevel, say: impl FnOnce()) -> String {
+    fn logged(format: LogFormat, level: LogLevel, emit: impl FnOnce()) -> String {
         let sink = Sink::default();
         let lines = LineLayer {
             format,
-            least: filter(level),
+            max_level: filter(level),
             fatal_only: level == LogLevel::Fatal,
             outputs: Arc::new(Mutex::new(vec![Output::Stream(Box::new(sink.clone()))])),
         };
-        tracing::subscriber::with_default(tracing_subscriber::registry().with(lines), say);
+        tracing::subscriber::with_default(tracing_subscriber::registry().with(lines), emit);
         let bytes = sink.0.lock().clone();
         String::from_utf8(bytes).unwrap()
     }
@@ -370,17 +370,17 @@ mod tests {
     /// end microseconds later, and their messages must not follow the line with the cause.
     #[test]
     fn levels_are_filtered_and_fatal_is_always_logged_last() {
-        let say = || {
+        let emit = || {
             tracing::debug!("quiet");
             tracing::warn!("loud");
             tracing::error!(target: FATAL, error = "disk", "last words");
             tracing::error!("too late");
         };
-        let all = logged(LogFormat::Json, LogLevel::Debug, say);
+        let all = logged(LogFormat::Json, LogLevel::Debug, emit);
         assert!(all.trim_end().ends_with("\"error\":\"disk\"}"), "{all}");
-        assert!(!logged(LogFormat::Json, LogLevel::Info, say).contains("quiet"));
-        assert!(logged(LogFormat::Json, LogLevel::Debug, say).contains("quiet"));
-        let fatal = logged(LogFormat::Json, LogLevel::Fatal, say);
+        assert!(!logged(LogFormat::Json, LogLevel::Info, emit).contains("quiet"));
+        assert!(logged(LogFormat::Json, LogLevel::Debug, emit).contains("quiet"));
+        let fatal = logged(LogFormat::Json, LogLevel::Fatal, emit);
         assert!(
             fatal.starts_with("{\"level\":\"fatal\"") && !fatal.contains("loud"),
             "{fatal}"

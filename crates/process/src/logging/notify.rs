@@ -19,7 +19,7 @@ use std::{
 /// such as the verification of a received snapshot, must finish within this time.
 const EXTENSION: Duration = Duration::from_secs(120);
 /// The timeout for sending, so that a service manager that doesn't read can't block the server.
-const SEND_MAX: Duration = Duration::from_secs(1);
+const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Reports that the server accepts clients.
 pub fn ready() {
@@ -50,7 +50,7 @@ fn send(socket: &OsStr, lines: &str) -> io::Result<()> {
         None => SocketAddr::from_pathname(socket)?,
     };
     let socket = UnixDatagram::unbound()?;
-    socket.set_write_timeout(Some(SEND_MAX))?;
+    socket.set_write_timeout(Some(SEND_TIMEOUT))?;
     socket
         .send_to_addr(lines.as_bytes(), &address)
         .map(|_sent| ())

@@ -18,53 +18,56 @@ use std::{
 };
 use sternpost_config::Rotation;
 
-const PACKED: &str = "gz";
+const GZIP_EXTENSION: &str = "gz";
 
 /// A log file with rotation.
 pub struct Rotated {
-    place: LogFilePaths,
+    paths: LogFilePaths,
     rules: Rotation,
     file: File,
     bytes: u64,
     /// Wakes the thread that cleans up. It checks all files, so one pending signal is enough.
-    tidy: SyncSender<()>,
+    clean_up: SyncSender<()>,
 }
 
 impl Rotated {
     /// Opens the file at `path` for appending, or creates it.
     pub fn open(path: &Path, rules: Rotation) -> io::Result<Self> {
-        let place = LogFilePaths::new(path)?;
-        fs::create_dir_all(&place.dir)?;
+        let paths = LogFilePaths::new(path)?;
+        fs::create_dir_all(&paths.dir)?;
         let file = append(path)?;
-        let (tidy, asked) = sync_channel(1);
-        let tidied = place.clone();
+        let (clean_up, asked) = sync_channel(1);
+        let cleanup_paths = paths.clone();
         thread::Builder::new()
             .name("log-rotation".to_owned())
             .spawn(move || {
                 while asked.recv().is_ok() {
                     // An error is ignored: the next rotation retries.
-                    let _ = tidied.tidy(&rules, SystemTime::now());
+                    let _ = cleanup_paths.clean_up(&rules, SystemTime::now());
                 }
             })?;
-        let _ = tidy.try_send(());
+        let _ = clean_up.try_send(());
         Ok(Self {
             bytes: file.metadata()?.len(),
-            place,
+            paths,
             rules,
             file,
-            tidy,
+            clean_up,
         })
     }
 
     /// Rotates the file. If no new file can be created, the old one stays in use.
     fn rotate(&mut self) {
-        let aside = self.place.aside(SystemTime::now(), self.rules.local_time);
-        let begun = fs::rename(&self.place.path, aside).and_then(|()| append(&self.place.path));
+        let rotated_path = self
+            .paths
+            .rotated_path(SystemTime::now(), self.rules.local_time);
+        let begun =
+            fs::rename(&self.paths.path, rotated_path).and_then(|()| append(&self.paths.path));
         if let Ok(file) = begun {
             self.file = file;
         }
         self.bytes = 0;
-        let _ = self.tidy.try_send(());
+        let _ = self.clean_up.try_send(());
     }
 }
 
@@ -112,7 +115,7 @@ impl LogFilePaths {
         })
     }
 
-    fn aside(&self, now: SystemTime, local: bool) -> PathBuf {
+    fn rotated_path(&self, now: SystemTime, local: bool) -> PathBuf {
         let name = format!("{}{}{}", self.stem, stamp(now, local), self.extension);
         self.dir.join(name)
     }
@@ -137,15 +140,15 @@ impl LogFilePaths {
         Ok(files)
     }
 
-    fn tidy(&self, rules: &Rotation, now: SystemTime) -> io::Result<()> {
+    fn clean_up(&self, rules: &Rotation, now: SystemTime) -> io::Result<()> {
         let oldest = rules.age_max.and_then(|age| now.checked_sub(age));
         let oldest = oldest.map(|oldest| stamp(oldest, rules.local_time));
         for (at, (time, path)) in self.files()?.into_iter().enumerate() {
             let is_too_many = rules.files_max.is_some_and(|max| at >= max);
             if is_too_many || oldest.as_ref().is_some_and(|oldest| time < *oldest) {
                 fs::remove_file(path)?;
-            } else if rules.compress && path.extension() != Some(OsStr::new(PACKED)) {
-                pack(&path)?;
+            } else if rules.compress && path.extension() != Some(OsStr::new(GZIP_EXTENSION)) {
+                compress(&path)?;
             }
         }
         Ok(())
@@ -153,19 +156,19 @@ impl LogFilePaths {
 }
 
 /// Compresses a file. The compressed file gets its final name once it is complete.
-fn pack(path: &Path) -> io::Result<()> {
+fn compress(path: &Path) -> io::Result<()> {
     let with = |end: &str| {
         let mut name = path.as_os_str().to_owned();
         name.push(end);
         PathBuf::from(name)
     };
-    let (packing, packed) = (with(".packing"), with(&format!(".{PACKED}")));
+    let (packing, compressed) = (with(".packing"), with(&format!(".{GZIP_EXTENSION}")));
     let mut options = OpenOptions::new();
     let target = options.create(true).truncate(true).write(true).mode(0o600);
-    let mut packer = GzEncoder::new(target.open(&packing)?, Compression::default());
-    io::copy(&mut File::open(path)?, &mut packer)?;
-    packer.finish()?;
-    fs::rename(packing, packed)?;
+    let mut encoder = GzEncoder::new(target.open(&packing)?, Compression::default());
+    io::copy(&mut File::open(path)?, &mut encoder)?;
+    encoder.finish()?;
+    fs::rename(packing, compressed)?;
     fs::remove_file(path)
 }
 
@@ -218,7 +221,7 @@ mod tests {
             log.write_all(line.as_bytes()).unwrap();
         }
         assert_eq!(fs::read_to_string(&path).unwrap(), "three\n");
-        let files = log.place.files().unwrap();
+        let files = log.paths.files().unwrap();
         assert_eq!(files.len(), 1, "{files:?}");
         assert_eq!(fs::read_to_string(&files[0].1).unwrap(), "one\ntwo\n");
         // Another process continues with the existing file.
@@ -230,9 +233,9 @@ mod tests {
     #[test]
     fn expired_files_are_deleted_and_the_rest_compressed() {
         let dir = tempfile::tempdir().unwrap();
-        let place = LogFilePaths::new(&dir.path().join("a.log")).unwrap();
+        let paths = LogFilePaths::new(&dir.path().join("a.log")).unwrap();
         for seconds in [100, 200, 300, 400] {
-            fs::write(place.aside(at(seconds), false), format!("{seconds}")).unwrap();
+            fs::write(paths.rotated_path(at(seconds), false), format!("{seconds}")).unwrap();
         }
         fs::write(dir.path().join("a-other.log"), "").unwrap();
         let rules = Rotation {
@@ -241,8 +244,8 @@ mod tests {
             compress: true,
             ..RULES
         };
-        place.tidy(&rules, at(500)).unwrap();
-        let names: Vec<_> = place
+        paths.clean_up(&rules, at(500)).unwrap();
+        let names: Vec<_> = paths
             .files()
             .unwrap()
             .into_iter()
@@ -255,12 +258,12 @@ mod tests {
         ];
         assert_eq!(names, expected);
         let mut text = String::new();
-        let packed = File::open(&expected[0]).unwrap();
-        let mut unpacker = flate2::read::GzDecoder::new(packed);
-        unpacker.read_to_string(&mut text).unwrap();
+        let compressed = File::open(&expected[0]).unwrap();
+        let mut decoder = flate2::read::GzDecoder::new(compressed);
+        decoder.read_to_string(&mut text).unwrap();
         assert_eq!(text, "400");
-        place.tidy(&rules, at(600)).unwrap();
-        assert_eq!(place.files().unwrap().len(), 1);
+        paths.clean_up(&rules, at(600)).unwrap();
+        assert_eq!(paths.files().unwrap().len(), 1);
         assert!(name("a-other.log").exists());
     }
 }

@@ -33,7 +33,7 @@ fn both_field_names_are_accepted_and_unknown_ones_ignored() {
 }
 
 #[test]
-fn messages_nest_and_zeros_count_in_choices() {
+fn messages_nest_and_oneofs_keep_zero_values() {
     let json = r#"{"compare":[{"target":"VERSION","key":"YQ==","version":0}],
         "success":[{"requestPut":{"key":"YQ=="}},{"request_txn":{"failure":[{"request_range":{}}]}}]}"#;
     let txn: pb::TxnRequest = read("/v3/kv/txn", json).unwrap();

@@ -31,9 +31,9 @@ pub enum ChangeItem {
 }
 
 /// Sends changes to all readers. The sender is `None` once the node has stopped.
-pub(crate) struct ChangeLine(Mutex<Option<broadcast::Sender<ChangeItem>>>);
+pub(crate) struct ChangeBroadcast(Mutex<Option<broadcast::Sender<ChangeItem>>>);
 
-impl ChangeLine {
+impl ChangeBroadcast {
     pub(crate) fn new() -> Self {
         Self(Mutex::new(Some(broadcast::Sender::new(CHUNKS_MAX))))
     }
@@ -43,17 +43,17 @@ impl ChangeLine {
         if changes.is_empty() {
             return;
         }
-        if let Some(line) = &*self.0.lock() {
+        if let Some(sender) = &*self.0.lock() {
             let changes = changes.to_vec();
             // There may be no readers.
-            let _ = line.send(ChangeItem::Next(Arc::new(Changes { index, changes })));
+            let _ = sender.send(ChangeItem::Next(Arc::new(Changes { index, changes })));
         }
     }
 
     /// Tells all readers that they have lagged, because a snapshot has replaced the state.
     pub(crate) fn skip(&self) {
-        if let Some(line) = &*self.0.lock() {
-            let _ = line.send(ChangeItem::Lagged);
+        if let Some(sender) = &*self.0.lock() {
+            let _ = sender.send(ChangeItem::Lagged);
         }
     }
 
@@ -91,29 +91,29 @@ mod tests {
 
     #[tokio::test]
     async fn only_chunks_with_changes_arrive_in_order_and_then_the_end() {
-        let line = ChangeLine::new();
-        line.send(&[revoked(1)], 1);
-        let mut reader = line.subscribe();
-        line.send(&[], 2);
-        line.send(&[revoked(3), revoked(4)], 3);
-        line.send(&[revoked(5)], 4);
-        line.close();
-        line.send(&[revoked(6)], 5);
+        let sender = ChangeBroadcast::new();
+        sender.send(&[revoked(1)], 1);
+        let mut reader = sender.subscribe();
+        sender.send(&[], 2);
+        sender.send(&[revoked(3), revoked(4)], 3);
+        sender.send(&[revoked(5)], 4);
+        sender.close();
+        sender.send(&[revoked(6)], 5);
         let mut seen = Vec::new();
         while let Some(ChangeItem::Next(item)) = reader.next().await {
             seen.push((item.index, item.changes.len()));
         }
         assert_eq!(seen, [(3, 2), (4, 1)]);
-        assert!(line.subscribe().next().await.is_none());
+        assert!(sender.subscribe().next().await.is_none());
     }
 
     #[tokio::test]
     async fn a_snapshot_install_is_reported_as_lag_between_the_chunks() {
-        let line = ChangeLine::new();
-        let mut reader = line.subscribe();
-        line.send(&[revoked(1)], 1);
-        line.skip();
-        line.send(&[revoked(2)], 9);
+        let sender = ChangeBroadcast::new();
+        let mut reader = sender.subscribe();
+        sender.send(&[revoked(1)], 1);
+        sender.skip();
+        sender.send(&[revoked(2)], 9);
         let mut seen = Vec::new();
         for _ in 0..3 {
             seen.push(match reader.next().await {
@@ -126,10 +126,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_slow_reader_gets_lagged_and_continues() {
-        let line = ChangeLine::new();
-        let mut reader = line.subscribe();
+        let sender = ChangeBroadcast::new();
+        let mut reader = sender.subscribe();
         for index in 0..=CHUNKS_MAX as u64 {
-            line.send(&[revoked(1)], index);
+            sender.send(&[revoked(1)], index);
         }
         assert!(matches!(reader.next().await, Some(ChangeItem::Lagged)));
         let Some(ChangeItem::Next(item)) = reader.next().await else {

@@ -6,7 +6,7 @@
 //! keeps chunks no longer than necessary, because each holds a view, and a view keeps dead rows on
 //! disk.
 
-use super::changes::{ChangeLine, ChangeReader};
+use super::changes::{ChangeBroadcast, ChangeReader};
 use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -70,7 +70,7 @@ struct FeedState {
     closed: AtomicBool,
     /// Incremented by each publication. Readers wait for it to change.
     wake: watch::Sender<u64>,
-    changes: ChangeLine,
+    changes: ChangeBroadcast,
     logins: OnceLock<LoginListener>,
 }
 
@@ -86,7 +86,7 @@ struct Ring {
     view: Arc<ReadView>,
     /// The sequence that each reader needs next, by reader ID.
     readers: BTreeMap<u64, u64>,
-    readers_ever: u64,
+    next_reader_id: u64,
 }
 
 impl Ring {
@@ -97,7 +97,7 @@ impl Ring {
     /// Drops the chunks that every reader has taken, then the oldest ones above the limits.
     fn trim(&mut self) {
         let wanted = self.readers.values().copied().min().unwrap_or(self.next);
-        while !self.chunks.is_empty() && (self.first() < wanted || self.is_over()) {
+        while !self.chunks.is_empty() && (self.first() < wanted || self.exceeds_limits()) {
             if let Some((_, bytes)) = self.chunks.pop_front() {
                 self.bytes -= bytes;
             }
@@ -105,7 +105,7 @@ impl Ring {
     }
 
     /// Whether the ring exceeds its limits. A single chunk may exceed the byte limit.
-    fn is_over(&self) -> bool {
+    fn exceeds_limits(&self) -> bool {
         self.chunks.len() > CHUNKS_MAX || (self.bytes > BYTES_MAX && self.chunks.len() > 1)
     }
 
@@ -133,14 +133,14 @@ impl Feed {
             next: 0,
             view,
             readers: BTreeMap::new(),
-            readers_ever: 0,
+            next_reader_id: 0,
         };
         Self {
             shared: Arc::new(FeedState {
                 ring: Mutex::new(ring),
                 closed: AtomicBool::new(false),
                 wake: watch::Sender::new(0),
-                changes: ChangeLine::new(),
+                changes: ChangeBroadcast::new(),
                 logins: OnceLock::new(),
             }),
         }
@@ -171,8 +171,8 @@ impl Feed {
     /// item that `next` will return: there is no gap and no overlap.
     pub fn subscribe(&self) -> (Arc<ReadView>, FeedReader) {
         let mut ring = self.shared.ring.lock();
-        let id = ring.readers_ever;
-        ring.readers_ever += 1;
+        let id = ring.next_reader_id;
+        ring.next_reader_id += 1;
         let next = ring.next;
         ring.readers.insert(id, next);
         let reader = FeedReader {

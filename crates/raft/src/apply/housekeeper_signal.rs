@@ -19,15 +19,15 @@ const WAKE_BYTES: u64 = 2 << 20;
 #[derive(Clone)]
 pub(crate) struct HousekeeperSignal {
     wake: SyncSender<()>,
-    shared: Arc<Notes>,
+    shared: Arc<SignalState>,
 }
 
 #[derive(Default)]
-struct Notes {
+struct SignalState {
     stop: AtomicBool,
     compaction_wanted: AtomicBool,
     /// A read had to skip a long run of tombstones.
-    deleted_met: AtomicBool,
+    tombstones_hit: AtomicBool,
     entries: AtomicU64,
     bytes: AtomicU64,
     /// Entries and bytes applied since the last wake-up.
@@ -60,7 +60,7 @@ impl HousekeeperSignal {
     /// compaction, removes them.
     pub(crate) fn hit_tombstones(&self) {
         // The housekeeper is not woken: its next regular check is soon enough.
-        self.shared.deleted_met.store(true, Ordering::Release);
+        self.shared.tombstones_hit.store(true, Ordering::Release);
     }
 
     /// Stops the housekeeper thread.
@@ -78,7 +78,7 @@ impl HousekeeperSignal {
 /// The housekeeper's side of [`HousekeeperSignal`].
 pub(crate) struct HousekeeperWakeups {
     wakes: Receiver<()>,
-    shared: Arc<Notes>,
+    shared: Arc<SignalState>,
 }
 
 impl HousekeeperWakeups {
@@ -99,8 +99,8 @@ impl HousekeeperWakeups {
     }
 
     /// Whether reads have skipped long runs of tombstones since the last flush.
-    pub(crate) fn has_met_deleted(&self) -> bool {
-        self.shared.deleted_met.load(Ordering::Acquire)
+    pub(crate) fn tombstones_were_hit(&self) -> bool {
+        self.shared.tombstones_hit.load(Ordering::Acquire)
     }
 
     /// The number of entries that were applied since the last flush, and their bytes in the log.
@@ -117,7 +117,7 @@ impl HousekeeperWakeups {
     pub(crate) fn begin_flush(&self) {
         self.shared.entries.store(0, Ordering::Release);
         self.shared.bytes.store(0, Ordering::Release);
-        self.shared.deleted_met.store(false, Ordering::Release);
+        self.shared.tombstones_hit.store(false, Ordering::Release);
     }
 }
 
@@ -125,7 +125,7 @@ impl HousekeeperWakeups {
 pub(crate) fn housekeeper_signal() -> (HousekeeperSignal, HousekeeperWakeups) {
     // One pending wake-up is enough, because the housekeeper runs all of its checks each time.
     let (wake, wakes) = sync_channel(1);
-    let shared = Arc::new(Notes::default());
+    let shared = Arc::new(SignalState::default());
     (
         HousekeeperSignal {
             wake,

@@ -80,7 +80,7 @@ impl ApplyWorker {
             self.counters.set_applied(mark.index);
         }
         // Forwarded proposals may be among the skipped entries, so their outcome is unknown.
-        self.pending.give_up(&self.counters);
+        self.pending.fail_all(&self.counters);
         if !view.compaction_finished() {
             self.housekeeper_signal.compacted();
         }

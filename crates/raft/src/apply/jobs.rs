@@ -156,14 +156,14 @@ pub(crate) fn jobs_of(mut worker: ApplyWorker) -> (JobSender, ApplyLoop) {
         chunks_waiting: Arc::default(),
         worker: Arc::new(Mutex::new(worker)),
     };
-    let turns = ApplyLoop {
+    let apply_loop = ApplyLoop {
         worker: sender.worker.clone(),
         jobs: receiver,
         chunks_waiting: sender.chunks_waiting.clone(),
         deferred: None,
         passed: Duration::ZERO,
     };
-    (sender, turns)
+    (sender, apply_loop)
 }
 
 /// The loop of the apply thread. It runs one job after the other until it is stopped or a job

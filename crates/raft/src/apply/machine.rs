@@ -149,7 +149,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
         meta: &SnapshotMetaOf<TypeConfig>,
         snapshot: SnapshotData,
     ) -> Result<(), io::Error> {
-        let SnapshotData::Arrived(received_snapshot) = snapshot else {
+        let SnapshotData::Received(received_snapshot) = snapshot else {
             // openraft never installs this member's own snapshot, which can't be ahead of its
             // state.
             return Err(io::Error::other(format!(

@@ -39,7 +39,7 @@ pub(crate) struct ApplyWorker {
     pub(crate) feed: Feed,
     pub(crate) counters: Arc<NodeCounters>,
     pub(crate) positions: Arc<Positions>,
-    pub(crate) returns: Arc<CompletionChannels>,
+    pub(crate) completions: Arc<CompletionChannels>,
     pub(crate) pending: Arc<Forwarded>,
     pub(crate) housekeeper_signal: HousekeeperSignal,
     pub(crate) faults: FaultReporter,
@@ -113,7 +113,7 @@ impl ApplyWorker {
         self.views.note(&batch.view);
         for change in &changes {
             if let StateChange::LoggedIn(index) = change {
-                self.tell_login(entries, *index);
+                self.notify_login(entries, *index);
             }
         }
         self.feed.publish(revisions, changes, batch.view.clone());
@@ -134,7 +134,7 @@ impl ApplyWorker {
         self.counters.set_applied(last.mark.index);
     }
 
-    fn tell_login(&self, entries: &[StoredEntry], index: u64) {
+    fn notify_login(&self, entries: &[StoredEntry], index: u64) {
         let at = entries.binary_search_by_key(&index, |entry| entry.mark.index);
         if let Ok(at) = at
             && let StoredPayload::Command(command) = &entries[at].payload
@@ -186,7 +186,8 @@ impl ApplyWorker {
         }
         self.counters.remove_in_flight(answered, bytes);
         for (thread, answers) in threads {
-            self.returns.send(thread, CompletionBatch::Answers(answers));
+            self.completions
+                .send(thread, CompletionBatch::Answers(answers));
         }
     }
 

@@ -38,7 +38,7 @@ const LARGE_BYTES: usize = 64 << 10;
 /// The maximum total size of large proposals that are appended but not yet applied. The limit may
 /// be exceeded by one proposal. This much keeps a disk busy, and it bounds the data queued ahead of
 /// a small proposal.
-const LARGE_UNDER_WAY_MAX: usize = 2 << 20;
+const LARGE_INFLIGHT_MAX: usize = 2 << 20;
 
 /// The pause before each append while the storage engine is stalling writes. Proposals are
 /// throttled before they enter the log, because after that they must be applied regardless.
@@ -67,13 +67,13 @@ impl Batcher {
     /// submitted ones some time to finish.
     pub(crate) async fn run(mut self) {
         let mut pending = FuturesUnordered::new();
-        let mut large = Large::default();
+        let mut large = LargeProposals::default();
         let mut batches = Vec::with_capacity(JOINED_MAX);
         loop {
             tokio::select! {
                 biased;
                 () = stopped(&mut self.stop) => break,
-                Some(bytes) = pending.next(), if !pending.is_empty() => large.under_way -= bytes,
+                Some(bytes) = pending.next(), if !pending.is_empty() => large.in_flight -= bytes,
                 received = self.proposals.recv_many(&mut batches, JOINED_MAX) => {
                     if received == 0 {
                         break;
@@ -93,7 +93,7 @@ impl Batcher {
             while let Some((batch, bytes)) = large.next() {
                 match self.submit(batch).await {
                     Some(written) => pending.push(ended(written, bytes)),
-                    None => large.under_way -= bytes,
+                    None => large.in_flight -= bytes,
                 }
             }
         }
@@ -130,13 +130,13 @@ impl Batcher {
 /// Large proposals that are waiting to be submitted. The limits on in-flight proposals bound the
 /// queue.
 #[derive(Default)]
-struct Large {
+struct LargeProposals {
     waiting: VecDeque<Data>,
     /// The total size of the large proposals that were submitted and have no result yet.
-    under_way: usize,
+    in_flight: usize,
 }
 
-impl Large {
+impl LargeProposals {
     /// Moves the large proposals of a batch into the queue.
     fn hold_back(&mut self, batch: &mut Vec<Data>) {
         let is_large = |data: &mut Data| data.encoded().len() >= LARGE_BYTES;
@@ -146,11 +146,11 @@ impl Large {
     /// Takes the next batch that may be submitted. Returns the batch and its size.
     fn next(&mut self) -> Option<(Vec<Data>, usize)> {
         let (mut batch, mut bytes) = (Vec::new(), 0);
-        while self.under_way < LARGE_UNDER_WAY_MAX
+        while self.in_flight < LARGE_INFLIGHT_MAX
             && let Some(data) = self.waiting.pop_front()
         {
             bytes += data.encoded().len();
-            self.under_way += data.encoded().len();
+            self.in_flight += data.encoded().len();
             batch.push(data);
         }
         (!batch.is_empty()).then_some((batch, bytes))
@@ -251,18 +251,18 @@ mod tests {
 
     #[test]
     fn small_proposals_pass_large_ones() {
-        let mut large = Large::default();
+        let mut large = LargeProposals::default();
         let sizes = |batch: &[Data]| -> Vec<usize> {
             batch.iter().map(|data| data.encoded().len()).collect()
         };
-        let half = LARGE_UNDER_WAY_MAX / 2;
+        let half = LARGE_INFLIGHT_MAX / 2;
         let mut mixed = batch(&[half, 1, half, half + 1, LARGE_BYTES - 1]);
         large.hold_back(&mut mixed);
         assert_eq!(sizes(&mixed), [1, LARGE_BYTES - 1]);
         let (first, bytes) = large.next().unwrap();
         assert_eq!((sizes(&first), bytes), (vec![half, half], 2 * half));
         assert!(large.next().is_none(), "the third waits for the first two");
-        large.under_way -= bytes;
+        large.in_flight -= bytes;
         assert_eq!(large.next().map(|(_, bytes)| bytes), Some(half + 1));
         assert!(large.next().is_none());
     }

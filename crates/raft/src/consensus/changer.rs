@@ -33,7 +33,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 pub(crate) const CHANGES_MAX: usize = 16;
 
 /// The pause before the next attempt, if another change is in progress.
-const RETRY_EVERY: Duration = Duration::from_millis(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -139,7 +139,7 @@ impl Changer {
             }
             tokio::select! {
                 () = waiting.closed() => return None,
-                () = tokio::time::sleep(RETRY_EVERY) => {}
+                () = tokio::time::sleep(RETRY_INTERVAL) => {}
             }
         }
     }
@@ -205,7 +205,7 @@ struct SoleLeaderPause<'a>(&'a NodeCounters);
 
 impl<'a> SoleLeaderPause<'a> {
     fn expect(counters: &'a NodeCounters, log: &LogStore) -> Self {
-        counters.hold_off_sole(|alone| log.set_alone(alone));
+        counters.block_sole(|alone| log.set_alone(alone));
         Self(counters)
     }
 
@@ -228,7 +228,7 @@ impl<'a> SoleLeaderPause<'a> {
 /// metrics whether they apply.
 impl Drop for SoleLeaderPause<'_> {
     fn drop(&mut self) {
-        self.0.allow_sole();
+        self.0.unblock_sole();
     }
 }
 

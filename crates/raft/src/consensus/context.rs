@@ -28,9 +28,9 @@ pub(crate) struct Context {
     pub(crate) snapshots: Arc<Snapshots>,
     pub(crate) feed: Feed,
     /// Sends outcomes back to the request threads.
-    pub(crate) returns: Arc<CompletionChannels>,
+    pub(crate) completions: Arc<CompletionChannels>,
     pub(crate) forwarded: Arc<Forwarded>,
-    pub(crate) heard: Arc<LeaderContact>,
+    pub(crate) leader_contact: Arc<LeaderContact>,
     pub(crate) stuck: Arc<StuckMembers>,
     /// The last term and entry that each other member has acknowledged.
     pub(crate) acknowledged: Arc<Acknowledgements>,
@@ -40,7 +40,7 @@ pub(crate) struct Context {
 
 impl Context {
     /// etcd's request timeout. It leaves time for a slow disk and for two elections.
-    pub(crate) fn request_max(&self) -> Duration {
+    pub(crate) fn request_timeout(&self) -> Duration {
         Duration::from_secs(5) + 2 * self.election_timeout
     }
 }

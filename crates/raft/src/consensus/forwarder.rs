@@ -27,10 +27,10 @@ pub(crate) const BATCHES_MAX: usize = 1024;
 
 /// The pause before a command is retried. A retry is needed if the leader refused the command, or
 /// if this member seemed to be the leader but could not append it.
-const REST: Duration = Duration::from_millis(50);
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// How often commands without a waiting caller are dropped.
-const SWEEP_EVERY: Duration = Duration::from_millis(500);
+const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The task that forwards proposals to the leader when this member is a follower.
 pub(crate) struct Forwarder {
@@ -43,7 +43,7 @@ pub(crate) struct Forwarder {
     /// Proposals from the batcher.
     pub(crate) proposals: mpsc::Receiver<Vec<Data>>,
     /// Returns proposals to the batcher once this member is the leader.
-    pub(crate) own: mpsc::Sender<Vec<Data>>,
+    pub(crate) to_batcher: mpsc::Sender<Vec<Data>>,
     pub(crate) stop: watch::Receiver<bool>,
 }
 
@@ -53,7 +53,7 @@ struct ForwardQueue {
     /// To be sent as soon as there is a leader.
     ready: VecDeque<Data>,
     /// To be sent after a pause.
-    resting: Vec<Data>,
+    delayed: Vec<Data>,
     session: Option<Session>,
     /// The session has ended unexpectedly.
     lost: bool,
@@ -65,13 +65,13 @@ impl Forwarder {
         let mut queue = ForwardQueue::default();
         let mut batches = Vec::new();
         let mut stop = self.stop.clone();
-        let mut rest = tokio::time::interval(REST);
-        rest.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut sweep = tokio::time::interval(SWEEP_EVERY);
+        let mut retry = tokio::time::interval(RETRY_PAUSE);
+        retry.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
         sweep.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let pending = self.pending.clone();
         loop {
-            let (idle, unsent) = (queue.resting.is_empty(), !queue.ready.is_empty());
+            let (idle, unsent) = (queue.delayed.is_empty(), !queue.ready.is_empty());
             let waiting = !idle || queue.lost;
             let (refusals, outbox) = session::sides(&mut queue.session);
             tokio::select! {
@@ -81,9 +81,9 @@ impl Forwarder {
                     if changed.is_err() {
                         break;
                     }
-                    let resting = std::mem::take(&mut queue.resting);
-                    queue.ready.extend(resting);
-                    self.turn(&mut queue);
+                    let delayed = std::mem::take(&mut queue.delayed);
+                    queue.ready.extend(delayed);
+                    self.route(&mut queue);
                 }
                 reply = session::next_refusals(refusals) => self.handle_refusals(&mut queue, reply),
                 () = pending.released() => queue.ready.extend(pending.take_released()),
@@ -91,9 +91,9 @@ impl Forwarder {
                     if received == 0 {
                         break;
                     }
-                    self.sort(&mut queue, batches.drain(..).flatten());
+                    self.enqueue(&mut queue, batches.drain(..).flatten());
                 }
-                permit = session::room(outbox), if unsent => {
+                permit = session::reserve(outbox), if unsent => {
                     if let Some(term) = queue.session.as_ref().map(Session::term) {
                         let refused = session::send(permit, term, &mut queue.ready, &pending);
                         for (data, error) in refused {
@@ -101,14 +101,14 @@ impl Forwarder {
                         }
                     }
                 }
-                _ = rest.tick(), if waiting => {
-                    let resting = std::mem::take(&mut queue.resting);
-                    queue.ready.extend(resting);
-                    self.turn(&mut queue);
+                _ = retry.tick(), if waiting => {
+                    let delayed = std::mem::take(&mut queue.delayed);
+                    queue.ready.extend(delayed);
+                    self.route(&mut queue);
                 }
                 _ = sweep.tick(), if unsent || !self.pending.is_empty() => {
                     self.sweep(&mut queue);
-                    self.turn(&mut queue);
+                    self.route(&mut queue);
                 }
             }
         }
@@ -117,8 +117,8 @@ impl Forwarder {
             self.refuse(batch, ProposeError::Stopped);
         }
         self.refuse(queue.ready, ProposeError::Stopped);
-        self.refuse(queue.resting, ProposeError::Stopped);
-        self.pending.give_up(&self.counters);
+        self.refuse(queue.delayed, ProposeError::Stopped);
+        self.pending.fail_all(&self.counters);
     }
 
     fn refuse(&self, proposals: impl IntoIterator<Item = Data>, error: ProposeError) {
@@ -127,13 +127,13 @@ impl Forwarder {
 
     /// Takes new proposals from the batcher. If this member is the leader, the batcher has just
     /// failed to append them, so they wait before the next attempt.
-    fn sort(&self, queue: &mut ForwardQueue, proposals: impl Iterator<Item = Data>) {
+    fn enqueue(&self, queue: &mut ForwardQueue, proposals: impl Iterator<Item = Data>) {
         // If a disk has blocked the raft thread, the callers may have stopped waiting.
         let (abandoned, proposals): (Vec<Data>, Vec<Data>) =
             proposals.partition(Data::is_abandoned);
         self.refuse(abandoned, ProposeError::NoLeader);
         if self.leadership.borrow().leader == Some(self.member) {
-            queue.resting.extend(proposals);
+            queue.delayed.extend(proposals);
         } else {
             queue.ready.extend(proposals);
         }
@@ -141,7 +141,7 @@ impl Forwarder {
 
     /// Opens a session with the current leader, or submits the proposals locally if this member is
     /// the leader.
-    fn turn(&self, queue: &mut ForwardQueue) {
+    fn route(&self, queue: &mut ForwardQueue) {
         queue.lost = false;
         let Leadership { term, leader, .. } = *self.leadership.borrow();
         let Some(leader) = leader else {
@@ -150,7 +150,7 @@ impl Forwarder {
         };
         if leader == self.member {
             queue.session = None;
-            self.take_home(queue);
+            self.resubmit(queue);
         } else if !Session::is(&queue.session, leader, term) {
             let metrics = self.raft.server_metrics();
             queue.session = Session::open(&self.peers, &metrics, leader, term);
@@ -158,14 +158,14 @@ impl Forwarder {
     }
 
     /// Returns the unsent proposals to the batcher, because this member is now the leader.
-    fn take_home(&self, queue: &mut ForwardQueue) {
+    fn resubmit(&self, queue: &mut ForwardQueue) {
         if queue.ready.is_empty() {
             return;
         }
         let batch: Vec<Data> = queue.ready.drain(..).collect();
-        match self.own.try_send(batch) {
+        match self.to_batcher.try_send(batch) {
             Ok(()) => {}
-            Err(mpsc::error::TrySendError::Full(batch)) => queue.resting.extend(batch),
+            Err(mpsc::error::TrySendError::Full(batch)) => queue.delayed.extend(batch),
             Err(mpsc::error::TrySendError::Closed(batch)) => {
                 self.refuse(batch, ProposeError::Stopped);
             }
@@ -188,7 +188,7 @@ impl Forwarder {
                 continue;
             };
             match ForwardedReason::try_from(reason) {
-                Ok(ForwardedReason::NotLeader) => queue.resting.push(data),
+                Ok(ForwardedReason::NotLeader) => queue.delayed.push(data),
                 Ok(ForwardedReason::Overloaded) => self.refuse([data], ProposeError::Overloaded),
                 Ok(ForwardedReason::Invalid | ForwardedReason::Unspecified) | Err(_) => {
                     tracing::error!("forwarded proposal: refused by the leader as invalid");
@@ -201,7 +201,7 @@ impl Forwarder {
     /// Drops the commands whose callers have stopped waiting.
     fn sweep(&self, queue: &mut ForwardQueue) {
         self.pending.sweep(&self.counters);
-        let unsent = queue.ready.drain(..).chain(queue.resting.drain(..));
+        let unsent = queue.ready.drain(..).chain(queue.delayed.drain(..));
         let (abandoned, kept): (Vec<Data>, Vec<Data>) = unsent.partition(Data::is_abandoned);
         queue.ready.extend(kept);
         self.refuse(abandoned, ProposeError::NoLeader);

@@ -25,7 +25,7 @@ use std::{
 use tokio::sync::watch;
 
 /// The number of checks per election timeout.
-const LOOKS: u32 = 8;
+const CHECKS_PER_ELECTION: u32 = 8;
 
 /// After this many election timeouts without a leader, a member whose store is stalled campaigns
 /// anyway, as long as its log is not stalled too. It may be the only member that has all committed
@@ -46,7 +46,7 @@ pub(crate) struct Handover {
 
 /// The state that the task keeps between two checks.
 #[derive(Default)]
-struct Memory {
+struct HandoverState {
     leaderless_since: Option<Instant>,
     /// When a transfer was last requested.
     asked: Option<Instant>,
@@ -55,8 +55,8 @@ struct Memory {
 impl Handover {
     /// Runs until stopped.
     pub(crate) async fn run(mut self) {
-        let mut memory = Memory::default();
-        let mut checks = tokio::time::interval(self.disks.election_timeout / LOOKS);
+        let mut state = HandoverState::default();
+        let mut checks = tokio::time::interval(self.disks.election_timeout / CHECKS_PER_ELECTION);
         checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             let due = tokio::select! {
@@ -65,7 +65,7 @@ impl Handover {
                 due = checks.tick() => due,
             };
             self.compare_heartbeats(due.elapsed());
-            self.look(&mut memory).await;
+            self.check(&mut state).await;
         }
     }
 
@@ -78,7 +78,7 @@ impl Handover {
         }
     }
 
-    async fn look(&self, memory: &mut Memory) {
+    async fn check(&self, state: &mut HandoverState) {
         let is_sole = {
             let metrics = self.raft.server_metrics();
             let metrics = metrics.borrow_watched();
@@ -86,11 +86,11 @@ impl Handover {
         };
         self.disks
             .counters
-            .set_turned(if is_sole { 0 } else { now_us() });
+            .set_last_tick(if is_sole { 0 } else { now_us() });
         let now = Instant::now();
         let is_leaderless = self.leadership.borrow().leader.is_none();
-        let since = memory.leaderless_since.unwrap_or(now);
-        memory.leaderless_since = is_leaderless.then_some(since);
+        let since = state.leaderless_since.unwrap_or(now);
+        state.leaderless_since = is_leaderless.then_some(since);
         let election_timeout = self.disks.election_timeout;
         let stuck = self.disks.stuck().map(|stuck| stuck.part);
         let leaderless = now.duration_since(since);
@@ -102,11 +102,11 @@ impl Handover {
             .elect(campaigns && self.permit.may_campaign());
         let Some(part) = stuck else { return };
         let is_asked = |asked: Instant| now.duration_since(asked) < election_timeout / 2;
-        if memory.asked.is_some_and(is_asked) {
+        if state.asked.is_some_and(is_asked) {
             return;
         }
         if let Some(transfer_target) = self.transfer_target(part) {
-            memory.asked = Some(now);
+            state.asked = Some(now);
             tracing::warn!(
                 to = format!("{transfer_target:x}"),
                 "disk writes stalled; transferring leadership"
@@ -121,7 +121,7 @@ impl Handover {
     fn transfer_target(&self, part: StalledData) -> Option<u64> {
         // The other members can only elect a leader if they have a quorum without this member's
         // log.
-        if part == StalledData::Log && !self.disks.cluster_goes_on() {
+        if part == StalledData::Log && !self.disks.cluster_is_ahead() {
             return None;
         }
         let lead = Lead {

@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// The pause between attempts.
-const REST: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The task that completes a joint configuration.
 pub(crate) struct JointEnd {
@@ -43,7 +43,7 @@ impl JointEnd {
                     return;
                 }
             } else {
-                tokio::time::sleep(REST).await;
+                tokio::time::sleep(RETRY_PAUSE).await;
             }
         }
     }

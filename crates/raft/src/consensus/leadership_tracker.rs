@@ -33,7 +33,7 @@ pub(crate) struct LeadershipTracker {
     pub(crate) raft_status: watch::Sender<RaftStatus>,
     pub(crate) leadership: watch::Sender<Leadership>,
     /// When this follower last received a message from its leader.
-    pub(crate) heard: Arc<LeaderContact>,
+    pub(crate) leader_contact: Arc<LeaderContact>,
     /// If no quorum confirms this member's leadership for this long, the leader is reported as
     /// lost.
     pub(crate) lost_after: Duration,
@@ -45,22 +45,22 @@ impl LeadershipTracker {
     pub(crate) async fn run(mut self) {
         let mut data = self.raft.data_metrics();
         let mut server = self.raft.server_metrics();
-        let heard = self.heard.clone();
+        let leader_contact = self.leader_contact.clone();
         // The metrics don't change when the quorum is lost, so check them on a timer as well.
         let mut silence = tokio::time::interval(self.lost_after / 4);
         silence.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
-            let is_coming = self.look(&data, &server);
+            let is_settling = self.publish(&data, &server);
             tokio::select! {
                 biased;
                 () = stopped(&mut self.stop) => break,
                 changed = server.changed() => if changed.is_err() { return self.ended() },
                 // Log indexes only matter while a new leader waits for its first entry to be
                 // applied. A check after each entry would make every put noticeably slower.
-                changed = data.changed(), if is_coming => {
+                changed = data.changed(), if is_settling => {
                     if changed.is_err() { return self.ended() }
                 }
-                () = heard.again() => {}
+                () = leader_contact.restored() => {}
                 _ = silence.tick() => {}
             }
         }
@@ -69,8 +69,8 @@ impl LeadershipTracker {
 
     /// Publishes the leadership and the role of this member. Returns true if this member is
     /// elected, but is still waiting to become the active leader or the sole leader.
-    fn look(&self, data: &DataMetrics, server: &ServerMetrics) -> bool {
-        let (raft_status, is_coming) = self.raft_status(data, server);
+    fn publish(&self, data: &DataMetrics, server: &ServerMetrics) -> bool {
+        let (raft_status, is_settling) = self.raft_status(data, server);
         self.raft_status
             .send_if_modified(|last| std::mem::replace(last, raft_status) != raft_status);
         let leadership = raft_status.leadership;
@@ -86,7 +86,7 @@ impl LeadershipTracker {
             let leader = leader.map(|leader| format!("{leader:x}"));
             tracing::info!(term, leader, leads, "leadership changed");
         }
-        is_coming
+        is_settling
     }
 
     fn raft_status(&self, data: &DataMetrics, server: &ServerMetrics) -> (RaftStatus, bool) {
@@ -121,7 +121,7 @@ impl LeadershipTracker {
             if *leader == self.member {
                 is_leader && confirmed
             } else {
-                self.heard.lately()
+                self.leader_contact.is_recent()
             }
         });
         let follows = leader.is_some_and(|leader| leader != self.member);
@@ -137,8 +137,8 @@ impl LeadershipTracker {
             },
             is_learner: is_learner(&server.membership_config, self.member),
         };
-        let is_coming = is_leader && (!leads || only && !alone);
-        (raft_status, is_coming)
+        let is_settling = is_leader && (!leads || only && !alone);
+        (raft_status, is_settling)
     }
 
     fn ended(self) {

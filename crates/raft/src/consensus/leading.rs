@@ -19,7 +19,7 @@ const LAG_MAX: u64 = 1000;
 const CAUGHT_UP_LAG_MAX: u64 = 5000;
 
 /// How often an unsuccessful transfer is tried again.
-const RETRY_EVERY: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The progress of the other members, as the leader knows it. Indexes start at 1, as in etcd.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -45,7 +45,7 @@ pub struct MemberProgress {
 
 impl MemberProgress {
     /// Whether the member has responded within an election timeout.
-    pub(super) fn is_near(&self, election_timeout: Duration) -> bool {
+    pub(super) fn is_responsive(&self, election_timeout: Duration) -> bool {
         self.heard_ago.is_some_and(|ago| ago < election_timeout)
     }
 }
@@ -61,11 +61,14 @@ impl Progress {
     /// Selects the target of a leadership transfer: the voter with the longest log among those that
     /// are reachable and whose disk writes are not stalled.
     pub(crate) fn transfer_target(&self, election_timeout: Duration) -> Option<u64> {
-        let fit = |member: &MemberProgress| {
-            member.is_voter && !member.is_stuck && member.is_near(election_timeout)
+        let is_eligible = |member: &MemberProgress| {
+            member.is_voter && !member.is_stuck && member.is_responsive(election_timeout)
         };
-        let heirs = self.members.iter().filter(|(_, member)| fit(member));
-        heirs
+        let candidates = self
+            .members
+            .iter()
+            .filter(|(_, member)| is_eligible(member));
+        candidates
             .max_by_key(|(_, member)| member.matched_index)
             .map(|(id, _)| *id)
     }
@@ -157,7 +160,7 @@ impl Lead<'_> {
                 let asked = self.raft.trigger().transfer_leader(to).await;
                 asked.map_err(|_| TransferError::Stopped)?;
             }
-            let change = tokio::time::timeout(RETRY_EVERY, leadership.changed());
+            let change = tokio::time::timeout(RETRY_INTERVAL, leadership.changed());
             if let Ok(Err(_closed)) = change.await {
                 return Err(TransferError::Stopped);
             }
@@ -168,7 +171,7 @@ impl Lead<'_> {
         let progress = self.progress();
         progress.members.get(&to).is_some_and(|target| {
             let lag = progress.last_index.saturating_sub(target.matched_index);
-            lag <= LAG_MAX && !target.is_stuck && target.is_near(self.election_timeout)
+            lag <= LAG_MAX && !target.is_stuck && target.is_responsive(self.election_timeout)
         })
     }
 

@@ -25,14 +25,14 @@ const JOINED_MAX: usize = 256;
 
 /// If a round served at least this many reads, the task pauses before the next round to batch more
 /// reads. A round costs several messages, no matter how many reads it serves.
-const CROWD: usize = 16;
+const BUSY_ROUND_READS: usize = 16;
 
-/// The length of the pause after a round with at least `CROWD` reads. It is short compared with the
+/// The length of the pause after a round with at least `BUSY_ROUND_READS` reads. It is short compared with the
 /// read latency at such a load.
-const GATHER: Duration = Duration::from_millis(1);
+const BATCHING_PAUSE: Duration = Duration::from_millis(1);
 
 /// The pause after a failed round.
-const REST: Duration = Duration::from_millis(50);
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// How long the leader may take to answer before it is asked again.
 const ROUND_MAX: Duration = Duration::from_millis(500);
@@ -48,8 +48,8 @@ pub(crate) struct ReadRounds {
     pub(crate) peers: Peers,
     pub(crate) leadership: watch::Receiver<Leadership>,
     /// The maximum time that a read waits.
-    pub(crate) patience: Duration,
-    pub(crate) returns: Arc<CompletionChannels>,
+    pub(crate) read_timeout: Duration,
+    pub(crate) completions: Arc<CompletionChannels>,
     pub(crate) groups: mpsc::Receiver<ReadGroup>,
     pub(crate) stop: watch::Receiver<bool>,
 }
@@ -77,7 +77,7 @@ impl ReadRounds {
                         break;
                     }
                 }
-                () = tokio::time::sleep(REST), if !waiting.is_empty() => {}
+                () = tokio::time::sleep(RETRY_PAUSE), if !waiting.is_empty() => {}
             }
             let now = Instant::now();
             waiting.extend(arrived.drain(..).map(|group| (now, group)));
@@ -90,9 +90,10 @@ impl ReadRounds {
                 || outcome == Err(ReadIndexError::LeaderChanged);
             let kept = if again {
                 let now = Instant::now();
-                let patient = |since: &Instant| now.duration_since(*since) < self.patience;
+                let has_time_left =
+                    |since: &Instant| now.duration_since(*since) < self.read_timeout;
                 waiting
-                    .extract_if(.., |(since, _)| patient(since))
+                    .extract_if(.., |(since, _)| has_time_left(since))
                     .collect()
             } else {
                 Vec::new()
@@ -105,8 +106,8 @@ impl ReadRounds {
             };
             let readers: usize = done.iter().map(|(_, group)| group.readers.len()).sum();
             self.answer(done.into_iter().map(|(_, group)| group), outcome);
-            if readers >= CROWD {
-                tokio::time::sleep(GATHER).await;
+            if readers >= BUSY_ROUND_READS {
+                tokio::time::sleep(BATCHING_PAUSE).await;
             }
         }
         self.answer(
@@ -121,7 +122,7 @@ impl ReadRounds {
 
     fn answer(&self, groups: impl Iterator<Item = ReadGroup>, outcome: Result<(), ReadIndexError>) {
         for group in groups {
-            self.returns
+            self.completions
                 .send(group.thread, CompletionBatch::Reads(group.readers, outcome));
         }
     }
@@ -145,7 +146,7 @@ impl ReadRounds {
         };
         let Some(read) = read else { return Ok(()) };
         let mut applied = self.raft.watch_apply_progress();
-        let applied = timeout(self.patience, applied.wait_until_ge(&Some(read))).await;
+        let applied = timeout(self.read_timeout, applied.wait_until_ge(&Some(read))).await;
         match applied {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) => Err(ReadIndexError::Stopped),

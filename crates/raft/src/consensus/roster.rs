@@ -215,13 +215,14 @@ impl Roster {
 
     fn is_silent(&self, id: u64) -> bool {
         let progress = self.progress.members.get(&id);
-        let answers = progress.is_some_and(|it| it.is_near(self.election_timeout / 2));
+        let answers = progress.is_some_and(|it| it.is_responsive(self.election_timeout / 2));
         id != self.leader && self.peer(id).is_none() && !answers
     }
 
     fn is_healthy(&self, member: &ListedMember) -> bool {
         let progress = self.progress.members.get(&member.id);
-        let answers = progress.is_some_and(|it| it.is_near(self.election_timeout) && !it.is_stuck);
+        let answers =
+            progress.is_some_and(|it| it.is_responsive(self.election_timeout) && !it.is_stuck);
         member.id == self.leader || answers && !self.has_successor(member)
     }
 

@@ -101,7 +101,7 @@ pub(super) async fn next_refusals(refusals: Option<&mut Refusals>) -> Option<For
 
 /// Waits until the stream has capacity for one more message. Never returns if there is no session
 /// or its stream has ended: `next_refusals` reports that.
-pub(super) async fn room(outbox: Option<&Outbox>) -> OwnedPermit<ForwardedProposals> {
+pub(super) async fn reserve(outbox: Option<&Outbox>) -> OwnedPermit<ForwardedProposals> {
     if let Some(outbox) = outbox
         && let Ok(permit) = outbox.clone().reserve_owned().await
     {
@@ -126,7 +126,7 @@ pub(super) fn send(
             break;
         }
         let Some(data) = ready.pop_front() else { break };
-        match pending.enter(&data, term) {
+        match pending.register(&data, term) {
             Ok(id) => {
                 bytes += length;
                 proposals.push(ForwardedProposal {

@@ -34,7 +34,7 @@ use tokio::{
 /// How long this member waits for the voters' first responses, as a fraction of the election
 /// timeout. After the leader is lost, the other members wait at least this long before they
 /// campaign.
-const LIMIT: (u32, u32) = (2, 5);
+const WAIT_FRACTION: (u32, u32) = (2, 5);
 
 /// The timeout of one request: a fifth of an election timeout, which is several round trips.
 const ANSWERS_PER_ELECTION: u32 = 5;
@@ -54,7 +54,7 @@ pub(crate) struct StartupCheck {
     pub(crate) log: LogStore,
     pub(crate) permit: Arc<ConsensusPermit>,
     pub(crate) reads: ReadHandle,
-    pub(crate) heard: Arc<LeaderContact>,
+    pub(crate) leader_contact: Arc<LeaderContact>,
     pub(crate) election_timeout: Duration,
     pub(crate) stop: watch::Receiver<bool>,
 }
@@ -88,18 +88,18 @@ impl StartupCheck {
     async fn ask_all(&self) -> Option<()> {
         let mut voters = self.voters().await?;
         let begun = Instant::now();
-        let limit = begun + self.election_timeout * LIMIT.0 / LIMIT.1;
+        let limit = begun + self.election_timeout * WAIT_FRACTION.0 / WAIT_FRACTION.1;
         let first = voters.iter_mut().map(|voter| self.until_answer(voter));
         if let Ok(answers) = timeout_at(limit, join_all(first)).await {
             answers.into_iter().collect::<Option<()>>()?;
         }
         self.adopt(&voters).await?;
-        self.permit.give();
+        self.permit.grant();
         let preferred = begun + self.election_timeout * PREFERENCE_ELECTIONS;
-        while self.is_open(&voters) && Instant::now() < preferred {
+        while self.is_pending(&voters) && Instant::now() < preferred {
             let may_lead = self.permit.may_campaign();
             self.raft.runtime_config().elect(may_lead);
-            self.rest().await;
+            self.round_pause().await;
             let asked = join_all(voters.iter_mut().map(|voter| self.ask(voter))).await;
             asked.into_iter().collect::<Option<()>>()?;
             self.adopt(&voters).await?;
@@ -114,14 +114,14 @@ impl StartupCheck {
         Some(())
     }
 
-    fn rest(&self) -> Sleep {
+    fn round_pause(&self) -> Sleep {
         sleep(self.election_timeout / ROUNDS_PER_ELECTION)
     }
 
     /// Whether answers are still missing, or a running voter has a longer log.
-    fn is_open(&self, voters: &[Voter]) -> bool {
+    fn is_pending(&self, voters: &[Voter]) -> bool {
         let silent = voters.iter().any(|voter| voter.first.is_none());
-        self.permit.is_behind() || silent && !self.heard.lately()
+        self.permit.is_behind() || silent && !self.leader_contact.is_recent()
     }
 
     /// The other voters.
@@ -146,7 +146,7 @@ impl StartupCheck {
         loop {
             // Start the pause timer before the request, so that a lost request is retried within
             // the time limit.
-            let pause = self.rest();
+            let pause = self.round_pause();
             self.ask(voter).await?;
             if voter.first.is_some() {
                 return Some(());
@@ -185,7 +185,9 @@ impl StartupCheck {
     fn check_takeover(&self, theirs: u64) -> Result<(), PeerError> {
         let view = self.reads.view();
         // Until the leader has confirmed the takeover, this member may just be behind.
-        let own = view.taken_over().filter(|_| view.digest_is_comparable());
+        let own = view
+            .takeover_terms()
+            .filter(|_| view.digest_is_comparable());
         match own {
             Some(own) if own.last_term < theirs => {
                 Err(self.permit.refuse_takeover(own.last_term, theirs))

@@ -54,14 +54,17 @@ impl Tasks {
         let (forward, forwarding) = mpsc::channel(forwarder::BATCHES_MAX);
         let mut tasks = JoinSet::new();
         tasks.spawn(self.handover().run());
-        tasks.spawn(take_turns(self.context.log.clone(), self.stop.clone()));
+        tasks.spawn(write_inline(self.context.log.clone(), self.stop.clone()));
         tasks.spawn(self.changer(inboxes.changes).run());
-        tasks.spawn(self.follow(inboxes.raft_status, inboxes.leadership).run());
+        tasks.spawn(
+            self.leadership_tracker(inboxes.raft_status, inboxes.leadership)
+                .run(),
+        );
         tasks.spawn(self.batcher(inboxes.proposals, forward).run());
         tasks.spawn(self.forwarder(forwarding, inboxes.resubmit).run());
         tasks.spawn(self.joint_end().run());
         tasks.spawn(self.read_rounds(inboxes.reads).run());
-        tasks.spawn(self.roll_call().run());
+        tasks.spawn(self.startup_check().run());
         tasks.spawn(purge(self.raft, inboxes.purges, self.stop));
         tasks
     }
@@ -92,7 +95,7 @@ impl Tasks {
         }
     }
 
-    fn follow(
+    fn leadership_tracker(
         &self,
         raft_status: watch::Sender<RaftStatus>,
         leadership: watch::Sender<Leadership>,
@@ -105,7 +108,7 @@ impl Tasks {
             faults: self.context.faults.clone(),
             raft_status,
             leadership,
-            heard: self.context.heard.clone(),
+            leader_contact: self.context.leader_contact.clone(),
             lost_after: self.context.election_timeout,
             stop: self.stop.clone(),
         }
@@ -128,7 +131,7 @@ impl Tasks {
     fn forwarder(
         &self,
         proposals: mpsc::Receiver<Vec<Data>>,
-        own: mpsc::Sender<Vec<Data>>,
+        to_batcher: mpsc::Sender<Vec<Data>>,
     ) -> Forwarder {
         Forwarder {
             member: self.member,
@@ -138,7 +141,7 @@ impl Tasks {
             pending: self.context.forwarded.clone(),
             leadership: self.leadership.clone(),
             proposals,
-            own,
+            to_batcher,
             stop: self.stop.clone(),
         }
     }
@@ -151,7 +154,7 @@ impl Tasks {
         }
     }
 
-    fn roll_call(&self) -> StartupCheck {
+    fn startup_check(&self) -> StartupCheck {
         StartupCheck {
             member: self.member,
             raft: self.raft.clone(),
@@ -159,7 +162,7 @@ impl Tasks {
             log: self.context.log.clone(),
             permit: self.context.permit.clone(),
             reads: self.context.reads.clone(),
-            heard: self.context.heard.clone(),
+            leader_contact: self.context.leader_contact.clone(),
             election_timeout: self.context.election_timeout,
             stop: self.stop.clone(),
         }
@@ -171,8 +174,8 @@ impl Tasks {
             raft: self.raft.clone(),
             peers: self.peers.clone(),
             leadership: self.leadership.clone(),
-            patience: self.context.request_max(),
-            returns: self.context.returns.clone(),
+            read_timeout: self.context.request_timeout(),
+            completions: self.context.completions.clone(),
             groups,
             stop: self.stop.clone(),
         }
@@ -180,7 +183,7 @@ impl Tasks {
 }
 
 /// Writes small appends to the log on the raft thread.
-async fn take_turns(log: LogStore, mut stop: watch::Receiver<bool>) {
+async fn write_inline(log: LogStore, mut stop: watch::Receiver<bool>) {
     tokio::select! {
         () = stopped(&mut stop) => {}
         () = log.write_inline() => {}

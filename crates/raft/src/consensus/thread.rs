@@ -111,7 +111,7 @@ pub(crate) async fn run(
         inboxes,
     } = setup;
     let member = context.identity.member_id;
-    let log = context.log.clone().telling(context.counters.clone());
+    let log = context.log.clone().with_counters(context.counters.clone());
     let raft = match engine.start(member, peers.clone(), log).await {
         Ok(raft) => raft,
         Err(error) => return drop(opened.send(Err(error))),

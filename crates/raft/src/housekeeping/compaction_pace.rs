@@ -10,7 +10,7 @@ const STEP_TIME_MAX: Duration = Duration::from_millis(1);
 const STEP_ROWS_MIN: usize = 16;
 
 /// The pauses are this many times longer while the storage engine is stalling writes.
-const STALLED_REST_FACTOR: u32 = 10;
+const STALL_PAUSE_FACTOR: u32 = 10;
 
 /// The pace of compaction: how many rows a step removes, and how long the pause after it is.
 pub(crate) struct CompactionPace {
@@ -40,7 +40,7 @@ impl CompactionPace {
     /// Computes the size of the next step from the last one, and when it is due.
     pub(crate) fn pace(&mut self, rows_deleted: u64, took: Duration, stalled: bool) {
         self.rows = self.fitting(took);
-        self.due = Instant::now() + self.rest(rows_deleted, stalled);
+        self.due = Instant::now() + self.pause(rows_deleted, stalled);
     }
 
     /// The number of rows that fit into `STEP_TIME_MAX` at the speed of the last step.
@@ -54,9 +54,9 @@ impl CompactionPace {
         fitting.clamp(STEP_ROWS_MIN.min(self.rows_max), self.rows_max)
     }
 
-    fn rest(&self, rows_deleted: u64, stalled: bool) -> Duration {
+    fn pause(&self, rows_deleted: u64, stalled: bool) -> Duration {
         if stalled {
-            self.sleep * STALLED_REST_FACTOR
+            self.sleep * STALL_PAUSE_FACTOR
         } else {
             self.sleep
                 .mul_f64((rows_deleted as f64 / self.rows_max as f64).min(1.0))
@@ -93,8 +93,8 @@ mod tests {
 
     #[test]
     fn pauses_are_proportional_to_rows_and_longer_during_stalls() {
-        assert_eq!(compaction().rest(1000, false), Duration::from_millis(10));
-        assert_eq!(compaction().rest(100, false), Duration::from_millis(1));
-        assert_eq!(compaction().rest(100, true), Duration::from_millis(100));
+        assert_eq!(compaction().pause(1000, false), Duration::from_millis(10));
+        assert_eq!(compaction().pause(100, false), Duration::from_millis(1));
+        assert_eq!(compaction().pause(100, true), Duration::from_millis(100));
     }
 }

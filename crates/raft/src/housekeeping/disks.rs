@@ -17,7 +17,7 @@ const BUSY_ELECTIONS: u32 = 5;
 
 /// After this time, a stalled member refuses further entries, which would only pile up in its
 /// memory.
-const PILES_UP_AFTER: Duration = Duration::from_secs(10);
+const REFUSE_ENTRIES_AFTER: Duration = Duration::from_secs(10);
 
 /// The data whose writes are stalled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,14 +63,15 @@ impl Disks {
 
     /// Whether the cluster has committed entries that are not durable in this member's log. If so,
     /// the cluster has a quorum without this member's disk.
-    pub(crate) fn cluster_goes_on(&self) -> bool {
+    pub(crate) fn cluster_is_ahead(&self) -> bool {
         let durable = self.log.durable().index().map_or(0, |last| last + 1);
         self.counters.committed() > durable
     }
 
     /// The reason why this member refuses further entries; `None` if it accepts them.
-    pub(crate) fn overfull(&self) -> Option<String> {
-        let long = |wait: Option<Wait>| wait.filter(|wait| wait.since.elapsed() >= PILES_UP_AFTER);
+    pub(crate) fn backlog_error(&self) -> Option<String> {
+        let long =
+            |wait: Option<Wait>| wait.filter(|wait| wait.since.elapsed() >= REFUSE_ENTRIES_AFTER);
         let log = long(self.log.writing().waits());
         let state = long(self.counters.applying().waits()).filter(|_| self.counters.has_backlog());
         let why = |part| move |wait: Wait| self::why(part, &wait);

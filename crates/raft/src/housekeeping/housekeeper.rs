@@ -38,7 +38,7 @@ pub(crate) const FLUSH_ENTRIES_MAX: u64 = 20_000;
 
 /// Reads that skip many tombstones trigger a flush only if this much time has passed since the last
 /// flush.
-const FLUSH_DELETED_EVERY: Duration = Duration::from_secs(5);
+const TOMBSTONE_FLUSH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How often an idle housekeeper checks whether the storage engine is stalling writes. While
 /// entries are being applied, it checks on every wake-up.
@@ -52,7 +52,7 @@ const OLD_VIEWS_WAIT: Duration = Duration::from_secs(10);
 const FEED_READERS_WAIT: Duration = Duration::from_millis(500);
 
 /// How often the housekeeper checks whether the older views are released.
-const OLD_VIEWS_LOOK: Duration = Duration::from_millis(5);
+const OLD_VIEWS_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The capacity of the queue of defragmentation requests. Further callers wait for a free slot.
 pub(crate) const DEFRAGMENT_WAITERS_MAX: usize = 64;
@@ -95,14 +95,14 @@ impl Housekeeper {
             .spawn(move || {
                 let _guard = self.faults.guard("housekeeper");
                 let faults = self.faults.clone();
-                if let Err(fault) = self.keeping().run() {
+                if let Err(fault) = self.into_loop().run() {
                     faults.raise(&fault.to_string());
                 }
             })
     }
 
     /// Creates the state of the thread's loop.
-    pub(crate) fn keeping(self) -> HousekeeperLoop {
+    pub(crate) fn into_loop(self) -> HousekeeperLoop {
         HousekeeperLoop {
             compaction: CompactionPace::new(
                 self.rules.compaction_batch,
@@ -148,13 +148,13 @@ impl HousekeeperLoop {
                 .counters
                 .set_stalled(self.housekeeper.flusher.write_stalled());
             self.flush_if_due()?;
-            self.housekeeper.purger.look();
+            self.housekeeper.purger.check();
             if self.compaction_is_due() {
                 self.run_compaction_step();
             }
             self.defragment()?;
-            self.tidy();
-            self.rest();
+            self.clean_up();
+            self.pause();
         }
         self.finish_defragmenting(true);
         Ok(())
@@ -164,13 +164,13 @@ impl HousekeeperLoop {
     #[cfg(any(test, feature = "testing"))]
     pub(crate) fn turn(&mut self) -> Result<(), Fault> {
         self.flush_if_due()?;
-        self.housekeeper.purger.look();
+        self.housekeeper.purger.check();
         Ok(())
     }
 
     /// Cleans up after the installation of a snapshot.
-    fn tidy(&self) {
-        self.housekeeper.snapshots.tidy();
+    fn clean_up(&self) {
+        self.housekeeper.snapshots.clean_up();
         if self.housekeeper.snapshots.take_installed() {
             // Reset the progress: the installed state may contain dead rows, which only its view
             // can show.
@@ -179,16 +179,16 @@ impl HousekeeperLoop {
     }
 
     /// Sleeps until a wake-up, or until the next compaction step is due.
-    fn rest(&self) {
-        let rest = match self.compaction.wanted_since {
+    fn pause(&self) {
+        let pause = match self.compaction.wanted_since {
             Some(_) => self
                 .compaction
                 .due
                 .saturating_duration_since(Instant::now()),
             None => IDLE_TICK,
         };
-        if !rest.is_zero() {
-            self.housekeeper.wakes.sleep(rest);
+        if !pause.is_zero() {
+            self.housekeeper.wakes.sleep(pause);
         }
     }
 
@@ -218,24 +218,24 @@ impl HousekeeperLoop {
         entries >= entries_max
             || bytes >= FLUSH_LOG_BYTES
             || self.housekeeper.flusher.unflushed_bytes() >= FLUSH_MEMTABLE_BYTES
-            || self.deleted_are_in_the_way()
+            || self.tombstones_slow_down_reads()
             || entries > 0 && self.log_needs_space()
     }
 
     /// Whether the disk has no space for the log, and a flush would allow a purge.
     fn log_needs_space(&self) -> bool {
         let is_recent = |flushed: Instant| flushed.elapsed() < FULL_DISK_RETRY;
-        self.housekeeper.purger.log.is_short() && !self.flushed_at.is_some_and(is_recent)
+        self.housekeeper.purger.log.is_low_on_space() && !self.flushed_at.is_some_and(is_recent)
     }
 
     /// Whether a flush is due because reads have to skip tombstones. The flush starts their
     /// removal.
-    fn deleted_are_in_the_way(&self) -> bool {
-        self.housekeeper.wakes.has_met_deleted()
+    fn tombstones_slow_down_reads(&self) -> bool {
+        self.housekeeper.wakes.tombstones_were_hit()
             && self.housekeeper.flusher.unflushed_bytes() > 0
             && self
                 .flushed_at
-                .is_none_or(|flushed| flushed.elapsed() >= FLUSH_DELETED_EVERY)
+                .is_none_or(|flushed| flushed.elapsed() >= TOMBSTONE_FLUSH_INTERVAL)
     }
 
     /// Flushes the store, so that the log can be purged up to that point. If the disk is full, the
@@ -247,11 +247,11 @@ impl HousekeeperLoop {
         // Read the position first: the flush covers it, and maybe more.
         let applied = self.housekeeper.positions.applied.lock().clone();
         let flushed = self.housekeeper.flusher.flush();
-        let is_owed = matches!(flushed, Err(Fault::DiskFull(_)));
-        self.flush_retry = is_owed.then(|| Instant::now() + FULL_DISK_RETRY);
+        let must_retry = matches!(flushed, Err(Fault::DiskFull(_)));
+        self.flush_retry = must_retry.then(|| Instant::now() + FULL_DISK_RETRY);
         flushed?;
         self.housekeeper.faults.state_flushed(started.elapsed());
-        self.wasteful = self.housekeeper.flusher.has_much_garbage()?;
+        self.wasteful = self.housekeeper.flusher.needs_blob_gc()?;
         let mut flushed = self.housekeeper.positions.flushed.lock();
         // A snapshot with a later position may have been installed meanwhile.
         if flushed.mark < applied.mark {
@@ -370,18 +370,18 @@ impl HousekeeperLoop {
     /// Answers the waiting callers once the files are rewritten. With `wait`, blocks until then, as
     /// shutdown requires.
     fn finish_defragmenting(&mut self, wait: bool) {
-        let Some(under_way) = &self.defragmenting else {
+        let Some(running) = &self.defragmenting else {
             return;
         };
-        if wait && under_way.waiters.is_empty() {
+        if wait && running.waiters.is_empty() {
             self.housekeeper.flusher.stop_compacting();
         }
         let result = match wait {
-            true => under_way
+            true => running
                 .result
                 .recv()
                 .map_err(|_| TryRecvError::Disconnected),
-            false => under_way.result.try_recv(),
+            false => running.result.try_recv(),
         };
         let result = match result {
             Ok(result) => result,
@@ -430,7 +430,7 @@ impl HousekeeperLoop {
             if begun.elapsed() >= FEED_READERS_WAIT {
                 self.housekeeper.feed.forget();
             }
-            std::thread::sleep(OLD_VIEWS_LOOK);
+            std::thread::sleep(OLD_VIEWS_POLL_INTERVAL);
             self.flush_if_due()?;
         }
         Ok(())

@@ -43,26 +43,27 @@ pub(crate) struct Purger {
 
 impl Purger {
     /// Tells the raft thread how far to purge, if that has changed.
-    pub(crate) fn look(&self) {
+    pub(crate) fn check(&self) {
         let Some(flushed) = self.positions.flushed.lock().mark else {
             return;
         };
         let requested = self.purges.borrow().and_then(|purge| purge.upto);
         let purged = requested.map_or(0, |upto| upto + 1);
-        let is_short = self.log.is_short();
-        let purgeable = match is_short {
+        let is_low_on_space = self.log.is_low_on_space();
+        let purgeable = match is_low_on_space {
             true => self.all_flushed(flushed),
             false => self.purgeable(flushed),
         };
-        let is_worth_it = purgeable >= purged.saturating_add(self.entries_min)
-            || purgeable > purged && (is_short || self.bytes(purged, purgeable) >= PURGE_BYTES_MIN);
+        let should_purge = purgeable >= purged.saturating_add(self.entries_min)
+            || purgeable > purged
+                && (is_low_on_space || self.bytes(purged, purgeable) >= PURGE_BYTES_MIN);
         let purge = Purge {
             flushed,
-            upto: if is_worth_it { purgeable } else { purged }.checked_sub(1),
+            upto: if should_purge { purgeable } else { purged }.checked_sub(1),
         };
         self.purges
             .send_if_modified(|requested| requested.replace(purge) != Some(purge));
-        if is_short {
+        if is_low_on_space {
             // An error means that the log has failed, and the log reports that failure itself.
             let _ = self
                 .log

@@ -20,7 +20,7 @@ const STREAM_ENTRIES_MIN: u64 = 10_000;
 /// While a snapshot is sent, the log after it may grow to the state's size divided by this number.
 /// The larger the state, the longer it takes to send and verify, and the more a second snapshot
 /// would cost.
-const STATE_PART: u64 = 16;
+const STATE_SIZE_DIVISOR: u64 = 16;
 
 /// The limits that follow from `--snapshot-catchup-entries`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,7 +57,7 @@ impl Retention {
     /// The log size that is kept after a snapshot while it is being sent, for a state of
     /// `state_bytes`.
     pub(crate) fn snapshot_bytes(&self, state_bytes: u64) -> u64 {
-        self.bytes.max(state_bytes / STATE_PART)
+        self.bytes.max(state_bytes / STATE_SIZE_DIVISOR)
     }
 }
 

@@ -19,7 +19,7 @@ use std::{
 use tokio::sync::watch;
 
 /// The number of checks per election timeout.
-const LOOKS: u32 = 4;
+const CHECKS_PER_ELECTION: u32 = 4;
 
 /// The running watchdog thread.
 pub(crate) struct Watchdog {
@@ -56,7 +56,9 @@ impl Watch {
     fn run(self, stop: &Receiver<()>) {
         let election_timeout = self.disks.election_timeout;
         let mut was_stuck = false;
-        while stop.recv_timeout(election_timeout / LOOKS) == Err(RecvTimeoutError::Timeout) {
+        while stop.recv_timeout(election_timeout / CHECKS_PER_ELECTION)
+            == Err(RecvTimeoutError::Timeout)
+        {
             let stuck = self.disks.stuck();
             match &stuck {
                 Some(stuck) if !was_stuck => {
@@ -66,7 +68,11 @@ impl Watch {
                 _ => {}
             }
             was_stuck = stuck.is_some();
-            if is_silent(self.disks.counters.turned_us(), now_us(), election_timeout) {
+            if is_silent(
+                self.disks.counters.last_tick_us(),
+                now_us(),
+                election_timeout,
+            ) {
                 self.lose_the_leader();
             }
         }

@@ -14,7 +14,7 @@ use crate::{
     },
     peer::{ConsensusPermit, LagRule, LeaderContact, Peers, RecordingTransport},
     proposals::{BATCHES_MAX, Forwarded, ProposalQueues},
-    state::{DataPlace, Positions, Snapshots},
+    state::{DataLocation, Positions, Snapshots},
     status::FaultReporter,
     types::{Identity, Leadership, RaftStatus},
     wal::LogStore,
@@ -98,10 +98,10 @@ pub(crate) fn assemble(
         raft_status,
         leadership,
     };
-    let (counters, returns) = (context.counters.clone(), context.returns.clone());
+    let (counters, completions) = (context.counters.clone(), context.completions.clone());
     Assembly {
         callers: Callers {
-            proposal_queues: ProposalQueues::new(counters, proposals, reads, returns),
+            proposal_queues: ProposalQueues::new(counters, proposals, reads, completions),
             changes,
             defragments,
             raft_status: following,
@@ -131,7 +131,7 @@ fn context(
         counters.set_applied(mark.index);
     }
     let observer = Arc::new(faults.clone());
-    let place = DataPlace::new(identity.member_id, &options.wal_dir, &options.storage.path);
+    let place = DataLocation::new(identity.member_id, &options.wal_dir, &options.storage.path);
     let permit = ConsensusPermit::new(place, faults.clone());
     let snapshots = Snapshots::new(state.stores.clone(), machine.flusher(), observer);
     let context = Context {
@@ -149,9 +149,9 @@ fn context(
         snapshots: Arc::new(snapshots),
         feed: Feed::new(reads.view()),
         reads,
-        returns: Arc::default(),
+        completions: Arc::default(),
         forwarded: Arc::new(Forwarded::new(identity.member_id)),
-        heard: Arc::new(LeaderContact::new(options.election_timeout)),
+        leader_contact: Arc::new(LeaderContact::new(options.election_timeout)),
         stuck: Arc::default(),
         acknowledged: Arc::default(),
         permit: Arc::new(permit),
@@ -167,7 +167,7 @@ fn apply_worker(context: &Context, state: State) -> ApplyWorker {
         feed: context.feed.clone(),
         counters: context.counters.clone(),
         positions: context.positions.clone(),
-        returns: context.returns.clone(),
+        completions: context.completions.clone(),
         pending: context.forwarded.clone(),
         housekeeper_signal: context.housekeeper_signal.clone(),
         faults: context.faults.clone(),

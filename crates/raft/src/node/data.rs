@@ -35,10 +35,10 @@ pub(crate) fn open_state(options: &NodeOptions, log: &LogStore) -> Result<State,
     };
     let machine = StateMachine::open(&storage)?;
     // The store's rename must be durable before the log is purged up to the store's applied entry.
-    stores.sync_names().map_err(io)?;
-    let range = fit(&machine, log, &options.wal_dir, &storage.path)?;
+    stores.sync_dir().map_err(io)?;
+    let range = check_continuity(&machine, log, &options.wal_dir, &storage.path)?;
     // The older stores are removed only after the newest one has been opened and checked.
-    stores.tidy().map_err(io)?;
+    stores.clean_up().map_err(io)?;
     tracing::info!(
         applied = ?machine.applied(), log = ?range, store = %storage.path.display(),
         "opened raft log and state machine"
@@ -58,7 +58,7 @@ pub(crate) fn given_state(
     machine: StateMachine,
 ) -> Result<State, OpenError> {
     let storage = options.storage.clone();
-    fit(&machine, log, &options.wal_dir, &storage.path)?;
+    check_continuity(&machine, log, &options.wal_dir, &storage.path)?;
     Ok(State {
         machine,
         stores: Stores::new(&storage.path),
@@ -67,7 +67,7 @@ pub(crate) fn given_state(
 }
 
 /// Checks that the log continues the state machine. Returns the log's range.
-fn fit(
+fn check_continuity(
     machine: &StateMachine,
     log: &LogStore,
     wal: &Path,

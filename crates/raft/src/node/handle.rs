@@ -94,7 +94,7 @@ impl RaftNode {
             snapshots: context.snapshots.clone(),
             log: context.log.clone(),
             faults: context.faults.clone(),
-            heard: context.heard.clone(),
+            leader_contact: context.leader_contact.clone(),
             disks: context.disks.clone(),
             acknowledged: context.acknowledged.clone(),
             permit: context.permit.clone(),
@@ -149,7 +149,7 @@ impl RaftNode {
     ) -> Result<Outcome, ProposeError> {
         self.inner.context.counters.admit()?;
         let (sender, outcome) = oneshot::channel();
-        let proposal_queue = self.inner.callers.proposal_queues.here();
+        let proposal_queue = self.inner.callers.proposal_queues.local();
         let reply = Reply {
             thread: proposal_queue.thread(),
             sender,
@@ -170,7 +170,7 @@ impl RaftNode {
             return Ok(());
         }
         let (sender, outcome) = oneshot::channel();
-        self.inner.callers.proposal_queues.here().read(sender);
+        self.inner.callers.proposal_queues.local().read(sender);
         outcome.await.unwrap_or(Err(ReadIndexError::Stopped))
     }
 
@@ -234,7 +234,7 @@ impl RaftNode {
     /// Transfers leadership to another voter, and waits until there is a new leader, but not longer
     /// than etcd's request timeout.
     pub async fn transfer_leader(&self, to: u64) -> Result<(), TransferError> {
-        let limit = self.inner.context.request_max();
+        let limit = self.inner.context.request_timeout();
         self.inner.lead().transfer(to, limit).await
     }
 

@@ -65,9 +65,9 @@ mod tests {
     };
     use std::sync::Arc;
 
-    struct Nobody;
+    struct TestObserver;
 
-    impl Observer for Nobody {
+    impl Observer for TestObserver {
         fn fatal(&self, text: &str) {
             panic!("{text}");
         }
@@ -94,7 +94,7 @@ mod tests {
             identity: None,
             unsafe_no_fsync: false,
         };
-        let (log, found) = LogStore::open(&options, Arc::new(Nobody)).unwrap();
+        let (log, found) = LogStore::open(&options, Arc::new(TestObserver)).unwrap();
         assert_eq!(found.identity, identity);
         assert_eq!(found.purged, Some(log_id(1, 1)));
         assert_eq!(found.vote, Some(Vote::new(1, 3)));

@@ -45,7 +45,7 @@ impl LogBuilder {
             None => builder.log.forward(log_id(before.term, before.index)),
             Some(_) => Err(io::Error::other("the directory already contains a log")),
         };
-        begun.map_err(|error| builder.wrong(&error))?;
+        begun.map_err(|error| builder.open_error(&error))?;
         Ok(builder)
     }
 
@@ -55,7 +55,7 @@ impl LogBuilder {
         let entries: io::Result<Vec<Entry>> =
             entries.into_iter().map(codec::entry_from_message).collect();
         let appended = entries.and_then(|entries| self.append_all(entries));
-        appended.map_err(|error| self.wrong(&error))
+        appended.map_err(|error| self.open_error(&error))
     }
 
     fn append_all(&mut self, entries: Vec<Entry>) -> io::Result<()> {
@@ -99,10 +99,10 @@ impl LogBuilder {
             }
             log.save_vote(&vote).await
         });
-        ended.map_err(|error| self.wrong(&error))
+        ended.map_err(|error| self.open_error(&error))
     }
 
-    fn wrong(&self, error: &io::Error) -> OpenError {
+    fn open_error(&self, error: &io::Error) -> OpenError {
         OpenError::Log(format!("{}: {error}", self.dir))
     }
 }
@@ -146,8 +146,8 @@ mod tests {
         };
         let mark = |term, index| LogMark { term, index };
         let mut log = LogBuilder::begin(&wal, identity, mark(3, 100)).unwrap();
-        for wrong in [blank(3, 102), blank(2, 101)] {
-            assert!(log.append(vec![wrong]).is_err());
+        for open_error in [blank(3, 102), blank(2, 101)] {
+            assert!(log.append(vec![open_error]).is_err());
         }
         drop(log);
         std::fs::remove_dir_all(&wal).unwrap();

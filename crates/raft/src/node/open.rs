@@ -9,7 +9,7 @@ use super::{
     threads::{StateThreads, Threads},
 };
 use crate::{
-    state::DataPlace,
+    state::DataLocation,
     status::FaultReporter,
     types::{Acknowledged, Bootstrap, OpenError, log_id},
     wal::{LogStore, Recovered, SEGMENT_BYTES, WalOptions},
@@ -56,7 +56,7 @@ fn accept(
     state: &State,
 ) -> Result<(), OpenError> {
     let member = recovered.identity.member_id;
-    let place = DataPlace::new(member, &options.wal_dir, &options.storage.path);
+    let place = DataLocation::new(member, &options.wal_dir, &options.storage.path);
     if options.force_new_cluster {
         force::make_sole_member(log, recovered, &state.machine)?;
         return place.accept();

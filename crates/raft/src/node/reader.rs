@@ -60,9 +60,9 @@ impl LogReader {
         while start < end {
             let read = self.log.limited_get_log_entries(start, end);
             let entries = self.runtime.block_on(read);
-            let entries = entries.map_err(|error| self.wrong(&error))?;
+            let entries = entries.map_err(|error| self.open_error(&error))?;
             let Some(last) = entries.last() else {
-                return Err(self.wrong(&io::Error::other(format!("entry {start} is missing"))));
+                return Err(self.open_error(&io::Error::other(format!("entry {start} is missing"))));
             };
             start = last.log_id.index + 1;
             for entry in &entries {
@@ -72,7 +72,7 @@ impl LogReader {
         Ok(())
     }
 
-    fn wrong(&self, error: &io::Error) -> OpenError {
+    fn open_error(&self, error: &io::Error) -> OpenError {
         OpenError::Log(format!("{}: {error}", self.dir))
     }
 }

@@ -28,7 +28,7 @@ pub(super) struct StateThreads {
     housekeeper: JoinHandle<()>,
 }
 
-fn no_thread(error: io::Error) -> OpenError {
+fn spawn_error(error: io::Error) -> OpenError {
     OpenError::Consensus(format!("can't start a thread: {error}"))
 }
 
@@ -44,7 +44,7 @@ impl Threads {
             Ok(watchdog) => watchdog,
             Err(error) => {
                 state.stop();
-                return Err(no_thread(error));
+                return Err(spawn_error(error));
             }
         };
         match RaftThread::start(setup) {
@@ -83,13 +83,13 @@ impl StateThreads {
         let started = apply_loop.start(context.faults.clone());
         let worker_thread = started
             .inspect_err(|_| context.log.close())
-            .map_err(no_thread)?;
+            .map_err(spawn_error)?;
         let housekeeper = housekeeper.start().inspect_err(|_| {
             worker.stop();
             context.log.close();
         });
         Ok(Self {
-            housekeeper: housekeeper.map_err(no_thread)?,
+            housekeeper: housekeeper.map_err(spawn_error)?,
             context,
             worker,
             worker_thread,
@@ -119,5 +119,5 @@ pub(crate) fn finish(context: &Context) {
     }
     context.log.close();
     context.feed.close();
-    context.returns.close();
+    context.completions.close();
 }

@@ -14,18 +14,18 @@ const MEMBERS_MAX: usize = 256;
 
 /// The newest acknowledgement of each member.
 #[derive(Default)]
-pub(crate) struct Acknowledgements(Mutex<BTreeMap<u64, Known>>);
+pub(crate) struct Acknowledgements(Mutex<BTreeMap<u64, MemberAck>>);
 
 #[derive(Clone, Copy, Default)]
-struct Known {
+struct MemberAck {
     acknowledged: Acknowledged,
     /// The member has rejected entries that directly follow an entry it had acknowledged, so it has
     /// lost data.
-    has_forgotten: bool,
+    has_lost_data: bool,
 }
 
 impl Acknowledgements {
-    fn update(&self, member: u64, update: impl FnOnce(&mut Known)) {
+    fn update(&self, member: u64, update: impl FnOnce(&mut MemberAck)) {
         let mut members = self.0.lock();
         if let Some(known) = members.get_mut(&member) {
             update(known);
@@ -42,8 +42,8 @@ impl Acknowledgements {
     }
 
     /// Sets whether `member` is running on a stale copy of its data.
-    pub(super) fn set_forgotten(&self, member: u64, has_forgotten: bool) {
-        self.update(member, |known| known.has_forgotten = has_forgotten);
+    pub(super) fn set_lost_data(&self, member: u64, has_lost_data: bool) {
+        self.update(member, |known| known.has_lost_data = has_lost_data);
     }
 
     /// The last acknowledgement of `member`, if one is known.
@@ -53,9 +53,9 @@ impl Acknowledgements {
     }
 
     /// The last acknowledgement of `member`, if it has lost that data.
-    pub(super) fn forgotten_by(&self, member: u64) -> Option<Acknowledged> {
+    pub(super) fn lost_by(&self, member: u64) -> Option<Acknowledged> {
         let members = self.0.lock();
-        let known = members.get(&member).filter(|known| known.has_forgotten)?;
+        let known = members.get(&member).filter(|known| known.has_lost_data)?;
         Some(known.acknowledged)
     }
 }

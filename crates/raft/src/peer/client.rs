@@ -53,7 +53,7 @@ impl GrpcTransport {
 
     /// Returns a copy of this transport that closes a connection after `silence_max` without
     /// incoming data.
-    pub fn with_patience(&self, silence_max: Duration) -> Self {
+    pub fn with_idle_timeout(&self, silence_max: Duration) -> Self {
         Self {
             dial: self.dial.clone(),
             silence_max,

@@ -235,7 +235,7 @@ mod tests {
         .to_message()
     }
 
-    fn is_taken(message: pb::AppendRequest) -> bool {
+    fn is_accepted(message: pb::AppendRequest) -> bool {
         AppendEntriesRequest::<TypeConfig>::from_message(message).is_ok()
     }
 
@@ -263,16 +263,16 @@ mod tests {
 
     #[test]
     fn appends_that_no_leader_sends_are_refused() {
-        assert!(!is_taken(append(None, &[(1, 1)])));
-        assert!(!is_taken(append(Some((2, 7)), &[(2, 9)])));
-        assert!(!is_taken(append(Some((2, 7)), &[(1, 8)])));
-        assert!(!is_taken(append(Some((2, 7)), &[(2, 8), (2, 8)])));
-        assert!(!is_taken(append(Some((2, 7)), &[(5, 8)])));
-        assert!(!is_taken(append(Some((2, u64::MAX)), &[(2, 0)])));
+        assert!(!is_accepted(append(None, &[(1, 1)])));
+        assert!(!is_accepted(append(Some((2, 7)), &[(2, 9)])));
+        assert!(!is_accepted(append(Some((2, 7)), &[(1, 8)])));
+        assert!(!is_accepted(append(Some((2, 7)), &[(2, 8), (2, 8)])));
+        assert!(!is_accepted(append(Some((2, 7)), &[(5, 8)])));
+        assert!(!is_accepted(append(Some((2, u64::MAX)), &[(2, 0)])));
         let mut campaign = append(None, &[]);
         campaign.vote = Some(vote_to_message(&Vote::new(4, 9)));
-        assert!(!is_taken(campaign));
-        assert!(!is_taken(pb::AppendRequest::default()));
+        assert!(!is_accepted(campaign));
+        assert!(!is_accepted(pb::AppendRequest::default()));
         assert!(VoteRequest::<TypeConfig>::from_message(pb::VoteRequest::default()).is_err());
         let empty = pb::AppendResponse::default();
         assert!(StreamAppendResult::<TypeConfig>::from_message(empty).is_err());

@@ -53,7 +53,7 @@ pub(crate) struct EndpointParts {
     pub(crate) snapshots: Arc<Snapshots>,
     pub(crate) log: LogStore,
     pub(crate) faults: FaultReporter,
-    pub(crate) heard: Arc<LeaderContact>,
+    pub(crate) leader_contact: Arc<LeaderContact>,
     pub(crate) disks: Disks,
     pub(crate) acknowledged: Arc<Acknowledgements>,
     pub(crate) permit: Arc<ConsensusPermit>,
@@ -66,7 +66,7 @@ impl EndpointParts {
                 "the member can't write: {why}"
             )))
         };
-        self.disks.overfull().map_or(Ok(()), refused)
+        self.disks.backlog_error().map_or(Ok(()), refused)
     }
 
     /// Records that the caller takes part in `term` and that its log holds `last` durably. If the
@@ -181,7 +181,7 @@ impl Endpoint {
         let parts = self.parts.clone();
         let answers = answers.map(move |answer| match answer {
             Ok(result) => {
-                parts.heard.note(&result);
+                parts.leader_contact.note(&result);
                 failpoint!("raftBeforeFollowerSend");
                 Ok(result.to_message())
             }
@@ -200,7 +200,7 @@ impl Endpoint {
         requests: Incoming<'static, pb::AppendRequest>,
     ) -> Incoming<'static, pb::AppendRequest> {
         let permit = self.parts.permit.clone();
-        if permit.is_given() {
+        if permit.is_granted() {
             return requests;
         }
         let refusal = stream::once(async move { permit.given().await.err() });
@@ -233,7 +233,7 @@ impl Endpoint {
             let acknowledged = Acknowledged { term, last: first };
             return Err(self.parts.permit.refuse(own, acknowledged));
         }
-        self.parts.heard.note(&result);
+        self.parts.leader_contact.note(&result);
         failpoint!("raftBeforeFollowerSend");
         Ok(pb::AppendResponse {
             is_stuck: self.parts.disks.may_get_stuck(),
@@ -250,7 +250,7 @@ impl Endpoint {
         self.admit_to_log(caller)?;
         let term = own_vote(request.vote.as_ref(), caller)?.term;
         if request.addressee_has_run {
-            self.check_memory(caller)?;
+            self.check_data_loss(caller)?;
         }
         if let Some(acknowledged) = &request.addressee_acknowledged {
             let own = self.parts.own().await?;
@@ -285,9 +285,13 @@ impl Endpoint {
     /// before. This check is for the case that no peer was reachable then, and the caller reports
     /// it now. The check is skipped after contact with a leader, because the caller may then know
     /// this member from the current run.
-    fn check_memory(&self, caller: &Caller) -> Result<(), PeerError> {
-        let EndpointParts { log, heard, .. } = &*self.parts;
-        if !log.is_new() || heard.ever() {
+    fn check_data_loss(&self, caller: &Caller) -> Result<(), PeerError> {
+        let EndpointParts {
+            log,
+            leader_contact,
+            ..
+        } = &*self.parts;
+        if !log.is_new() || leader_contact.has_occurred() {
             return Ok(());
         }
         let id = self.parts.identity.member_id;
@@ -327,7 +331,7 @@ impl Endpoint {
         upload: Incoming<'static, pb::SnapshotUpload>,
     ) -> Result<Incoming<'static, pb::SnapshotProgress>, PeerError> {
         self.admit_to_log(caller)?;
-        if !self.parts.permit.is_given() {
+        if !self.parts.permit.is_granted() {
             return Err(PeerError::Unreachable(
                 "the member is still starting and doesn't accept snapshots yet".into(),
             ));
@@ -443,5 +447,5 @@ impl Endpoint {
 
 /// The etcd term up to which this member's data was migrated; 0 if the data did not come from etcd.
 fn etcd_term(view: &ReadView) -> u64 {
-    view.taken_over().map_or(0, |log| log.committed_term)
+    view.takeover_terms().map_or(0, |log| log.committed_term)
 }

@@ -10,7 +10,7 @@ use tonic::{Code, Status, Streaming, metadata::MetadataValue};
 const REMOVED: &str = "sternpost-removed";
 
 /// Whether another member has refused a call because this member was permanently removed.
-pub fn says_removed(refusal: &Status) -> bool {
+pub fn is_removal_error(refusal: &Status) -> bool {
     refusal.metadata().contains_key(REMOVED)
 }
 
@@ -40,10 +40,10 @@ impl From<PeerError> for Status {
 
 impl From<Status> for PeerError {
     fn from(status: Status) -> Self {
-        if says_removed(&status) {
+        if is_removal_error(&status) {
             return Self::Removed;
         }
-        let text = in_full(&status);
+        let text = with_causes(&status);
         match status.code() {
             Code::FailedPrecondition | Code::InvalidArgument | Code::PermissionDenied => {
                 Self::Refused(text)
@@ -57,7 +57,7 @@ impl From<Status> for PeerError {
 
 /// The message of a status with all its causes. The message alone may report only a broken
 /// connection, while a cause says that a certificate was refused.
-fn in_full(status: &Status) -> String {
+fn with_causes(status: &Status) -> String {
     let mut text = status.message().to_owned();
     let mut cause = status.source();
     while let Some(error) = cause {
@@ -82,10 +82,10 @@ mod tests {
     #[test]
     fn a_refusal_by_a_proxy_does_not_count_as_removal() {
         let removed = Status::from(PeerError::Removed);
-        assert!(says_removed(&removed));
+        assert!(is_removal_error(&removed));
         assert_eq!(PeerError::from(removed), PeerError::Removed);
         let policy = Status::permission_denied("RBAC: access denied");
-        assert!(!says_removed(&policy));
+        assert!(!is_removal_error(&policy));
         let refused = PeerError::Refused("RBAC: access denied".into());
         assert_eq!(PeerError::from(policy), refused);
     }

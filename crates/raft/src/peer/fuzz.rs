@@ -17,16 +17,16 @@ pub fn fuzz_peer_messages(data: &[u8]) {
         return;
     };
     match kind % 6 {
-        0 => comes_back::<AppendEntriesRequest<TypeConfig>, pb::AppendRequest>(data),
-        1 => comes_back::<StreamAppendResult<TypeConfig>, pb::AppendResponse>(data),
-        2 => comes_back::<VoteRequest<TypeConfig>, pb::VoteRequest>(data),
-        3 => comes_back::<VoteResponse<TypeConfig>, pb::VoteResponse>(data),
-        4 => comes_back::<TransferLeaderRequest<TypeConfig>, pb::TransferLeaderRequest>(data),
+        0 => round_trip::<AppendEntriesRequest<TypeConfig>, pb::AppendRequest>(data),
+        1 => round_trip::<StreamAppendResult<TypeConfig>, pb::AppendResponse>(data),
+        2 => round_trip::<VoteRequest<TypeConfig>, pb::VoteRequest>(data),
+        3 => round_trip::<VoteResponse<TypeConfig>, pb::VoteResponse>(data),
+        4 => round_trip::<TransferLeaderRequest<TypeConfig>, pb::TransferLeaderRequest>(data),
         _ => metadata(data),
     }
 }
 
-fn comes_back<T, M>(data: &[u8])
+fn round_trip<T, M>(data: &[u8])
 where
     T: Convert<M>,
     M: Message + Default + PartialEq + Clone + Debug,

@@ -64,7 +64,7 @@ impl Lag {
             return false;
         }
         let lag = self.rule.lag(next);
-        self.rule.log.is_short() || exceeds(&mut self.allowed, lag)
+        self.rule.log.is_low_on_space() || exceeds(&mut self.allowed, lag)
     }
 }
 

@@ -14,9 +14,9 @@ pub(crate) struct LeaderContact {
     started: Instant,
     /// Milliseconds since `started`, plus one; 0 means never.
     last: AtomicU64,
-    /// The leader was reported as lost, so its next message must notify `again`.
+    /// The leader was reported as lost, so its next message must notify `restored`.
     lost: AtomicBool,
-    again: Notify,
+    restored: Notify,
     silence_max: Duration,
 }
 
@@ -28,7 +28,7 @@ impl LeaderContact {
             started: Instant::now(),
             last: AtomicU64::new(0),
             lost: AtomicBool::new(true),
-            again: Notify::new(),
+            restored: Notify::new(),
             silence_max,
         }
     }
@@ -46,30 +46,30 @@ impl LeaderContact {
         }
         self.last.store(self.now(), Ordering::Release);
         if self.lost.load(Ordering::Acquire) && self.lost.swap(false, Ordering::AcqRel) {
-            self.again.notify_one();
+            self.restored.notify_one();
         }
     }
 
     /// Whether any leader has sent a message since startup.
-    pub(crate) fn ever(&self) -> bool {
+    pub(crate) fn has_occurred(&self) -> bool {
         self.last.load(Ordering::Acquire) != 0
     }
 
     /// Whether the leader has sent a message recently.
-    pub(crate) fn lately(&self) -> bool {
+    pub(crate) fn is_recent(&self) -> bool {
         let last = self.last.load(Ordering::Acquire);
         let silence = Duration::from_millis(self.now().saturating_sub(last));
-        let lately = last != 0 && silence <= self.silence_max;
-        if !lately {
+        let is_recent = last != 0 && silence <= self.silence_max;
+        if !is_recent {
             self.lost.store(true, Ordering::Release);
             // A message may have arrived just now.
             return self.last.load(Ordering::Acquire) > last;
         }
-        lately
+        is_recent
     }
 
     /// Waits until a lost leader sends a message again.
-    pub(crate) async fn again(&self) {
-        self.again.notified().await;
+    pub(crate) async fn restored(&self) {
+        self.restored.notified().await;
     }
 }

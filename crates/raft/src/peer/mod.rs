@@ -46,7 +46,7 @@ pub use self::{
     client::GrpcTransport,
     dial::{Connection, Dial, PlainTcp},
     endpoint::Endpoint,
-    errors::says_removed,
+    errors::is_removal_error,
     service::PeerService,
     transport::{
         Call, Incoming, MESSAGE_BYTES_MAX, NoTransport, PeerChannel, PeerError, Purpose, Route,

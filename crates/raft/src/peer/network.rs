@@ -41,7 +41,7 @@ use sternpost_storage::{ReadHandle, failpoint};
 const UNANSWERED_MAX: Duration = Duration::from_secs(10);
 
 /// How often a silent stream is checked.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The pause after a stream could not be opened.
 const REOPEN_AFTER: Duration = Duration::from_millis(100);
@@ -93,7 +93,7 @@ impl Peers {
             channel: self.channel(id, &node.peer_urls, purpose),
             urls: node.peer_urls.clone(),
             peers: self.clone(),
-            said: Mutex::default(),
+            last_error: Mutex::default(),
             observer: self.observer.clone(),
         }
     }
@@ -125,13 +125,13 @@ pub(crate) struct Peer {
     urls: Vec<String>,
     peers: Peers,
     /// The last error of this peer that was logged; empty while the peer is responding.
-    said: Mutex<String>,
+    last_error: Mutex<String>,
     observer: Arc<dyn Observer>,
 }
 
 impl Peer {
     /// Connects to the member's new URLs if they have changed.
-    fn follow(&mut self) {
+    fn refresh_urls(&mut self) {
         let view = self.peers.reads.view();
         let known = view.members().iter().find(|(id, _)| id.0 == self.id);
         if let Some((_, record)) = known
@@ -153,7 +153,7 @@ impl Peer {
     /// Logs an error and converts it for openraft. If the member can't be reached or refuses the
     /// call, the converted error makes openraft back off before it retries.
     fn failure(&self, error: &PeerError) -> Failure {
-        self.say(&error.to_string());
+        self.log_status(&error.to_string());
         let text = || AnyError::error(format!("member {:x}: {error}", self.id));
         match error {
             PeerError::Removed => {
@@ -174,12 +174,12 @@ impl Peer {
     ) -> Result<T, Failure> {
         match tokio::time::timeout(limit, call).await {
             Ok(Ok(answer)) => {
-                self.say("");
+                self.log_status("");
                 Ok(answer)
             }
             Ok(Err(error)) => Err(self.failure(&error)),
             Err(_elapsed) => {
-                self.say("no answer in time");
+                self.log_status("no answer in time");
                 Err(Timeout {
                     action,
                     id: self.own,
@@ -193,9 +193,9 @@ impl Peer {
 
     /// Logs this peer's error if it differs from the last one. An empty text means that the peer is
     /// responding.
-    fn say(&self, text: &str) {
-        let mut said = self.said.lock();
-        if *said == text {
+    fn log_status(&self, text: &str) {
+        let mut last_error = self.last_error.lock();
+        if *last_error == text {
             return;
         }
         let (member, purpose) = (format!("{:x}", self.id), self.purpose);
@@ -212,7 +212,7 @@ impl Peer {
         } else {
             tracing::warn!(member, ?purpose, error = text, "peer does not respond");
         }
-        text.clone_into(&mut said);
+        text.clone_into(&mut last_error);
     }
 
     fn read<M, T: Convert<M>>(&self, message: M) -> Result<T, Failure> {
@@ -261,7 +261,7 @@ impl Peer {
             tokio::time::sleep(REOPEN_AFTER).await;
         }
         let incoming = opened?;
-        let answers = Ordered {
+        let answers = AppendResponses {
             peer: self,
             incoming,
             unanswered,
@@ -281,30 +281,30 @@ impl Peer {
 }
 
 /// The answers of one append stream.
-struct Ordered<'s> {
+struct AppendResponses<'s> {
     peer: &'s Peer,
     incoming: Incoming<'static, pb::AppendResponse>,
     unanswered: Unanswered,
     lag: Lag,
 }
 
-impl Ordered<'_> {
+impl AppendResponses<'_> {
     async fn next(&mut self) -> Option<Result<StreamAppendResult<TypeConfig>, Failure>> {
         let mut waited = Duration::ZERO;
         loop {
             if let Some(next) = self.unanswered.needs()
                 && self.lag.is_too_long(next)
             {
-                return Some(Err(self.outrun(next)));
+                return Some(Err(self.lag_error(next)));
             }
-            let answer = match tokio::time::timeout(LOOK_EVERY, self.incoming.next()).await {
+            let answer = match tokio::time::timeout(POLL_INTERVAL, self.incoming.next()).await {
                 Ok(answer) => answer?,
                 Err(_elapsed) if waited >= UNANSWERED_MAX => Err(PeerError::TimedOut),
                 Err(_elapsed) => {
                     // Only count the waiting time while requests are outstanding.
                     waited = match self.unanswered.is_empty() {
                         true => Duration::ZERO,
-                        false => waited + LOOK_EVERY,
+                        false => waited + POLL_INTERVAL,
                     };
                     continue;
                 }
@@ -325,7 +325,7 @@ impl Ordered<'_> {
 
     /// Ends the stream to a lagging member whose next needed entry is `next`. The stream has been
     /// blocking the purge; once the log is purged, openraft sends the member a snapshot.
-    fn outrun(&self, next: u64) -> Failure {
+    fn lag_error(&self, next: u64) -> Failure {
         let member = format!("{:x}", self.peer.id);
         tracing::warn!(
             member,
@@ -345,7 +345,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, Failure> {
-        self.follow();
+        self.refresh_urls();
         let last = request.entries.last().map(|entry| entry.log_id);
         let last = last.or(request.prev_log_id);
         failpoint!("raftBeforeLeaderSend");
@@ -379,7 +379,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        self.follow();
+        self.refresh_urls();
         match self.purpose {
             Purpose::Control => stream_append_sequential(self, input, option),
             _ => Box::pin(self.open_stream(input)),
@@ -391,7 +391,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, Failure> {
-        self.follow();
+        self.refresh_urls();
         self.ask_vote(&request, false, &option).await
     }
 
@@ -400,7 +400,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, Failure> {
-        self.follow();
+        self.refresh_urls();
         self.ask_vote(&request, true, &option).await
     }
 
@@ -411,13 +411,13 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        self.follow();
+        self.refresh_urls();
         let failed = |error: SendError| -> StreamingError<TypeConfig> {
             let text = AnyError::error(format!("member {:x}: snapshot: {error}", self.id));
             match error {
                 // `Unreachable` makes openraft back off before it retries the snapshot.
                 SendError::Failed(_) => Unreachable::new(&text).into(),
-                SendError::Outrun(_) => NetworkError::new(&text).into(),
+                SendError::LogPurged(_) => NetworkError::new(&text).into(),
             }
         };
         let SnapshotData::Own(own) = snapshot.snapshot else {
@@ -432,7 +432,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             closed = cancel => return Err(closed.into()),
             vote = sent => vote.map_err(failed)?,
         };
-        transfer.arrived();
+        transfer.succeeded();
         Ok(SnapshotResponse::new(vote_from_message(&vote)))
     }
 
@@ -441,7 +441,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, Failure> {
-        self.follow();
+        self.refresh_urls();
         let call = self.channel.transfer_leader(request.to_message());
         let answer = self
             .within(option.soft_ttl(), RPCTypes::TransferLeader, call)

@@ -7,7 +7,7 @@
 
 use super::transport::PeerError;
 use crate::{
-    state::DataPlace,
+    state::DataLocation,
     status::FaultReporter,
     types::{Acknowledged, LogId},
 };
@@ -34,13 +34,13 @@ pub(crate) struct ConsensusPermit {
     /// Running voters whose log was longer than this member's in their first response, each with
     /// its last entry at that time.
     ahead: Mutex<BTreeMap<u64, LogId>>,
-    place: DataPlace,
+    place: DataLocation,
     faults: FaultReporter,
 }
 
 impl ConsensusPermit {
     /// Creates the permit for the data at `place`. It is not granted yet.
-    pub(crate) fn new(place: DataPlace, faults: FaultReporter) -> Self {
+    pub(crate) fn new(place: DataLocation, faults: FaultReporter) -> Self {
         Self {
             phase: watch::Sender::new(Phase::Asking),
             ahead: Mutex::default(),
@@ -50,7 +50,7 @@ impl ConsensusPermit {
     }
 
     /// Grants the permission, unless the data was refused.
-    pub(crate) fn give(&self) {
+    pub(crate) fn grant(&self) {
         self.advance(Phase::Cleared);
     }
 
@@ -70,7 +70,7 @@ impl ConsensusPermit {
         });
     }
 
-    pub(super) fn is_given(&self) -> bool {
+    pub(super) fn is_granted(&self) -> bool {
         matches!(*self.phase.borrow(), Phase::Cleared | Phase::Settled)
     }
 
@@ -101,7 +101,7 @@ impl ConsensusPermit {
     /// Stops this member, because its data is a stale copy.
     pub(super) fn refuse(&self, own: Acknowledged, acknowledged: Acknowledged) -> PeerError {
         self.phase.send_replace(Phase::Refused);
-        let text = self.place.condemn(own, acknowledged);
+        let text = self.place.mark_stale(own, acknowledged);
         self.faults.raise(&text);
         PeerError::Broken(text)
     }
@@ -132,7 +132,7 @@ impl ConsensusPermit {
 
     /// Whether the startup check lets this member campaign.
     pub(crate) fn may_campaign(&self) -> bool {
-        self.is_given() && !self.is_behind()
+        self.is_granted() && !self.is_behind()
     }
 
     /// Whether a running voter has a longer log than `candidate`, whose log ends at `last`. That
@@ -158,7 +158,7 @@ mod tests {
     }
 
     fn permit() -> ConsensusPermit {
-        let place = DataPlace::new(1, Path::new("/nowhere/wal"), Path::new("/nowhere/state"));
+        let place = DataLocation::new(1, Path::new("/nowhere/wal"), Path::new("/nowhere/state"));
         ConsensusPermit::new(place, FaultReporter::new(Arc::default(), Arc::new(Quiet)))
     }
 
@@ -174,9 +174,9 @@ mod tests {
         let permit = permit();
         permit.compare(state(2, 5), state(2, 5)).unwrap();
         permit.compare(state(2, 5), state(2, 6)).unwrap_err();
-        permit.give();
+        permit.grant();
         permit.settle();
-        assert!(!permit.is_given());
+        assert!(!permit.is_granted());
         permit.given().await.unwrap_err();
         assert!(permit.faults.counters().has_failed());
     }
@@ -184,7 +184,7 @@ mod tests {
     #[tokio::test]
     async fn a_candidate_gets_no_vote_if_a_running_voter_has_a_longer_log() {
         let permit = permit();
-        permit.give();
+        permit.grant();
         permit.given().await.unwrap();
         let last = |index| Some(log_id(2, index));
         permit.set_ahead(2, last(9));

@@ -68,7 +68,7 @@ impl Record {
     }
 
     /// The error for a member that has lost data that it had acknowledged.
-    fn forgotten(&self, acknowledged: Acknowledged) -> PeerError {
+    fn data_loss_error(&self, acknowledged: Acknowledged) -> PeerError {
         let member = self.member;
         PeerError::Refused(format!(
             "the member acknowledged {acknowledged} but no longer has it, so it is running on an older copy of its data. \
@@ -78,7 +78,7 @@ impl Record {
 
     /// Records the response to an append. `known` is the member's last acknowledgement from before
     /// the entries were sent.
-    fn follow(
+    fn on_append(
         &self,
         term: u64,
         known: Option<Acknowledged>,
@@ -91,8 +91,8 @@ impl Record {
                     known.term == term && known.last >= Some(log_id_from_message(missing))
                 });
                 if let Some(known) = known {
-                    self.acknowledged.set_forgotten(self.member, true);
-                    return Err(self.forgotten(known));
+                    self.acknowledged.set_lost_data(self.member, true);
+                    return Err(self.data_loss_error(known));
                 }
             }
             _ => {}
@@ -102,7 +102,7 @@ impl Record {
 
     /// Records the response to a heartbeat. The heartbeat named the last entry that the member has
     /// acknowledged to this leader (`named`).
-    fn beat(
+    fn on_heartbeat(
         &self,
         term: u64,
         named: Option<&pb::LogId>,
@@ -110,9 +110,9 @@ impl Record {
     ) -> Result<pb::AppendResponse, PeerError> {
         let last = named.map(log_id_from_message);
         let known = Acknowledged { term, last };
-        let answer = self.follow(term, Some(known), answer)?;
+        let answer = self.on_append(term, Some(known), answer)?;
         if matches!(answer.outcome, Some(Outcome::Matched(_))) {
-            self.acknowledged.set_forgotten(self.member, false);
+            self.acknowledged.set_lost_data(self.member, false);
         }
         Ok(answer)
     }
@@ -135,8 +135,10 @@ impl PeerChannel for RecordingChannel {
         requests: BoxStream<'static, pb::AppendRequest>,
     ) -> Call<'_, Incoming<'static, pb::AppendResponse>> {
         let record = self.record.clone();
-        if let Some(acknowledged) = record.acknowledged.forgotten_by(record.member) {
-            return Box::pin(std::future::ready(Err(record.forgotten(acknowledged))));
+        if let Some(acknowledged) = record.acknowledged.lost_by(record.member) {
+            return Box::pin(std::future::ready(
+                Err(record.data_loss_error(acknowledged)),
+            ));
         }
         let known = record.acknowledged.of(record.member);
         // All requests of a stream come from the same leader.
@@ -148,7 +150,7 @@ impl PeerChannel for RecordingChannel {
         Box::pin(async move {
             let answers = self.channel.append(requests.boxed()).await?;
             let answers = answers
-                .map(move |answer| record.follow(term.load(Ordering::Relaxed), known, answer?));
+                .map(move |answer| record.on_append(term.load(Ordering::Relaxed), known, answer?));
             Ok(answers.boxed())
         })
     }
@@ -159,7 +161,7 @@ impl PeerChannel for RecordingChannel {
             let holds = durable(&self.log).await;
             request.leader_holds = holds.as_ref().map(log_id_to_message);
             let answer = self.channel.append_one(request).await?;
-            self.record.beat(term, named.as_ref(), answer)
+            self.record.on_heartbeat(term, named.as_ref(), answer)
         })
     }
 

@@ -62,7 +62,7 @@ impl Forwarded {
     /// Adds a command before it is sent to the leader of `term`, and returns its ID. Fails if a
     /// command with the same ID is in flight. Also fails if the command is already fenced to a
     /// term, which means that this member created it as the leader of a term that has ended.
-    pub(crate) fn enter(&self, data: &Data, term: u64) -> Result<u64, ProposeError> {
+    pub(crate) fn register(&self, data: &Data, term: u64) -> Result<u64, ProposeError> {
         let command = data.command().map_err(|_| ProposeError::TooDeep)?;
         let header = command.header.as_ref();
         let (id, fence) = header.map_or((0, 0), |header| (header.id, header.proposed_in_term));
@@ -157,7 +157,7 @@ impl Forwarded {
 
     /// Answers all commands with `OutcomeUnknown`. This is needed when a snapshot was installed,
     /// because the skipped entries may contain the commands, and when the node stops.
-    pub(crate) fn give_up(&self, counters: &NodeCounters) {
+    pub(crate) fn fail_all(&self, counters: &NodeCounters) {
         self.remove(counters, |_| true);
     }
 
@@ -234,8 +234,8 @@ mod tests {
     fn only_an_entry_with_matching_member_and_term_answers_a_proposal() {
         let pending = Forwarded::new(5);
         let (data, _outcome) = proposal(9);
-        assert_eq!(pending.enter(&data, 3), Ok(9));
-        let again = pending.enter(&proposal(9).0, 3);
+        assert_eq!(pending.register(&data, 3), Ok(9));
+        let again = pending.register(&proposal(9).0, 3);
         assert_eq!(again, Err(ProposeError::Overloaded), "duplicate ID");
         let entry = |term| Data::from_encoded(pending.fenced(&data, term));
         let stale = applied(4, Err(Rejection::StaleProposal));
@@ -259,7 +259,7 @@ mod tests {
         let outcomes: Vec<Outcome> = (1..4)
             .map(|term| {
                 let (data, outcome) = proposal(term);
-                pending.enter(&data, term).unwrap();
+                pending.register(&data, term).unwrap();
                 outcome
             })
             .collect();

@@ -33,7 +33,7 @@ pub(crate) const BATCHES_MAX: usize = 1024;
 
 /// The maximum number of outcome batches queued for a request thread. Above this limit, the sending
 /// thread completes the requests, which costs more but loses nothing.
-const HANDBACKS_MAX: usize = 1024;
+const COMPLETIONS_MAX: usize = 1024;
 
 /// Sends a proposal's outcome.
 type ProposeSender = oneshot::Sender<Result<Applied, ProposeError>>;
@@ -74,7 +74,7 @@ pub(crate) struct ProposalQueues {
     counters: Arc<NodeCounters>,
     proposals: mpsc::Sender<Vec<Data>>,
     reads: mpsc::Sender<ReadGroup>,
-    returns: Arc<CompletionChannels>,
+    completions: Arc<CompletionChannels>,
 }
 
 /// The channels that carry outcomes to the request threads, by thread number.
@@ -99,17 +99,17 @@ impl CompletionChannels {
     }
 
     /// Sends outcomes to the thread, or completes them here if that is not possible.
-    pub(crate) fn send(&self, thread: usize, handback: CompletionBatch) {
+    pub(crate) fn send(&self, thread: usize, batch: CompletionBatch) {
         let threads = self.threads.read();
         let sent = match threads.get(thread).and_then(Option::as_ref) {
             Some(sender) => sender
-                .try_send(handback)
+                .try_send(batch)
                 .map_err(mpsc::error::TrySendError::into_inner),
-            None => Err(handback),
+            None => Err(batch),
         };
         drop(threads);
-        if let Err(handback) = sent {
-            handback.complete();
+        if let Err(batch) = sent {
+            batch.complete();
         }
     }
 
@@ -121,31 +121,31 @@ impl CompletionChannels {
 
 thread_local! {
     /// This thread's queues, by node: one in a server, several in tests.
-    static LANES: RefCell<Vec<(u64, Arc<ProposalQueue>)>> = const { RefCell::new(Vec::new()) };
+    static QUEUES: RefCell<Vec<(u64, Arc<ProposalQueue>)>> = const { RefCell::new(Vec::new()) };
 }
 
 impl ProposalQueues {
-    /// Creates queues that send to `proposals` and `reads`, and receive outcomes through `returns`.
+    /// Creates queues that send to `proposals` and `reads`, and receive outcomes through `completions`.
     pub(crate) fn new(
         counters: Arc<NodeCounters>,
         proposals: mpsc::Sender<Vec<Data>>,
         reads: mpsc::Sender<ReadGroup>,
-        returns: Arc<CompletionChannels>,
+        completions: Arc<CompletionChannels>,
     ) -> Self {
-        static NODES_EVER: AtomicU64 = AtomicU64::new(0);
-        let node = NODES_EVER.fetch_add(1, Ordering::Relaxed);
+        static NEXT_NODE_ID: AtomicU64 = AtomicU64::new(0);
+        let node = NEXT_NODE_ID.fetch_add(1, Ordering::Relaxed);
         Self {
             node,
             counters,
             proposals,
             reads,
-            returns,
+            completions,
         }
     }
 
     /// Returns this thread's queue. Must be called on a task of a Tokio runtime.
-    pub(crate) fn here(&self) -> Arc<ProposalQueue> {
-        LANES.with_borrow_mut(|proposal_queues| {
+    pub(crate) fn local(&self) -> Arc<ProposalQueue> {
+        QUEUES.with_borrow_mut(|proposal_queues| {
             if let Some((_, proposal_queue)) = proposal_queues
                 .iter()
                 .find(|(node, proposal_queue)| *node == self.node && proposal_queue.is_alive())
@@ -164,12 +164,12 @@ impl ProposalQueues {
     }
 
     fn open_queue(&self) -> Arc<ProposalQueue> {
-        let (sender, receiver) = mpsc::channel(HANDBACKS_MAX);
+        let (sender, receiver) = mpsc::channel(COMPLETIONS_MAX);
         let alive = Arc::new(AtomicBool::new(true));
         // The task ends when the node closes its channel, or with its runtime.
         tokio::spawn(complete_answers(receiver, Alive(alive.clone())));
         Arc::new(ProposalQueue {
-            thread: self.returns.register(sender),
+            thread: self.completions.register(sender),
             alive,
             counters: self.counters.clone(),
             proposals: self.proposals.clone(),
@@ -179,9 +179,9 @@ impl ProposalQueues {
     }
 }
 
-async fn complete_answers(mut handbacks: mpsc::Receiver<CompletionBatch>, _alive: Alive) {
-    while let Some(handback) = handbacks.recv().await {
-        handback.complete();
+async fn complete_answers(mut completed: mpsc::Receiver<CompletionBatch>, _alive: Alive) {
+    while let Some(batch) = completed.recv().await {
+        batch.complete();
     }
 }
 
@@ -210,7 +210,7 @@ pub(crate) struct ProposalQueue {
 struct Outbox {
     proposals: Vec<Data>,
     readers: Vec<ReadSender>,
-    shipping: bool,
+    flush_scheduled: bool,
 }
 
 impl ProposalQueue {
@@ -227,42 +227,42 @@ impl ProposalQueue {
     pub(crate) fn propose(self: &Arc<Self>, proposal: Data) {
         let mut outbox = self.outbox.lock();
         outbox.proposals.push(proposal);
-        self.ship_soon(outbox);
+        self.schedule_flush(outbox);
     }
 
     /// Sends a read with the next batch.
     pub(crate) fn read(self: &Arc<Self>, reader: ReadSender) {
         let mut outbox = self.outbox.lock();
         outbox.readers.push(reader);
-        self.ship_soon(outbox);
+        self.schedule_flush(outbox);
     }
 
-    fn ship_soon(self: &Arc<Self>, mut outbox: parking_lot::MutexGuard<'_, Outbox>) {
-        if std::mem::replace(&mut outbox.shipping, true) {
+    fn schedule_flush(self: &Arc<Self>, mut outbox: parking_lot::MutexGuard<'_, Outbox>) {
+        if std::mem::replace(&mut outbox.flush_scheduled, true) {
             return;
         }
         drop(outbox);
-        let shipment = FlushOnDrop(self.clone());
+        let guard = FlushOnDrop(self.clone());
         // The task runs after the handlers that are ready now, so their proposals join the batch.
         match Handle::try_current() {
-            Ok(runtime) => drop(runtime.spawn(async move { drop(shipment) })),
-            Err(_) => drop(shipment),
+            Ok(runtime) => drop(runtime.spawn(async move { drop(guard) })),
+            Err(_) => drop(guard),
         }
     }
 
-    fn ship(&self) {
+    fn flush(&self) {
         let Outbox {
             proposals, readers, ..
         } = std::mem::take(&mut *self.outbox.lock());
         if !proposals.is_empty() {
-            self.ship_proposals(proposals);
+            self.send_proposals(proposals);
         }
         if !readers.is_empty() {
-            self.ship_readers(readers);
+            self.send_readers(readers);
         }
     }
 
-    fn ship_proposals(&self, proposals: Vec<Data>) {
+    fn send_proposals(&self, proposals: Vec<Data>) {
         let bytes = proposals
             .iter()
             .map(|proposal| proposal.encoded().len())
@@ -278,7 +278,7 @@ impl ProposalQueue {
         refuse(&self.counters, proposals, error);
     }
 
-    fn ship_readers(&self, readers: Vec<ReadSender>) {
+    fn send_readers(&self, readers: Vec<ReadSender>) {
         let (group, error) = match self.reads.try_send(ReadGroup {
             thread: self.thread,
             readers,
@@ -310,6 +310,6 @@ struct FlushOnDrop(Arc<ProposalQueue>);
 
 impl Drop for FlushOnDrop {
     fn drop(&mut self) {
-        self.0.ship();
+        self.0.flush();
     }
 }

@@ -18,7 +18,7 @@ pub(crate) struct LogPins {
 
 #[derive(Debug, Default)]
 struct PinTable {
-    ever: u64,
+    next_number: u64,
     /// For each pin, by number: the last entry that may be purged, and a flag that is set if the
     /// log is purged beyond that entry.
     upto: BTreeMap<u64, (u64, LogPurgedFlag)>,
@@ -37,50 +37,50 @@ impl LogPurgedFlag {
 
 impl LogPins {
     /// Keeps the entries after `index` until the returned pin is dropped.
-    pub(crate) fn hold(self: &Arc<Self>, index: u64) -> LogPin {
+    pub(crate) fn pin(self: &Arc<Self>, index: u64) -> LogPin {
         let mut held = self.held.lock();
-        let number = held.ever;
-        held.ever += 1;
-        let outrun = LogPurgedFlag::default();
-        held.upto.insert(number, (index, outrun.clone()));
+        let number = held.next_number;
+        held.next_number += 1;
+        let purged_flag = LogPurgedFlag::default();
+        held.upto.insert(number, (index, purged_flag.clone()));
         LogPin {
-            holds: self.clone(),
+            pins: self.clone(),
             number,
-            outrun,
+            purged_flag,
         }
     }
 
-    /// The last entry that may be purged, or `None` if there are no pins. Calls `worth` with each
-    /// pin's index, and releases the pin if `worth` returns false.
-    pub(crate) fn lowest(&self, worth: impl Fn(u64) -> bool) -> Option<u64> {
+    /// The last entry that may be purged, or `None` if there are no pins. Calls `should_keep` with each
+    /// pin's index, and releases the pin if `should_keep` returns false.
+    pub(crate) fn lowest(&self, should_keep: impl Fn(u64) -> bool) -> Option<u64> {
         let mut held = self.held.lock();
-        held.upto.retain(|_, (index, outrun)| {
-            let is_kept = worth(*index);
-            outrun.0.store(!is_kept, Ordering::Release);
+        held.upto.retain(|_, (index, purged_flag)| {
+            let is_kept = should_keep(*index);
+            purged_flag.0.store(!is_kept, Ordering::Release);
             is_kept
         });
         held.upto.values().map(|(index, _)| *index).min()
     }
 }
 
-/// A guard that keeps log entries from being purged. See [`LogPins::hold`].
+/// A guard that keeps log entries from being purged. See [`LogPins::pin`].
 #[derive(Debug)]
 pub(crate) struct LogPin {
-    holds: Arc<LogPins>,
+    pins: Arc<LogPins>,
     number: u64,
-    outrun: LogPurgedFlag,
+    purged_flag: LogPurgedFlag,
 }
 
 impl LogPin {
     /// The flag that is set if the pin is released early.
-    pub(crate) fn outrun(&self) -> LogPurgedFlag {
-        self.outrun.clone()
+    pub(crate) fn purged_flag(&self) -> LogPurgedFlag {
+        self.purged_flag.clone()
     }
 }
 
 impl Drop for LogPin {
     fn drop(&mut self) {
-        self.holds.held.lock().upto.remove(&self.number);
+        self.pins.held.lock().upto.remove(&self.number);
     }
 }
 
@@ -90,12 +90,12 @@ mod tests {
 
     #[test]
     fn the_lowest_live_pin_limits_the_purge() {
-        let holds = Arc::new(LogPins::default());
-        let lowest = || holds.lowest(|_| true);
+        let pins = Arc::new(LogPins::default());
+        let lowest = || pins.lowest(|_| true);
         assert_eq!(lowest(), None);
-        let seven = holds.hold(7);
-        let nine = holds.hold(9);
-        let other_seven = holds.hold(7);
+        let seven = pins.pin(7);
+        let nine = pins.pin(9);
+        let other_seven = pins.pin(7);
         assert_eq!(lowest(), Some(7));
         drop(seven);
         assert_eq!(lowest(), Some(7));
@@ -107,12 +107,12 @@ mod tests {
 
     #[test]
     fn a_pin_that_is_released_early_sets_its_flag() {
-        let holds = Arc::new(LogPins::default());
-        let (seven, nine) = (holds.hold(7), holds.hold(9));
-        assert_eq!(holds.lowest(|index| index > 7), Some(9));
-        assert!(seven.outrun().is_set() && !nine.outrun().is_set());
+        let pins = Arc::new(LogPins::default());
+        let (seven, nine) = (pins.pin(7), pins.pin(9));
+        assert_eq!(pins.lowest(|index| index > 7), Some(9));
+        assert!(seven.purged_flag().is_set() && !nine.purged_flag().is_set());
         // The pin stays released, because the entries are gone.
-        assert_eq!(holds.lowest(|_| true), Some(9));
-        assert!(seven.outrun().is_set());
+        assert_eq!(pins.lowest(|_| true), Some(9));
+        assert!(seven.purged_flag().is_set());
     }
 }

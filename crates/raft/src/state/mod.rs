@@ -18,7 +18,7 @@ pub(crate) mod stores;
 pub(crate) use self::slot::Sessions;
 pub(crate) use self::{
     log_pins::LogPurgedFlag,
-    older_copy::DataPlace,
+    older_copy::DataLocation,
     position::{Position, Positions},
     slot::Slot,
     snapshots::{OwnState, ReceivedSnapshot, SnapshotData, Snapshots},

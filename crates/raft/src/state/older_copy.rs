@@ -25,13 +25,13 @@ pub fn is_older_copy(dir: &Path) -> bool {
 
 /// A member, and the location of its data.
 #[derive(Clone, Debug)]
-pub(crate) struct DataPlace {
+pub(crate) struct DataLocation {
     member: u64,
     wal: PathBuf,
     parent: PathBuf,
 }
 
-impl DataPlace {
+impl DataLocation {
     /// The data of `member`: its log in `wal`, its state machine's store at `store`.
     pub(crate) fn new(member: u64, wal: &Path, store: &Path) -> Self {
         Self {
@@ -43,7 +43,7 @@ impl DataPlace {
 
     /// Writes the note: the data ends at `found`, but the member has acknowledged more. Returns the
     /// error text for the operator.
-    pub(crate) fn condemn(&self, found: Acknowledged, acknowledged: Acknowledged) -> String {
+    pub(crate) fn mark_stale(&self, found: Acknowledged, acknowledged: Acknowledged) -> String {
         if let Err(error) = self.write(acknowledged) {
             // The other members also know what was acknowledged, and the next start asks them.
             let note = self.note();
@@ -159,12 +159,12 @@ mod tests {
     #[test]
     fn a_stale_copy_is_refused_until_the_newer_data_is_restored() {
         let dir = tempfile::tempdir().unwrap();
-        let place = DataPlace::new(0xab, &dir.path().join("wal"), &dir.path().join("state"));
+        let place = DataLocation::new(0xab, &dir.path().join("wal"), &dir.path().join("state"));
         let state = |term, last| Acknowledged { term, last };
         let old = state(3, Some(log_id(2, 8)));
         for acknowledged in [state(3, Some(log_id(3, 99))), state(4, None)] {
             place.check(old).unwrap();
-            let text = place.condemn(old, acknowledged);
+            let text = place.mark_stale(old, acknowledged);
             for part in [
                 "member remove ab",
                 dir.path().to_str().unwrap(),
@@ -177,8 +177,8 @@ mod tests {
             }
             place.check(acknowledged).unwrap();
         }
-        place.condemn(old, state(4, None));
-        let other = DataPlace::new(0xcd, &dir.path().join("wal"), &dir.path().join("state"));
+        place.mark_stale(old, state(4, None));
+        let other = DataLocation::new(0xcd, &dir.path().join("wal"), &dir.path().join("state"));
         other.check(Acknowledged::default()).unwrap();
         place.check(old).unwrap();
         fs::write(place.note(), "ab 3 x").unwrap();

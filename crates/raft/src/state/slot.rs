@@ -8,7 +8,7 @@ use std::{
 use tokio::sync::{Mutex, OwnedMutexGuard, watch};
 
 /// How long the files of an interrupted transfer are kept for the next one.
-const LEFT_KEPT: Duration = Duration::from_secs(600);
+const PARTIAL_RETENTION: Duration = Duration::from_secs(600);
 
 /// Exclusive write access to the directory of incoming snapshots.
 pub(crate) type Slot = OwnedMutexGuard<PartialTransfer>;
@@ -47,11 +47,14 @@ impl Sessions {
     }
 
     /// Removes the files of a transfer that was interrupted long ago.
-    pub(crate) fn tidy(&self, stores: &Stores) {
+    pub(crate) fn clean_up(&self, stores: &Stores) {
         let Ok(mut left) = self.directory.try_lock() else {
             return;
         };
-        if left.0.is_some_and(|since| since.elapsed() > LEFT_KEPT) {
+        if left
+            .0
+            .is_some_and(|since| since.elapsed() > PARTIAL_RETENTION)
+        {
             left.0 = None;
             if let Err(error) = stores::remove(&stores.incoming()) {
                 tracing::warn!(%error, "can't remove a partially received snapshot");

@@ -27,19 +27,19 @@ pub enum SnapshotData {
     /// snapshot is sent.
     Own(OwnState),
     /// A received snapshot, complete and verified.
-    Arrived(ReceivedSnapshot),
+    Received(ReceivedSnapshot),
 }
 
 /// This member's own state. The log entries after it are kept until this is dropped.
 pub struct OwnState {
     pub(crate) snapshots: Arc<Snapshots>,
-    hold: LogPin,
+    pin: LogPin,
 }
 
 impl OwnState {
     /// The flag that is set if the log after this state is purged despite the pin.
-    pub(crate) fn outrun(&self) -> LogPurgedFlag {
-        self.hold.outrun()
+    pub(crate) fn purged_flag(&self) -> LogPurgedFlag {
+        self.pin.purged_flag()
     }
 }
 
@@ -91,8 +91,8 @@ pub(crate) struct Snapshots {
     pub(crate) stores: Stores,
     pub(crate) flusher: Flusher,
     observer: Arc<dyn Observer>,
-    holds: Arc<LogPins>,
-    sends_ever: AtomicU64,
+    pins: Arc<LogPins>,
+    next_send_id: AtomicU64,
     pub(crate) sessions: Sessions,
     /// Replaced stores that readers may still hold. The housekeeper removes them.
     retired: Mutex<Vec<Retired>>,
@@ -107,8 +107,8 @@ impl Snapshots {
             stores,
             flusher,
             observer,
-            holds: Arc::default(),
-            sends_ever: AtomicU64::new(0),
+            pins: Arc::default(),
+            next_send_id: AtomicU64::new(0),
             sessions: Sessions::default(),
             retired: Mutex::default(),
             installed: AtomicBool::new(false),
@@ -121,7 +121,7 @@ impl Snapshots {
         let index = position.mark.map_or(0, |mark| mark.index);
         SnapshotData::Own(OwnState {
             snapshots: self.clone(),
-            hold: self.holds.hold(index),
+            pin: self.pins.pin(index),
         })
     }
 
@@ -130,10 +130,10 @@ impl Snapshots {
         self.observer.clone()
     }
 
-    /// The last entry that may be purged while snapshots are sent. Calls `worth` with the last
-    /// entry of each snapshot, and releases that snapshot's pin if `worth` returns false.
-    pub(crate) fn purge_limit(&self, worth: impl Fn(u64) -> bool) -> Option<u64> {
-        self.holds.lowest(worth)
+    /// The last entry that may be purged while snapshots are sent. Calls `should_keep` with the last
+    /// entry of each snapshot, and releases that snapshot's pin if `should_keep` returns false.
+    pub(crate) fn purge_limit(&self, should_keep: impl Fn(u64) -> bool) -> Option<u64> {
+        self.pins.lowest(should_keep)
     }
 
     /// Records that the store in `dir` has been replaced.
@@ -149,7 +149,7 @@ impl Snapshots {
 
     /// The directory for the next copy to be sent.
     pub(crate) fn outgoing(&self) -> PathBuf {
-        let number = self.sends_ever.fetch_add(1, Ordering::Relaxed);
+        let number = self.next_send_id.fetch_add(1, Ordering::Relaxed);
         self.stores.outgoing().join(number.to_string())
     }
 
@@ -160,8 +160,8 @@ impl Snapshots {
 
     /// Closes and removes replaced stores that no reader holds, and the files of transfers that
     /// were interrupted long ago. Called regularly; may take a while.
-    pub(crate) fn tidy(&self) {
-        self.sessions.tidy(&self.stores);
+    pub(crate) fn clean_up(&self) {
+        self.sessions.clean_up(&self.stores);
         let mut retired = self.retired.lock();
         let (held, free): (Vec<_>, Vec<_>) = std::mem::take(&mut *retired)
             .into_iter()

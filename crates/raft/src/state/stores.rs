@@ -54,13 +54,13 @@ impl Stores {
 
     /// Syncs the parent directory, because the process may have died between the rename and the
     /// sync in [`Stores::place`].
-    pub(crate) fn sync_names(&self) -> io::Result<()> {
+    pub(crate) fn sync_dir(&self) -> io::Result<()> {
         File::open(self.parent())?.sync_all()
     }
 
     /// Removes the leftovers of an earlier run: older stores, and snapshots that were being
     /// received or sent.
-    pub fn tidy(&self) -> io::Result<()> {
+    pub fn clean_up(&self) -> io::Result<()> {
         let mut numbers = self.numbers()?;
         numbers.pop();
         for number in numbers {
@@ -88,7 +88,7 @@ impl Stores {
         failpoint!("snapBeforeRename");
         fs::rename(copy, &path)?;
         failpoint!("snapAfterRename");
-        self.sync_names()?;
+        self.sync_dir()?;
         Ok(path)
     }
 
@@ -204,7 +204,7 @@ mod tests {
         }
         fs::write(dir.path().join("state.99"), "a file").unwrap();
         assert_eq!(stores.newest().unwrap(), dir.path().join("state.10"));
-        stores.tidy().unwrap();
+        stores.clean_up().unwrap();
         assert_eq!(
             names(dir.path()),
             [
@@ -217,7 +217,7 @@ mod tests {
                 "wal"
             ]
         );
-        stores.tidy().unwrap();
+        stores.clean_up().unwrap();
         assert_eq!(stores.newest().unwrap(), dir.path().join("state.10"));
     }
 
@@ -231,7 +231,7 @@ mod tests {
         fs::write(dir.path().join("state/CURRENT"), "").unwrap();
         make(&dir.path().join("state.1")).unwrap();
         for _ in 0..2 {
-            stores.tidy().unwrap();
+            stores.clean_up().unwrap();
             assert_eq!(names(dir.path()), ["state", "state.1"]);
             assert_eq!(names(&dir.path().join("state")), ["lost+found"]);
             assert_eq!(stores.newest().unwrap(), dir.path().join("state.1"));
@@ -250,7 +250,7 @@ mod tests {
             assert_eq!(placed, dir.path().join(format!("state.{number}")));
             assert_eq!(stores.newest().unwrap(), placed);
         }
-        stores.tidy().unwrap();
+        stores.clean_up().unwrap();
         assert_eq!(names(dir.path()), ["state.2"]);
     }
 }

@@ -3,7 +3,7 @@
 //! Reading them never waits and takes no lock, because admission control, response headers and
 //! reads use them for each request.
 
-use super::writing::Writing;
+use super::writing::WriteTracker;
 use crate::types::ProposeError;
 use parking_lot::Mutex;
 use std::{
@@ -44,12 +44,12 @@ pub(crate) struct NodeCounters {
     /// See [`NodeCounters::set_confirmed`]; 0 for never.
     confirmed_us: AtomicU64,
     /// How many callers have disabled `sole_leader`. The lock is held while `sole_leader` changes.
-    shared: Mutex<usize>,
+    sole_blockers: Mutex<usize>,
     follows: AtomicBool,
     stalled: AtomicBool,
-    applying: Writing,
-    /// See [`NodeCounters::set_turned`]; 0 for never.
-    turned_us: AtomicU64,
+    applying: WriteTracker,
+    /// See [`NodeCounters::set_last_tick`]; 0 for never.
+    last_tick_us: AtomicU64,
 }
 
 impl NodeCounters {
@@ -147,30 +147,30 @@ impl NodeCounters {
         self.sole_leader.load(Ordering::Acquire)
     }
 
-    /// Sets whether this member is the sole leader; the flag stays false while `hold_off_sole` is
-    /// in effect. Calls `also` with the new value before releasing the lock.
-    pub(crate) fn set_sole_leader(&self, sole: bool, also: impl FnOnce(bool)) {
-        let shared = self.shared.lock();
-        let sole = sole && *shared == 0;
+    /// Sets whether this member is the sole leader; the flag stays false while `block_sole` is
+    /// in effect. Calls `on_set` with the new value before releasing the lock.
+    pub(crate) fn set_sole_leader(&self, sole: bool, on_set: impl FnOnce(bool)) {
+        let sole_blockers = self.sole_blockers.lock();
+        let sole = sole && *sole_blockers == 0;
         self.sole_leader.store(sole, Ordering::Release);
-        also(sole);
+        on_set(sole);
     }
 
     /// Disables the shortcuts of a sole leader, such as reads without a barrier. Must be called
     /// before another member can take part. Calls nest: the shortcuts stay disabled until each call
-    /// is matched by [`NodeCounters::allow_sole`].
-    pub(crate) fn hold_off_sole(&self, also: impl FnOnce(bool)) {
-        let mut shared = self.shared.lock();
-        *shared += 1;
+    /// is matched by [`NodeCounters::unblock_sole`].
+    pub(crate) fn block_sole(&self, on_set: impl FnOnce(bool)) {
+        let mut sole_blockers = self.sole_blockers.lock();
+        *sole_blockers += 1;
         self.sole_leader.store(false, Ordering::Release);
-        also(false);
+        on_set(false);
     }
 
-    /// Undoes one call to `hold_off_sole`. `LeadershipTracker` then decides from openraft's metrics
+    /// Undoes one call to `block_sole`. `LeadershipTracker` then decides from openraft's metrics
     /// whether to enable the shortcuts again.
-    pub(crate) fn allow_sole(&self) {
-        let mut shared = self.shared.lock();
-        *shared = shared.saturating_sub(1);
+    pub(crate) fn unblock_sole(&self) {
+        let mut sole_blockers = self.sole_blockers.lock();
+        *sole_blockers = sole_blockers.saturating_sub(1);
     }
 
     /// Whether another member is the leader, so that proposals have to be forwarded.
@@ -194,19 +194,19 @@ impl NodeCounters {
     }
 
     /// Tracks how long the current batch of entries has been waiting to be applied.
-    pub(crate) fn applying(&self) -> &Writing {
+    pub(crate) fn applying(&self) -> &WriteTracker {
         &self.applying
     }
 
     /// Records when the raft thread last ran (see `now_us`). 0 means that the thread need not be
     /// monitored, because no other member could become the leader.
-    pub(crate) fn set_turned(&self, at_us: u64) {
-        self.turned_us.store(at_us, Ordering::Release);
+    pub(crate) fn set_last_tick(&self, at_us: u64) {
+        self.last_tick_us.store(at_us, Ordering::Release);
     }
 
     /// When the raft thread last ran.
-    pub(crate) fn turned_us(&self) -> u64 {
-        self.turned_us.load(Ordering::Acquire)
+    pub(crate) fn last_tick_us(&self) -> u64 {
+        self.last_tick_us.load(Ordering::Acquire)
     }
 
     /// Whether the storage engine is stalling writes.

@@ -35,7 +35,7 @@ impl FaultReporter {
     /// Raises a fault if the thread that holds the guard panics.
     pub(crate) fn guard(&self, thread: &'static str) -> PanicGuard {
         PanicGuard {
-            line: self.clone(),
+            reporter: self.clone(),
             thread,
         }
     }
@@ -72,12 +72,16 @@ impl Observer for FaultReporter {
         self.observer.compaction_finished(took);
     }
 
-    fn snapshot_transfer_began(&self, way: TransferDirection) {
-        self.observer.snapshot_transfer_began(way);
+    fn snapshot_transfer_began(&self, direction: TransferDirection) {
+        self.observer.snapshot_transfer_began(direction);
     }
 
-    fn snapshot_transfer_ended(&self, way: TransferDirection, took: Option<std::time::Duration>) {
-        self.observer.snapshot_transfer_ended(way, took);
+    fn snapshot_transfer_ended(
+        &self,
+        direction: TransferDirection,
+        took: Option<std::time::Duration>,
+    ) {
+        self.observer.snapshot_transfer_ended(direction, took);
     }
 
     fn removed(&self) {
@@ -91,14 +95,14 @@ impl Observer for FaultReporter {
 
 /// See [`FaultReporter::guard`].
 pub(crate) struct PanicGuard {
-    line: FaultReporter,
+    reporter: FaultReporter,
     thread: &'static str,
 }
 
 impl Drop for PanicGuard {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.line
+            self.reporter
                 .raise(&format!("the {} thread panicked", self.thread));
         }
     }
@@ -122,9 +126,9 @@ mod tests {
             Arc::new(NodeCounters::default()),
             Arc::new(Texts::default()),
         );
-        let line = FaultReporter::new(counters.clone(), texts.clone());
-        line.raise("one");
-        line.raise("two");
+        let reporter = FaultReporter::new(counters.clone(), texts.clone());
+        reporter.raise("one");
+        reporter.raise("two");
         counters.stop();
         assert_eq!(*texts.0.lock(), ["one"]);
         assert_eq!(counters.admit(), Err(ProposeError::Stopped));

@@ -23,7 +23,7 @@ pub(crate) const FULL_DISK_RETRY: Duration = Duration::from_secs(1);
 const FREE_BYTES_MIN: u64 = 128 << 20;
 
 /// How long the engine may take to notice free space. It checks every five seconds.
-const ENGINE_PATIENCE: Duration = Duration::from_secs(20);
+const ENGINE_RESUME_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Waits for disk space on behalf of one store.
 pub(crate) struct FullDisk {
@@ -52,12 +52,12 @@ impl FullDisk {
         self.counters.applying().no_space(full.to_string());
         std::thread::sleep(FULL_DISK_RETRY);
         let free = free_bytes(&self.dir);
-        self.counters.is_running() && self.is_patient(free, Instant::now())
+        self.counters.is_running() && self.should_wait(free, Instant::now())
     }
 
     /// Whether to keep waiting: the disk is still full, or the engine still has time to notice the
     /// free space.
-    fn is_patient(&mut self, free: Option<u64>, now: Instant) -> bool {
+    fn should_wait(&mut self, free: Option<u64>, now: Instant) -> bool {
         let again = 3 * FULL_DISK_RETRY;
         if self
             .waited
@@ -71,7 +71,7 @@ impl FullDisk {
             return true;
         }
         let since = *self.has_space_since.get_or_insert(now);
-        now.duration_since(since) < ENGINE_PATIENCE
+        now.duration_since(since) < ENGINE_RESUME_TIMEOUT
     }
 }
 
@@ -98,16 +98,16 @@ mod tests {
         let mut disk = FullDisk::new("/".into(), Arc::new(NodeCounters::default()));
         let begun = Instant::now();
         let at = |secs| begun + Duration::from_secs(secs);
-        assert!((0..600).all(|second| disk.is_patient(Some(5), at(second))));
+        assert!((0..600).all(|second| disk.should_wait(Some(5), at(second))));
         // There is space now, and the engine has some time to notice.
-        let patience =
-            (600..).position(|second| !disk.is_patient(Some(FREE_BYTES_MIN), at(second)));
-        assert_eq!(patience, Some(20));
+        let timeout_secs =
+            (600..).position(|second| !disk.should_wait(Some(FREE_BYTES_MIN), at(second)));
+        assert_eq!(timeout_secs, Some(20));
         // A much later wait means that the disk has filled up again, so the time limit restarts.
-        assert!(disk.is_patient(Some(FREE_BYTES_MIN), at(700)));
-        assert!((701..719).all(|second| disk.is_patient(Some(FREE_BYTES_MIN), at(second))));
-        assert!(disk.is_patient(Some(0), at(719)));
-        assert!(disk.is_patient(Some(FREE_BYTES_MIN), at(720)));
+        assert!(disk.should_wait(Some(FREE_BYTES_MIN), at(700)));
+        assert!((701..719).all(|second| disk.should_wait(Some(FREE_BYTES_MIN), at(second))));
+        assert!(disk.should_wait(Some(0), at(719)));
+        assert!(disk.should_wait(Some(FREE_BYTES_MIN), at(720)));
         assert!(free_bytes(Path::new("/")).is_some());
         assert_eq!(free_bytes(Path::new("/no/such")), None);
     }

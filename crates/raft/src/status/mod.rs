@@ -14,5 +14,5 @@ pub(crate) use self::{
     faults::FaultReporter,
     full_disk::{FULL_DISK_RETRY, FullDisk, free_bytes},
     stop::stopped,
-    writing::{Wait, Writing},
+    writing::{Wait, WriteTracker},
 };

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 /// Tracks the writes in progress of one kind (log or apply), as reported by their writers.
 #[derive(Debug, Default)]
-pub(crate) struct Writing(Mutex<Option<Wait>>);
+pub(crate) struct WriteTracker(Mutex<Option<Wait>>);
 
 /// The oldest write in progress.
 #[derive(Clone, Debug)]
@@ -24,7 +24,7 @@ impl Wait {
     }
 }
 
-impl Writing {
+impl WriteTracker {
     /// Records that a write is pending.
     pub(crate) fn begin(&self) {
         self.0.lock().get_or_insert_with(Wait::new);
@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn the_wait_time_restarts_after_each_write() {
-        let writing = Writing::default();
+        let writing = WriteTracker::default();
         writing.no_space("nothing waits".into());
         assert!(writing.waits().is_none());
         writing.begin();

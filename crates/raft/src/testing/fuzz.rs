@@ -19,7 +19,7 @@ const FILE_BYTES: u64 = 512;
 /// Opens arbitrary bytes as a log: as whole files, as the data after an intact header, and as
 /// records with correct checksums, so that all decoders are reached. No decoder may panic.
 pub fn fuzz_log_records(data: &[u8]) {
-    let files = Memory::default();
+    let files = MemoryFiles::default();
     let at = data.first().map_or(0, |byte| usize::from(*byte));
     let (left, right) = data.split_at(at.min(data.len()));
     files.put(&segment::name(1), left.to_vec());
@@ -49,7 +49,7 @@ pub fn fuzz_log_records(data: &[u8]) {
 }
 
 fn open_behind_header(change: impl FnOnce(&mut Vec<u8>, usize, u32)) {
-    let files = Memory::default();
+    let files = MemoryFiles::default();
     let place = SegmentStart {
         identity: Identity {
             member_id: 1,
@@ -75,13 +75,13 @@ fn open_behind_header(change: impl FnOnce(&mut Vec<u8>, usize, u32)) {
 
 /// Files in memory.
 #[derive(Default)]
-struct Memory {
+struct MemoryFiles {
     files: Mutex<BTreeMap<String, Arc<Content>>>,
 }
 
 struct Content(Mutex<Vec<u8>>);
 
-impl Memory {
+impl MemoryFiles {
     fn put(&self, name: &str, bytes: Vec<u8>) {
         let content = Arc::new(Content(Mutex::new(bytes)));
         self.files.lock().insert(name.into(), content);
@@ -94,7 +94,7 @@ impl Memory {
     }
 }
 
-impl Files for Memory {
+impl Files for MemoryFiles {
     fn path_of(&self, name: &str) -> String {
         name.into()
     }
@@ -129,7 +129,7 @@ impl Files for Memory {
         Ok(())
     }
 
-    fn sync_names(&self) -> io::Result<()> {
+    fn sync_dir(&self) -> io::Result<()> {
         Ok(())
     }
 

@@ -21,11 +21,11 @@ use sternpost_storage::{Fault, StateMachine};
 use tokio::sync::watch;
 
 /// How often [`Opening::opened`] checks whether the node is open.
-const LOOK_EVERY: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The files, the state and the limits of a simulated node. The limits are smaller than in
 /// production.
-pub struct Ground {
+pub struct SimSetup {
     /// The log's files.
     pub files: Arc<dyn Files>,
     /// The size of the log's segments.
@@ -54,8 +54,8 @@ pub struct Parts {
 }
 
 /// Opens a node. Its raft task is spawned on the current runtime.
-pub fn open(options: NodeOptions, ground: Ground) -> Result<Parts, OpenError> {
-    let Ground {
+pub fn open(options: NodeOptions, ground: SimSetup) -> Result<Parts, OpenError> {
+    let SimSetup {
         files,
         segment_bytes,
         machine,
@@ -86,7 +86,7 @@ pub fn open(options: NodeOptions, ground: Ground) -> Result<Parts, OpenError> {
         recovered,
         log: LogTurns(log),
         apply: ApplyTurns(apply_loop),
-        housekeeper: HousekeeperTurns(housekeeper.keeping()),
+        housekeeper: HousekeeperTurns(housekeeper.into_loop()),
         opening: Opening {
             opened: opening,
             context: context.clone(),
@@ -148,7 +148,7 @@ impl Opening {
                     let node = RaftNode::new(self.context, self.callers, opened?, None);
                     return Ok(node);
                 }
-                Err(TryRecvError::Empty) => tokio::time::sleep(LOOK_EVERY).await,
+                Err(TryRecvError::Empty) => tokio::time::sleep(POLL_INTERVAL).await,
                 Err(TryRecvError::Disconnected) => {
                     return Err(OpenError::Consensus("the raft task has ended".into()));
                 }

@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 const CHUNK_BYTES_MAX: usize = 1 << 20;
 
 /// The sender is notified each time this much has been received or verified.
-const WORKING_BYTES: u64 = 1 << 20;
+const REPORT_INTERVAL_BYTES: u64 = 1 << 20;
 
 /// Free space that must remain on the disk after the transfer.
 const FREE_BYTES_LEFT: u64 = 64 << 20;
@@ -35,13 +35,13 @@ pub(super) struct Working {
 }
 
 impl Working {
-    fn did(&mut self, bytes: usize) -> io::Result<()> {
+    fn advance(&mut self, bytes: usize) -> io::Result<()> {
         if self.progress.is_closed() {
             return Err(io::ErrorKind::BrokenPipe.into());
         }
-        let before = self.bytes / WORKING_BYTES;
+        let before = self.bytes / REPORT_INTERVAL_BYTES;
         self.bytes += bytes as u64;
-        if self.bytes / WORKING_BYTES > before {
+        if self.bytes / REPORT_INTERVAL_BYTES > before {
             let working = pb::SnapshotWorking { bytes: self.bytes };
             // If the channel is full, skip this message: the queued ones already show progress.
             let _ = self.progress.try_send(SnapshotProgress {
@@ -89,8 +89,8 @@ impl IncomingState {
                 received.push(Received::default());
                 continue;
             };
-            let did = &mut |bytes| working.did(bytes);
-            let (bytes, crc) = snapshot::checksum(&path, u64::MAX, did)?;
+            let advance = &mut |bytes| working.advance(bytes);
+            let (bytes, crc) = snapshot::checksum(&path, u64::MAX, advance)?;
             received.push(Received {
                 bytes,
                 crc,
@@ -191,7 +191,7 @@ impl IncomingState {
             received.complete = true;
             self.open = None;
         }
-        self.working.did(chunk.data.len())
+        self.working.advance(chunk.data.len())
     }
 
     /// Verifies that all files are complete, and that they contain the announced state.
@@ -205,8 +205,8 @@ impl IncomingState {
         self.slot.nothing_left();
         // From here on, the directory is removed if the verification fails.
         let received_snapshot = ReceivedSnapshot::new(self.dir, state, self.slot);
-        let did = &mut |bytes| self.working.did(bytes);
-        snapshot::verify(&received_snapshot.dir, &files, did)
+        let advance = &mut |bytes| self.working.advance(bytes);
+        snapshot::verify(&received_snapshot.dir, &files, advance)
             .and_then(|()| snapshot::prepare(&received_snapshot.dir, &received_snapshot.state))
             .map_err(io::Error::other)?;
         Ok(received_snapshot)

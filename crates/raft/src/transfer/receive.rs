@@ -26,7 +26,7 @@ use sternpost_storage::{LogMark, SnapshotFile, StoreSummary, snapshot};
 use tokio::sync::mpsc;
 
 /// The maximum number of file chunks queued between the network and the thread that writes them.
-const PIECES_MAX: usize = 4;
+const QUEUED_CHUNKS_MAX: usize = 4;
 
 /// The maximum number of queued progress messages to the sender.
 const STEPS_MAX: usize = 16;
@@ -181,7 +181,7 @@ impl Receiver {
             self.snapshots.observer(),
             TransferDirection::From(self.from),
         );
-        let writing = Writing {
+        let writing = SnapshotWriter {
             snapshots: self.snapshots.clone(),
             announced: announced.clone(),
             slot,
@@ -198,11 +198,11 @@ impl Receiver {
         }
         let snapshot = SnapshotOf::<TypeConfig, SnapshotData> {
             meta: announced.meta(),
-            snapshot: SnapshotData::Arrived(received_snapshot),
+            snapshot: SnapshotData::Received(received_snapshot),
         };
         let installed = self.raft.install_full_snapshot(announced.vote, snapshot);
         let response = installed.await.map_err(|error| error.to_string())?;
-        transfer.arrived();
+        transfer.succeeded();
         Ok(response.vote)
     }
 
@@ -241,20 +241,20 @@ where
 }
 
 /// Writes the received chunks, on a blocking thread.
-struct Writing {
+struct SnapshotWriter {
     snapshots: Arc<Snapshots>,
     announced: Announced,
     slot: Slot,
     working: Working,
 }
 
-impl Writing {
+impl SnapshotWriter {
     async fn take<S, E>(self, uploads: &mut S) -> Result<ReceivedSnapshot, String>
     where
         S: Stream<Item = Result<SnapshotUpload, E>> + Unpin,
         E: fmt::Display,
     {
-        let (pieces, taken) = mpsc::channel(PIECES_MAX);
+        let (pieces, taken) = mpsc::channel(QUEUED_CHUNKS_MAX);
         // The thread exits once the channel of chunks is closed.
         let written = tokio::task::spawn_blocking(move || self.write(taken));
         let feed = async {

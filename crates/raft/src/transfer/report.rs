@@ -7,34 +7,35 @@ use std::{
 };
 
 /// A transfer in progress. It is reported as aborted if this is dropped before
-/// [`SnapshotTransfer::arrived`].
+/// [`SnapshotTransfer::succeeded`].
 pub(crate) struct SnapshotTransfer {
     observer: Arc<dyn Observer>,
-    way: TransferDirection,
+    direction: TransferDirection,
     begun: Instant,
     took: Option<Duration>,
 }
 
 impl SnapshotTransfer {
-    pub(crate) fn begin(observer: Arc<dyn Observer>, way: TransferDirection) -> Self {
-        observer.snapshot_transfer_began(way);
+    pub(crate) fn begin(observer: Arc<dyn Observer>, direction: TransferDirection) -> Self {
+        observer.snapshot_transfer_began(direction);
         Self {
             observer,
-            way,
+            direction,
             begun: Instant::now(),
             took: None,
         }
     }
 
     /// Records that the transfer has succeeded.
-    pub(crate) fn arrived(mut self) {
+    pub(crate) fn succeeded(mut self) {
         self.took = Some(self.begun.elapsed());
     }
 }
 
 impl Drop for SnapshotTransfer {
     fn drop(&mut self) {
-        self.observer.snapshot_transfer_ended(self.way, self.took);
+        self.observer
+            .snapshot_transfer_ended(self.direction, self.took);
     }
 }
 
@@ -44,15 +45,15 @@ mod tests {
     use parking_lot::Mutex;
 
     #[derive(Default)]
-    struct Told(Mutex<Vec<(TransferDirection, Option<bool>)>>);
+    struct RecordingObserver(Mutex<Vec<(TransferDirection, Option<bool>)>>);
 
-    impl Observer for Told {
-        fn snapshot_transfer_began(&self, way: TransferDirection) {
-            self.0.lock().push((way, None));
+    impl Observer for RecordingObserver {
+        fn snapshot_transfer_began(&self, direction: TransferDirection) {
+            self.0.lock().push((direction, None));
         }
 
-        fn snapshot_transfer_ended(&self, way: TransferDirection, took: Option<Duration>) {
-            self.0.lock().push((way, Some(took.is_some())));
+        fn snapshot_transfer_ended(&self, direction: TransferDirection, took: Option<Duration>) {
+            self.0.lock().push((direction, Some(took.is_some())));
         }
 
         fn fatal(&self, text: &str) {
@@ -62,9 +63,9 @@ mod tests {
 
     #[test]
     fn a_dropped_transfer_is_reported_as_aborted() {
-        let observer = Arc::new(Told::default());
+        let observer = Arc::new(RecordingObserver::default());
         let (to, from) = (TransferDirection::To(2), TransferDirection::From(1));
-        SnapshotTransfer::begin(observer.clone(), to).arrived();
+        SnapshotTransfer::begin(observer.clone(), to).succeeded();
         drop(SnapshotTransfer::begin(observer.clone(), from));
         let expected = [
             (to, None),

@@ -17,7 +17,7 @@ use tokio::{
 };
 
 /// The maximum number of file chunks queued between the thread that reads them and the network.
-const PIECES_MAX: usize = 4;
+const QUEUED_CHUNKS_MAX: usize = 4;
 
 /// How long the receiver may take to answer the call.
 const OPENING_MAX: Duration = Duration::from_secs(5);
@@ -37,7 +37,7 @@ pub(crate) enum SendError {
     /// All files were sent, but heavy writes caused the log after the snapshot to be purged
     /// meanwhile. The next transfer sends only the changes, and should follow at once.
     #[error("{0}")]
-    Outrun(String),
+    LogPurged(String),
 }
 
 impl From<String> for SendError {
@@ -58,7 +58,7 @@ where
     S: Stream<Item = Result<pb::SnapshotProgress, E>> + Unpin,
     E: fmt::Display,
 {
-    let (uploads, mut pieces) = mpsc::channel(PIECES_MAX);
+    let (uploads, mut pieces) = mpsc::channel(QUEUED_CHUNKS_MAX);
     let outgoing = futures_util::stream::poll_fn(move |context| pieces.poll_recv(context));
     let call = tokio::time::timeout(OPENING_MAX, exchange(outgoing.boxed())).await;
     let call = call.map_err(|_| "no answer in time".to_owned())?;
@@ -70,7 +70,7 @@ where
         vote,
         uploads,
         have: having,
-        outrun: own.outrun(),
+        purged_flag: own.purged_flag(),
     };
     // The thread exits once the receiver stops accepting chunks.
     let mut upload = tokio::task::spawn_blocking(move || upload.run());
@@ -95,7 +95,7 @@ async fn failed(upload: &mut JoinHandle<io::Result<()>>) -> SendError {
         // The receiver has ended the transfer, and reports the reason.
         Ok(Err(error)) if error.kind() == ErrorKind::BrokenPipe => std::future::pending().await,
         Ok(Err(error)) if error.kind() == ErrorKind::Interrupted => {
-            SendError::Outrun(error.to_string())
+            SendError::LogPurged(error.to_string())
         }
         Ok(Err(error)) => error.to_string().into(),
         Err(error) => error.to_string().into(),

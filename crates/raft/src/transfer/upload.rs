@@ -28,7 +28,7 @@ const BURST_BYTES: u64 = 512 << 20;
 const BYTES_PER_SEC: u64 = 96 << 20;
 
 /// The error message for a snapshot that was sent completely but must not be installed.
-const OUTRUN: &str = "the log after the snapshot was purged; sending a newer snapshot next";
+const LOG_PURGED: &str = "the log after the snapshot was purged; sending a newer snapshot next";
 
 /// Sends the files of a store.
 pub(super) struct Upload {
@@ -39,13 +39,13 @@ pub(super) struct Upload {
     /// The parts that the receiver has already.
     pub(super) have: oneshot::Receiver<Vec<SnapshotPart>>,
     /// Set if the log after the snapshot has been purged meanwhile.
-    pub(super) outrun: LogPurgedFlag,
+    pub(super) purged_flag: LogPurgedFlag,
 }
 
 /// A checkpoint that is removed when this is dropped.
-struct Copied(PathBuf);
+struct TempCheckpoint(PathBuf);
 
-impl Drop for Copied {
+impl Drop for TempCheckpoint {
     fn drop(&mut self) {
         if let Err(error) = stores::remove(&self.0) {
             tracing::warn!(dir = %self.0.display(), %error, "can't remove the copy of a sent snapshot");
@@ -66,7 +66,7 @@ impl Upload {
     /// part of the next snapshot.
     pub(super) fn run(self) -> io::Result<()> {
         let begun = Instant::now();
-        let copy = Copied(self.snapshots.outgoing());
+        let copy = TempCheckpoint(self.snapshots.outgoing());
         stores::make(&self.snapshots.stores.outgoing())?;
         let checkpoint = self.snapshots.flusher.checkpoint(&copy.0);
         let checkpoint = checkpoint.map_err(io::Error::other)?;
@@ -81,11 +81,11 @@ impl Upload {
         let Self {
             uploads,
             have,
-            outrun,
+            purged_flag,
             ..
         } = self;
         let have = have.blocking_recv().map_err(gone)?;
-        let mut pieces = Pieces {
+        let mut pieces = ChunkSender {
             uploads,
             begun: Instant::now(),
             sent: 0,
@@ -95,8 +95,8 @@ impl Upload {
             let begin = part.filter(|part| part.bytes <= file.bytes);
             pieces.file(number as u32, &copy.0.join(&file.name), begin)?;
         }
-        if outrun.is_set() {
-            return Err(io::Error::new(io::ErrorKind::Interrupted, OUTRUN));
+        if purged_flag.is_set() {
+            return Err(io::Error::new(io::ErrorKind::Interrupted, LOG_PURGED));
         }
         pieces.send(Part::End(pb::SnapshotEnd {}))?;
         tracing::info!(bytes = pieces.sent, took = ?begun.elapsed(), "sent snapshot to peer");
@@ -129,17 +129,17 @@ fn offer(vote: pb::Vote, checkpoint: &Checkpoint) -> pb::SnapshotOffer {
 }
 
 /// Sends file chunks at a limited rate.
-struct Pieces {
+struct ChunkSender {
     uploads: mpsc::Sender<SnapshotUpload>,
     begun: Instant,
     sent: u64,
 }
 
-impl Pieces {
+impl ChunkSender {
     /// Sends the part of one file that the receiver lacks.
     fn file(&mut self, number: u32, path: &Path, have: Option<&SnapshotPart>) -> io::Result<()> {
         let (mut offset, mut crc) = match have {
-            Some(part) if is_ours(path, part)? => (part.bytes, part.crc32c),
+            Some(part) if is_prefix(path, part)? => (part.bytes, part.crc32c),
             _ => (0, 0),
         };
         let mut file = File::open(path)?;
@@ -163,7 +163,7 @@ impl Pieces {
             if last {
                 return Ok(());
             }
-            self.rest();
+            self.throttle();
         }
     }
 
@@ -173,7 +173,7 @@ impl Pieces {
     }
 
     /// Sleeps while the transfer is ahead of its rate limit.
-    fn rest(&self) {
+    fn throttle(&self) {
         let limited = self.sent.saturating_sub(BURST_BYTES);
         let due = Duration::from_secs_f64(limited as f64 / BYTES_PER_SEC as f64);
         std::thread::sleep(due.saturating_sub(self.begun.elapsed()));
@@ -181,7 +181,7 @@ impl Pieces {
 }
 
 /// Whether our file begins with the part that the receiver has already.
-fn is_ours(path: &Path, part: &SnapshotPart) -> io::Result<bool> {
+fn is_prefix(path: &Path, part: &SnapshotPart) -> io::Result<bool> {
     let found = snapshot::checksum(path, part.bytes, &mut |_| Ok(()))?;
     Ok(found == (part.bytes, part.crc32c))
 }

@@ -31,9 +31,9 @@ pub trait Observer: Send + Sync + 'static {
     /// A compaction has finished removing its dead rows, and took this long.
     fn compaction_finished(&self, _took: Duration) {}
     /// A snapshot transfer has begun.
-    fn snapshot_transfer_began(&self, _way: TransferDirection) {}
+    fn snapshot_transfer_began(&self, _direction: TransferDirection) {}
     /// A snapshot transfer has ended. The duration is `None` if the transfer was aborted.
-    fn snapshot_transfer_ended(&self, _way: TransferDirection, _took: Option<Duration>) {}
+    fn snapshot_transfer_ended(&self, _direction: TransferDirection, _took: Option<Duration>) {}
     /// This member was permanently removed from the cluster, and the process should exit. May be
     /// called more than once.
     fn removed(&self) {}

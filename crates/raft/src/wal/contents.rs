@@ -40,7 +40,7 @@ impl Contents {
             let is_file = entry.file_type()?.is_file();
             match segment::sequence(&name) {
                 Some(sequence) if is_file => sequences.push(sequence),
-                _ if is_file && is_beside_segments(&name) => {}
+                _ if is_file && is_auxiliary(&name) => {}
                 _ if others.len() < OTHERS_MAX => others.push(name),
                 _ => {}
             }
@@ -60,7 +60,7 @@ impl Contents {
 }
 
 /// Whether a file is one of the log's auxiliary files: the spare segment or a purge note.
-fn is_beside_segments(name: &str) -> bool {
+fn is_auxiliary(name: &str) -> bool {
     name == SPARE || segment::noted_purge(name).is_some()
 }
 
@@ -87,7 +87,7 @@ fn each_file(dir: &Path, visit: &mut dyn FnMut(&Path) -> io::Result<()>) -> io::
     for entry in entries {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
-        let is_ours = segment::sequence(&name).is_some() || is_beside_segments(&name);
+        let is_ours = segment::sequence(&name).is_some() || is_auxiliary(&name);
         if is_ours && entry.file_type()?.is_file() {
             visit(&entry.path())?;
         }
@@ -105,9 +105,9 @@ mod tests {
     use openraft::storage::{IOFlushed, RaftLogStorage as _};
     use std::sync::Arc;
 
-    struct Nobody;
+    struct TestObserver;
 
-    impl crate::types::Observer for Nobody {
+    impl crate::types::Observer for TestObserver {
         fn fatal(&self, text: &str) {
             panic!("{text}");
         }
@@ -123,11 +123,11 @@ mod tests {
             }),
             unsafe_no_fsync: false,
         };
-        LogStore::open(&options, Arc::new(Nobody)).unwrap().0
+        LogStore::open(&options, Arc::new(TestObserver)).unwrap().0
     }
 
     /// Creates unrelated files and directories, such as a volume or an operator may leave there.
-    fn litter(dir: &Path) -> [&'static str; 6] {
+    fn add_unrelated(dir: &Path) -> [&'static str; 6] {
         let others = [
             ".snapshot",
             "0000000000000001.log.bak",
@@ -150,7 +150,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let missing = Contents::of(&dir.path().join("missing")).unwrap();
         assert_eq!(missing, Contents::default());
-        let others = litter(dir.path());
+        let others = add_unrelated(dir.path());
         fs::write(dir.path().join(SPARE), "left over").unwrap();
         let contents = || Contents::of(dir.path()).unwrap();
         assert_eq!(contents().others, others);

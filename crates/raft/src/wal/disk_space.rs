@@ -23,12 +23,12 @@ impl Writer {
     /// purge may still free an old segment. Reusing that segment is cheaper than creating a new
     /// one.
     pub(super) fn wants_spare(&self) -> bool {
-        self.spare.is_none() && self.active.room() < self.segment_bytes / 2
+        self.spare.is_none() && self.active.remaining() < self.segment_bytes / 2
     }
 
     /// Whether the active segment is the only file. If other processes then fill the disk, the log
     /// can't continue after this segment, and has no older segment to purge.
-    pub(super) fn is_single(&self) -> bool {
+    pub(super) fn has_single_file(&self) -> bool {
         self.spare.is_none() && self.shared.inner.lock().index.segments.len() == 1
     }
 
@@ -41,7 +41,7 @@ impl Writer {
             .filter(|large| *large > self.segment_bytes)
             .and_then(|large| files.create(SPARE, large).ok())
             .map_or_else(|| files.create(SPARE, self.segment_bytes), Ok);
-        self.shared.inner.lock().is_short = created.is_err();
+        self.shared.inner.lock().is_low_on_space = created.is_err();
         match created {
             Ok(file) => {
                 self.spare = Some(file);
@@ -70,7 +70,7 @@ impl Writer {
         let shared = self.shared.clone();
         let dir = shared.files.path_of("");
         self.shared.writing.no_space(format!("{dir}: {error}"));
-        if self.here {
+        if self.is_inline {
             return Err(Halt::Full);
         }
         tracing::warn!(dir, %error, "raft log: no space left on device; appends are blocked");
@@ -84,7 +84,7 @@ impl Writer {
             // The purge record may have only just been written, and must be durable before segments
             // are removed.
             self.sync()?;
-            return self.give_back(purged.index);
+            return self.free_segments(purged.index);
         }
         while !inner.closing {
             let queued = inner.tail.marks.purged;
@@ -124,7 +124,7 @@ impl Writer {
             self.shared.inner.lock().index.segments.push_front(oldest);
             return Ok(());
         }
-        self.sync_names(oldest.sequence)?;
+        self.sync_dir(oldest.sequence)?;
         self.noted.push(upto);
         // Don't clear the file while a reader may still be using the segment.
         if Arc::strong_count(&oldest) == 1
@@ -136,7 +136,7 @@ impl Writer {
             upto = upto.index,
             "raft log: no space left on device; purged all entries that the store has flushed"
         );
-        self.give_back(upto.index)
+        self.free_segments(upto.index)
     }
 
     /// Removes the segments that contain only purged entries. The purge must be durable.
@@ -145,7 +145,7 @@ impl Writer {
         let Some(purged) = purged else {
             return Ok(());
         };
-        self.give_back(purged.index)?;
+        self.free_segments(purged.index)?;
         let files = self.shared.files.clone();
         self.noted.retain(|noted| {
             // A file that can't be removed now is removed with the next purge.
@@ -163,19 +163,20 @@ impl Writer {
 
     /// Rechecks the free space after a shortage. Returns true if there is still no space for
     /// another segment.
-    pub(super) fn look_for_space(&self) -> bool {
+    pub(super) fn recheck_space(&self) -> bool {
         let mut inner = self.shared.inner.lock();
         let is_enough = |free| free >= self.segment_bytes;
-        inner.is_short = inner.is_short && !self.shared.files.free_bytes().is_none_or(is_enough);
-        inner.is_short
+        inner.is_low_on_space =
+            inner.is_low_on_space && !self.shared.files.free_bytes().is_none_or(is_enough);
+        inner.is_low_on_space
     }
 
     /// Removes the segments that contain no entries after `upto`, or reuses one as the next
     /// segment. On a full disk the segments are kept until the log needs their space, because other
     /// processes would take any space that is freed.
-    fn give_back(&mut self, upto: u64) -> Result<(), Halt> {
+    fn free_segments(&mut self, upto: u64) -> Result<(), Halt> {
         let files = self.shared.files.clone();
-        while !(self.spare.is_some() && self.look_for_space())
+        while !(self.spare.is_some() && self.recheck_space())
             && self.shared.inner.lock().index.removable(upto) > 0
         {
             failpoint!("raftBeforeWALRelease");
@@ -197,7 +198,7 @@ impl Writer {
                 return Ok(());
             }
             // Make each removal durable before the next one, so that a crash can't leave a gap.
-            self.sync_names(oldest.sequence)?;
+            self.sync_dir(oldest.sequence)?;
             failpoint!("raftAfterWALRelease");
             if reusable {
                 self.spare = Some(oldest.file.clone());
@@ -208,8 +209,8 @@ impl Writer {
     }
 
     /// Makes the removal or renaming of a segment durable.
-    fn sync_names(&self, sequence: u64) -> Result<(), Halt> {
-        let synced = self.shared.files.sync_names();
+    fn sync_dir(&self, sequence: u64) -> Result<(), Halt> {
+        let synced = self.shared.files.sync_dir();
         synced.map_err(|error| self.fatal("remove", sequence, &error))
     }
 }

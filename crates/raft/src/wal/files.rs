@@ -17,17 +17,17 @@ pub trait Files: Send + Sync + 'static {
     /// The names of all files.
     fn list(&self) -> io::Result<Vec<String>>;
     /// Creates a file of `bytes` zeros and reserves its disk space. The content is durable on
-    /// return, but the name is durable only after `sync_names`. Replaces an existing file of that
+    /// return, but the name is durable only after `sync_dir`. Replaces an existing file of that
     /// name.
     fn create(&self, name: &str, bytes: u64) -> io::Result<Arc<dyn File>>;
     /// Opens an existing file.
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>>;
-    /// Renames a file; durable after `sync_names`.
+    /// Renames a file; durable after `sync_dir`.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
-    /// Removes a file; durable after `sync_names`.
+    /// Removes a file; durable after `sync_dir`.
     fn remove(&self, name: &str) -> io::Result<()>;
     /// Syncs the directory, which makes file creations, renames and removals durable.
-    fn sync_names(&self) -> io::Result<()>;
+    fn sync_dir(&self) -> io::Result<()>;
     /// The free space of the file system, if it is known.
     fn free_bytes(&self) -> Option<u64>;
 }
@@ -147,7 +147,7 @@ impl Files for Directory {
         fs::remove_file(self.path.join(name))
     }
 
-    fn sync_names(&self) -> io::Result<()> {
+    fn sync_dir(&self) -> io::Result<()> {
         if self.sync {
             self.handle.sync_all()?;
         }

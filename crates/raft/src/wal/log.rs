@@ -14,7 +14,7 @@ use super::{
     writer::{self, Opened, Writer},
 };
 use crate::{
-    status::Writing,
+    status::WriteTracker,
     types::{Entry, Identity, LogId, Observer, OpenError, TypeConfig, Vote},
 };
 use openraft::storage::IOFlushed;
@@ -81,17 +81,17 @@ impl Wal {
                 urgent: false,
                 alone: false,
                 follows: false,
-                turns: false,
-                is_short: false,
+                inline_task: false,
+                is_low_on_space: false,
                 vote_waits: false,
                 vote: marks.vote,
                 failed: None,
                 closing: false,
             }),
             wake: Condvar::new(),
-            soon: Notify::new(),
+            wake_inline: Notify::new(),
             durable: watch::Sender::new(durable),
-            writing: Writing::default(),
+            writing: WriteTracker::default(),
         });
         let last_noted = found.noted.iter().max().copied();
         let opened = Opened {
@@ -158,7 +158,7 @@ impl Wal {
     }
 
     /// Tracks how long the oldest unfinished write has been waiting.
-    pub(crate) fn writing(&self) -> &Writing {
+    pub(crate) fn writing(&self) -> &WriteTracker {
         &self.shared.writing
     }
 
@@ -188,7 +188,7 @@ impl Wal {
             pending.push(op, |buffer| record::push_op(buffer, &op));
         }
         let small = pending.is_small();
-        let (alone, follows, turns) = (inner.alone, inner.follows, inner.turns);
+        let (alone, follows, inline_task) = (inner.alone, inner.follows, inner.inline_task);
         inner.urgent = true;
         self.shared.writing.begin();
         drop(inner);
@@ -197,8 +197,8 @@ impl Wal {
         // which has no peers, and for a follower, which can't respond until the entry is durable. A
         // leader with followers has to send the entry to them first.
         let sent_first = !alone && !follows;
-        if small && sent_first && turns {
-            self.shared.soon.notify_one();
+        if small && sent_first && inline_task {
+            self.shared.wake_inline.notify_one();
         } else if !small
             || sent_first
             || !self.try_write_inline(|writer| alone || writer.is_quick())
@@ -219,7 +219,7 @@ impl Wal {
     pub async fn write_inline(&self) {
         let _until_dropped = InlineWriterGuard::of(&self.shared);
         loop {
-            self.shared.soon.notified().await;
+            self.shared.wake_inline.notified().await;
             tokio::task::yield_now().await;
             if !self.try_write_inline(Writer::is_quick) {
                 self.shared.wake.notify_one();
@@ -272,8 +272,8 @@ impl Wal {
     }
 
     /// Whether the disk has no space for the next segment.
-    pub fn is_short(&self) -> bool {
-        self.shared.inner.lock().is_short
+    pub fn is_low_on_space(&self) -> bool {
+        self.shared.inner.lock().is_low_on_space
     }
 
     /// Records the committed hint (the last entry known to be committed), which is written together
@@ -414,9 +414,9 @@ impl Drop for Wal {
 /// The new mark contains the number of times the log has been opened. This makes the checksums of
 /// all later records differ from those of records that an interrupted write may have left behind.
 fn resume(files: &dyn Files, active: &mut Active) -> io::Result<()> {
-    files.sync_names()?;
-    active.write_again()?;
-    if active.room() >= record::MARK_LEN as u64 {
+    files.sync_dir()?;
+    active.rewrite_unsynced()?;
+    if active.remaining() >= record::MARK_LEN as u64 {
         active.write(&mut [0; record::MARK_LEN], |_, _, _| {})?;
     }
     active.sync()

@@ -77,7 +77,7 @@ pub fn recover(files: &dyn Files) -> Result<Option<RecoveredLog>, OpenError> {
         part.check_identity(files, identity)?;
     }
     let mut index = Index::starting_at(oldest.header.marks);
-    let mut latest = Said::default();
+    let mut latest = LatestMark::default();
     let mut end = (0, 0);
     for (at, part) in parts.iter().enumerate() {
         if part.header.marks != index.marks {
@@ -140,7 +140,7 @@ pub fn has_entries(files: &dyn Files) -> bool {
 
 /// The latest values found in the mark records.
 #[derive(Default)]
-struct Said {
+struct LatestMark {
     /// The number of times the log has been opened.
     opens: u64,
     /// The offset up to which the last segment was durable.
@@ -221,7 +221,7 @@ impl SegmentReader {
         files: &dyn Files,
         next: Option<&SegmentReader>,
         index: &mut Index,
-        latest: &mut Said,
+        latest: &mut LatestMark,
     ) -> Result<(u64, u32), OpenError> {
         let io = |error: io::Error| failed(files, &self.name, &error);
         let bad = |offset, detail: &str| damaged(files, &self.name, offset, detail);

@@ -100,9 +100,9 @@ mod tests {
     use openraft::storage::{IOFlushed, RaftLogStorage as _};
     use std::{fs::File, os::unix::fs::FileExt as _};
 
-    struct Nobody;
+    struct TestObserver;
 
-    impl Observer for Nobody {
+    impl Observer for TestObserver {
         fn fatal(&self, text: &str) {
             panic!("{text}");
         }
@@ -133,7 +133,7 @@ mod tests {
             }),
             unsafe_no_fsync: true,
         };
-        let (mut log, _) = LogStore::open(&options, Arc::new(Nobody)).unwrap();
+        let (mut log, _) = LogStore::open(&options, Arc::new(TestObserver)).unwrap();
         let mut scrubber = LogScrubber::default();
         assert_eq!(
             round(&mut scrubber, &log),

@@ -17,8 +17,8 @@ pub const FORMAT: u32 = 1;
 const MAGIC: &[u8; 12] = b"sternpostlog";
 /// A file prepared to become the next segment.
 pub const SPARE: &str = "spare.log";
-/// The maximum size of one write in `write_again`.
-const AGAIN_BYTES_MAX: u64 = 1 << 20;
+/// The maximum size of one write in `rewrite_unsynced`.
+const REWRITE_BYTES_MAX: u64 = 1 << 20;
 /// Space that each segment reserves for its seal, the record that ends the segment.
 pub const SEAL_LEN: u64 = HEAD_LEN as u64;
 
@@ -84,7 +84,7 @@ pub struct Active {
 
 impl Active {
     /// The bytes that are still free for records and their marks.
-    pub fn room(&self) -> u64 {
+    pub fn remaining(&self) -> u64 {
         self.segment
             .bytes
             .saturating_sub(SEAL_LEN)
@@ -128,11 +128,11 @@ impl Active {
     }
 
     /// Rewrites all records that may not be durable, in place and with identical bytes.
-    pub fn write_again(&self) -> io::Result<()> {
+    pub fn rewrite_unsynced(&self) -> io::Result<()> {
         let file = &self.segment.file;
         let mut from = self.synced_to;
         while from < self.offset {
-            let length = (self.offset - from).min(AGAIN_BYTES_MAX);
+            let length = (self.offset - from).min(REWRITE_BYTES_MAX);
             let mut bytes = vec![0; length as usize];
             file.read_exact_at(&mut bytes, from)?;
             file.write_all_at(&bytes, from)?;
@@ -205,7 +205,7 @@ pub fn begin(files: &dyn Files, spare: Arc<dyn File>, place: &SegmentStart) -> i
     spare.write_all_at(&buffer, 0)?;
     spare.sync()?;
     files.rename(SPARE, &name(place.sequence))?;
-    files.sync_names()?;
+    files.sync_dir()?;
     let segment = Segment {
         sequence: place.sequence,
         file: spare,

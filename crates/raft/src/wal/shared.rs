@@ -10,7 +10,7 @@ use super::{
     tail::Tail,
 };
 use crate::{
-    status::Writing,
+    status::WriteTracker,
     types::{Identity, LogId, Vote},
 };
 use parking_lot::{Condvar, Mutex, MutexGuard};
@@ -25,10 +25,10 @@ pub(super) struct Shared {
     pub(super) wake: Condvar,
     /// Wakes the task in `Wal::write_inline`, which writes the next batch instead of the writer
     /// thread.
-    pub(super) soon: Notify,
+    pub(super) wake_inline: Notify,
     pub(super) durable: watch::Sender<Durability>,
     /// Tracks the oldest unfinished write. Updated while `inner` is locked.
-    pub(super) writing: Writing,
+    pub(super) writing: WriteTracker,
 }
 
 pub(super) struct Inner {
@@ -42,9 +42,9 @@ pub(super) struct Inner {
     /// Another member is the leader: see `Wal::set_follows`.
     pub(super) follows: bool,
     /// A task runs `Wal::write_inline`.
-    pub(super) turns: bool,
+    pub(super) inline_task: bool,
     /// The disk has no space for the next segment.
-    pub(super) is_short: bool,
+    pub(super) is_low_on_space: bool,
     /// openraft is waiting for a vote to be written, and does nothing else meanwhile.
     pub(super) vote_waits: bool,
     /// The last vote known to be durable.
@@ -54,19 +54,19 @@ pub(super) struct Inner {
     pub(super) closing: bool,
 }
 
-/// A guard that sets `turns` while a task writes small appends inline.
+/// A guard that sets `inline_task` while a task writes small appends inline.
 pub(super) struct InlineWriterGuard<'a>(&'a Shared);
 
 impl<'a> InlineWriterGuard<'a> {
     pub(super) fn of(shared: &'a Shared) -> Self {
-        shared.inner.lock().turns = true;
+        shared.inner.lock().inline_task = true;
         Self(shared)
     }
 }
 
 impl Drop for InlineWriterGuard<'_> {
     fn drop(&mut self) {
-        self.0.inner.lock().turns = false;
+        self.0.inner.lock().inline_task = false;
         // Wake the writer thread to write any records that the task left queued.
         self.0.wake.notify_one();
     }

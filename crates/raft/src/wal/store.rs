@@ -17,7 +17,7 @@ use super::{
     segment::Segment,
 };
 use crate::{
-    status::{NodeCounters, Writing},
+    status::{NodeCounters, WriteTracker},
     types::{Entry, Identity, LogId, Observer, OpenError, TypeConfig, Vote},
 };
 use futures_util::Stream;
@@ -100,7 +100,7 @@ impl LogStore {
         observer: Arc<dyn Observer>,
     ) -> Result<(Self, Recovered), OpenError> {
         let wal = Wal::open(files, options.segment_bytes, options.identity, observer)?;
-        Ok(Self::over(wal))
+        Ok(Self::from_wal(wal))
     }
 
     /// Opens the log without a writer thread: [`LogStore::turn`] runs the writer.
@@ -111,7 +111,7 @@ impl LogStore {
         observer: Arc<dyn Observer>,
     ) -> Result<(Self, Recovered), OpenError> {
         let wal = Wal::open_idle(files, options.segment_bytes, options.identity, observer)?;
-        Ok(Self::over(wal))
+        Ok(Self::from_wal(wal))
     }
 
     /// Runs one iteration of the log's writer. Returns false once the writer has stopped.
@@ -120,7 +120,7 @@ impl LogStore {
         self.wal.turn()
     }
 
-    fn over(wal: Wal) -> (Self, Recovered) {
+    fn from_wal(wal: Wal) -> (Self, Recovered) {
         let marks = wal.marks();
         let recovered = Recovered {
             identity: wal.identity(),
@@ -138,7 +138,7 @@ impl LogStore {
 
     /// Makes the log report the committed index to `counters`. openraft saves that index in the log
     /// before it reports the index anywhere else.
-    pub(crate) fn telling(mut self, counters: Arc<NodeCounters>) -> Self {
+    pub(crate) fn with_counters(mut self, counters: Arc<NodeCounters>) -> Self {
         self.counters = Some(counters);
         self
     }
@@ -150,7 +150,7 @@ impl LogStore {
     }
 
     /// Tracks how long the oldest unfinished write has been waiting.
-    pub(crate) fn writing(&self) -> &Writing {
+    pub(crate) fn writing(&self) -> &WriteTracker {
         self.wal.writing()
     }
 
@@ -189,8 +189,8 @@ impl LogStore {
     }
 
     /// Whether the disk has no space for the log's next segment.
-    pub(crate) fn is_short(&self) -> bool {
-        self.wal.is_short()
+    pub(crate) fn is_low_on_space(&self) -> bool {
+        self.wal.is_low_on_space()
     }
 
     /// If openraft is waiting for a vote to be written, purges the log up to `upto`. The store must

@@ -117,7 +117,7 @@ pub struct Writer {
     pub(super) tried: Option<LogId>,
     batch: Batch,
     /// The writer runs on a caller's thread, which must not wait for disk space.
-    pub(super) here: bool,
+    pub(super) is_inline: bool,
     /// When the disk was last slow.
     slow: Option<Instant>,
     /// The directory lock that keeps other processes out, held until the log is closed.
@@ -138,7 +138,7 @@ impl Writer {
             noted: opened.noted,
             tried: None,
             batch: Batch::default(),
-            here: false,
+            is_inline: false,
             slow: None,
             lock: Some(opened.lock),
         }
@@ -159,10 +159,10 @@ impl Writer {
     /// Prepares the next segment while nothing is queued. Returns the time of the next attempt, if
     /// one is needed.
     fn idle(&mut self) -> Option<Instant> {
-        if self.look_for_space() {
+        if self.recheck_space() {
             return Some(Instant::now() + FULL_DISK_RETRY);
         }
-        if !(self.wants_spare() || self.is_single()) || self.shared.inner.lock().urgent {
+        if !(self.wants_spare() || self.has_single_file()) || self.shared.inner.lock().urgent {
             return None;
         }
         if self.spare_retry.is_none_or(|due| due <= Instant::now()) {
@@ -189,16 +189,16 @@ impl Writer {
             return false;
         }
         let inner = self.shared.inner.lock();
-        if !inner.pending.is_small() || self.active.room() < inner.pending.bytes.len() as u64 {
+        if !inner.pending.is_small() || self.active.remaining() < inner.pending.bytes.len() as u64 {
             return false;
         }
         drop(inner);
         if !self.take() {
             return true;
         }
-        self.here = true;
+        self.is_inline = true;
         let result = self.process();
-        self.here = false;
+        self.is_inline = false;
         match result {
             Ok(()) => true,
             Err(Halt::Full) => {
@@ -262,7 +262,7 @@ impl Writer {
         let inner = self.shared.inner.lock();
         self.shared.writing.done(inner.urgent);
         drop(inner);
-        if self.spare.is_none() && self.active.room() < self.segment_bytes / 4 {
+        if self.spare.is_none() && self.active.remaining() < self.segment_bytes / 4 {
             // The segment is nearly full, so prepare the next one even though the writer is busy.
             let _ = self.make_spare();
         }
@@ -282,7 +282,7 @@ impl Writer {
         // buffer, that mark overwrites the end of the previous piece, which is already in the file.
         let (mut done, mut start) = (0, 0);
         while done < batch.ops.len() {
-            let mut free_bytes = self.active.room().saturating_sub(MARK_LEN as u64);
+            let mut free_bytes = self.active.remaining().saturating_sub(MARK_LEN as u64);
             let mut end = start + MARK_LEN;
             let mut count = 0;
             for (_, length) in &batch.ops[done..] {
@@ -395,7 +395,7 @@ impl Writer {
         // A last mark records that everything before it is durable. It is optional: the log opens
         // without it.
         let active = &mut self.active;
-        if !fatal && active.sync().is_ok() && active.room() >= MARK_LEN as u64 {
+        if !fatal && active.sync().is_ok() && active.remaining() >= MARK_LEN as u64 {
             let _ = active.write(&mut [0; MARK_LEN], |_, _, _| {});
             let _ = active.sync();
         }

@@ -60,13 +60,13 @@ impl Links {
 }
 
 /// Opens the outgoing connections of one member, so that tests can cut them.
-struct Switched {
+struct LinkDialer {
     from: u64,
     links: Links,
     ports: Vec<u16>,
 }
 
-impl Dial for Switched {
+impl Dial for LinkDialer {
     fn dial<'a>(&'a self, url: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {
         Box::pin(async move {
             let port = url.rsplit(':').next().and_then(|port| port.parse().ok());
@@ -77,26 +77,26 @@ impl Dial for Switched {
             }
             let inner = PlainTcp.dial(url).await?;
             let links = self.links.clone();
-            Ok(Box::new(Cable { inner, link, links }) as Box<dyn Connection>)
+            Ok(Box::new(LinkConnection { inner, link, links }) as Box<dyn Connection>)
         })
     }
 }
 
 /// One connection. While its link is cut, it transfers nothing.
-struct Cable {
+struct LinkConnection {
     inner: Box<dyn Connection>,
     link: (u64, u64),
     links: Links,
 }
 
-impl Cable {
+impl LinkConnection {
     fn is_cut(&self) -> bool {
         let (from, to) = self.link;
         self.links.is_cut((from, to)) || self.links.is_cut((to, from))
     }
 }
 
-impl AsyncRead for Cable {
+impl AsyncRead for LinkConnection {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -109,7 +109,7 @@ impl AsyncRead for Cable {
     }
 }
 
-impl AsyncWrite for Cable {
+impl AsyncWrite for LinkConnection {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -137,9 +137,9 @@ impl AsyncWrite for Cable {
 /// a [`grant`] while the brake is on: a put may be applied by the raft thread, which must not
 /// block.
 #[derive(Clone, Default)]
-pub struct Brake(Arc<(Mutex<bool>, Condvar)>);
+pub struct ApplyGate(Arc<(Mutex<bool>, Condvar)>);
 
-impl Brake {
+impl ApplyGate {
     pub fn set(&self, on: bool) {
         *self.0.0.lock() = on;
         self.0.1.notify_all();
@@ -154,9 +154,9 @@ impl Brake {
 }
 
 /// Applies the brake after each chunk, and aborts on a fatal error, which no test expects.
-struct Watching(Brake);
+struct GateObserver(ApplyGate);
 
-impl Observer for Watching {
+impl Observer for GateObserver {
     fn chunk_applied(&self, _: &[Entry], _: &[Applied], _: Duration) {
         self.0.hold();
     }
@@ -170,7 +170,7 @@ impl Observer for Watching {
 /// Members 1 to n.
 pub struct Cluster {
     pub links: Links,
-    brakes: Vec<Brake>,
+    apply_gates: Vec<ApplyGate>,
     dirs: Vec<TempDir>,
     ports: Vec<u16>,
     nodes: Vec<Option<RaftNode>>,
@@ -186,7 +186,7 @@ impl Cluster {
             .collect();
         let mut cluster = Self {
             links: Links::default(),
-            brakes: (0..members).map(|_| Brake::default()).collect(),
+            apply_gates: (0..members).map(|_| ApplyGate::default()).collect(),
             dirs: (0..members).map(|_| tempfile::tempdir().unwrap()).collect(),
             ports,
             nodes: vec![None; members],
@@ -207,8 +207,8 @@ impl Cluster {
         self.nodes[member as usize - 1].as_ref().unwrap()
     }
 
-    pub fn brake(&self, member: u64) -> &Brake {
-        &self.brakes[member as usize - 1]
+    pub fn apply_gate(&self, member: u64) -> &ApplyGate {
+        &self.apply_gates[member as usize - 1]
     }
 
     /// The route from a caller to a member.
@@ -232,7 +232,7 @@ impl Cluster {
             peer_urls: vec![self.url(id)],
             ..Node::default()
         });
-        let dial = Switched {
+        let dial = LinkDialer {
             from: member,
             links: self.links.clone(),
             ports: self.ports.clone(),
@@ -256,7 +256,7 @@ impl Cluster {
             compaction_batch: 1000,
             compaction_sleep: Duration::from_millis(10),
             transport: Arc::new(GrpcTransport::new(Arc::new(dial), ELECTION)),
-            observer: Arc::new(Watching(self.brake(member).clone())),
+            observer: Arc::new(GateObserver(self.apply_gate(member).clone())),
         }
     }
 
@@ -288,7 +288,7 @@ impl Cluster {
     }
 
     /// Starts a member that was stopped.
-    pub async fn start_again(&mut self, member: u64) {
+    pub async fn restart(&mut self, member: u64) {
         let port = self.ports[member as usize - 1];
         self.open(member, listener(port));
     }

@@ -22,36 +22,38 @@ use sternpost_raft::{
 };
 
 /// A timeout that no step reaches unless the machine stalls.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-async fn soon<T>(what: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, what)
+async fn with_timeout<T>(what: impl Future<Output = T>) -> T {
+    tokio::time::timeout(TIMEOUT, what)
         .await
         .expect("the step finishes in time")
 }
 
 #[tokio::test]
 async fn every_member_serves_reads_and_writes() {
-    let mut cluster = soon(Cluster::start(3)).await;
+    let mut cluster = with_timeout(Cluster::start(3)).await;
     for member in cluster.ids() {
         let key = format!("from-{member}");
         let proposed = cluster.node(member).propose(put(member, &key, "v"));
-        let applied = soon(proposed).await.unwrap();
+        let applied = with_timeout(proposed).await.unwrap();
         assert!(applied.response.is_ok());
         // The member that proposed the put has applied it.
         assert_eq!(value_of(cluster.node(member), &key), Some(("v".into(), 1)));
         for reader in cluster.ids() {
-            soon(cluster.node(reader).read_index()).await.unwrap();
+            with_timeout(cluster.node(reader).read_index())
+                .await
+                .unwrap();
             assert_eq!(value_of(cluster.node(reader), &key), Some(("v".into(), 1)));
         }
     }
-    soon(cluster.agree()).await;
+    with_timeout(cluster.agree()).await;
     cluster.stop_all().await;
 }
 
 #[tokio::test]
 async fn concurrent_commands_from_all_members_are_applied_once() {
-    let mut cluster = soon(Cluster::start(3)).await;
+    let mut cluster = with_timeout(Cluster::start(3)).await;
     let proposals = cluster.ids().flat_map(|member| {
         let node = cluster.node(member).clone();
         (0..2000).map(move |number| {
@@ -59,7 +61,7 @@ async fn concurrent_commands_from_all_members_are_applied_once() {
             async move { node.propose(put(member, &key, "v")).await.map(|_| ()) }
         })
     });
-    let outcomes = soon(futures_util::future::join_all(proposals)).await;
+    let outcomes = with_timeout(futures_util::future::join_all(proposals)).await;
     assert!(outcomes.iter().all(Result::is_ok));
     for member in cluster.ids() {
         for number in 0..2000 {
@@ -67,7 +69,7 @@ async fn concurrent_commands_from_all_members_are_applied_once() {
             assert_eq!(found, Some(("v".into(), 1)));
         }
     }
-    soon(cluster.agree()).await;
+    with_timeout(cluster.agree()).await;
     cluster.stop_all().await;
 }
 
@@ -75,7 +77,7 @@ async fn concurrent_commands_from_all_members_are_applied_once() {
 /// on all others.
 #[tokio::test]
 async fn every_member_reports_an_applied_login() {
-    let mut cluster = soon(Cluster::start(3)).await;
+    let mut cluster = with_timeout(Cluster::start(3)).await;
     let logins: Vec<_> = cluster
         .ids()
         .map(|member| {
@@ -96,7 +98,7 @@ async fn every_member_reports_an_applied_login() {
         name: user.clone(),
         ..Default::default()
     }));
-    let added = soon(cluster.node(1).propose(command(1, added)))
+    let added = with_timeout(cluster.node(1).propose(command(1, added)))
         .await
         .unwrap();
     let granted = change(Change::UserGrantRole(AuthUserGrantRoleRequest {
@@ -104,7 +106,7 @@ async fn every_member_reports_an_applied_login() {
         role: user.clone(),
     }));
     for verb in [granted, change(Change::Enabled(true))] {
-        soon(cluster.node(1).propose(command(1, verb)))
+        with_timeout(cluster.node(1).propose(command(1, verb)))
             .await
             .unwrap();
     }
@@ -113,43 +115,45 @@ async fn every_member_reports_an_applied_login() {
         password_index: added.mark.index,
         ..Default::default()
     });
-    let applied = soon(cluster.node(2).propose(command(2, login)))
+    let applied = with_timeout(cluster.node(2).propose(command(2, login)))
         .await
         .unwrap();
     for member in cluster.ids() {
-        soon(cluster.node(member).read_index()).await.unwrap();
+        with_timeout(cluster.node(member).read_index())
+            .await
+            .unwrap();
         let logins = logins[member as usize - 1].lock();
         assert_eq!(*logins, [(applied.mark.index, user.clone())]);
     }
-    soon(cluster.agree()).await;
+    with_timeout(cluster.agree()).await;
     cluster.stop_all().await;
 }
 
 #[tokio::test]
 async fn a_member_that_was_away_catches_up() {
-    let mut cluster = soon(Cluster::start(3)).await;
-    let leader = soon(cluster.leader()).await;
+    let mut cluster = with_timeout(Cluster::start(3)).await;
+    let leader = with_timeout(cluster.leader()).await;
     let away = cluster.follower(leader);
     cluster.stop(away).await;
-    let leader = soon(cluster.leader()).await;
+    let leader = with_timeout(cluster.leader()).await;
     for number in 0..500 {
         let proposed = cluster
             .node(leader)
             .propose(put(leader, &number.to_string(), "v"));
-        soon(proposed).await.unwrap();
+        with_timeout(proposed).await.unwrap();
     }
-    cluster.start_again(away).await;
-    soon(cluster.agree()).await;
-    soon(cluster.node(away).read_index()).await.unwrap();
+    cluster.restart(away).await;
+    with_timeout(cluster.agree()).await;
+    with_timeout(cluster.node(away).read_index()).await.unwrap();
     assert_eq!(value_of(cluster.node(away), "499"), Some(("v".into(), 1)));
     cluster.stop_all().await;
 }
 
 #[tokio::test]
 async fn a_lost_leader_is_replaced_and_comes_back() {
-    let mut cluster = soon(Cluster::start(3)).await;
-    let leader = soon(cluster.leader()).await;
-    soon(cluster.node(leader).propose(put(leader, "before", "v")))
+    let mut cluster = with_timeout(Cluster::start(3)).await;
+    let leader = with_timeout(cluster.leader()).await;
+    with_timeout(cluster.node(leader).propose(put(leader, "before", "v")))
         .await
         .unwrap();
     let follower = cluster.follower(leader);
@@ -158,12 +162,12 @@ async fn a_lost_leader_is_replaced_and_comes_back() {
     let proposed = cluster
         .node(follower)
         .propose(put(follower, "between", "v"));
-    soon(proposed).await.unwrap();
-    let next = soon(cluster.leader_other_than(leader)).await;
+    with_timeout(proposed).await.unwrap();
+    let next = with_timeout(cluster.leader_other_than(leader)).await;
     assert_ne!(next, leader);
     cluster.links.heal();
-    cluster.start_again(leader).await;
-    soon(cluster.agree()).await;
+    cluster.restart(leader).await;
+    with_timeout(cluster.agree()).await;
     for key in ["before", "between"] {
         assert_eq!(value_of(cluster.node(leader), key), Some(("v".into(), 1)));
     }
@@ -172,8 +176,8 @@ async fn a_lost_leader_is_replaced_and_comes_back() {
 
 #[tokio::test]
 async fn an_isolated_leader_reports_no_leader_and_loses_no_acknowledged_write() {
-    let mut cluster = soon(Cluster::start(3)).await;
-    let leader = soon(cluster.leader()).await;
+    let mut cluster = with_timeout(Cluster::start(3)).await;
+    let leader = with_timeout(cluster.leader()).await;
     let follower = cluster.follower(leader);
     cluster.links.isolate(leader);
     // Appended on the old leader and never committed: the outcome is unknown.
@@ -181,20 +185,20 @@ async fn an_isolated_leader_reports_no_leader_and_loses_no_acknowledged_write() 
     let lost = tokio::spawn(async move { node.propose(put(leader, "lost", "v")).await });
     let none = |leadership: &sternpost_raft::Leadership| leadership.leader.is_none();
     let begun = Instant::now();
-    soon(cluster.node(leader).leadership().wait_for(none))
+    with_timeout(cluster.node(leader).leadership().wait_for(none))
         .await
         .unwrap();
     assert!(begun.elapsed() < 5 * ELECTION, "{:?}", begun.elapsed());
-    let read = soon(cluster.node(leader).read_index()).await;
+    let read = with_timeout(cluster.node(leader).read_index()).await;
     assert!(matches!(
         read,
         Err(ReadIndexError::NoLeader | ReadIndexError::TimedOut)
     ));
     let proposed = cluster.node(follower).propose(put(follower, "kept", "v"));
-    soon(proposed).await.unwrap();
+    with_timeout(proposed).await.unwrap();
     cluster.links.heal();
-    soon(cluster.agree()).await;
-    let outcome = soon(lost).await.unwrap();
+    with_timeout(cluster.agree()).await;
+    let outcome = with_timeout(lost).await.unwrap();
     let applied = value_of(cluster.node(follower), "lost").is_some();
     match outcome {
         Ok(_) => assert!(applied),
@@ -209,9 +213,9 @@ async fn an_isolated_leader_reports_no_leader_and_loses_no_acknowledged_write() 
 
 #[tokio::test]
 async fn forwarded_commands_are_applied_exactly_once_across_leader_changes() {
-    let mut cluster = soon(Cluster::start(3)).await;
+    let mut cluster = with_timeout(Cluster::start(3)).await;
     for round in 0..3 {
-        let leader = soon(cluster.leader()).await;
+        let leader = with_timeout(cluster.leader()).await;
         let (follower, links) = (cluster.follower(leader), cluster.links.clone());
         let node = cluster.node(follower).clone();
         let proposals = (0..1000).map(|number| {
@@ -226,25 +230,25 @@ async fn forwarded_commands_are_applied_exactly_once_across_leader_changes() {
             links.heal();
         };
         let proposing = futures_util::future::join_all(proposals);
-        let (outcomes, ()) = soon(futures_util::future::join(proposing, cut)).await;
+        let (outcomes, ()) = with_timeout(futures_util::future::join(proposing, cut)).await;
         for (number, outcome) in outcomes.into_iter().enumerate() {
             assert_eq!(outcome, Ok(()), "{round}/{number}");
             let found = value_of(cluster.node(follower), &format!("{round}/{number}"));
             assert_eq!(found, Some(("v".into(), 1)), "{round}/{number}");
         }
-        soon(cluster.agree()).await;
+        with_timeout(cluster.agree()).await;
     }
     cluster.stop_all().await;
 }
 
 #[tokio::test]
 async fn leadership_is_transferred_on_request_and_at_shutdown() {
-    let mut cluster = soon(Cluster::start(3)).await;
-    let leader = soon(cluster.leader()).await;
+    let mut cluster = with_timeout(Cluster::start(3)).await;
+    let leader = with_timeout(cluster.leader()).await;
     let follower = cluster.follower(leader);
     let transfer = |from: u64, to: u64| {
         let node = cluster.node(from).clone();
-        async move { soon(node.transfer_leader(to)).await }
+        async move { with_timeout(node.transfer_leader(to)).await }
     };
     assert_eq!(
         transfer(follower, leader).await,
@@ -257,16 +261,19 @@ async fn leadership_is_transferred_on_request_and_at_shutdown() {
     assert!(progress.members.values().all(|member| member.is_voter));
     assert!(cluster.node(follower).progress().members.is_empty());
     assert_eq!(transfer(leader, follower).await, Ok(()));
-    assert_eq!(soon(cluster.leader_other_than(leader)).await, follower);
-    let term = soon(cluster.node(follower).confirm_leadership()).await;
+    assert_eq!(
+        with_timeout(cluster.leader_other_than(leader)).await,
+        follower
+    );
+    let term = with_timeout(cluster.node(follower).confirm_leadership()).await;
     assert_eq!(term, Ok(cluster.node(follower).term()));
     assert_eq!(
-        soon(cluster.node(leader).confirm_leadership()).await,
+        with_timeout(cluster.node(leader).confirm_leadership()).await,
         Err(ReadIndexError::NoLeader)
     );
     let before = cluster.node(leader).term();
     cluster.stop(follower).await;
-    let next = soon(cluster.leader_other_than(follower)).await;
+    let next = with_timeout(cluster.leader_other_than(follower)).await;
     assert_eq!(
         cluster.node(next).term(),
         before + 1,
@@ -277,7 +284,7 @@ async fn leadership_is_transferred_on_request_and_at_shutdown() {
 
 #[tokio::test]
 async fn calls_with_a_wrong_cluster_member_or_protocol_are_refused() {
-    let mut cluster = soon(Cluster::start(1)).await;
+    let mut cluster = with_timeout(Cluster::start(1)).await;
     let call = |caller: Caller| {
         let route = cluster.route(1, caller);
         async move {
@@ -292,25 +299,25 @@ async fn calls_with_a_wrong_cluster_member_or_protocol_are_refused() {
         other => panic!("{other}"),
     };
     let known = Caller::new(harness::CLUSTER, 2, 1);
-    let (vote, members) = soon(call(known)).await;
+    let (vote, members) = with_timeout(call(known)).await;
     assert_eq!(refusal(vote), "not the caller's own vote");
     let members = members.unwrap();
     assert_eq!(members.members[0].node.as_ref().unwrap().name, "member-1");
     assert_eq!((members.cluster_id, members.leader), (harness::CLUSTER, 1));
     // A caller that does not know its cluster yet may only ask for the members.
-    let (vote, members) = soon(call(Caller::new(0, 2, 0))).await;
+    let (vote, members) = with_timeout(call(Caller::new(0, 2, 0))).await;
     assert!(refusal(vote).starts_with("cluster ID mismatch"));
     assert!(members.is_ok());
-    let (vote, members) = soon(call(Caller::new(8, 2, 1))).await;
+    let (vote, members) = with_timeout(call(Caller::new(8, 2, 1))).await;
     assert!(refusal(vote).starts_with("cluster ID mismatch"));
     assert!(refusal(members.unwrap_err()).starts_with("cluster ID mismatch"));
-    let (vote, _) = soon(call(Caller::new(harness::CLUSTER, 2, 3))).await;
+    let (vote, _) = with_timeout(call(Caller::new(harness::CLUSTER, 2, 3))).await;
     assert!(refusal(vote).starts_with("meant for member 3"));
     let newer = Caller {
         protocol: 2,
         ..known
     };
-    let (vote, members) = soon(call(newer)).await;
+    let (vote, members) = with_timeout(call(newer)).await;
     assert!(refusal(vote).starts_with("protocol 2"));
     assert!(members.is_err());
     cluster.stop_all().await;

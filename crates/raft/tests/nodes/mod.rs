@@ -114,11 +114,11 @@ pub async fn until(condition: impl Fn() -> bool) {
 }
 
 fn command(verb: Verb) -> Command {
-    static COMMANDS_EVER: AtomicU64 = AtomicU64::new(1);
+    static NEXT_COMMAND_ID: AtomicU64 = AtomicU64::new(1);
     Command {
         header: Some(CommandHeader {
             // A member that does not lead identifies its commands by this ID.
-            id: COMMANDS_EVER.fetch_add(1, Ordering::Relaxed),
+            id: NEXT_COMMAND_ID.fetch_add(1, Ordering::Relaxed),
             feature_level: 1,
             ..Default::default()
         }),

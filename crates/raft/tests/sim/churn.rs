@@ -95,7 +95,7 @@ impl World {
         }
         for id in self.members.keys().copied().collect::<Vec<_>>() {
             let removed = self.committed.has_removed(id);
-            let is_notified = self.members[&id].was_told_of_removal();
+            let is_notified = self.members[&id].knows_of_removal();
             if is_notified && !removed {
                 return Err(format!(
                     "member {id} was notified of its removal, but no removal is committed"

@@ -2,7 +2,7 @@
 
 use crate::{
     chance::Chance,
-    invariants::{Checked, acknowledged::Known, linearizable::Read},
+    invariants::{Checked, acknowledged::WriteOutcome, linearizable::Read},
     member::Member,
     world::World,
 };
@@ -16,17 +16,17 @@ use sternpost_raft::{ProposeError, RaftNode, ReadIndexError};
 use tokio::task::AbortHandle;
 
 /// How long a client waits for an answer, in microseconds.
-const PATIENCE: u64 = 4_000_000;
+const TIMEOUT: u64 = 4_000_000;
 
 pub struct Client {
     number: usize,
     chance: Chance,
     next_at: u64,
     requests: u64,
-    flying: Option<Flying>,
+    in_flight: Option<InFlight>,
 }
 
-struct Flying {
+struct InFlight {
     request: Request,
     member: u64,
     floor: i64,
@@ -53,12 +53,12 @@ impl Client {
             chance,
             next_at: 0,
             requests: 0,
-            flying: None,
+            in_flight: None,
         }
     }
 
     pub fn is_idle(&self) -> bool {
-        self.flying.is_none()
+        self.in_flight.is_none()
     }
 
     fn request(&mut self, keys: u64) -> Request {
@@ -118,25 +118,25 @@ impl World {
     /// Handles answers, and sends the requests that are due.
     pub fn serve_clients(&mut self) -> Checked {
         for at in 0..self.clients.len() {
-            if let Some(flying) = self.clients[at].flying.take() {
-                self.check_on(at, flying)?;
+            if let Some(in_flight) = self.clients[at].in_flight.take() {
+                self.poll_request(at, in_flight)?;
             }
             let client = &self.clients[at];
             if client.is_idle() && client.next_at <= self.now && !self.quiet {
-                self.fly(at);
+                self.send_request(at);
             }
         }
         Ok(())
     }
 
-    fn fly(&mut self, at: usize) {
+    fn send_request(&mut self, at: usize) {
         let ready: Vec<u64> = self
             .members
             .values()
             .filter(|member| member.node().is_some())
             .map(|member| member.id)
             // A member that was never added to the cluster makes no progress.
-            .filter(|id| !self.is_calm || self.belongs(*id))
+            .filter(|id| !self.is_calm || self.is_member(*id))
             .collect();
         if ready.is_empty() {
             return;
@@ -157,39 +157,39 @@ impl World {
         let now = self.now;
         self.net
             .with(|inner| inner.note(format_args!("client {at} asks {id}: {request:?}")));
-        self.clients[at].flying = Some(Flying {
+        self.clients[at].in_flight = Some(InFlight {
             request,
             member: id,
             floor: self.linearizable.floor(),
-            give_up_at: now + PATIENCE,
+            give_up_at: now + TIMEOUT,
             answer,
             task: task.abort_handle(),
         });
     }
 
-    fn belongs(&self, id: u64) -> bool {
+    fn is_member(&self, id: u64) -> bool {
         let membership = self.committed.membership();
         membership.is_none_or(|membership| membership.get_node(&id).is_some())
     }
 
     /// Records the outcome of a request that was answered, lost or timed out. Any other request
     /// stays in flight.
-    fn check_on(&mut self, at: usize, flying: Flying) -> Checked {
-        let answer = flying.answer.lock().take();
-        let lost = Arc::strong_count(&flying.answer) == 1;
-        if answer.is_none() && !lost && flying.give_up_at > self.now {
-            self.clients[at].flying = Some(flying);
+    fn poll_request(&mut self, at: usize, in_flight: InFlight) -> Checked {
+        let answer = in_flight.answer.lock().take();
+        let lost = Arc::strong_count(&in_flight.answer) == 1;
+        if answer.is_none() && !lost && in_flight.give_up_at > self.now {
+            self.clients[at].in_flight = Some(in_flight);
             return Ok(());
         }
-        flying.task.abort();
+        in_flight.task.abort();
         let client = &mut self.clients[at];
         client.next_at = self.now + client.chance.between(0, self.plan.think_max);
-        let Flying {
+        let InFlight {
             request,
             floor,
             member,
             ..
-        } = flying;
+        } = in_flight;
         match (request, answer) {
             (Request::Put { value, .. }, answer) => {
                 self.put_answered(at, member, floor, value, answer)
@@ -219,16 +219,16 @@ impl World {
         answer: Option<Answer>,
     ) -> Checked {
         let known = match &answer {
-            Some(Answer::Put(Ok(revision))) => Known::Written(*revision),
+            Some(Answer::Put(Ok(revision))) => WriteOutcome::Written(*revision),
             Some(Answer::Put(Err(
                 ProposeError::Rejected(_)
                 | ProposeError::NoLeader
                 | ProposeError::Overloaded
                 | ProposeError::Stopped
                 | ProposeError::TooDeep,
-            ))) => Known::NotAccepted,
+            ))) => WriteOutcome::NotAccepted,
             Some(Answer::Put(Err(ProposeError::OutcomeUnknown)) | Answer::Read(_)) | None => {
-                Known::Unknown
+                WriteOutcome::Unknown
             }
         };
         self.net.with(|inner| {
@@ -237,7 +237,7 @@ impl World {
             ))
         });
         self.acknowledged.answered(value, known);
-        if let Known::Written(revision) = known {
+        if let WriteOutcome::Written(revision) = known {
             self.answers += 1;
             self.linearizable.written(at, floor, revision)?;
             // The client reads its write on the same member at once, if that member still runs.

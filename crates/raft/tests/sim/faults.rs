@@ -28,10 +28,10 @@ enum Fault {
     Transfer,
     Stop,
     Change,
-    /// Saves a copy of each member's disks, for a later `PutBack`.
+    /// Saves a copy of each member's disks, for a later `Rollback`.
     Copy,
     /// Restarts one member from an old copy of its disks.
-    PutBack,
+    Rollback,
     /// Members restart with empty volumes.
     LoseVolumes,
 }
@@ -62,10 +62,10 @@ const FAULTS: [Fault; 32] = [
     Fault::Copy,
     Fault::Copy,
     Fault::Copy,
-    Fault::PutBack,
-    Fault::PutBack,
-    Fault::PutBack,
-    Fault::PutBack,
+    Fault::Rollback,
+    Fault::Rollback,
+    Fault::Rollback,
+    Fault::Rollback,
     Fault::LoseVolumes,
     Fault::LoseVolumes,
     Fault::LoseVolumes,
@@ -73,7 +73,7 @@ const FAULTS: [Fault; 32] = [
 
 impl World {
     /// Injects the faults that are due.
-    pub fn strike(&mut self) -> Checked {
+    pub fn inject_faults(&mut self) -> Checked {
         self.start_due()?;
         if self.follow_older()? || self.now < self.next_fault_at {
             return Ok(());
@@ -82,7 +82,7 @@ impl World {
         self.next_fault_at = self.now + self.chance.between(mean / 4, mean * 2);
         let fault = self.chance.pick(&FAULTS);
         self.note(format_args!("fault: {fault:?}"));
-        self.happen(fault);
+        self.inject(fault);
         Ok(())
     }
 
@@ -100,7 +100,7 @@ impl World {
         }
     }
 
-    fn happen(&mut self, fault: Fault) {
+    fn inject(&mut self, fault: Fault) {
         let ids: Vec<u64> = self.members.keys().copied().collect();
         let target = self.target();
         let later = |world: &mut Self, max: u64| world.now + world.chance.between(max / 20, max);
@@ -112,7 +112,7 @@ impl World {
                 }
             }
             Fault::CrashAll => ids.iter().for_each(|id| self.crash(*id)),
-            Fault::Isolate => self.part(&ids, |id| id == target),
+            Fault::Isolate => self.partition(&ids, |id| id == target),
             Fault::OneWay => {
                 let away = self.chance.permille(500);
                 let others = ids.iter().filter(|id| **id != target);
@@ -123,7 +123,7 @@ impl World {
             }
             Fault::Halves => {
                 let one = self.chance.some(&ids, ids.len() / 2);
-                self.part(&ids, |id| one.contains(&id));
+                self.partition(&ids, |id| one.contains(&id));
             }
             Fault::Ring => {
                 // Each member reaches only its neighbours.
@@ -148,8 +148,8 @@ impl World {
                     member.paused_until = until;
                 }
             }
-            Fault::StuckLog => self.stick(target, |stuck| &stuck.log),
-            Fault::StuckState => self.stick(target, |stuck| &stuck.state),
+            Fault::StuckLog => self.stall_disk(target, |stuck| &stuck.log),
+            Fault::StuckState => self.stall_disk(target, |stuck| &stuck.state),
             Fault::Heal => {
                 let wire: Wire = self.plan.wire.clone();
                 self.net.heal(wire);
@@ -163,22 +163,22 @@ impl World {
             }
             Fault::Stop => self.stop(target),
             // During a replacement, these faults could destroy the quorum permanently.
-            Fault::Change | Fault::PutBack | Fault::LoseVolumes if self.replacement.is_some() => {}
+            Fault::Change | Fault::Rollback | Fault::LoseVolumes if self.replacement.is_some() => {}
             Fault::LoseVolumes => self.lose_volumes(),
             Fault::Change => self.change_members(target),
             Fault::Copy => self.members.values_mut().for_each(Member::copy),
-            Fault::PutBack => self.put_back(target),
+            Fault::Rollback => self.rollback(target),
         }
     }
 
     /// A disk of one member accepts no writes for a while.
-    fn stick(&mut self, id: u64, disk: impl Fn(&Stuck) -> &AtomicU64) {
+    fn stall_disk(&mut self, id: u64, disk: impl Fn(&Stuck) -> &AtomicU64) {
         let millis = self.chance.between(500, 8000);
         disk(&self.members[&id].stuck).store(millis, Ordering::Relaxed);
     }
 
     /// Cuts the links between some members and the others.
-    fn part(&mut self, ids: &[u64], one: impl Fn(u64) -> bool) {
+    fn partition(&mut self, ids: &[u64], one: impl Fn(u64) -> bool) {
         let pairs = ids
             .iter()
             .flat_map(|from| ids.iter().map(move |to| (*from, *to)));

@@ -45,8 +45,8 @@ fn one_seed() {
 fn seeds_keep_every_promise() {
     let seeds = seeds();
     let runs = run_all(&seeds);
-    let wrong: Vec<&Run> = runs.iter().filter(|run| run.wrong.is_some()).collect();
-    for run in &wrong {
+    let violation: Vec<&Run> = runs.iter().filter(|run| run.violation.is_some()).collect();
+    for run in &violation {
         println!("{}", run.report());
     }
     let answers: u64 = runs.iter().map(|run| run.answers).sum();
@@ -54,9 +54,9 @@ fn seeds_keep_every_promise() {
     println!(
         "{} seeds, {messages} messages, {answers} answers, {} wrong",
         runs.len(),
-        wrong.len()
+        violation.len()
     );
-    assert!(wrong.is_empty(), "{} seeds failed", wrong.len());
+    assert!(violation.is_empty(), "{} seeds failed", violation.len());
     // A cluster that answers no requests would violate no invariant.
     let least = runs.len() as u64 * 20;
     assert!(answers >= least, "only {answers} answers");

@@ -3,7 +3,7 @@
 
 use crate::{
     chance::Chance,
-    forgetful::Forgetful,
+    forgetful::FaultyFiles,
     net::{Net, Wire},
     plan::{self, Plan},
 };
@@ -21,7 +21,7 @@ use std::{
 use sternpost_proto::internal::Node;
 use sternpost_raft::{
     Bootstrap, Identity, LogStore, NodeOptions, Observer, RaftNode, Recovered,
-    testing::turns::{self, ApplyTurns, Ground, HousekeeperTurns, LogTurns, Stop},
+    testing::turns::{self, ApplyTurns, HousekeeperTurns, LogTurns, SimSetup, Stop},
     types::{Entry, LogId},
 };
 use sternpost_storage::{StorageOptions, testing::MemoryDisk};
@@ -62,18 +62,18 @@ pub struct Stuck {
 pub struct Member {
     pub id: u64,
     /// How many times the member has been started.
-    pub life: u64,
-    files: Forgetful,
+    pub incarnation: u64,
+    files: FaultyFiles,
     store: MemoryDisk,
     /// An earlier copy of the log's files and the store.
-    copy: Option<(Forgetful, MemoryDisk)>,
+    copy: Option<(FaultyFiles, MemoryDisk)>,
     faults: Arc<Faults>,
     pub stuck: Arc<Stuck>,
     pub process: Option<Process>,
     /// The log when the process ended: its first index, and the terms from there on.
     pub left: (u64, Vec<u64>),
     /// The member's term and last entry when the process ended.
-    pub held: Held,
+    pub held: LogPosition,
     /// The value of `left` before an older copy replaced the member's data. These entries still
     /// count as durable until the member has received them again, because the member must not
     /// participate until then.
@@ -122,15 +122,15 @@ impl Member {
         };
         Self {
             id,
-            life: 0,
-            files: Forgetful::default(),
+            incarnation: 0,
+            files: FaultyFiles::default(),
             store: MemoryDisk::default(),
             copy: None,
             faults: Arc::default(),
             stuck: Arc::default(),
             process: None,
             left: (0, Vec::new()),
-            held: Held::default(),
+            held: LogPosition::default(),
             forgotten: (0, Vec::new()),
             paused_until: 0,
             rate,
@@ -153,7 +153,7 @@ impl Member {
             compaction_sleep: Duration::from_millis(10),
             transport: Arc::new(Wire {
                 net: net.clone(),
-                life: self.life,
+                incarnation: self.incarnation,
             }),
             observer: self.faults.clone(),
         }
@@ -161,8 +161,8 @@ impl Member {
 
     /// Starts the process. An error is a violation, because the disks are intact.
     pub fn start(&mut self, plan: &Plan, net: &Net, mut chance: Chance) -> Result<(), String> {
-        self.life += 1;
-        net.begin(self.id, self.life);
+        self.incarnation += 1;
+        net.begin(self.id, self.incarnation);
         let runtime = Builder::new_current_thread()
             .enable_time()
             .start_paused(true)
@@ -171,7 +171,7 @@ impl Member {
         let options = self.options(plan, net);
         let machine = self.store.open().map_err(|error| error.to_string())?;
         let found = machine.applied().map(|mark| mark.index);
-        let ground = Ground {
+        let ground = SimSetup {
             files: Arc::new(self.files.clone()),
             segment_bytes: SEGMENT_BYTES,
             machine,
@@ -185,7 +185,7 @@ impl Member {
         tokio::spawn(write(log, disk.clone(), chance.fork(), stuck.clone()));
         let store = self.store.clone();
         tokio::spawn(apply(parts.apply, store, disk, chance.fork(), stuck));
-        tokio::spawn(keep(parts.housekeeper, self.faults.clone()));
+        tokio::spawn(housekeep(parts.housekeeper, self.faults.clone()));
         let slot: Arc<Mutex<_>> = Arc::default();
         let (filled, opening) = (slot.clone(), parts.opening);
         tokio::spawn(async move {
@@ -266,7 +266,7 @@ impl Member {
     }
 
     /// Replaces the disks by the copy, if there is one and the member does not run.
-    pub fn put_back(&mut self) -> bool {
+    pub fn rollback(&mut self) -> bool {
         let Some((files, store)) = self.copy.take_if(|_| self.process.is_none()) else {
             return false;
         };
@@ -289,7 +289,7 @@ impl Member {
     }
 
     /// Whether another member has reported that this one is removed.
-    pub fn was_told_of_removal(&self) -> bool {
+    pub fn knows_of_removal(&self) -> bool {
         self.faults.removed.load(Ordering::Relaxed)
     }
 
@@ -324,10 +324,10 @@ pub fn entries(log: &LogStore, range: std::ops::Range<u64>) -> Vec<Entry> {
 }
 
 /// A term, and the last entry of a log.
-pub type Held = (u64, Option<LogId>);
+pub type LogPosition = (u64, Option<LogId>);
 
 /// The newest term and entry that a member with this log can have acknowledged.
-pub fn held(log: &LogStore) -> Held {
+pub fn held(log: &LogStore) -> LogPosition {
     let vote = log.clone().read_vote().now_or_never();
     let vote = vote.expect("a read of the vote does not wait").unwrap();
     let state = log.clone().get_log_state().now_or_never();
@@ -362,7 +362,7 @@ fn latency(chance: &mut Chance, max: u64, disk: &plan::Disk) -> Duration {
 }
 
 /// Waits while a disk accepts no writes. `close` keeps other threads from writing inline meanwhile.
-async fn rest(left: &AtomicU64, disk: &plan::Disk, close: impl Fn()) {
+async fn wait_while_stuck(left: &AtomicU64, disk: &plan::Disk, close: impl Fn()) {
     const STEP: u64 = 10;
     while !disk.calm.load(Ordering::Relaxed) {
         let millis = left.load(Ordering::Relaxed);
@@ -379,7 +379,7 @@ async fn write(log: LogTurns, disk: plan::Disk, mut chance: Chance, stuck: Arc<S
     loop {
         log.log().set_quick(!chance.permille(disk.busy));
         sleep(latency(&mut chance, disk.write_max, &disk)).await;
-        rest(&stuck.log, &disk, || log.log().set_quick(false)).await;
+        wait_while_stuck(&stuck.log, &disk, || log.log().set_quick(false)).await;
         if !log.turn() {
             return;
         }
@@ -396,14 +396,14 @@ async fn apply(
     loop {
         store.set_busy(chance.permille(disk.busy));
         sleep(latency(&mut chance, disk.apply_max, &disk)).await;
-        rest(&stuck.state, &disk, || store.set_busy(true)).await;
+        wait_while_stuck(&stuck.state, &disk, || store.set_busy(true)).await;
         if !turns.turn() {
             return;
         }
     }
 }
 
-async fn keep(mut turns: HousekeeperTurns, faults: Arc<Faults>) {
+async fn housekeep(mut turns: HousekeeperTurns, faults: Arc<Faults>) {
     loop {
         sleep(HOUSEKEEPING_EVERY).await;
         if let Err(fault) = turns.turn() {

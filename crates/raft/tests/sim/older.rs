@@ -5,7 +5,7 @@
 //! received all of its lost entries again. Only one member at a time runs on an older copy.
 
 use crate::{
-    member::{Held, Member, held},
+    member::{LogPosition, Member, held},
     plan::Wire,
     world::World,
 };
@@ -14,41 +14,41 @@ use sternpost_raft::MembershipChange;
 /// The minimum number of voters, so that the others have a quorum without this one.
 const VOTERS_MIN: usize = 3;
 /// The minimum time between a membership change and this fault.
-const CHANGES_REST: u64 = 5_000_000;
+const CHANGE_COOLDOWN: u64 = 5_000_000;
 /// All voters that are down start within this time after the copy is restored.
 const STARTS_WITHIN: u64 = 300_000;
 /// The time within which the member must have been removed or have caught up.
-const PATIENCE: u64 = 60_000_000;
+const TIMEOUT: u64 = 60_000_000;
 /// How often the operator tries to remove the member.
 const REMOVE_EVERY: u64 = 500_000;
 
 /// Part of the fatal error with which the member must stop.
-const FOUND_OUT: &str = "holds an older copy of the data";
+const DETECTION_TEXT: &str = "holds an older copy of the data";
 
 /// A member that runs on an older copy of its data.
 pub struct Older {
     pub id: u64,
     since: u64,
     /// The member's term and last entry before the copy was restored.
-    held: Held,
+    held: LogPosition,
     next_removal: u64,
 }
 
 /// How often copies were restored, and how often they were detected.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Counts {
-    pub put_back: u64,
-    pub found_out: u64,
+    pub rollback: u64,
+    pub detected: u64,
 }
 
-fn was_found_out(member: &Member) -> bool {
+fn was_detected(member: &Member) -> bool {
     let faults = member.faults();
-    faults.iter().any(|fault| fault.contains(FOUND_OUT))
+    faults.iter().any(|fault| fault.contains(DETECTION_TEXT))
 }
 
 /// Reaching the former term is not enough: the lost entries must be durable again. The check uses
 /// the applied position, because applied entries are always durable.
-fn has_caught_up(member: &Member, (term, last): Held) -> bool {
+fn has_caught_up(member: &Member, (term, last): LogPosition) -> bool {
     let Some((process, node)) = member.process.as_ref().zip(member.node()) else {
         return false;
     };
@@ -61,20 +61,20 @@ fn has_caught_up(member: &Member, (term, last): Held) -> bool {
 impl World {
     /// Restores the older copy of member `id`, but only if the cluster is in a state in which it is
     /// guaranteed to survive that.
-    pub fn put_back(&mut self, id: u64) {
+    pub fn rollback(&mut self, id: u64) {
         let voters = self.committed.membership().map(|membership| {
             let voters: Vec<u64> = membership.voter_ids().collect();
             voters
         });
         let others = voters.unwrap_or_default();
-        let rested = self.now > self.changed_at + CHANGES_REST;
+        let rested = self.now > self.changed_at + CHANGE_COOLDOWN;
         let known = others.iter().all(|id| self.members.contains_key(id));
         if others.len() < VOTERS_MIN || !others.contains(&id) || !rested || !known {
             return;
         }
         let all_restart = self.chance.permille(400);
         self.crash(id);
-        if !self.members.get_mut(&id).is_some_and(Member::put_back) {
+        if !self.members.get_mut(&id).is_some_and(Member::rollback) {
             return;
         }
         self.note(format_args!("member {id} is rolled back to an older copy"));
@@ -96,7 +96,7 @@ impl World {
             breaks: 0,
             ..self.plan.wire.clone()
         });
-        self.copies.put_back += 1;
+        self.copies.rollback += 1;
         self.older = Some(Older {
             id,
             since: self.now,
@@ -111,10 +111,10 @@ impl World {
             return Ok(false);
         };
         let (id, since, before) = (older.id, older.since, older.held);
-        let found_out = self.members.get(&id).is_some_and(was_found_out);
+        let detected = self.members.get(&id).is_some_and(was_detected);
         let removed = !self.members.contains_key(&id);
         let is_over = match self.members.get(&id) {
-            Some(member) if !found_out => has_caught_up(member, before),
+            Some(member) if !detected => has_caught_up(member, before),
             _ => removed,
         };
         if is_over {
@@ -126,15 +126,15 @@ impl World {
             self.net.heal(self.plan.wire.clone());
             return Ok(false);
         }
-        if self.now > since + PATIENCE {
+        if self.now > since + TIMEOUT {
             return Err(format!(
                 "member {id} was rolled back to an older copy a minute ago, and is neither removed nor caught up"
             ));
         }
-        if self.now > since + PATIENCE / 2 {
+        if self.now > since + TIMEOUT / 2 {
             self.start_added_members();
         }
-        if found_out {
+        if detected {
             self.remove_older(id);
         } else if self.now > since + STARTS_WITHIN / 2 {
             self.wait_for_voters(id);
@@ -177,7 +177,7 @@ impl World {
     fn remove_older(&mut self, id: u64) {
         if self.members[&id].process.is_some() {
             self.note(format_args!("member {id}: its older copy is detected"));
-            self.copies.found_out += 1;
+            self.copies.detected += 1;
             self.crash(id);
             self.starts.remove(&id);
         }
@@ -205,6 +205,6 @@ impl World {
             .older
             .as_ref()
             .is_some_and(|older| older.id == member.id);
-        is_older && was_found_out(member)
+        is_older && was_detected(member)
     }
 }

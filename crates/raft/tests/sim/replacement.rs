@@ -11,7 +11,7 @@ use sternpost_raft::{
 };
 
 /// The minimum time between a membership change and this fault.
-const CHANGES_REST: u64 = 5_000_000;
+const CHANGE_COOLDOWN: u64 = 5_000_000;
 /// How often leaders check their rosters.
 const ROUND: u64 = 100_000;
 /// If the lost volumes leave no quorum, they come back after this time.
@@ -57,7 +57,7 @@ impl World {
             })
         };
         if voters.len() < 3
-            || self.now < self.changed_at + CHANGES_REST
+            || self.now < self.changed_at + CHANGE_COOLDOWN
             || !voters.iter().all(agrees)
         {
             return;

@@ -2,7 +2,7 @@
 //! the order of hash maps and tokio's first random numbers. In a fresh process these values depend
 //! only on the seed, not on the seeds that ran before.
 
-use crate::{host, trace::Shown, world::World};
+use crate::{host, trace::Verbosity, world::World};
 use parking_lot::Mutex;
 use std::{
     env,
@@ -14,7 +14,7 @@ use std::{
 const SEEDS: std::ops::RangeInclusive<u64> = 1..=200;
 
 /// If set, the events of a seed are printed as they happen; with `messages`, the messages as well.
-const SHOWN: &str = "STERNPOST_SIMULATE_SHOW";
+const SHOW_VARIABLE: &str = "STERNPOST_SIMULATE_SHOW";
 
 /// The result of one seed.
 #[derive(Clone, Debug)]
@@ -23,14 +23,14 @@ pub struct Run {
     pub trace: String,
     pub messages: u64,
     pub answers: u64,
-    pub wrong: Option<String>,
+    pub violation: Option<String>,
 }
 
 impl Run {
     pub fn report(&self) -> String {
-        let wrong = self.wrong.as_deref().unwrap_or_default();
+        let violation = self.violation.as_deref().unwrap_or_default();
         let seed = self.seed;
-        format!("seed {seed} wrong: {wrong}\n  again: make sim SEED={seed}")
+        format!("seed {seed} wrong: {violation}\n  again: make sim SEED={seed}")
     }
 }
 
@@ -46,11 +46,11 @@ pub fn seeds() -> Vec<u64> {
     }
 }
 
-fn shown() -> Shown {
-    match env::var(SHOWN).as_deref() {
-        Err(_) => Shown::Nothing,
-        Ok("messages") => Shown::Messages,
-        Ok(_) => Shown::Events,
+fn verbosity() -> Verbosity {
+    match env::var(SHOW_VARIABLE).as_deref() {
+        Err(_) => Verbosity::Nothing,
+        Ok("messages") => Verbosity::Messages,
+        Ok(_) => Verbosity::Events,
     }
 }
 
@@ -62,10 +62,10 @@ pub fn child() {
     let seed: u64 = seed.parse().unwrap();
     host::seed_thread(seed);
     host::set_time(0);
-    let outcome = World::new(seed, shown()).run();
-    let wrong = outcome.wrong.unwrap_or_default().replace('\n', " ");
+    let outcome = World::new(seed, verbosity()).run();
+    let violation = outcome.violation.unwrap_or_default().replace('\n', " ");
     println!(
-        "\noutcome {:016x} {} {} {} {} {wrong}",
+        "\noutcome {:016x} {} {} {} {} {violation}",
         outcome.trace, outcome.events, outcome.messages, outcome.answers, outcome.entries
     );
 }
@@ -109,12 +109,12 @@ fn run(seed: u64) -> Run {
         .output()
         .unwrap();
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    if env::var_os(SHOWN).is_some() {
+    if env::var_os(SHOW_VARIABLE).is_some() {
         println!("{text}");
     }
     let line = text.lines().find_map(|line| line.strip_prefix("outcome "));
     let fields: Vec<&str> = line.unwrap_or_default().splitn(6, ' ').collect();
-    let [trace, _events, messages, answers, _entries, wrong] = fields[..] else {
+    let [trace, _events, messages, answers, _entries, violation] = fields[..] else {
         let errors = String::from_utf8_lossy(&output.stderr);
         let last: Vec<&str> = errors
             .lines()
@@ -125,18 +125,18 @@ fn run(seed: u64) -> Run {
             trace: String::new(),
             messages: 0,
             answers: 0,
-            wrong: Some(format!(
+            violation: Some(format!(
                 "the process ended with {}: {last:?}\n{errors}",
                 output.status
             )),
         };
     };
-    let wrong = wrong.trim();
+    let violation = violation.trim();
     Run {
         seed,
         trace: trace.to_owned(),
         messages: messages.parse().unwrap(),
         answers: answers.parse().unwrap(),
-        wrong: (!wrong.is_empty()).then(|| wrong.to_owned()),
+        violation: (!violation.is_empty()).then(|| violation.to_owned()),
     }
 }

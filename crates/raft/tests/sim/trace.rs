@@ -6,23 +6,23 @@ use std::fmt;
 pub struct Trace {
     hash: u64,
     events: u64,
-    shown: Shown,
+    verbosity: Verbosity,
 }
 
 /// Which events are printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Shown {
+pub enum Verbosity {
     Nothing,
     Events,
     Messages,
 }
 
 impl Trace {
-    pub fn new(shown: Shown) -> Self {
+    pub fn new(verbosity: Verbosity) -> Self {
         Self {
             hash: 0xcbf2_9ce4_8422_2325,
             events: 0,
-            shown,
+            verbosity,
         }
     }
 
@@ -31,14 +31,14 @@ impl Trace {
         self.events += 1;
         let line = format!("{:>10.3} {event}", now as f64 / 1000.0);
         self.add(line.as_bytes());
-        if self.shown >= Shown::Events {
+        if self.verbosity >= Verbosity::Events {
             println!("{line}");
         }
     }
 
     /// Records that a message arrived; `line` describes it.
     pub fn message(&mut self, now: u64, line: impl FnOnce() -> String) {
-        if self.shown >= Shown::Messages {
+        if self.verbosity >= Verbosity::Messages {
             println!("{:>10.3}   {}", now as f64 / 1000.0, line());
         }
     }

@@ -11,11 +11,11 @@ use crate::{
         revisions::Revisions, votes::Votes,
     },
     member::{Member, Members},
-    net::{Net, Said},
+    net::{Claim, Net},
     older::{Counts, Older},
     plan::{Plan, Wire},
     replacement::Replacement,
-    trace::{Shown, Trace},
+    trace::{Trace, Verbosity},
 };
 use std::{collections::BTreeMap, sync::atomic::Ordering};
 
@@ -67,14 +67,14 @@ pub struct Outcome {
     pub answers: u64,
     pub entries: usize,
     /// The first violation.
-    pub wrong: Option<String>,
+    pub violation: Option<String>,
 }
 
 impl World {
-    pub fn new(seed: u64, shown: Shown) -> Self {
+    pub fn new(seed: u64, verbosity: Verbosity) -> Self {
         let mut chance = Chance::new(seed);
         let plan = Plan::of(&mut chance);
-        let net = Net::new(chance.fork(), plan.wire.clone(), Trace::new(shown));
+        let net = Net::new(chance.fork(), plan.wire.clone(), Trace::new(verbosity));
         net.with(|inner| inner.note(format_args!("seed {seed}: {plan:?}")));
         let founders: Vec<u64> = (1..=plan.members).collect();
         let skew = |chance: &mut Chance| chance.between(1000 - plan.skew, 1000 + plan.skew + 1);
@@ -122,8 +122,8 @@ impl World {
     /// Runs the seed.
     pub fn run(mut self) -> Outcome {
         let checked = self.faults_phase().and_then(|()| self.calm_phase());
-        if let Err(wrong) = &checked {
-            self.note(format_args!("WRONG: {wrong}"));
+        if let Err(violation) = &checked {
+            self.note(format_args!("WRONG: {violation}"));
         }
         let copies = self.copies;
         self.note(format_args!("{copies:?}"));
@@ -147,13 +147,13 @@ impl World {
             messages,
             answers,
             entries,
-            wrong: checked.err(),
+            violation: checked.err(),
         }
     }
 
     fn faults_phase(&mut self) -> Checked {
         while self.now < self.plan.faults_for || self.older.is_some() {
-            self.strike()?;
+            self.inject_faults()?;
             self.step()?;
         }
         Ok(())
@@ -286,8 +286,8 @@ impl World {
             }
         }
         self.finish_stopping();
-        self.hear()?;
-        self.look()?;
+        self.check_claims()?;
+        self.observe()?;
         self.follow_membership()?;
         self.follow_replacement()?;
         self.serve_clients()
@@ -300,11 +300,11 @@ impl World {
     }
 
     /// Checks the leadership claims and votes that members have sent over the network.
-    fn hear(&mut self) -> Checked {
-        for event in self.net.take_said() {
+    fn check_claims(&mut self) -> Checked {
+        for event in self.net.take_claims() {
             match event {
-                Said::Leads { member, term } => self.lead(member, term)?,
-                Said::Granted { member, term, node } => {
+                Claim::Leads { member, term } => self.lead(member, term)?,
+                Claim::Granted { member, term, node } => {
                     self.note(format_args!(
                         "member {member} votes for {node} in term {term}"
                     ));
@@ -329,7 +329,7 @@ impl World {
     }
 
     /// Checks the state that members publish.
-    fn look(&mut self) -> Checked {
+    fn observe(&mut self) -> Checked {
         for member in self.members.values() {
             if let Some(fault) = member.faults().first() {
                 if self.may_end(member) {
@@ -338,16 +338,16 @@ impl World {
                 return Err(format!("member {}: {fault}", member.id));
             }
             let Some(node) = member.node() else { continue };
-            let fresh = self.committed.look(member)?;
+            let fresh = self.committed.observe(member)?;
             quorum::check(&self.members, &self.committed, fresh)?;
             let view = node.reads().view();
-            self.digests.look(member.id, &view)?;
+            self.digests.observe(member.id, &view)?;
             self.revisions
-                .look(member.id, member.life, view.revision())?;
-            self.history.look(member.id, member.life, &view)?;
-            let standing = *node.leadership().borrow();
-            if standing.leads {
-                self.leaders.reported(member.id, standing.term)?;
+                .observe(member.id, member.incarnation, view.revision())?;
+            self.history.observe(member.id, member.incarnation, &view)?;
+            let status = *node.leadership().borrow();
+            if status.leads {
+                self.leaders.reported(member.id, status.term)?;
             }
         }
         Ok(())

@@ -60,7 +60,7 @@ pub struct Wire {
     /// Transfers wait while this is set.
     pub holds: AtomicBool,
     /// The delay of each request of an append stream to member 3, in milliseconds.
-    pub append_takes: AtomicU64,
+    pub append_delay_ms: AtomicU64,
 }
 
 impl Wire {
@@ -124,7 +124,7 @@ impl PeerChannel for WatchedChannel {
     ) -> Call<'_, Incoming<'static, pb::AppendResponse>> {
         let (wire, is_slow) = (self.wire.clone(), self.to == 3);
         let requests = requests.then(move |request| {
-            let millis = wire.append_takes.load(Ordering::Acquire);
+            let millis = wire.append_delay_ms.load(Ordering::Acquire);
             async move {
                 if is_slow && millis > 0 {
                     tokio::time::sleep(Duration::from_millis(millis)).await;

@@ -17,17 +17,17 @@ const TERM: u64 = 9;
 
 /// A leader that accepts commands and sends nothing back.
 #[derive(Clone)]
-struct Silent {
+struct SilentLeader {
     taken: mpsc::UnboundedSender<pb::ForwardedProposals>,
 }
 
-impl Transport for Silent {
+impl Transport for SilentLeader {
     fn channel(&self, _route: Route) -> Arc<dyn PeerChannel> {
         Arc::new(self.clone())
     }
 }
 
-impl PeerChannel for Silent {
+impl PeerChannel for SilentLeader {
     fn propose(
         &self,
         proposals: BoxStream<'static, pb::ForwardedProposals>,
@@ -112,7 +112,7 @@ fn commands_in_flight_fail_as_outcome_unknown_and_are_not_resent() {
                 identity: nodes::identity(),
                 members: vec![member(1), member(2)],
             },
-            transport: Arc::new(Silent { taken: sender }),
+            transport: Arc::new(SilentLeader { taken: sender }),
             ..nodes::options(&dir.path().join("own"))
         }))
         .unwrap();

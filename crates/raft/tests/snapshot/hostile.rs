@@ -34,9 +34,9 @@ impl Upload {
             .collect()
     }
 
-    fn spoiled(&self, spoil: impl FnOnce(&mut Self)) -> Self {
+    fn corrupted(&self, corrupt: impl FnOnce(&mut Self)) -> Self {
         let mut upload = self.clone();
-        spoil(&mut upload);
+        corrupt(&mut upload);
         upload
     }
 }
@@ -138,9 +138,9 @@ pub async fn outcome(node: &RaftNode, upload: &Upload) -> Result<pb::Vote, Strin
     panic!("the transfer ended without a result or an error")
 }
 
-type Spoil = fn(&mut Upload);
+type Corruption = fn(&mut Upload);
 
-const SPOILS: [(&str, Spoil); 16] = [
+const CORRUPTIONS: [(&str, Corruption); 16] = [
     ("unexpected file name", |upload| {
         upload.offer.files[0].name = "../../x".into()
     }),
@@ -188,11 +188,13 @@ fn invalid_transfers_are_refused_and_the_member_keeps_working() {
     let dir = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         let (node, upload) = begin(dir.path()).await;
-        for (expected, spoil) in SPOILS {
-            let error = outcome(&node, &upload.spoiled(spoil)).await.unwrap_err();
+        for (expected, corrupt) in CORRUPTIONS {
+            let error = outcome(&node, &upload.corrupted(corrupt))
+                .await
+                .unwrap_err();
             assert!(error.contains(expected), "{error}, expected: {expected}");
         }
-        let cut = upload.spoiled(|upload| upload.ends = false);
+        let cut = upload.corrupted(|upload| upload.ends = false);
         let error = outcome(&node, &cut).await.unwrap_err();
         assert!(error.contains("has ended the transfer"), "{error}");
         assert!(!dir.path().join("x").exists());
@@ -209,7 +211,7 @@ fn an_outdated_snapshot_is_answered_with_the_current_vote() {
     runtime().block_on(async {
         let (node, upload) = begin(dir.path()).await;
         let term = node.term();
-        let stale = upload.spoiled(|upload| {
+        let stale = upload.corrupted(|upload| {
             upload.offer.vote.as_mut().unwrap().term = 1;
             upload.offer.last.as_mut().unwrap().term = 1;
         });
@@ -219,7 +221,7 @@ fn an_outdated_snapshot_is_answered_with_the_current_vote() {
         let node = leading(small(nodes::options(&dir.path().join("own")))).await;
         assert!(node.term() > term);
         assert_eq!(outcome(&node, &stale).await.unwrap().term, node.term());
-        let known = upload.spoiled(|upload| {
+        let known = upload.corrupted(|upload| {
             let stored = pb::StoredMembership {
                 log_id: Some(pb::LogId::default()),
                 ..pb::StoredMembership::decode(upload.offer.membership.clone()).unwrap()
@@ -228,7 +230,7 @@ fn an_outdated_snapshot_is_answered_with_the_current_vote() {
             upload.offer.last = Some(pb::LogId { term: 0, index: 1 });
         });
         assert_eq!(outcome(&node, &known).await.unwrap().term, node.term());
-        let contradiction = known.spoiled(|upload| {
+        let contradiction = known.corrupted(|upload| {
             upload.offer.last = Some(pb::LogId {
                 term: upload.offer.vote.as_ref().unwrap().term,
                 index: 1,

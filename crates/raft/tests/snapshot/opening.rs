@@ -67,7 +67,7 @@ async fn vote_in(options: &NodeOptions, term: u64) {
 }
 
 /// Opens the member, checks that it has `keys`, and that it accepts writes and can be restarted.
-async fn goes_on(options: &NodeOptions, keys: i64) {
+async fn assert_usable(options: &NodeOptions, keys: i64) {
     for round in 0..2 {
         let node = leading(options.clone()).await;
         assert_eq!(node.reads().view().keys_total(), keys + round);
@@ -86,7 +86,7 @@ fn a_crash_before_the_rename_keeps_the_old_state() {
         // An incomplete copy is ignored, too.
         fs::remove_file(incoming.join("CURRENT")).unwrap();
         fs::create_dir_all(dir.path().join("behind/outgoing/0")).unwrap();
-        goes_on(&options, BEHIND).await;
+        assert_usable(&options, BEHIND).await;
         assert_eq!(names(&dir.path().join("behind")), ["db", "wal"]);
     });
 }
@@ -97,7 +97,7 @@ fn a_crash_after_the_rename_continues_from_the_new_state() {
     runtime().block_on(async {
         let (options, incoming) = prepared(dir.path()).await;
         fs::rename(&incoming, dir.path().join("behind/db.1")).unwrap();
-        goes_on(&options, AHEAD).await;
+        assert_usable(&options, AHEAD).await;
         assert_eq!(names(&dir.path().join("behind")), ["db.1", "wal"]);
         let stores = Stores::new(&options.storage.path);
         assert_eq!(stores.newest().unwrap(), dir.path().join("behind/db.1"));
@@ -111,7 +111,7 @@ fn a_crash_while_the_old_store_is_removed_is_harmless() {
         let (options, incoming) = prepared(dir.path()).await;
         fs::rename(&incoming, dir.path().join("behind/db.1")).unwrap();
         fs::remove_file(dir.path().join("behind/db/CURRENT")).unwrap();
-        goes_on(&options, AHEAD).await;
+        assert_usable(&options, AHEAD).await;
         assert_eq!(names(&dir.path().join("behind")), ["db.1", "wal"]);
     });
 }
@@ -132,7 +132,7 @@ fn a_log_that_contradicts_the_installed_state_is_discarded() {
         let copy = machine.flusher().checkpoint(&placed).unwrap();
         snapshot::prepare(&placed, &copy.state).unwrap();
         assert!(copy.state.applied.term > 1);
-        goes_on(&behind, 3).await;
+        assert_usable(&behind, 3).await;
     });
 }
 
@@ -158,7 +158,7 @@ fn a_log_lost_after_an_installation_prevents_the_start() {
     runtime().block_on(async {
         let (options, incoming) = prepared(dir.path()).await;
         fs::rename(&incoming, dir.path().join("behind/db.1")).unwrap();
-        goes_on(&options, AHEAD).await;
+        assert_usable(&options, AHEAD).await;
         fs::remove_dir_all(&options.wal_dir).unwrap();
         let other = NodeOptions {
             bootstrap: Bootstrap::New {

@@ -1,7 +1,7 @@
 //! The log is purged as far as the store is flushed, and no further.
 
 use crate::{
-    forgetful::Forgetful,
+    forgetful::FaultyFiles,
     nodes::{self, put, value_of},
 };
 use parking_lot::Mutex;
@@ -14,7 +14,7 @@ use std::{
 };
 use sternpost_raft::{
     NodeOptions, RaftNode,
-    testing::turns::{self, ApplyTurns, Ground, HousekeeperTurns, LogTurns, Stop},
+    testing::turns::{self, ApplyTurns, HousekeeperTurns, LogTurns, SimSetup, Stop},
 };
 use sternpost_storage::testing::MemoryDisk;
 use tokio::time::sleep;
@@ -33,13 +33,13 @@ struct Member {
 }
 
 impl Member {
-    async fn open(files: &Forgetful, disk: &MemoryDisk) -> Self {
+    async fn open(files: &FaultyFiles, disk: &MemoryDisk) -> Self {
         let options = NodeOptions {
             snapshot_entries: 1,
             catchup_entries: 0,
             ..nodes::options("memory".as_ref())
         };
-        let ground = Ground {
+        let ground = SimSetup {
             files: Arc::new(files.clone()),
             segment_bytes: 1 << 16,
             machine: disk.open().unwrap(),
@@ -86,7 +86,7 @@ fn entries_applied_during_a_flush_stay_in_the_log() {
         .build()
         .unwrap();
     runtime.block_on(async {
-        let (files, disk) = (Forgetful::default(), MemoryDisk::default());
+        let (files, disk) = (FaultyFiles::default(), MemoryDisk::default());
         let mut member = Member::open(&files, &disk).await;
         member.node.propose(put("early", "value")).await.unwrap();
         member.applies.store(false, Ordering::Relaxed);

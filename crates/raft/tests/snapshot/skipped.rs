@@ -1,7 +1,7 @@
 //! A snapshot that is not installed, because the log contains all of its entries.
 
 use crate::{
-    forgetful::Forgetful,
+    forgetful::FaultyFiles,
     hostile::{caller, leader},
     nodes::{self, member},
 };
@@ -19,7 +19,7 @@ use sternpost_proto::internal::{
 };
 use sternpost_raft::{
     Bootstrap, NodeOptions, RaftNode,
-    testing::turns::{self, ApplyTurns, Ground, LogTurns},
+    testing::turns::{self, ApplyTurns, LogTurns, SimSetup},
 };
 use sternpost_storage::testing::MemoryDisk;
 use tokio::time::sleep;
@@ -53,8 +53,8 @@ async fn open(may_write: &Arc<AtomicBool>) -> (RaftNode, LogTurns) {
         },
         ..nodes::options("memory".as_ref())
     };
-    let ground = Ground {
-        files: Arc::new(Forgetful::default()),
+    let ground = SimSetup {
+        files: Arc::new(FaultyFiles::default()),
         segment_bytes: 1 << 16,
         machine: MemoryDisk::default().open().unwrap(),
         purge_entries_min: 1000,

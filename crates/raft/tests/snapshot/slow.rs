@@ -12,14 +12,14 @@ use std::{
 /// The time limit for the snapshot to begin. The limit is a time and not a number of entries: the
 /// leader reacts after a few slow requests, and how many entries are written until then depends on
 /// the machine.
-const SNAPSHOT_WITHIN: Duration = Duration::from_secs(120);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Proposals in flight at the same time.
 const BATCH: usize = 3_500;
 
 /// The delay of a request with a thousand entries. The delay is below the request timeout, but long
 /// enough to make the member fall behind.
-const APPEND_TAKES_MS: u64 = 2_000;
+const APPEND_DELAY_MS: u64 = 2_000;
 
 /// Enough values to exceed the amount of log that the leader retains while it sends a small
 /// snapshot.
@@ -38,9 +38,9 @@ fn a_member_that_takes_entries_too_slowly_gets_a_snapshot() {
         let slow = cluster.node(3).log_range().end;
         cluster
             .wire
-            .append_takes
-            .store(APPEND_TAKES_MS, Ordering::Release);
-        let deadline = Instant::now() + SNAPSHOT_WITHIN;
+            .append_delay_ms
+            .store(APPEND_DELAY_MS, Ordering::Release);
+        let deadline = Instant::now() + SNAPSHOT_TIMEOUT;
         while cluster.wire.transfers().is_empty() {
             assert!(Instant::now() < deadline, "no snapshot was sent");
             let puts = (0..BATCH).map(|key| leader.propose(put(&key.to_string(), "value")));
@@ -50,7 +50,7 @@ fn a_member_that_takes_entries_too_slowly_gets_a_snapshot() {
             println!("the log has the entries {:?}", leader.log_range());
         }
         assert!(leader.log_range().start > slow);
-        cluster.wire.append_takes.store(0, Ordering::Release);
+        cluster.wire.append_delay_ms.store(0, Ordering::Release);
         cluster.caught_up(3, 1).await;
         cluster.stop_all().await;
     });

@@ -60,7 +60,7 @@ async fn with_one_away(dir: &Path, value_bytes: usize) -> (Cluster, RaftNode, u6
 }
 
 #[test]
-fn a_member_that_was_away_gets_the_state_under_load_and_twice_in_a_row() {
+fn lagging_member_gets_two_snapshots_in_a_row_under_load() {
     let dir = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         let mut cluster = Cluster::start(dir.path(), 3);
@@ -118,7 +118,7 @@ fn a_member_that_was_away_gets_the_state_under_load_and_twice_in_a_row() {
 
 /// Otherwise a member would need one snapshot after the other as long as there are writes.
 #[test]
-fn the_log_keeps_what_comes_after_a_state_that_is_under_way() {
+fn the_log_keeps_entries_after_a_snapshot_in_transfer() {
     let dir = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         let (mut cluster, leader, _) = with_one_away(dir.path(), 100).await;
@@ -136,7 +136,7 @@ fn the_log_keeps_what_comes_after_a_state_that_is_under_way() {
 }
 
 #[test]
-fn a_cut_transfer_is_resumed() {
+fn interrupted_transfer_is_resumed() {
     const CUT_BYTES: u64 = 3 << 20;
     let dir = tempfile::tempdir().unwrap();
     runtime().block_on(async {
@@ -233,7 +233,7 @@ fn a_receiver_that_restarts_during_a_transfer_catches_up() {
 }
 
 #[test]
-fn a_member_that_never_ran_gets_the_state() {
+fn member_that_never_ran_gets_a_snapshot() {
     let dir = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         let mut cluster = Cluster::new(dir.path(), 3);
@@ -249,7 +249,7 @@ fn a_member_that_never_ran_gets_the_state() {
 }
 
 #[test]
-fn after_a_cut_the_next_leader_may_send_its_own_state() {
+fn next_leader_may_send_its_own_snapshot_after_an_interruption() {
     let dir = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         let (mut cluster, leader, away) = with_one_away(dir.path(), 1024).await;

@@ -19,7 +19,7 @@ const SECTOR: usize = 512;
 
 /// A directory that loses unsynced data.
 #[derive(Clone, Default)]
-pub struct Forgetful {
+pub struct FaultyFiles {
     disk: Arc<Disk>,
 }
 
@@ -33,7 +33,7 @@ struct Disk {
 }
 
 /// Called before each operation that changes files.
-type Watcher = dyn Fn(&Forgetful) + Send + Sync;
+type Watcher = dyn Fn(&FaultyFiles) + Send + Sync;
 
 #[derive(Default)]
 struct Names {
@@ -99,12 +99,12 @@ impl Bytes {
     }
 }
 
-impl Forgetful {
+impl FaultyFiles {
     /// Simulates a power cut. `arrived` decides for each unsynced sector whether it survives.
     /// Unsynced directory entries are lost.
-    pub fn power_cut(&self, mut arrived: impl FnMut() -> bool) -> Forgetful {
+    pub fn power_cut(&self, mut arrived: impl FnMut() -> bool) -> FaultyFiles {
         let names = self.disk.names.lock();
-        let after = Forgetful::default();
+        let after = FaultyFiles::default();
         let mut copies = Names::default();
         for (name, content) in &names.durable {
             let bytes = content.bytes.lock();
@@ -128,7 +128,7 @@ impl Forgetful {
     }
 
     /// Calls `watcher` before each operation that changes files.
-    pub fn watch(&self, watcher: impl Fn(&Forgetful) + Send + Sync + 'static) {
+    pub fn watch(&self, watcher: impl Fn(&FaultyFiles) + Send + Sync + 'static) {
         *self.disk.watcher.lock() = Some(Arc::new(watcher));
     }
 
@@ -138,7 +138,7 @@ impl Forgetful {
         *self.disk.before_read.lock() = Some(Box::new(before));
     }
 
-    pub fn tell_the_truth_about_syncs(&self) {
+    pub fn honor_syncs(&self) {
         self.disk.faults.lie.store(false, Ordering::SeqCst);
     }
 
@@ -162,8 +162,8 @@ impl Forgetful {
     }
 
     /// Copies the disk with all of its files.
-    pub fn copy(&self) -> Forgetful {
-        let copy = Forgetful::default();
+    pub fn copy(&self) -> FaultyFiles {
+        let copy = FaultyFiles::default();
         for name in self.list().unwrap() {
             copy.put(&name, Some(self.read(&name)));
         }
@@ -210,10 +210,10 @@ impl Forgetful {
 }
 
 impl Disk {
-    fn tell(self: &Arc<Self>) {
+    fn notify_watcher(self: &Arc<Self>) {
         let watcher = self.watcher.lock().clone();
         if let Some(watcher) = watcher {
-            watcher(&Forgetful { disk: self.clone() });
+            watcher(&FaultyFiles { disk: self.clone() });
         }
     }
 }
@@ -249,7 +249,7 @@ impl Drop for Unlock {
     }
 }
 
-impl Files for Forgetful {
+impl Files for FaultyFiles {
     fn path_of(&self, name: &str) -> String {
         format!("memory/{name}")
     }
@@ -266,7 +266,7 @@ impl Files for Forgetful {
     }
 
     fn create(&self, name: &str, bytes: u64) -> io::Result<Arc<dyn File>> {
-        self.disk.tell();
+        self.disk.notify_watcher();
         self.disk.faults.full(&self.disk.faults.full)?;
         let zeros = vec![0; bytes as usize];
         let content = Arc::new(Content {
@@ -285,7 +285,7 @@ impl Files for Forgetful {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.disk.tell();
+        self.disk.notify_watcher();
         let mut names = self.disk.names.lock();
         let content = names.now.remove(from).ok_or_else(not_found)?;
         names.now.insert(to.into(), content);
@@ -293,13 +293,13 @@ impl Files for Forgetful {
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        self.disk.tell();
+        self.disk.notify_watcher();
         let mut names = self.disk.names.lock();
         names.now.remove(name).map(drop).ok_or_else(not_found)
     }
 
-    fn sync_names(&self) -> io::Result<()> {
-        self.disk.tell();
+    fn sync_dir(&self) -> io::Result<()> {
+        self.disk.notify_watcher();
         if self.disk.faults.sync()? {
             let mut names = self.disk.names.lock();
             names.durable = names.now.clone();
@@ -333,7 +333,7 @@ impl File for Content {
 
     fn clear(&self) -> io::Result<()> {
         if let Some(disk) = self.disk.upgrade() {
-            disk.tell();
+            disk.notify_watcher();
         }
         *self.bytes.lock() = Bytes::default();
         Ok(())
@@ -341,7 +341,7 @@ impl File for Content {
 
     fn write_all_at(&self, written: &[u8], offset: u64) -> io::Result<()> {
         if let Some(disk) = self.disk.upgrade() {
-            disk.tell();
+            disk.notify_watcher();
             disk.faults.full(&disk.faults.no_writes)?;
         }
         self.bytes.lock().write(written, offset as usize);
@@ -350,7 +350,7 @@ impl File for Content {
 
     fn sync(&self) -> io::Result<()> {
         let disk = self.disk.upgrade().ok_or_else(not_found)?;
-        disk.tell();
+        disk.notify_watcher();
         match disk.faults.sync() {
             Ok(true) => self.bytes.lock().sync(),
             Ok(false) => {}

@@ -21,12 +21,12 @@ pub const SEGMENT_BYTES: u64 = 4096;
 
 /// Keeps the text of a fatal error.
 #[derive(Default)]
-pub struct Witness {
+pub struct FatalObserver {
     fatal: Mutex<Option<String>>,
-    told: Condvar,
+    changed: Condvar,
 }
 
-impl Witness {
+impl FatalObserver {
     pub fn fatal(&self) -> Option<String> {
         self.fatal.lock().clone()
     }
@@ -35,16 +35,16 @@ impl Witness {
     pub fn wait_fatal(&self) -> String {
         let mut fatal = self.fatal.lock();
         while fatal.is_none() {
-            self.told.wait(&mut fatal);
+            self.changed.wait(&mut fatal);
         }
         fatal.clone().unwrap()
     }
 }
 
-impl Observer for Witness {
+impl Observer for FatalObserver {
     fn fatal(&self, text: &str) {
         *self.fatal.lock() = Some(text.into());
-        self.told.notify_all();
+        self.changed.notify_all();
     }
 }
 
@@ -58,7 +58,7 @@ pub fn options(dir: &Path) -> WalOptions {
 }
 
 pub fn try_open(dir: &Path) -> Result<(LogStore, Recovered), OpenError> {
-    LogStore::open(&options(dir), Arc::new(Witness::default()))
+    LogStore::open(&options(dir), Arc::new(FatalObserver::default()))
 }
 
 pub fn open(dir: &Path) -> (LogStore, Recovered) {
@@ -66,8 +66,8 @@ pub fn open(dir: &Path) -> (LogStore, Recovered) {
 }
 
 /// Opens the log in these files.
-pub fn try_open_in(files: &forgetful::Forgetful) -> Result<(LogStore, Recovered), OpenError> {
-    let observer = Arc::new(Witness::default());
+pub fn try_open_in(files: &forgetful::FaultyFiles) -> Result<(LogStore, Recovered), OpenError> {
+    let observer = Arc::new(FatalObserver::default());
     LogStore::open_in(
         Arc::new(files.clone()),
         &options("memory".as_ref()),
@@ -76,7 +76,7 @@ pub fn try_open_in(files: &forgetful::Forgetful) -> Result<(LogStore, Recovered)
 }
 
 /// Opens the log in these files, which must succeed.
-pub fn open_in(files: &forgetful::Forgetful) -> (LogStore, Recovered) {
+pub fn open_in(files: &forgetful::FaultyFiles) -> (LogStore, Recovered) {
     try_open_in(files).unwrap()
 }
 

@@ -2,7 +2,7 @@
 //! recovered state is one that the log had before the power cut.
 
 use crate::support::{
-    forgetful::Forgetful,
+    forgetful::FaultyFiles,
     model::{Call, Model},
     open_in, run, try_open_in,
 };
@@ -14,15 +14,15 @@ use std::sync::{
 };
 
 /// A log, all states that it had, and how many of them are acknowledged.
-struct Story {
-    files: Forgetful,
+struct Scenario {
+    files: FaultyFiles,
     log: sternpost_raft::LogStore,
     states: Vec<Model>,
     acknowledged: Arc<AtomicUsize>,
 }
 
-impl Story {
-    fn begin(files: Forgetful) -> Self {
+impl Scenario {
+    fn begin(files: FaultyFiles) -> Self {
         let (log, _) = open_in(&files);
         Self {
             files,
@@ -48,7 +48,7 @@ impl Story {
 
     /// Opens the log after a power cut. Its state must be a former one, and not older than the
     /// acknowledged one. Returns the number of that state.
-    async fn check(&self, acknowledged: usize, after: &Forgetful) -> usize {
+    async fn check(&self, acknowledged: usize, after: &FaultyFiles) -> usize {
         let (mut log, found) = open_in(after);
         let model = Model::of(&mut log).await;
         assert_eq!(found.last, model.last());
@@ -63,12 +63,12 @@ impl Story {
 
     /// Opens the log while simulating a power cut before each file operation. Then opens each
     /// resulting disk image in the same way, up to two power cuts in a row.
-    async fn check_openings(&self, files: Forgetful) {
+    async fn check_openings(&self, files: FaultyFiles) {
         let acknowledged = self.acknowledged.load(Ordering::SeqCst);
         let mut images = vec![files];
         for cuts in 0..3 {
             for image in std::mem::take(&mut images) {
-                let left: Arc<Mutex<Vec<Forgetful>>> = Arc::default();
+                let left: Arc<Mutex<Vec<FaultyFiles>>> = Arc::default();
                 if cuts < 2 {
                     let collected = left.clone();
                     at_each_cut(&image, move |left| collected.lock().push(left));
@@ -90,9 +90,9 @@ impl Story {
 
 /// Before each future file operation, calls `take` with the disk images that a power cut at that
 /// moment could leave.
-fn at_each_cut(files: &Forgetful, take: impl Fn(Forgetful) + Send + Sync + 'static) {
+fn at_each_cut(files: &FaultyFiles, take: impl Fn(FaultyFiles) + Send + Sync + 'static) {
     files.watch(move |files| {
-        for arrives in arrivals() {
+        for arrives in survival_patterns() {
             let mut sector = 0;
             take(files.power_cut(|| {
                 sector += 1;
@@ -103,7 +103,7 @@ fn at_each_cut(files: &Forgetful, take: impl Fn(Forgetful) + Send + Sync + 'stat
 }
 
 /// Functions that decide which unsynced sectors survive.
-fn arrivals() -> [fn(u64) -> bool; 4] {
+fn survival_patterns() -> [fn(u64) -> bool; 4] {
     [
         |_| false,
         |_| true,
@@ -114,10 +114,10 @@ fn arrivals() -> [fn(u64) -> bool; 4] {
 
 #[test]
 fn log_survives_a_power_cut_before_each_operation() {
-    let files = Forgetful::default();
-    let mut story = Story::begin(files.clone());
-    let images: Arc<Mutex<Vec<(usize, Forgetful)>>> = Arc::default();
-    let (collected, acknowledged) = (images.clone(), story.acknowledged.clone());
+    let files = FaultyFiles::default();
+    let mut scenario = Scenario::begin(files.clone());
+    let images: Arc<Mutex<Vec<(usize, FaultyFiles)>>> = Arc::default();
+    let (collected, acknowledged) = (images.clone(), scenario.acknowledged.clone());
     at_each_cut(&files, move |image| {
         let acknowledged = acknowledged.load(Ordering::SeqCst);
         collected.lock().push((acknowledged, image));
@@ -153,20 +153,22 @@ fn log_survives_a_power_cut_before_each_operation() {
     run(async {
         for (at, call) in calls.iter().enumerate() {
             let seen = images.lock().len();
-            story.call(call, at % 3 != 1).await;
+            scenario.call(call, at % 3 != 1).await;
             // Each of these calls must be a separate write.
             while matches!(call, Call::Purge { count: 1 }) && images.lock().len() == seen {
                 std::thread::yield_now();
             }
         }
-        story.log.close();
+        scenario.log.close();
         let images = std::mem::take(&mut *images.lock());
         assert!(images.len() > 200, "{}", images.len());
         for (acknowledged, image) in images {
-            story.check(acknowledged, &image).await;
+            scenario.check(acknowledged, &image).await;
         }
-        let end = story.check(story.states.len() - 1, &story.files).await;
-        assert_eq!(end, story.states.len() - 1);
+        let end = scenario
+            .check(scenario.states.len() - 1, &scenario.files)
+            .await;
+        assert_eq!(end, scenario.states.len() - 1);
     });
 }
 
@@ -198,23 +200,23 @@ proptest! {
         ),
     ) {
         run(async {
-            let mut story = Story::begin(Forgetful::default());
+            let mut scenario = Scenario::begin(FaultyFiles::default());
             for (calls, luck) in lives {
                 for (call, wait) in calls {
-                    story.call(&call, wait).await;
+                    scenario.call(&call, wait).await;
                 }
-                let acknowledged = story.acknowledged.load(Ordering::SeqCst);
+                let acknowledged = scenario.acknowledged.load(Ordering::SeqCst);
                 let mut luck = luck | 1;
-                let after = story.files.power_cut(|| {
+                let after = scenario.files.power_cut(|| {
                     luck ^= luck << 13;
                     luck ^= luck >> 7;
                     luck ^= luck << 17;
                     luck & 1 == 0
                 });
-                let at = story.check(acknowledged, &after).await;
-                let states = vec![story.states[at].clone()];
+                let at = scenario.check(acknowledged, &after).await;
+                let states = vec![scenario.states[at].clone()];
                 let (log, _) = open_in(&after);
-                story = Story {
+                scenario = Scenario {
                     files: after,
                     log,
                     states,
@@ -231,13 +233,13 @@ proptest! {
 #[test]
 fn rewriting_an_entry_does_not_revive_later_records() {
     run(async {
-        let mut files = Forgetful::default();
-        let mut story = Story::begin(files.clone());
-        story.call(&one(300), true).await;
+        let mut files = FaultyFiles::default();
+        let mut scenario = Scenario::begin(files.clone());
+        scenario.call(&one(300), true).await;
         for damaged in [10, 100, 10, 10] {
             let before = files.copy();
-            let now = story.states[1].clone();
-            let (_, done) = now.call(&mut story.log, &some(3, 300)).await;
+            let now = scenario.states[1].clone();
+            let (_, done) = now.call(&mut scenario.log, &some(3, 300)).await;
             done.unwrap().await.unwrap().unwrap();
             // The mark or the first of the three records is incomplete, and the others are intact.
             let name = files_of(&files)[0].clone();
@@ -254,7 +256,7 @@ fn rewriting_an_entry_does_not_revive_later_records() {
             done.unwrap().await.unwrap().unwrap();
             let (mut log, _) = open_in(&resent.copy());
             assert_eq!(Model::of(&mut log).await, states[0]);
-            story.log = open_in(&files).0;
+            scenario.log = open_in(&files).0;
         }
     });
 }
@@ -267,19 +269,19 @@ fn rewriting_an_entry_does_not_revive_later_records() {
 #[test]
 fn a_power_cut_while_the_log_is_opened_again() {
     for bytes in [40, 900, 3000] {
-        for cut_off in [Forgetful::miss_next_sync, Forgetful::fail_next_sync] {
+        for cut_off in [FaultyFiles::miss_next_sync, FaultyFiles::fail_next_sync] {
             run(async {
-                let files = Forgetful::default();
-                let mut story = Story::begin(files.clone());
-                story.call(&Call::Vote { newer: 1 }, true).await;
-                story.call(&some(3, 700), true).await;
+                let files = FaultyFiles::default();
+                let mut scenario = Scenario::begin(files.clone());
+                scenario.call(&Call::Vote { newer: 1 }, true).await;
+                scenario.call(&some(3, 700), true).await;
                 cut_off(&files);
-                let now = story.states[story.states.len() - 1].clone();
-                let (states, done) = now.call(&mut story.log, &some(4, bytes)).await;
-                story.states.extend(states);
+                let now = scenario.states[scenario.states.len() - 1].clone();
+                let (states, done) = now.call(&mut scenario.log, &some(4, bytes)).await;
+                scenario.states.extend(states);
                 done.unwrap().await.unwrap().unwrap_err();
-                story.log.close();
-                story.check_openings(files).await;
+                scenario.log.close();
+                scenario.check_openings(files).await;
             });
         }
     }
@@ -290,18 +292,18 @@ fn a_power_cut_while_the_log_is_opened_again() {
 #[test]
 fn recovered_records_are_durable() {
     run(async {
-        let files = Forgetful::default();
-        let mut story = Story::begin(files.clone());
-        story.call(&one(300), true).await;
+        let files = FaultyFiles::default();
+        let mut scenario = Scenario::begin(files.clone());
+        scenario.call(&one(300), true).await;
         files.lie_about_syncs();
-        story.call(&some(3, 300), true).await;
-        story.call(&Call::Vote { newer: 4 }, true).await;
-        drop(story.log);
-        files.tell_the_truth_about_syncs();
+        scenario.call(&some(3, 300), true).await;
+        scenario.call(&Call::Vote { newer: 4 }, true).await;
+        drop(scenario.log);
+        files.honor_syncs();
         let (mut log, found) = open_in(&files);
-        assert_eq!(Some(&Model::of(&mut log).await), story.states.last());
+        assert_eq!(Some(&Model::of(&mut log).await), scenario.states.last());
         let (mut log, after) = open_in(&files.power_cut(|| false));
-        assert_eq!(Some(&Model::of(&mut log).await), story.states.last());
+        assert_eq!(Some(&Model::of(&mut log).await), scenario.states.last());
         assert_eq!(after, found);
     });
 }
@@ -318,7 +320,7 @@ fn some(count: u64, bytes: usize) -> Call {
     }
 }
 
-fn files_of(files: &Forgetful) -> Vec<String> {
+fn files_of(files: &FaultyFiles) -> Vec<String> {
     use sternpost_raft::wal::files::Files as _;
     let mut names = files.list().unwrap();
     names.retain(|name| !name.starts_with("spare"));
@@ -334,10 +336,10 @@ fn first_difference(left: &[u8], right: &[u8]) -> usize {
 #[test]
 fn a_last_segment_torn_at_any_offset_recovers_a_prefix() {
     run(async {
-        let files = Forgetful::default();
-        let mut story = Story::begin(files.clone());
+        let files = FaultyFiles::default();
+        let mut scenario = Scenario::begin(files.clone());
         for _ in 0..5 {
-            story.call(&one(200), true).await;
+            scenario.call(&one(200), true).await;
         }
         let copy = files.copy();
         let name = files_of(&copy)[0].clone();
@@ -354,7 +356,7 @@ fn a_last_segment_torn_at_any_offset_recovers_a_prefix() {
                 panic!("cut at {cut}");
             };
             let at = Model::of(&mut log).await;
-            assert_eq!(at, story.states[at.entries.len()]);
+            assert_eq!(at, scenario.states[at.entries.len()]);
             seen.insert(at.entries.len());
             let (states, done) = at.call(&mut log, &one(150)).await;
             done.unwrap().await.unwrap().unwrap();

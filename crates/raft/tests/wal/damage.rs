@@ -1,8 +1,8 @@
 //! Damaged files. The log does not open, and the error names the file, the offset and what to do.
 
 use crate::support::{
-    IDENTITY, Witness,
-    forgetful::Forgetful,
+    FatalObserver, IDENTITY,
+    forgetful::FaultyFiles,
     model::{Call, Model},
     open_in, options, run, try_open_in,
 };
@@ -14,13 +14,13 @@ const SEAL_LEN: usize = 9;
 const MARK_LEN: usize = 37;
 
 /// A closed log of several segments.
-fn build(identity: Identity, bytes: usize) -> (Forgetful, Model) {
-    let files = Forgetful::default();
+fn build(identity: Identity, bytes: usize) -> (FaultyFiles, Model) {
+    let files = FaultyFiles::default();
     let options = WalOptions {
         identity: Some(identity),
         ..options("memory".as_ref())
     };
-    let observer = Arc::new(Witness::default());
+    let observer = Arc::new(FatalObserver::default());
     let (mut log, _) = LogStore::open_in(Arc::new(files.clone()), &options, observer).unwrap();
     let model = run(async {
         let mut model = Model::default();
@@ -44,21 +44,21 @@ fn build(identity: Identity, bytes: usize) -> (Forgetful, Model) {
     (files, model)
 }
 
-fn log_of_segments() -> (Forgetful, Model, Vec<String>) {
+fn log_of_segments() -> (FaultyFiles, Model, Vec<String>) {
     let (files, model) = build(IDENTITY, 500);
     let names = segments(&files);
     assert!(names.len() >= 3, "{names:?}");
     (files, model, names)
 }
 
-fn segments(files: &Forgetful) -> Vec<String> {
+fn segments(files: &FaultyFiles) -> Vec<String> {
     let mut names = files.list().unwrap();
     names.retain(|name| !name.starts_with("spare"));
     names
 }
 
 /// Checks that the log does not open, and that the error names the file and what to do.
-fn refused(files: &Forgetful, name: &str) -> String {
+fn refused(files: &FaultyFiles, name: &str) -> String {
     let text = match try_open_in(files) {
         Ok(_) => panic!("opened, with {name} damaged"),
         Err(error) => error.to_string(),
@@ -141,7 +141,7 @@ fn any_swapped_segments() {
 #[test]
 fn a_stale_copy_of_a_segment() {
     run(async {
-        let files = Forgetful::default();
+        let files = FaultyFiles::default();
         let (mut log, _) = open_in(&files);
         let mut model = Model::default();
         let mut copies = Vec::new();

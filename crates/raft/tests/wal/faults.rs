@@ -1,8 +1,8 @@
 //! Failing disks and full disks.
 
 use crate::support::{
-    SEGMENT_BYTES, Witness, content, entry,
-    forgetful::Forgetful,
+    FatalObserver, SEGMENT_BYTES, content, entry,
+    forgetful::FaultyFiles,
     model::{Model, Receiver},
     open_in, options, run,
 };
@@ -20,7 +20,7 @@ use sternpost_raft::{
 };
 
 /// Longer than the writer waits between two attempts on a full disk, even on a busy machine.
-const ROOM_WITHIN: Duration = Duration::from_secs(20);
+const SPACE_TIMEOUT: Duration = Duration::from_secs(20);
 
 async fn append(log: &mut LogStore, range: Range<u64>, bytes: usize) -> Receiver {
     let (sender, receiver) = TypeConfig::oneshot();
@@ -31,28 +31,28 @@ async fn append(log: &mut LogStore, range: Range<u64>, bytes: usize) -> Receiver
     receiver
 }
 
-fn open_with_witness(files: &Forgetful) -> (LogStore, Arc<Witness>) {
-    let witness = Arc::new(Witness::default());
+fn open_with_observer(files: &FaultyFiles) -> (LogStore, Arc<FatalObserver>) {
+    let observer = Arc::new(FatalObserver::default());
     let options = options("memory".as_ref());
-    let (log, _) = LogStore::open_in(Arc::new(files.clone()), &options, witness.clone()).unwrap();
-    (log, witness)
+    let (log, _) = LogStore::open_in(Arc::new(files.clone()), &options, observer.clone()).unwrap();
+    (log, observer)
 }
 
 /// Runs a test with the log of one voter among several, and with the log of a sole member.
-fn with_and_without_peers(test: impl AsyncFn(Forgetful, LogStore, Arc<Witness>)) {
+fn with_and_without_peers(test: impl AsyncFn(FaultyFiles, LogStore, Arc<FatalObserver>)) {
     for alone in [false, true] {
         run(async {
-            let files = Forgetful::default();
-            let (log, witness) = open_with_witness(&files);
+            let files = FaultyFiles::default();
+            let (log, observer) = open_with_observer(&files);
             log.set_alone(alone);
-            test(files, log, witness).await;
+            test(files, log, observer).await;
         });
     }
 }
 
 #[test]
 fn a_failed_sync_is_fatal() {
-    with_and_without_peers(async |files, mut log, witness| {
+    with_and_without_peers(async |files, mut log, observer| {
         append(&mut log, 0..1, 10).await.await.unwrap().unwrap();
         let mut durable = log.durable();
         files.fail_next_sync();
@@ -60,7 +60,7 @@ fn a_failed_sync_is_fatal() {
         let text = failed.await.unwrap().unwrap_err().to_string();
         assert!(text.contains("memory/0000000000000001.log"), "{text}");
         assert!(text.contains("os error 5"), "{text}");
-        assert_eq!(witness.wait_fatal(), text);
+        assert_eq!(observer.wait_fatal(), text);
 
         // Nothing is acknowledged any more, and no sync is repeated.
         let syncs = files.syncs();
@@ -84,20 +84,20 @@ fn a_failed_sync_is_fatal() {
 #[test]
 fn a_vote_that_could_not_be_synced_is_not_granted() {
     run(async {
-        let files = Forgetful::default();
-        let (mut log, witness) = open_with_witness(&files);
+        let files = FaultyFiles::default();
+        let (mut log, observer) = open_with_observer(&files);
         files.fail_next_sync();
         assert!(log.save_vote(&Vote::new(1, 1)).await.is_err());
         assert_eq!(log.read_vote().await.unwrap(), None);
-        witness.wait_fatal();
+        observer.wait_fatal();
     });
 }
 
 #[test]
 fn a_failed_sync_fails_all_pending_appends() {
     run(async {
-        let files = Forgetful::default();
-        let (mut log, _) = open_with_witness(&files);
+        let files = FaultyFiles::default();
+        let (mut log, _) = open_with_observer(&files);
         files.fail_next_sync();
         let mut waiting = Vec::new();
         for index in 0..50 {
@@ -120,7 +120,7 @@ fn a_failed_sync_fails_all_pending_appends() {
 }
 
 /// Waits until this many more operations have failed because the disk is full.
-fn wait_refused(files: &Forgetful, more: u64) {
+fn wait_refused(files: &FaultyFiles, more: u64) {
     let until = files.refused() + more;
     while files.refused() < until {
         thread::yield_now();
@@ -130,8 +130,8 @@ fn wait_refused(files: &Forgetful, more: u64) {
 #[test]
 fn a_full_disk_delays_appends_without_failing_them() {
     run(async {
-        let files = Forgetful::default();
-        let (mut log, witness) = open_with_witness(&files);
+        let files = FaultyFiles::default();
+        let (mut log, observer) = open_with_observer(&files);
         append(&mut log, 0..1, 10).await.await.unwrap().unwrap();
         files.set_full(true);
         // One segment is in use and one is spare. Entries that need more space must wait.
@@ -147,25 +147,25 @@ fn a_full_disk_delays_appends_without_failing_them() {
         );
         let (mut after, _) = open_in(&files.power_cut(|| false));
         assert!((Model::of(&mut after).await.entries.len() as u64) < count);
-        assert_eq!(witness.fatal(), None);
+        assert_eq!(observer.fatal(), None);
 
         files.set_full(false);
         done.await.unwrap().unwrap();
         let (mut after, _) = open_in(&files.power_cut(|| false));
         assert_eq!(Model::of(&mut after).await.entries.len() as u64, count);
-        assert_eq!(witness.fatal(), None);
+        assert_eq!(observer.fatal(), None);
     });
 }
 
 /// Fills the disk while the log has several segments, and purges the first ones. The purge record
 /// can't be written, because it is queued behind entries that are waiting for space.
-async fn purge_on_a_full_disk(files: &Forgetful, log: &mut LogStore) {
+async fn purge_on_a_full_disk(files: &FaultyFiles, log: &mut LogStore) {
     append(log, 0..80, 500).await.await.unwrap().unwrap();
     files.set_full(true);
     let done = append(log, 80..110, 500).await;
     wait_refused(files, 2);
     log.purge(log_id(1, 79)).await.unwrap();
-    let written = tokio::time::timeout(ROOM_WITHIN, done).await;
+    let written = tokio::time::timeout(SPACE_TIMEOUT, done).await;
     let written = written.expect("the purge frees space");
     written.unwrap().unwrap();
 }
@@ -173,12 +173,12 @@ async fn purge_on_a_full_disk(files: &Forgetful, log: &mut LogStore) {
 #[test]
 fn a_purge_frees_space_on_a_full_disk() {
     run(async {
-        let files = Forgetful::default();
-        let (mut log, witness) = open_with_witness(&files);
+        let files = FaultyFiles::default();
+        let (mut log, observer) = open_with_observer(&files);
         purge_on_a_full_disk(&files, &mut log).await;
         assert_eq!(log.range(), 80..110);
         log.save_vote(&Vote::new(2, 1)).await.unwrap();
-        assert_eq!(witness.fatal(), None);
+        assert_eq!(observer.fatal(), None);
         log.close();
         let (mut after, found) = open_in(&files.power_cut(|| false));
         assert_eq!(found.purged, Some(log_id(1, 79)));
@@ -194,9 +194,9 @@ fn a_purge_frees_space_on_a_full_disk() {
 #[test]
 fn log_survives_a_power_cut_during_a_purge_on_a_full_disk() {
     run(async {
-        let files = Forgetful::default();
-        let (mut log, _) = open_with_witness(&files);
-        let images: Arc<Mutex<Vec<Forgetful>>> = Arc::default();
+        let files = FaultyFiles::default();
+        let (mut log, _) = open_with_observer(&files);
+        let images: Arc<Mutex<Vec<FaultyFiles>>> = Arc::default();
         let taken = images.clone();
         files.watch(move |files| {
             let mut taken = taken.lock();
@@ -246,7 +246,7 @@ fn log_survives_a_power_cut_during_a_purge_on_a_full_disk() {
 
 #[test]
 fn a_write_that_fails_on_a_full_disk_is_retried() {
-    with_and_without_peers(async |files, mut log, witness| {
+    with_and_without_peers(async |files, mut log, observer| {
         append(&mut log, 0..5, 100).await.await.unwrap().unwrap();
         files.set_no_writes(true);
         let done = append(&mut log, 5..8, 100).await;
@@ -255,7 +255,7 @@ fn a_write_that_fails_on_a_full_disk_is_retried() {
         files.set_no_writes(false);
         done.await.unwrap().unwrap();
         log.close();
-        assert_eq!(witness.fatal(), None);
+        assert_eq!(observer.fatal(), None);
         let (mut after, found) = open_in(&files.power_cut(|| false));
         assert_eq!(found.committed, Some(log_id(1, 4)));
         assert_eq!(Model::of(&mut after).await.entries.len(), 8);
@@ -265,24 +265,24 @@ fn a_write_that_fails_on_a_full_disk_is_retried() {
 #[test]
 fn a_log_that_waits_for_space_can_be_closed() {
     run(async {
-        let files = Forgetful::default();
-        let (mut log, witness) = open_with_witness(&files);
+        let files = FaultyFiles::default();
+        let (mut log, observer) = open_with_observer(&files);
         append(&mut log, 0..1, 10).await.await.unwrap().unwrap();
         files.set_full(true);
         let done = append(&mut log, 1..40, 500).await;
         wait_refused(&files, 1);
         log.close();
         assert!(done.await.unwrap().is_err());
-        assert_eq!(witness.fatal(), None);
+        assert_eq!(observer.fatal(), None);
         let (mut after, _) = open_in(&files);
         assert!(!Model::of(&mut after).await.entries.is_empty());
     });
 }
 
 #[test]
-fn a_segment_is_not_used_again_while_it_is_read() {
+fn segment_is_not_recycled_while_it_is_read() {
     run(async {
-        let files = Forgetful::default();
+        let files = FaultyFiles::default();
         let (mut log, _) = open_in(&files);
         append(&mut log, 0..5, 500).await.await.unwrap().unwrap();
         drop(log);

@@ -1,7 +1,7 @@
 //! Opening, purging, recycling, closing, in a real directory.
 
 use crate::support::{
-    IDENTITY, SEGMENT_BYTES, Witness,
+    FatalObserver, IDENTITY, SEGMENT_BYTES,
     model::{Call, Model},
     open, options, run, try_open,
 };
@@ -42,7 +42,7 @@ fn a_first_start_needs_an_identity() {
         identity: None,
         ..options(dir.path())
     };
-    let observer = Arc::new(Witness::default());
+    let observer = Arc::new(FatalObserver::default());
     let refused = LogStore::open(&options, observer.clone());
     assert!(matches!(refused.err(), Some(OpenError::Log(_))));
     let (_, found) = open(dir.path());
@@ -95,7 +95,7 @@ fn opening_again_changes_nothing() {
 }
 
 #[test]
-fn purged_segments_are_used_again() {
+fn purged_segments_are_recycled() {
     run(async {
         let dir = tempfile::tempdir().unwrap();
         let (mut log, _) = open(dir.path());
@@ -186,7 +186,7 @@ fn without_sync_the_log_is_the_same() {
             unsafe_no_fsync: true,
             ..options(dir.path())
         };
-        let observer = Arc::new(Witness::default());
+        let observer = Arc::new(FatalObserver::default());
         let (mut log, _) = LogStore::open(&options, observer).unwrap();
         let mut model = Model::default();
         call(&mut log, &mut model, append(30, 500)).await;

@@ -53,10 +53,10 @@ pub(super) fn change(txn: &mut WriteTxn<'_>, change: &AlarmChange) -> Response {
         return Response::Alarm(Vec::new());
     }
     let alarms = &txn.writer().cluster.alarms;
-    let place = alarms.binary_search_by_key(&(alarm.member_id, alarm.alarm), |alarm| {
+    let position = alarms.binary_search_by_key(&(alarm.member_id, alarm.alarm), |alarm| {
         (alarm.member_id, alarm.alarm)
     });
-    match (change.clear, place) {
+    match (change.clear, position) {
         (false, Ok(_)) => return Response::Alarm(vec![alarm]),
         (true, Err(_)) => return Response::Alarm(Vec::new()),
         (false, Err(at)) => Arc::make_mut(&mut txn.writer().cluster.alarms).insert(at, alarm),

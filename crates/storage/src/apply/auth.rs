@@ -105,7 +105,7 @@ impl Edit<'_, '_> {
             ..self.with_password(no_password, &request.password_hash)
         };
         self.put_user(&request.name, user);
-        self.count();
+        self.bump_revision();
         Ok(())
     }
 
@@ -116,7 +116,7 @@ impl Edit<'_, '_> {
         self.user(name)?;
         self.store().users.remove(name);
         self.write(&meta::user(name), None);
-        self.count();
+        self.bump_revision();
         Ok(())
     }
 
@@ -132,7 +132,7 @@ impl Edit<'_, '_> {
             ..self.with_password(old.no_password, hash)
         };
         self.put_user(&request.name, user);
-        self.count();
+        self.bump_revision();
         Ok(())
     }
 
@@ -148,7 +148,7 @@ impl Edit<'_, '_> {
         {
             user.roles.insert(at, role.to_owned());
             self.put_user(name, user);
-            self.count();
+            self.bump_revision();
         }
         Ok(())
     }
@@ -160,7 +160,7 @@ impl Edit<'_, '_> {
         let user = self.user(name)?;
         let user = without_role(&user, role).ok_or(Rejection::RoleNotGranted)?;
         self.put_user(name, user);
-        self.count();
+        self.bump_revision();
         Ok(())
     }
 
@@ -172,7 +172,7 @@ impl Edit<'_, '_> {
             return Err(Rejection::RoleAlreadyExist);
         }
         self.put_role(name, Role::new(RoleRecord::default()));
-        self.count();
+        self.bump_revision();
         Ok(())
     }
 
@@ -190,7 +190,7 @@ impl Edit<'_, '_> {
                 self.put_user(user, record);
             }
         }
-        self.count();
+        self.bump_revision();
         Ok(())
     }
 
@@ -205,7 +205,7 @@ impl Edit<'_, '_> {
         }
         let role = self.role(&request.name)?.with(permission);
         self.put_role(&request.name, role);
-        self.count();
+        self.bump_revision();
         Ok(())
     }
 
@@ -218,7 +218,7 @@ impl Edit<'_, '_> {
             .without(&request.key, &request.range_end)
             .ok_or(Rejection::PermissionNotGranted)?;
         self.put_role(&request.role, role);
-        self.count();
+        self.bump_revision();
         Ok(())
     }
 
@@ -257,7 +257,7 @@ impl Edit<'_, '_> {
     }
 
     /// Increments the auth revision.
-    fn count(&mut self) {
+    fn bump_revision(&mut self) {
         let status = self.txn.auth().status;
         let revision = status.revision + 1;
         self.put_status(AuthStatusRecord { revision, ..status });

@@ -20,12 +20,12 @@ pub(super) fn admit(
     if !txn.auth().is_enabled() {
         return Ok(());
     }
-    let who = header.map_or(AuthInfo::default(), |header| AuthInfo {
+    let caller = header.map_or(AuthInfo::default(), |header| AuthInfo {
         user: &header.user,
         revision: header.auth_revision,
     });
     let pending = txn.pending();
-    let rights = Rights::new(txn.auth(), &pending, who);
+    let rights = Rights::new(txn.auth(), &pending, caller);
     match verb {
         Verb::Put(request) => rights.put(request),
         Verb::DeleteRange(request) => Ok(rights.delete_range(request)?),

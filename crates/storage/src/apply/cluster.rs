@@ -34,14 +34,14 @@ pub(super) fn membership(
     writer.overlay.put_meta(meta::MEMBERSHIP, bytes);
     let known = cluster::members(&stored, &writer.cluster.attributes);
     let is_member = |id: &MemberId| known.iter().any(|(known, _)| known == id);
-    let gone: Vec<MemberId> = writer
+    let removed_ids: Vec<MemberId> = writer
         .cluster
         .members
         .iter()
         .map(|(id, _)| *id)
         .filter(|id| !is_member(id))
         .collect();
-    for id in gone {
+    for id in removed_ids {
         if writer.cluster.attributes.contains_key(&id) {
             Arc::make_mut(&mut writer.cluster.attributes).remove(&id);
             writer.overlay.delete_meta(&meta::attributes(id));

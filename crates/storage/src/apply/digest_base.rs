@@ -4,7 +4,7 @@ use super::Response;
 use crate::{
     event::StateChange,
     mvcc::{digest::DigestRecord, write_txn::WriteTxn},
-    schema::meta::{self, TakenOver},
+    schema::meta::{self, TakeoverTerms},
 };
 use prost::Message as _;
 use std::sync::Arc;
@@ -17,21 +17,21 @@ use std::sync::Arc;
 /// `etcd_term` of the first `DigestBase` entry, because that term identifies the etcd run that the
 /// data came from.
 pub(super) fn begin(txn: &mut WriteTxn<'_>, index: u64, etcd_term: u64) -> Response {
-    date_credentials(txn, index);
+    set_credential_indexes(txn, index);
     let revision = txn.revision();
     let writer = txn.writer();
     if writer.cluster.digest_is_local {
         writer.cluster.digest_is_local = false;
         writer.overlay.delete_meta(meta::LOCAL_DIGEST);
         // A leader that runs an earlier version doesn't set `etcd_term`.
-        let taken_over = (etcd_term > 0).then_some(TakenOver {
+        let takeover_terms = (etcd_term > 0).then_some(TakeoverTerms {
             committed_term: etcd_term,
             last_term: etcd_term,
         });
-        writer.cluster.taken_over = taken_over;
-        match taken_over {
-            Some(log) => writer.overlay.put_meta(meta::TAKEN_OVER, &log.encode()),
-            None => writer.overlay.delete_meta(meta::TAKEN_OVER),
+        writer.cluster.takeover_terms = takeover_terms;
+        match takeover_terms {
+            Some(log) => writer.overlay.put_meta(meta::TAKEOVER_TERMS, &log.encode()),
+            None => writer.overlay.delete_meta(meta::TAKEOVER_TERMS),
         }
     }
     let compact_revision = writer.state.compact_revision;
@@ -44,7 +44,7 @@ pub(super) fn begin(txn: &mut WriteTxn<'_>, index: u64, etcd_term: u64) -> Respo
 }
 
 /// Records `index` as the entry that set all passwords and enabled authentication.
-fn date_credentials(txn: &mut WriteTxn<'_>, index: u64) {
+fn set_credential_indexes(txn: &mut WriteTxn<'_>, index: u64) {
     txn.changed(StateChange::Auth);
     let writer = txn.writer();
     // The auth revision stays at 1 until the first user or role is created.

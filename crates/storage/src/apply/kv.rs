@@ -116,7 +116,7 @@ pub(super) fn delete(
     txn: &mut WriteTxn<'_>,
     request: &pb::DeleteRangeRequest,
 ) -> Result<pb::DeleteRangeResponse, Fault> {
-    let mut doomed: Vec<(Bytes, Header)> = Vec::new();
+    let mut to_delete: Vec<(Bytes, Header)> = Vec::new();
     let mut prev_kvs: Vec<mvccpb::KeyValue> = Vec::new();
     let span = KeySpan::new(&request.key, &request.range_end);
     let (counts, values) = (Some(txn.counts()), Values::wanted(request.prev_kv));
@@ -125,15 +125,15 @@ pub(super) fn delete(
         if request.prev_kv {
             prev_kvs.push(version.to_kv(key.clone()));
         }
-        doomed.push((key, version.header));
+        to_delete.push((key, version.header));
         Ok(ControlFlow::Continue(()))
     })?;
-    for (key, header) in &doomed {
+    for (key, header) in &to_delete {
         txn.delete(key, header)?;
     }
     Ok(pb::DeleteRangeResponse {
         header: None,
-        deleted: doomed.len() as i64,
+        deleted: to_delete.len() as i64,
         prev_kvs,
     })
 }

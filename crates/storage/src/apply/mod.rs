@@ -34,7 +34,7 @@ const FEATURE_LEVEL_MAX: u32 = 1;
 pub(crate) fn entry(writer: &mut Writer, entry: &Entry) -> Result<Applied, Fault> {
     if let EntryPayload::Command(command) = &entry.payload
         && let Some(Verb::Txn(request)) = &command.verb
-        && txn::reads_the_past(request)
+        && txn::reads_old_revision(request)
         && writer.overlay.changes().len() > 0
     {
         // Reads at an old revision see only the engine, so write the pending changes first.
@@ -113,7 +113,7 @@ fn verb(txn: &mut WriteTxn<'_>, entry: &Entry, command: &Command) -> Result<Resp
         Verb::Alarm(change) => Ok(alarm::change(txn, change)),
         Verb::MemberAttributes(attributes) => Ok(cluster::attributes(txn, attributes)),
         Verb::ClusterVersion(version) => Ok(cluster::version(txn, version)),
-        Verb::Downgrade(asked) => Ok(cluster::downgrade(txn, asked)),
+        Verb::Downgrade(request) => Ok(cluster::downgrade(txn, request)),
         Verb::Auth(change) => auth::change(txn, change, entry.mark),
         Verb::Login(request) => login::login(txn, request, entry.mark.index),
         Verb::DigestBase(base) => Ok(digest_base::begin(txn, entry.mark.index, base.etcd_term)),

@@ -12,7 +12,7 @@ use prost::Message as _;
 use sternpost_proto::{
     etcdserverpb::{
         self as pb, AlarmType, TxnRequest, compare, request_op::Request,
-        response_op::Response as Answer,
+        response_op::Response as OpResponse,
     },
     internal::{
         self, AlarmChange, LeaseCheckpoints, LeaseGrant, LeaseRemaining, LeaseRevoke,
@@ -174,11 +174,11 @@ fn a_large_txn_sees_pending_changes_despite_prefetching() {
             panic!()
         };
         for (number, operation) in answer.responses[1..].iter().enumerate() {
-            let Some(Answer::ResponseDeleteRange(answer)) = &operation.response else {
+            let Some(OpResponse::ResponseDeleteRange(answer)) = &operation.response else {
                 panic!()
             };
-            let is_there = matches!(number, 1 | 2) || (number % 3 == 0 && number > 0);
-            assert_eq!(answer.deleted, i64::from(is_there), "{}", key(number));
+            let exists = matches!(number, 1 | 2) || (number % 3 == 0 && number > 0);
+            assert_eq!(answer.deleted, i64::from(exists), "{}", key(number));
         }
         assert_eq!(store.view().keys_total(), 0);
     }
@@ -204,28 +204,28 @@ fn txn_responses_carry_the_revision_of_their_operation() {
             .into_iter()
             .map(|op| op.response.unwrap())
             .collect();
-        let Answer::ResponseRange(before) = &seen[0] else {
+        let OpResponse::ResponseRange(before) = &seen[0] else {
             panic!()
         };
         assert_eq!((&before.header, before.count), (&header(2), 1));
-        let Answer::ResponseDeleteRange(none) = &seen[1] else {
+        let OpResponse::ResponseDeleteRange(none) = &seen[1] else {
             panic!()
         };
         assert_eq!((&none.header, none.deleted), (&header(2), 0));
-        let Answer::ResponsePut(put) = &seen[2] else {
+        let OpResponse::ResponsePut(put) = &seen[2] else {
             panic!()
         };
         assert_eq!(put.header, header(3));
-        let Answer::ResponseRange(after) = &seen[3] else {
+        let OpResponse::ResponseRange(after) = &seen[3] else {
             panic!()
         };
         assert_eq!((&after.header, after.count), (&header(3), 2));
         assert_eq!(after.kvs[1], kv("b", "2", 3, 3, 1));
-        let Answer::ResponseTxn(nested) = &seen[4] else {
+        let OpResponse::ResponseTxn(nested) = &seen[4] else {
             panic!()
         };
         assert_eq!(nested.header, header(0));
-        let Answer::ResponseDeleteRange(gone) = &seen[5] else {
+        let OpResponse::ResponseDeleteRange(gone) = &seen[5] else {
             panic!()
         };
         assert_eq!((&gone.header, gone.deleted), (&header(3), 1));
@@ -353,7 +353,7 @@ fn txn_ranges_read_old_revisions_as_written() {
         let Ok(Response::Txn(answer)) = &outcomes[3].response else {
             panic!()
         };
-        let Some(Answer::ResponseRange(past)) = &answer.responses[2].response else {
+        let Some(OpResponse::ResponseRange(past)) = &answer.responses[2].response else {
             panic!()
         };
         assert_eq!(past.header, header(5));
@@ -673,10 +673,10 @@ fn the_digest_ignores_member_names_in_the_membership() {
 #[test]
 fn different_histories_have_different_digests() {
     let mut digests = Vec::new();
-    for story in 0..6 {
+    for scenario in 0..6 {
         let mut store = Store::memory();
         store.grant(7);
-        match story {
+        match scenario {
             0 => {}
             1 => store.grant(8),
             2 => assert_eq!(store.put("a", "1"), 2),

@@ -6,22 +6,24 @@ use super::{Response, kv};
 use crate::{
     error::{Fault, ReadError},
     mvcc::{
-        compare::{self, Path},
+        compare::{self, TxnPath},
         range::revision_header,
         write_txn::WriteTxn,
     },
 };
 use sternpost_proto::{
-    etcdserverpb::{self as pb, TxnRequest, request_op::Request, response_op::Response as Answer},
+    etcdserverpb::{
+        self as pb, TxnRequest, request_op::Request, response_op::Response as OpResponse,
+    },
     every_operation,
 };
 
 /// A transaction that writes at least this many keys first scans the store to find out which of
 /// them already exist.
-const MANY_KEYS: u64 = 1000;
+const PREFETCH_KEYS_MIN: u64 = 1000;
 
 /// Whether any range request in the transaction specifies a revision.
-pub(super) fn reads_the_past(txn: &TxnRequest) -> bool {
+pub(super) fn reads_old_revision(txn: &TxnRequest) -> bool {
     every_operation(txn)
         .any(|request| matches!(request, Request::RequestRange(range) if range.revision > 0))
 }
@@ -31,39 +33,39 @@ pub(super) fn has_puts(txn: &TxnRequest) -> bool {
     every_operation(txn).any(|request| matches!(request, Request::RequestPut(_)))
 }
 
-/// Finds out in one scan which keys exist, if the transaction writes at least `MANY_KEYS` keys.
-fn read_ahead(txn: &mut WriteTxn<'_>, request: &TxnRequest) -> Result<(), Fault> {
+/// Finds out in one scan which keys exist, if the transaction writes at least `PREFETCH_KEYS_MIN` keys.
+fn prefetch(txn: &mut WriteTxn<'_>, request: &TxnRequest) -> Result<(), Fault> {
     let keys = every_operation(request).filter_map(|request| match request {
         Request::RequestPut(put) => Some(&put.key),
         Request::RequestDeleteRange(delete) if delete.range_end.is_empty() => Some(&delete.key),
         _ => None,
     });
-    let mut many = 0;
+    let mut key_count = 0;
     let mut ends = None;
     for key in keys {
-        many += 1;
+        key_count += 1;
         let (first, last) = ends.unwrap_or((key, key));
         ends = Some((first.min(key), last.max(key)));
     }
     match ends {
-        Some(ends) if many >= MANY_KEYS => txn.read_ahead(ends, many),
+        Some(ends) if key_count >= PREFETCH_KEYS_MIN => txn.prefetch(ends, key_count),
         _ => Ok(()),
     }
 }
 
 /// Applies a top-level transaction.
 pub(super) fn apply(txn: &mut WriteTxn<'_>, request: &TxnRequest) -> Result<Response, ReadError> {
-    read_ahead(txn, request)?;
+    prefetch(txn, request)?;
     let mut path = {
         let pending = txn.pending();
-        Path::decide(&txn.source(&pending), request)?
+        TxnPath::decide(&txn.source(&pending), request)?
     };
     check(txn, request, &mut path)?;
     path.rewind();
     Ok(Response::Txn(run(txn, request, &mut path)?))
 }
 
-fn check(txn: &WriteTxn<'_>, request: &TxnRequest, path: &mut Path) -> Result<(), ReadError> {
+fn check(txn: &WriteTxn<'_>, request: &TxnRequest, path: &mut TxnPath) -> Result<(), ReadError> {
     for operation in compare::branch(request, path.step()) {
         match &operation.request {
             Some(Request::RequestRange(range)) => {
@@ -81,7 +83,7 @@ fn check(txn: &WriteTxn<'_>, request: &TxnRequest, path: &mut Path) -> Result<()
 fn run(
     txn: &mut WriteTxn<'_>,
     request: &TxnRequest,
-    path: &mut Path,
+    path: &mut TxnPath,
 ) -> Result<pb::TxnResponse, ReadError> {
     let succeeded = path.step();
     let operations = compare::branch(request, succeeded);
@@ -89,19 +91,19 @@ fn run(
     for operation in operations {
         let response = match &operation.request {
             Some(Request::RequestRange(range)) => {
-                Some(Answer::ResponseRange(run_range(txn, range)?))
+                Some(OpResponse::ResponseRange(run_range(txn, range)?))
             }
-            Some(Request::RequestPut(put)) => Some(Answer::ResponsePut(run_put(txn, put)?)),
+            Some(Request::RequestPut(put)) => Some(OpResponse::ResponsePut(run_put(txn, put)?)),
             Some(Request::RequestDeleteRange(delete)) => {
                 let mut answer = kv::delete(txn, delete)?;
                 answer.header = Some(revision_header(txn.revision()));
-                Some(Answer::ResponseDeleteRange(answer))
+                Some(OpResponse::ResponseDeleteRange(answer))
             }
             Some(Request::RequestTxn(nested)) => {
                 let mut answer = run(txn, nested, path)?;
                 // As in etcd, the header is present but empty; not even the revision is set.
                 answer.header = Some(pb::ResponseHeader::default());
-                Some(Answer::ResponseTxn(answer))
+                Some(OpResponse::ResponseTxn(answer))
             }
             None => None,
         };

@@ -62,10 +62,10 @@ impl AuthStore {
         if let Some(row) = get_owned(read, Family::Meta, meta::AUTH)? {
             store.status = decode(meta::AUTH, &row)?;
         }
-        each(read, meta::USER, &mut |name, user: UserRecord| {
+        scan_prefix(read, meta::USER, &mut |name, user: UserRecord| {
             store.users.insert(name.into(), Arc::new(user));
         })?;
-        each(read, meta::ROLE, &mut |name, role: RoleRecord| {
+        scan_prefix(read, meta::ROLE, &mut |name, role: RoleRecord| {
             store.roles.insert(name.into(), Arc::new(Role::new(role)));
         })?;
         Ok(store)
@@ -142,12 +142,12 @@ impl fmt::Debug for AuthStore {
     }
 }
 
-fn each<T: Message + Default>(
+fn scan_prefix<T: Message + Default>(
     read: &dyn Read,
-    letter: u8,
+    prefix: u8,
     visit: &mut dyn FnMut(&str, T),
 ) -> Result<(), Fault> {
-    let mut scan = read.scan(Family::Meta, &[letter], prefix_end(&[letter]).as_deref())?;
+    let mut scan = read.scan(Family::Meta, &[prefix], prefix_end(&[prefix]).as_deref())?;
     while let Some((key, row)) = scan.item() {
         visit(meta::decode_name(key)?, decode(key, row)?);
         scan.advance()?;

@@ -26,11 +26,11 @@ enum RangeEnd {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Coverage<'a> {
     /// The key itself is not covered.
-    Nowhere,
+    Uncovered,
     /// All keys before this one are covered.
     Until(&'a [u8]),
     /// All following keys are covered.
-    Endless,
+    Unbounded,
 }
 
 impl KeyRanges {
@@ -55,12 +55,12 @@ impl KeyRanges {
         Self(merged)
     }
 
-    fn reach(&self, key: &[u8]) -> Coverage<'_> {
+    fn coverage(&self, key: &[u8]) -> Coverage<'_> {
         let after = self.0.partition_point(|range| &range.from[..] <= key);
         match after.checked_sub(1).map(|at| &self.0[at].until) {
-            Some(RangeEnd::Open) => Coverage::Endless,
+            Some(RangeEnd::Open) => Coverage::Unbounded,
             Some(RangeEnd::Key(until)) if key < &until[..] => Coverage::Until(until),
-            _ => Coverage::Nowhere,
+            _ => Coverage::Uncovered,
         }
     }
 }
@@ -97,16 +97,18 @@ pub(super) fn cover<'a>(
     sets: impl Iterator<Item = &'a KeyRanges> + Clone,
     span: KeySpan<'_>,
 ) -> bool {
-    let reach = |key: &[u8]| sets.clone().map(|set| set.reach(key)).max();
+    let coverage = |key: &[u8]| sets.clone().map(|set| set.coverage(key)).max();
     let (mut at, until) = match span {
-        KeySpan::One(key) => return reach(key).is_some_and(|reach| reach > Coverage::Nowhere),
+        KeySpan::One(key) => {
+            return coverage(key).is_some_and(|coverage| coverage > Coverage::Uncovered);
+        }
         KeySpan::Range { from, until } => (from, until),
     };
     // Each iteration moves past one range, so the loop runs only a few times.
     loop {
-        match reach(at) {
-            None | Some(Coverage::Nowhere) => return false,
-            Some(Coverage::Endless) => return true,
+        match coverage(at) {
+            None | Some(Coverage::Uncovered) => return false,
+            Some(Coverage::Unbounded) => return true,
             Some(Coverage::Until(end)) if until.is_some_and(|until| until <= end) => return true,
             Some(Coverage::Until(end)) => at = end,
         }

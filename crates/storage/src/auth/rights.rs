@@ -30,20 +30,20 @@ pub struct Rights<'a> {
     auth: &'a AuthStore,
     /// Used to read the keys attached to a lease.
     read: &'a dyn Read,
-    who: AuthInfo<'a>,
+    caller: AuthInfo<'a>,
 }
 
 impl<'a> Rights<'a> {
     /// Creates the permissions from `auth`. `read` must be the state that `auth` belongs to.
-    pub(crate) fn new(auth: &'a AuthStore, read: &'a dyn Read, who: AuthInfo<'a>) -> Self {
-        Self { auth, read, who }
+    pub(crate) fn new(auth: &'a AuthStore, read: &'a dyn Read, caller: AuthInfo<'a>) -> Self {
+        Self { auth, read, caller }
     }
 
     /// Checks a request that every authenticated user may make: granting a
     /// lease, or reading members, status or alarms. Must also be called before
     /// [`Self::write_lease`] and [`Self::read_lease`].
     pub fn login(&self) -> Result<(), Rejection> {
-        match self.auth.is_enabled() && self.who.revision == 0 {
+        match self.auth.is_enabled() && self.caller.revision == 0 {
             true => Err(Rejection::UserEmpty),
             false => Ok(()),
         }
@@ -54,10 +54,10 @@ impl<'a> Rights<'a> {
         if !self.auth.is_enabled() {
             return Ok(());
         }
-        if self.who.user.is_empty() {
+        if self.caller.user.is_empty() {
             return Err(Rejection::UserEmpty);
         }
-        match self.auth.user(self.who.user) {
+        match self.auth.user(self.caller.user) {
             None => Err(Rejection::UserNotFound),
             Some(user) if !has_role(user, ROOT) => Err(Rejection::PermissionDenied),
             Some(_) => Ok(()),
@@ -137,7 +137,7 @@ impl<'a> Rights<'a> {
     /// Checks a request to read a user. Users may read their own record, and `root` may read any.
     pub fn user(&self, name: &str) -> Result<(), Rejection> {
         match self.admin() {
-            Err(_) if name == self.who.user => Ok(()),
+            Err(_) if name == self.caller.user => Ok(()),
             answer => answer,
         }
     }
@@ -146,7 +146,7 @@ impl<'a> Rights<'a> {
     pub fn role(&self, name: &str) -> Result<(), Rejection> {
         let has_it = |user| has_role(user, name);
         match self.admin() {
-            Err(_) if self.auth.user(self.who.user).is_some_and(has_it) => Ok(()),
+            Err(_) if self.auth.user(self.caller.user).is_some_and(has_it) => Ok(()),
             answer => answer,
         }
     }
@@ -155,7 +155,7 @@ impl<'a> Rights<'a> {
     /// read-only Txn. As in etcd, the request is rejected if the token has a
     /// different auth revision, even a newer one.
     pub fn check_auth_revision(&self) -> Result<(), Rejection> {
-        match self.who.revision {
+        match self.caller.revision {
             0 => Ok(()),
             revision if revision == self.auth.revision() => Ok(()),
             _ => Err(Rejection::AuthOldRevision),
@@ -166,13 +166,13 @@ impl<'a> Rights<'a> {
         if !self.auth.is_enabled() {
             return Ok(());
         }
-        if self.who.revision == 0 {
+        if self.caller.revision == 0 {
             return Err(Rejection::UserEmpty);
         }
-        if self.who.revision < self.auth.revision() {
+        if self.caller.revision < self.auth.revision() {
             return Err(Rejection::AuthOldRevision);
         }
-        let Some(user) = self.auth.user(self.who.user) else {
+        let Some(user) = self.auth.user(self.caller.user) else {
             return Err(Rejection::PermissionDenied);
         };
         let roles = user.roles.iter();

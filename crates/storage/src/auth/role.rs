@@ -48,14 +48,14 @@ impl Role {
                 known.perm_type = permission.perm_type;
             }
             _ => {
-                let behind = all.partition_point(|known| known.key <= permission.key);
+                let insert_at = all.partition_point(|known| known.key <= permission.key);
                 // Copies the keys, because the entry's bytes may be a slice of a larger buffer.
                 let permission = Permission {
                     perm_type: permission.perm_type,
                     key: Bytes::copy_from_slice(&permission.key),
                     range_end: Bytes::copy_from_slice(&permission.range_end),
                 };
-                all.insert(behind, permission);
+                all.insert(insert_at, permission);
             }
         }
         Self::new(RoleRecord { permissions: all })

@@ -74,10 +74,10 @@ fn a_view_keeps_its_own_rights() {
         let open = store.view();
         enable(&mut store);
         let closed = store.view();
-        let nobody = AuthInfo::default();
-        assert_eq!(open.rights(nobody).range(b"a", b""), Ok(()));
+        let anonymous = AuthInfo::default();
+        assert_eq!(open.rights(anonymous).range(b"a", b""), Ok(()));
         assert_eq!(
-            closed.rights(nobody).range(b"a", b""),
+            closed.rights(anonymous).range(b"a", b""),
             Err(Rejection::UserEmpty)
         );
         let root = AuthInfo {

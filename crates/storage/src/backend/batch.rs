@@ -81,8 +81,8 @@ impl WriteBatch {
     }
 
     /// Returns the bytes at a position that `put` or `put_with` has returned.
-    pub(crate) fn slice(&self, place: Range<usize>) -> &[u8] {
-        &self.bytes[place]
+    pub(crate) fn slice(&self, position: Range<usize>) -> &[u8] {
+        &self.bytes[position]
     }
 
     /// All changes, in order.

@@ -34,7 +34,7 @@ pub(crate) struct Memory {
     /// Simulates a write stall: `try_write` writes nothing.
     busy: AtomicBool,
     /// See [`Memory::while_flushing`].
-    meanwhile: Mutex<Option<Box<dyn FnOnce() + Send>>>,
+    on_flush: Mutex<Option<Box<dyn FnOnce() + Send>>>,
 }
 
 #[derive(Clone, Default)]
@@ -101,14 +101,11 @@ impl Memory {
         self.busy.store(busy, Ordering::Relaxed);
     }
 
-    /// Runs `meanwhile` during the next flush. Writes made by `meanwhile` are not part of that
+    /// Runs `on_flush` during the next flush. Writes made by `on_flush` are not part of that
     /// flush.
-    pub(crate) fn while_flushing(&self, meanwhile: impl FnOnce() + Send + 'static) {
-        let mut slot = self
-            .meanwhile
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        *slot = Some(Box::new(meanwhile));
+    pub(crate) fn while_flushing(&self, on_flush: impl FnOnce() + Send + 'static) {
+        let mut slot = self.on_flush.lock().unwrap_or_else(PoisonError::into_inner);
+        *slot = Some(Box::new(on_flush));
     }
 
     /// Loads the checkpoint of an in-memory store from `dir`; `None` if there is none.
@@ -228,13 +225,13 @@ impl Backend for Memory {
     fn flush(&self) -> Result<(), Fault> {
         let state = self.state();
         *self.flushed.write().unwrap_or_else(PoisonError::into_inner) = state;
-        let meanwhile = self
-            .meanwhile
+        let on_flush = self
+            .on_flush
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .take();
-        if let Some(meanwhile) = meanwhile {
-            meanwhile();
+        if let Some(on_flush) = on_flush {
+            on_flush();
         }
         Ok(())
     }
@@ -243,7 +240,7 @@ impl Backend for Memory {
         Ok(())
     }
 
-    fn has_much_garbage(&self) -> Result<bool, Fault> {
+    fn needs_blob_gc(&self) -> Result<bool, Fault> {
         Ok(false)
     }
 

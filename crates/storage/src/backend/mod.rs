@@ -17,7 +17,7 @@ pub(crate) use batch::WriteBatch;
 pub(crate) use memory::Memory;
 #[cfg(feature = "testing")]
 pub(crate) use memory::ROWS;
-pub(crate) use open::{open, open_to_read};
+pub(crate) use open::{open, open_read_only};
 #[cfg(test)]
 pub(crate) use rocks::Rocks;
 pub use rocks_options::start_engine_threads;
@@ -106,7 +106,7 @@ pub(crate) trait Backend: Read {
 
     /// Whether the files contain so much garbage that [`Self::compact_values`]
     /// should run automatically.
-    fn has_much_garbage(&self) -> Result<bool, Fault>;
+    fn needs_blob_gc(&self) -> Result<bool, Fault>;
 
     /// Rewrites the blob files to reclaim the space of deleted large values.
     fn compact_values(&self) -> Result<(), Fault>;

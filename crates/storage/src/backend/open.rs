@@ -17,10 +17,10 @@ pub(crate) fn open(options: &StorageOptions) -> Result<Arc<dyn Backend>, Fault> 
 }
 
 /// Opens an existing store read-only.
-pub(crate) fn open_to_read(options: &StorageOptions) -> Result<Arc<dyn Read>, Fault> {
+pub(crate) fn open_read_only(options: &StorageOptions) -> Result<Arc<dyn Read>, Fault> {
     #[cfg(feature = "testing")]
     if let Some(memory) = Memory::load(&options.path)? {
         return Ok(Arc::new(memory));
     }
-    Ok(Arc::new(Rocks::open_to_read(options)?))
+    Ok(Arc::new(Rocks::open_read_only(options)?))
 }

@@ -56,20 +56,20 @@ impl Rocks {
         let families = rocks_options::families(options, &cache);
         let db = DB::open_cf_descriptors(&db_options, &options.path, families)
             .map_err(|error| fault_in(&options.path, error))?;
-        Ok(Self::over(db))
+        Ok(Self::from_db(db))
     }
 
     /// Opens an existing database read-only. RocksDB still writes its info log (`LOG`).
-    pub(crate) fn open_to_read(options: &StorageOptions) -> Result<Self, Fault> {
+    pub(crate) fn open_read_only(options: &StorageOptions) -> Result<Self, Fault> {
         let cache = Cache::new_lru_cache(options.block_cache_bytes);
         let db_options = rocks_options::database(options, &cache);
         let families = rocks_options::families(options, &cache);
         let db = DB::open_cf_descriptors_read_only(&db_options, &options.path, families, false)
             .map_err(|error| fault_in(&options.path, error))?;
-        Ok(Self::over(db))
+        Ok(Self::from_db(db))
     }
 
-    fn over(db: DB) -> Self {
+    fn from_db(db: DB) -> Self {
         let [write_options, try_write_options] = [false, true].map(|fails| {
             let mut options = WriteOptions::default();
             options.disable_wal(true);
@@ -155,7 +155,7 @@ impl Database {
         let mut scan = RocksScan {
             iterator,
             database: self,
-            is_cut: false,
+            hit_limit: false,
         };
         scan.check()?;
         Ok(Box::new(scan))
@@ -287,9 +287,9 @@ impl Backend for Rocks {
         // Writes made during this flush may not be part of it, so only the
         // bytes written before the flush are subtracted. Concurrent flushes may
         // subtract the same bytes twice, hence the lower limit of 0.
-        let less = |bytes: u64| Some(bytes.saturating_sub(before));
+        let subtract = |bytes: u64| Some(bytes.saturating_sub(before));
         let unflushed_bytes = &self.database.unflushed_bytes;
-        let _ = unflushed_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
+        let _ = unflushed_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract);
         Ok(())
     }
 
@@ -297,7 +297,7 @@ impl Backend for Rocks {
         self.database.defragment()
     }
 
-    fn has_much_garbage(&self) -> Result<bool, Fault> {
+    fn needs_blob_gc(&self) -> Result<bool, Fault> {
         let (total, dead) = self.database.blobs()?;
         Ok(dead >= DEAD_BLOBS_MIN && dead >= total / 2)
     }
@@ -338,12 +338,13 @@ impl Backend for Rocks {
     }
 
     fn write_stalled(&self) -> bool {
-        let asks = |name| {
+        let is_nonzero = |name| {
             self.database
                 .property(Family::Log, name)
                 .is_ok_and(|value| value > 0)
         };
-        asks(properties::IS_WRITE_STOPPED) || asks(properties::ACTUAL_DELAYED_WRITE_RATE)
+        is_nonzero(properties::IS_WRITE_STOPPED)
+            || is_nonzero(properties::ACTUAL_DELAYED_WRITE_RATE)
     }
 
     fn checkpoint(&self, dir: &Path) -> Result<(), Fault> {
@@ -429,7 +430,7 @@ struct RocksScan<'a> {
     iterator: DBRawIterator<'a>,
     database: &'a Database,
     /// The scan has reached the limit of consecutive deleted rows.
-    is_cut: bool,
+    hit_limit: bool,
 }
 
 impl RocksScan<'_> {
@@ -441,7 +442,7 @@ impl RocksScan<'_> {
         }
         match self.iterator.status() {
             Err(error) if error.kind() == ErrorKind::Incomplete => {
-                self.is_cut = true;
+                self.hit_limit = true;
                 Ok(())
             }
             status => status.map_err(|error| self.database.fault(error)),
@@ -468,6 +469,6 @@ impl Scan for RocksScan<'_> {
     }
 
     fn hit_limit(&self) -> bool {
-        self.is_cut
+        self.hit_limit
     }
 }

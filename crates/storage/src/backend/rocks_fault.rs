@@ -10,23 +10,23 @@ const NO_SPACE: &str = "IO error: No space left on device";
 const CORRUPTION: &str = "Corruption";
 /// RocksDB appends this text to every error that occurs while it opens a store.
 /// The damage is in the manifest, or in a file that the manifest lists.
-const SUSPICION: (&str, &str) = ("  The file ", " may be corrupted.");
+const MANIFEST_HINT: (&str, &str) = ("  The file ", " may be corrupted.");
 /// Tells the operator how to recover from a corrupt store.
 const ADVICE: &str = "Put the original files back, or restore this member from a snapshot, or remove it \
     from the cluster and add it again with an empty data directory";
 
 /// Converts an error.
 pub(super) fn fault(error: rocksdb::Error) -> Fault {
-    of_text(error.into_string())
+    classify(error.into_string())
 }
 
-fn of_text(mut text: String) -> Fault {
+fn classify(mut text: String) -> Fault {
     if text.starts_with(NO_SPACE) {
         return Fault::DiskFull(text);
     }
     if text.starts_with(CORRUPTION) {
-        if let Some((what, list)) = text.split_once(SUSPICION.0) {
-            let list = list.trim_end().trim_end_matches(SUSPICION.1);
+        if let Some((what, list)) = text.split_once(MANIFEST_HINT.0) {
+            let list = list.trim_end().trim_end_matches(MANIFEST_HINT.1);
             text = match what.contains(".sst") {
                 true => what.to_owned(),
                 false => format!("{what}, in {list} or in one of the files that it lists"),
@@ -46,10 +46,10 @@ pub(super) fn fault_in(store: &Path, error: rocksdb::Error) -> Fault {
 
 /// Like [`fault_in`], for errors from RocksDB functions that the `rocksdb` crate doesn't wrap.
 pub(super) fn fault_of_text(store: &Path, text: String) -> Fault {
-    of_text(placed(store, text))
+    classify(with_path(store, text))
 }
 
-fn placed(store: &Path, text: String) -> String {
+fn with_path(store: &Path, text: String) -> String {
     let place = store.display().to_string();
     if text.contains(&place) {
         return text;
@@ -93,11 +93,11 @@ mod tests {
         let mismatch = "Corruption: block checksum mismatch in /d/000102.sst offset 26240";
         let text = format!("{mismatch}  The file /d/MANIFEST-000116 may be corrupted.");
         assert_eq!(
-            of_text(text).to_string(),
+            classify(text).to_string(),
             format!("storage engine: {mismatch}. {ADVICE}")
         );
         let text = "Corruption: checksum mismatch  The file /d/MANIFEST-000116 may be corrupted.";
-        let message = of_text(text.to_owned()).to_string();
+        let message = classify(text.to_owned()).to_string();
         let expected =
             "checksum mismatch, in /d/MANIFEST-000116 or in one of the files that it lists. Put";
         assert!(message.contains(expected), "{message}");
@@ -107,25 +107,25 @@ mod tests {
     /// the last log line would not say which disk has failed.
     #[test]
     fn errors_without_a_path_get_the_store_directory() {
-        let placed = |text: &str| placed(Path::new("/d"), text.to_owned());
+        let with_path = |text: &str| with_path(Path::new("/d"), text.to_owned());
         assert_eq!(
-            placed("IO error: While fsync: a directory: Input/output error"),
+            with_path("IO error: While fsync: a directory: Input/output error"),
             "IO error: While fsync: a directory: Input/output error, in /d"
         );
         assert_eq!(
-            placed("Corruption: Blob CRC mismatch"),
+            with_path("Corruption: Blob CRC mismatch"),
             "Corruption: Blob CRC mismatch, in a .blob file of /d"
         );
         let named = "IO error: While fdatasync: /d/000011.sst: Input/output error";
-        assert_eq!(placed(named), named);
+        assert_eq!(with_path(named), named);
     }
 
     #[test]
     fn a_full_disk_is_not_damage() {
         let text = "IO error: No space left on device: While appending to file: /d/000011.sst";
-        let fault = of_text(text.to_owned());
+        let fault = classify(text.to_owned());
         assert!(matches!(fault, Fault::DiskFull(_)), "{fault}");
-        let fault = of_text("IO error: While fdatasync: /d/000011.sst: Input/output error".into());
+        let fault = classify("IO error: While fdatasync: /d/000011.sst: Input/output error".into());
         assert!(matches!(fault, Fault::Backend(_)), "{fault}");
     }
 

@@ -22,8 +22,8 @@ const MEMTABLE_BYTES_MAX: usize = 64 << 20;
 const BUFFERS_MAX: i32 = 6;
 /// `ver` and `meta` have small rows, so their memtable size is the configured size divided by these
 /// numbers.
-const VER_BUFFER_SHARE: usize = 2;
-const META_BUFFER_SHARE: usize = 4;
+const VER_BUFFER_DIVISOR: usize = 2;
+const META_BUFFER_DIVISOR: usize = 4;
 /// Memtables grow in steps of this size, the smallest that RocksDB accepts. The
 /// steps must be small because dbSize includes memtables: a new member must
 /// accept its first keys even with a quota of a few pages, which etcd's users
@@ -38,7 +38,7 @@ const BLOCK_BYTES: usize = 4 << 10;
 const METADATA_BLOCK_BYTES: usize = 4 << 10;
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
 /// The share of `cur`'s memtable that its Bloom filter takes.
-const MEMTABLE_BLOOM_SHARE: f64 = 0.02;
+const MEMTABLE_BLOOM_RATIO: f64 = 0.02;
 /// Short-lived keys, such as Kubernetes leases and events, leave runs of
 /// tombstones in frequently read prefixes, and MVCC compactions leave such runs
 /// in the history. RocksDB promptly compacts a file that has `DELETION_TRIGGER`
@@ -56,7 +56,7 @@ const TARGET_FILE_BYTES: u64 = 16 << 20;
 const DELETED_BYTES_PER_SEC: i64 = 64 << 20;
 /// The maximum size of the files awaiting deletion, relative to the size of the store. A
 /// defragmentation can replace every file.
-const DELETED_SHARE_MAX: f64 = 2.0;
+const TRASH_RATIO_MAX: f64 = 2.0;
 const LEVEL_BASE_BYTES: u64 = 128 << 20;
 const BYTES_PER_SYNC: u64 = 1 << 20;
 /// The rate limit for compaction reads, which indirectly limits compaction
@@ -149,7 +149,7 @@ fn limit_deletion_rate(options: &mut Options) {
             manager,
             DELETED_BYTES_PER_SEC,
         );
-        ffi::rocksdb_sst_file_manager_set_max_trash_db_ratio(manager, DELETED_SHARE_MAX);
+        ffi::rocksdb_sst_file_manager_set_max_trash_db_ratio(manager, TRASH_RATIO_MAX);
         ffi::rocksdb_options_set_sst_file_manager(options.as_raw_ptr(), manager);
         ffi::rocksdb_sst_file_manager_destroy(manager);
     }
@@ -176,8 +176,8 @@ fn one_family(family: Family, options: &StorageOptions, cache: &Cache) -> Option
     family_options.set_block_based_table_factory(&table(family, cache));
     family_options.set_write_buffer_size(match family {
         Family::Cur | Family::Log => options.write_buffer_bytes,
-        Family::Ver => options.write_buffer_bytes / VER_BUFFER_SHARE,
-        Family::Meta => options.write_buffer_bytes / META_BUFFER_SHARE,
+        Family::Ver => options.write_buffer_bytes / VER_BUFFER_DIVISOR,
+        Family::Meta => options.write_buffer_bytes / META_BUFFER_DIVISOR,
     });
     family_options.set_max_write_buffer_number(BUFFERS_MAX);
     family_options.set_arena_block_size(match family {
@@ -204,7 +204,7 @@ fn one_family(family: Family, options: &StorageOptions, cache: &Cache) -> Option
         }
         Family::Cur => {
             // Every put looks up its key, and most keys aren't in a memtable.
-            family_options.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM_SHARE);
+            family_options.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM_RATIO);
             family_options.set_memtable_whole_key_filtering(true);
         }
         Family::Ver | Family::Meta => {}

@@ -109,7 +109,7 @@ fn snapshots_do_not_see_later_writes() {
 }
 
 #[test]
-fn a_crash_goes_back_to_the_flush_in_all_families() {
+fn a_crash_rolls_all_families_back_to_the_last_flush() {
     let directory = TempDir::new().unwrap();
     let put = |backend: &Rocks, value: &[u8]| {
         let mut batch = WriteBatch::default();
@@ -134,7 +134,7 @@ fn a_crash_goes_back_to_the_flush_in_all_families() {
 }
 
 #[test]
-fn deleted_rows_give_their_space_back() {
+fn compacting_files_reclaims_deleted_rows() {
     let directory = TempDir::new().unwrap();
     let backend = Rocks::open(&options(directory.path())).unwrap();
     let noise: Vec<u8> = (0..1u32 << 18)
@@ -251,22 +251,22 @@ fn deleted_large_values_are_reclaimed_without_a_defragmentation() {
     backend.flush().unwrap();
     let full = backend.sizes().unwrap();
     assert!(full.data_bytes >= 160 << 20, "{full:?}");
-    assert!(!backend.has_much_garbage().unwrap());
+    assert!(!backend.needs_blob_gc().unwrap());
     // Deletes all but every eighth row, so that each file still contains live data.
     for eight in 0..20 {
         write_large(&backend, eight * 8 + 1..eight * 8 + 8, None);
     }
     backend.flush().unwrap();
     // An automatic compaction detects the garbage.
-    let is_wasteful = (0..3000).any(|_| {
+    let has_garbage = (0..3000).any(|_| {
         std::thread::sleep(Duration::from_millis(10));
-        backend.has_much_garbage().unwrap()
+        backend.needs_blob_gc().unwrap()
     });
-    assert!(is_wasteful, "no garbage detected within 30 seconds");
+    assert!(has_garbage, "no garbage detected within 30 seconds");
     let dead = backend.sizes().unwrap();
     assert!(dead.data_bytes < full.data_bytes / 4, "{dead:?}");
     backend.compact_values().unwrap();
-    assert!(!backend.has_much_garbage().unwrap());
+    assert!(!backend.needs_blob_gc().unwrap());
     let sizes = backend.sizes().unwrap();
     assert!(sizes.data_bytes >= 20 << 20, "{sizes:?}");
     assert!(sizes.disk_bytes < 40 << 20, "{sizes:?}");

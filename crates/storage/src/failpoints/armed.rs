@@ -14,15 +14,21 @@ use std::{
 struct Point {
     name: &'static str,
     /// Whether the step at this point can fail. Only then is the term `return` allowed.
-    fails: bool,
+    can_fail: bool,
 }
 
 const fn at(name: &'static str) -> Point {
-    Point { name, fails: false }
+    Point {
+        name,
+        can_fail: false,
+    }
 }
 
-const fn fails(name: &'static str) -> Point {
-    Point { name, fails: true }
+const fn can_fail(name: &'static str) -> Point {
+    Point {
+        name,
+        can_fail: true,
+    }
 }
 
 /// All failpoints, in the order in which an entry reaches them.
@@ -36,7 +42,7 @@ const POINTS: [Point; 39] = [
     at("raftAfterSaveVote"),
     at("raftBeforeSave"),
     at("raftAfterSave"),
-    fails("walBeforeSync"),
+    can_fail("walBeforeSync"),
     at("walAfterSync"),
     at("walBeforeRotate"),
     at("walAfterRotate"),
@@ -46,26 +52,26 @@ const POINTS: [Point; 39] = [
     at("beforeApplyOneConfChange"),
     at("afterApplyOneConfChange"),
     at("beforeRevokeLease"),
-    fails("applyPutRefused"),
+    can_fail("applyPutRefused"),
     at("compactBeforeSetScheduledCompact"),
     at("compactAfterSetScheduledCompact"),
-    fails("beforeCommit"),
+    can_fail("beforeCommit"),
     at("afterCommit"),
     at("applyBeforeAnswer"),
     at("beforeSendWatchResponse"),
     // Housekeeping.
-    fails("stateBeforeFlush"),
+    can_fail("stateBeforeFlush"),
     at("stateAfterFlush"),
     at("compactBeforeCommitBatch"),
     at("compactAfterCommitBatch"),
     at("compactBeforeSetFinishedCompact"),
     at("compactAfterSetFinishedCompact"),
-    fails("defragBeforeCopy"),
+    can_fail("defragBeforeCopy"),
     at("defragAfterCopy"),
     // Transfer and installation of snapshots.
-    fails("snapBeforeSend"),
-    fails("snapBeforeReceive"),
-    fails("snapBeforeVerify"),
+    can_fail("snapBeforeSend"),
+    can_fail("snapBeforeReceive"),
+    can_fail("snapBeforeVerify"),
     at("raftBeforeApplySnap"),
     at("snapBeforeRename"),
     at("snapAfterRename"),
@@ -107,7 +113,7 @@ impl State {
 
 static STATES: [State; POINTS.len()] = [const { State::new() }; POINTS.len()];
 
-static END: OnceLock<fn(&str) -> !> = OnceLock::new();
+static PANIC_HANDLER: OnceLock<fn(&str) -> !> = OnceLock::new();
 
 /// The reason why a failpoint can't be armed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -154,16 +160,16 @@ pub fn pass(number: usize) -> Option<String> {
     }
     state.passed.fetch_add(1, Ordering::Relaxed);
     let name = POINTS[number].name;
-    match catch_unwind(|| act(name)) {
+    match catch_unwind(|| evaluate(name)) {
         Ok(failure) => failure,
-        Err(_) => match END.get() {
+        Err(_) => match PANIC_HANDLER.get() {
             Some(end) => end(name),
             None => process::abort(),
         },
     }
 }
 
-fn act(name: &str) -> Option<String> {
+fn evaluate(name: &str) -> Option<String> {
     fail::fail_point!(name, |text| Some(text.unwrap_or_default()));
     None
 }
@@ -171,7 +177,7 @@ fn act(name: &str) -> Option<String> {
 /// Sets the function that terminates the process after a panic. Only the first
 /// call has an effect. If no function is set, the process aborts.
 pub fn on_panic(end: fn(&str) -> !) {
-    let _ = END.set(end);
+    let _ = PANIC_HANDLER.set(end);
 }
 
 fn find(name: &str) -> Result<usize, ArmError> {
@@ -186,10 +192,10 @@ fn find(name: &str) -> Result<usize, ArmError> {
 pub fn arm(name: &str, terms: &str) -> Result<(), ArmError> {
     let number = find(name)?;
     let terms = terms.trim();
-    let wrong = |why| ArmError::Terms(format!("{name}: {why}"));
-    let translated = terms::translate(terms, POINTS[number].fails).map_err(wrong)?;
+    let invalid = |why| ArmError::Terms(format!("{name}: {why}"));
+    let translated = terms::translate(terms, POINTS[number].can_fail).map_err(invalid)?;
     let mut armed = STATES[number].terms();
-    fail::cfg(name, &translated).map_err(wrong)?;
+    fail::cfg(name, &translated).map_err(invalid)?;
     terms.clone_into(&mut armed);
     STATES[number].passed.store(0, Ordering::Relaxed);
     STATES[number].armed.store(true, Ordering::Release);

@@ -14,21 +14,22 @@ const UNITS: [(&str, f64); 7] = [
     ("h", 3.6e6),
 ];
 
-/// Translates terms. `return` is allowed only if the step can fail (`fails`).
+/// Translates terms. `return` is allowed only if the step can fail (`can_fail`).
 /// The error describes the invalid term.
-pub fn translate(terms: &str, fails: bool) -> Result<String, String> {
+pub fn translate(terms: &str, can_fail: bool) -> Result<String, String> {
     let translated: Result<Vec<_>, _> = terms
         .split("->")
-        .map(|term| translate_one(term.trim(), fails))
+        .map(|term| translate_one(term.trim(), can_fail))
         .collect();
     Ok(translated?.join("->"))
 }
 
 /// Translates one term of the form `[percent%][count*]action[(argument)]`.
-fn translate_one(term: &str, fails: bool) -> Result<String, String> {
+fn translate_one(term: &str, can_fail: bool) -> Result<String, String> {
     let begin = term.split('(').next().unwrap_or_default();
     let begin = begin.find(|c: char| !c.is_ascii_digit() && !"%*.".contains(c));
-    let (odds, action) = term.split_at(begin.ok_or_else(|| format!("{term:?} has no action"))?);
+    let (modifiers, action) =
+        term.split_at(begin.ok_or_else(|| format!("{term:?} has no action"))?);
     let (name, argument) = match action.split_once('(') {
         None => (action, None),
         Some((name, rest)) => {
@@ -38,13 +39,13 @@ fn translate_one(term: &str, fails: bool) -> Result<String, String> {
         }
     };
     match (name, argument) {
-        ("off" | "panic", None) => Ok(format!("{odds}{name}")),
-        ("panic", Some(text)) => Ok(format!("{odds}panic({})", unquoted(text))),
-        ("sleep", Some(time)) => Ok(format!("{odds}sleep({})", millis(unquoted(time))?)),
+        ("off" | "panic", None) => Ok(format!("{modifiers}{name}")),
+        ("panic", Some(text)) => Ok(format!("{modifiers}panic({})", unquoted(text))),
+        ("sleep", Some(time)) => Ok(format!("{modifiers}sleep({})", millis(unquoted(time))?)),
         ("sleep", None) => Err("sleep needs a time, such as sleep(\"1s\")".to_owned()),
-        ("return", _) if !fails => Err("this step can't fail, so it has no return".to_owned()),
-        ("return", None) => Ok(format!("{odds}return")),
-        ("return", Some(text)) => Ok(format!("{odds}return({})", unquoted(text))),
+        ("return", _) if !can_fail => Err("this step can't fail, so it has no return".to_owned()),
+        ("return", None) => Ok(format!("{modifiers}return")),
+        ("return", Some(text)) => Ok(format!("{modifiers}return({})", unquoted(text))),
         _ => Err(format!(
             "unknown action {action:?}; use off, panic, sleep or return"
         )),
@@ -60,25 +61,25 @@ fn unquoted(text: &str) -> &str {
 
 /// Converts a plain number or a Go duration (`1m1.5s`) to milliseconds.
 fn millis(text: &str) -> Result<u64, String> {
-    let wrong = || format!("invalid duration {text:?}; use 100, \"100ms\" or \"1.5s\"");
+    let invalid = || format!("invalid duration {text:?}; use 100, \"100ms\" or \"1.5s\"");
     let mut total = 0.0;
     let mut rest = text;
     while !rest.is_empty() {
         let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.');
         let (number, after) = rest.split_at(end.unwrap_or(rest.len()));
-        let number: f64 = number.parse().map_err(|_| wrong())?;
+        let number: f64 = number.parse().map_err(|_| invalid())?;
         let end = after.find(|c: char| c.is_ascii_digit());
         let (unit, after) = after.split_at(end.unwrap_or(after.len()));
         let factor = match UNITS.iter().find(|(name, _)| *name == unit) {
             Some((_, factor)) => *factor,
             None if unit.is_empty() && number.to_string() == text => 1.0,
-            None => return Err(wrong()),
+            None => return Err(invalid()),
         };
         total += number * factor;
         rest = after;
     }
     match text.is_empty() || total > SLEEP_MAX_MS {
-        true => Err(wrong() + ", up to an hour"),
+        true => Err(invalid() + ", up to an hour"),
         // The value is not negative, and at most an hour.
         false => Ok(total.round() as u64),
     }

@@ -221,7 +221,7 @@ fn an_import_follows_a_running_store() {
     for round in 0..6 {
         store.grant(round + 1);
         importer.lease(store.view().leases().unwrap()[0]).unwrap();
-        importer.forget_auth();
+        importer.clear_auth();
         importer.user(&format!("user{round}"), &UserRecord::default());
         let before = store.view().revision();
         for number in 0..4 {
@@ -353,7 +353,7 @@ fn an_import_does_not_overwrite_an_existing_store() {
 
 /// As in etcd, a key isn't attached to a lease that no longer exists.
 #[test]
-fn keys_of_unknown_leases_stay() {
+fn keys_of_unknown_leases_are_imported_unattached() {
     let mut store = Store::memory();
     store.grant(1);
     store.put_lease("k1", "1", 1);
@@ -387,7 +387,7 @@ fn digests_are_comparable_after_a_digest_base() {
     member.run(user("a"));
     let backend = Arc::new(Memory::default());
     let mut importer = Importer::on(backend.clone()).unwrap();
-    importer.mark_digest_local(TakenOver {
+    importer.mark_digest_local(TakeoverTerms {
         committed_term: 6,
         last_term: 7,
     });
@@ -406,7 +406,7 @@ fn digests_are_comparable_after_a_digest_base() {
     }
     let applied = view.applied().unwrap();
     importer.finish((-1, -1), applied, &Bytes::new()).unwrap();
-    let mut taken = Store {
+    let mut migrated = Store {
         machine: StateMachine::on(backend.clone()).unwrap(),
         term: 1,
         index: member.index,
@@ -414,9 +414,9 @@ fn digests_are_comparable_after_a_digest_base() {
     };
     let digests = |one: &Store, other: &Store| [one, other].map(|m| m.view().state_digest());
     let comparable = |store: &Store| store.view().digest_is_comparable();
-    let [own, other] = digests(&member, &taken);
-    assert!(own != other && comparable(&member) && !comparable(&taken));
-    for store in [&mut member, &mut taken] {
+    let [own, other] = digests(&member, &migrated);
+    assert!(own != other && comparable(&member) && !comparable(&migrated));
+    for store in [&mut member, &mut migrated] {
         store.put("b", "2");
         // The second `DigestBase` doesn't change the recorded etcd term.
         for etcd_term in [8, 9] {
@@ -436,10 +436,10 @@ fn digests_are_comparable_after_a_digest_base() {
             })),
         }));
     }
-    let [own, other] = digests(&member, &taken);
+    let [own, other] = digests(&member, &migrated);
     assert_eq!(own, other);
-    drop(taken);
+    drop(migrated);
     let again = StateMachine::on(backend).unwrap().read_handle().view();
     assert!(again.digest_is_comparable(), "comparable after a restart");
-    assert_eq!(again.taken_over().map(|log| log.last_term), Some(8));
+    assert_eq!(again.takeover_terms().map(|log| log.last_term), Some(8));
 }

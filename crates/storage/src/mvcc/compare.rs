@@ -23,12 +23,12 @@ const TXN_DEPTH_MAX: usize = 128;
 /// The result of each nested transaction's conditions, in execution order:
 /// first the outer transaction, then those nested in the chosen branch.
 #[derive(Debug)]
-pub(crate) struct Path {
+pub(crate) struct TxnPath {
     taken: Vec<bool>,
     next: usize,
 }
 
-impl Path {
+impl TxnPath {
     /// Evaluates all conditions on `source`, the state before the transaction.
     pub(crate) fn decide(source: &Source<'_>, txn: &TxnRequest) -> Result<Self, ReadError> {
         let mut path = Self {

@@ -54,7 +54,7 @@ const RUN_BLOCKS_MAX: usize = 64;
 /// Before a scan starts, at most this many blocks are searched for the next
 /// empty block. The limit keeps this search from slowing down ranges that
 /// return few keys.
-const FILLED_BLOCKS_MAX: usize = 256;
+const LOOKAHEAD_BLOCKS_MAX: usize = 256;
 
 /// The table of all blocks, immutable once published.
 #[derive(Clone, Debug)]
@@ -76,7 +76,7 @@ struct Block {
     /// The first key. The block ends where the next one starts.
     first: Bytes,
     keys: u64,
-    burden: ScanCost,
+    scan_cost: ScanCost,
 }
 
 /// Extra read costs of a block that its number of keys doesn't show. They are
@@ -92,11 +92,11 @@ struct ScanCost {
 
 impl Block {
     fn new(first: Bytes, keys: u64) -> Self {
-        let burden = ScanCost::default();
+        let scan_cost = ScanCost::default();
         Self {
             first,
             keys,
-            burden,
+            scan_cost,
         }
     }
 
@@ -104,16 +104,16 @@ impl Block {
     /// keys but with many deleted ones stays separate, so that scans can skip
     /// it.
     fn can_merge_with(&self, other: &Self) -> bool {
-        let deleted = self.burden.deleted + other.burden.deleted;
+        let deleted = self.scan_cost.deleted + other.scan_cost.deleted;
         let keys = self.keys + other.keys;
         keys == 0
             || (keys <= BLOCK_KEYS_TARGET
                 && deleted <= BLOCK_DELETED_MAX
-                && self.burden.bytes + other.burden.bytes <= BLOCK_BYTES_TARGET)
+                && self.scan_cost.bytes + other.scan_cost.bytes <= BLOCK_BYTES_TARGET)
     }
 
     fn is_too_large(&self) -> bool {
-        self.keys > BLOCK_KEYS_MAX || (self.keys > 1 && self.burden.bytes > BLOCK_BYTES_MAX)
+        self.keys > BLOCK_KEYS_MAX || (self.keys > 1 && self.scan_cost.bytes > BLOCK_BYTES_MAX)
     }
 }
 
@@ -196,13 +196,13 @@ impl CountTable {
         let low = self.locate(from);
         let high = until.map(|until| self.locate(until));
         if high == Some(low) {
-            return self.part(read, low, from, until);
+            return self.count_in_block(read, low, from, until);
         }
-        let mut count = self.part(read, low, from, None)?;
+        let mut count = self.count_in_block(read, low, from, None)?;
         match high {
             Some(high) => {
                 count += self.between(low, high);
-                count += self.part(read, high, b"", until)?;
+                count += self.count_in_block(read, high, b"", until)?;
             }
             None => count += self.after(low),
         }
@@ -248,13 +248,13 @@ impl CountTable {
         if is_beyond(begin) {
             return None;
         }
-        for looked in 1.. {
+        for searched in 1.. {
             let Some(next) = self.next(at) else { break };
             let block = self.block(next);
             if is_beyond(&block.first) {
                 break;
             }
-            if block.keys == 0 || looked == FILLED_BLOCKS_MAX {
+            if block.keys == 0 || searched == LOOKAHEAD_BLOCKS_MAX {
                 return Some((begin, Some(&block.first)));
             }
             at = next;
@@ -269,7 +269,7 @@ impl CountTable {
     /// the range covers almost all or almost none of the block. The scan that
     /// has read fewer bytes goes next, so that counting small rows doesn't
     /// require reading large neighbouring ones.
-    fn part(
+    fn count_in_block(
         &self,
         read: &dyn Read,
         at: BlockPosition,

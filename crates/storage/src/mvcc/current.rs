@@ -26,14 +26,14 @@ pub(crate) fn get<T>(
 ) -> Result<Option<T>, Fault> {
     let mut take = Some(take);
     let mut result = Ok(None);
-    let mut elsewhere = None;
+    let mut in_log = None;
     read.get(Family::Cur, key, &mut |row| {
         result = rows::decode_current(key, row).map(|(header, value)| {
             let value = match (value, values) {
-                (CurrentValue::Here(value), _) => value,
+                (CurrentValue::Inline(value), _) => value,
                 (CurrentValue::InLog, Values::Skip) => &[],
                 (CurrentValue::InLog, Values::Load) => {
-                    elsewhere = Some(header);
+                    in_log = Some(header);
                     return None;
                 }
             };
@@ -41,7 +41,7 @@ pub(crate) fn get<T>(
             take.map(|take| take(Version { key, header, value }))
         });
     })?;
-    match (elsewhere, take) {
+    match (in_log, take) {
         (Some(header), Some(take)) => from_log(read, key, header, take).map(Some),
         _ => result,
     }
@@ -82,7 +82,7 @@ pub(super) fn visit_row(
 ) -> Result<ControlFlow<()>, Fault> {
     let (header, value) = rows::decode_current(key, row)?;
     let value = match (value, values) {
-        (CurrentValue::Here(value), _) => value,
+        (CurrentValue::Inline(value), _) => value,
         (CurrentValue::InLog, Values::Skip) => &[],
         (CurrentValue::InLog, Values::Load) => return from_log(read, key, header, visit)?,
     };

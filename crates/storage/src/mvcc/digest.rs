@@ -16,7 +16,7 @@ pub(crate) enum DigestRecord<'a> {
         ttl_secs: i64,
         remaining_secs: i64,
     },
-    LeaseGone {
+    LeaseRevoked {
         id: LeaseId,
     },
     Alarm {
@@ -56,9 +56,9 @@ pub(crate) fn event(digest: u32, row: &[u8]) -> u32 {
 }
 
 /// Returns `digest` updated with a change that is not in the MVCC history.
-pub(crate) fn part(digest: u32, part: DigestRecord<'_>) -> u32 {
+pub(crate) fn record(digest: u32, record: DigestRecord<'_>) -> u32 {
     let mut out = Vec::with_capacity(32);
-    match part {
+    match record {
         DigestRecord::Lease {
             id,
             ttl_secs,
@@ -67,7 +67,7 @@ pub(crate) fn part(digest: u32, part: DigestRecord<'_>) -> u32 {
             out.push(b'l');
             numbers(&mut out, [id.0, ttl_secs, remaining_secs]);
         }
-        DigestRecord::LeaseGone { id } => {
+        DigestRecord::LeaseRevoked { id } => {
             out.push(b'r');
             numbers(&mut out, [id.0]);
         }

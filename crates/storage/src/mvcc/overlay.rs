@@ -6,7 +6,7 @@
 //! all `ver` rows are needed only for reads at an old revision. The writer
 //! commits the batch to the engine before it applies an entry with such a read.
 
-use super::written_keys::WrittenKeys;
+use super::written_keys::PrefetchedKeys;
 use crate::{
     backend::{Read, Scan, WriteBatch},
     error::Fault,
@@ -37,11 +37,11 @@ pub(crate) struct Overlay {
 impl Overlay {
     /// Puts a `cur` row. Returns the size of its value.
     pub(crate) fn put_current(&mut self, key: &Bytes, value: impl FnOnce(&mut Vec<u8>)) -> usize {
-        let place = self
+        let position = self
             .batch
             .put_with(Family::Cur, |out| out.extend_from_slice(key), value);
-        let bytes = place.len();
-        self.current.insert(key.clone(), Some(place));
+        let bytes = position.len();
+        self.current.insert(key.clone(), Some(position));
         bytes
     }
 
@@ -53,8 +53,9 @@ impl Overlay {
 
     /// Puts a `meta` row.
     pub(crate) fn put_meta(&mut self, key: &[u8], value: &[u8]) {
-        let place = self.batch.put(Family::Meta, key, value);
-        self.meta.insert(Bytes::copy_from_slice(key), Some(place));
+        let position = self.batch.put(Family::Meta, key, value);
+        self.meta
+            .insert(Bytes::copy_from_slice(key), Some(position));
     }
 
     /// Deletes a `meta` row.
@@ -69,14 +70,14 @@ impl Overlay {
         key: &[u8; LOG_KEY_BYTES],
         value: impl FnOnce(&mut Vec<u8>),
     ) -> Range<usize> {
-        let place = self
+        let position = self
             .batch
             .put_with(Family::Log, |out| out.extend_from_slice(key), value);
-        if place.len() >= LARGE_VALUE_BYTES {
+        if position.len() >= LARGE_VALUE_BYTES {
             self.large
-                .insert(Bytes::copy_from_slice(key), Some(place.clone()));
+                .insert(Bytes::copy_from_slice(key), Some(position.clone()));
         }
-        place
+        position
     }
 
     /// The write batch, for rows that aren't indexed.
@@ -102,7 +103,7 @@ impl Overlay {
         Pending {
             overlay: self,
             base,
-            known: None,
+            prefetched: None,
         }
     }
 
@@ -121,25 +122,29 @@ pub(crate) struct Pending<'a> {
     overlay: &'a Overlay,
     base: &'a dyn Read,
     /// The keys that are known to exist in `base`, to avoid lookups of missing ones.
-    known: Option<&'a WrittenKeys>,
+    prefetched: Option<&'a PrefetchedKeys>,
 }
 
 impl<'a> Pending<'a> {
     /// Attaches the prefetched list of keys that exist in `base`.
-    pub(crate) fn knowing(self, known: Option<&'a WrittenKeys>) -> Self {
-        Self { known, ..self }
+    pub(crate) fn with_prefetched(self, prefetched: Option<&'a PrefetchedKeys>) -> Self {
+        Self { prefetched, ..self }
     }
 }
 
 impl Read for Pending<'_> {
     fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, Fault> {
         match self.overlay.index(family).and_then(|rows| rows.get(key)) {
-            Some(Some(place)) => {
-                found(self.overlay.batch.slice(place.clone()));
+            Some(Some(position)) => {
+                found(self.overlay.batch.slice(position.clone()));
                 Ok(true)
             }
             Some(None) => Ok(false),
-            None if family == Family::Cur && self.known.is_some_and(|known| known.lack(key)) => {
+            None if family == Family::Cur
+                && self
+                    .prefetched
+                    .is_some_and(|prefetched| prefetched.is_absent(key)) =>
+            {
                 Ok(false)
             }
             None => self.base.get(family, key, found),
@@ -175,7 +180,7 @@ impl Read for Pending<'_> {
             top: None,
         };
         scan.restart(from);
-        scan.settle()?;
+        scan.select_next()?;
         Ok(Box::new(scan))
     }
 }
@@ -203,17 +208,17 @@ impl PendingScan<'_> {
 
     /// Determines which scan has the next row. Peeks at the first row of `over`
     /// by cloning the iterator, which only copies two positions.
-    fn settle(&mut self) -> Result<(), Fault> {
+    fn select_next(&mut self) -> Result<(), Fault> {
         self.top = None;
-        while let Some((key, place)) = self.over.clone().next() {
+        while let Some((key, position)) = self.over.clone().next() {
             match self.base.item() {
                 Some((base_key, _)) if base_key < key.as_ref() => return Ok(()),
                 Some((base_key, _)) if base_key == key.as_ref() => self.base.advance()?,
                 _ => {}
             }
             self.over.next();
-            if let Some(place) = place {
-                self.top = Some((key, place.clone()));
+            if let Some(position) = position {
+                self.top = Some((key, position.clone()));
                 return Ok(());
             }
         }
@@ -224,7 +229,7 @@ impl PendingScan<'_> {
 impl Scan for PendingScan<'_> {
     fn item(&self) -> Option<(&[u8], &[u8])> {
         match &self.top {
-            Some((key, place)) => Some((key.as_ref(), self.batch.slice(place.clone()))),
+            Some((key, position)) => Some((key.as_ref(), self.batch.slice(position.clone()))),
             None => self.base.item(),
         }
     }
@@ -233,13 +238,13 @@ impl Scan for PendingScan<'_> {
         if self.top.is_none() {
             self.base.advance()?;
         }
-        self.settle()
+        self.select_next()
     }
 
     fn seek(&mut self, key: &[u8]) -> Result<(), Fault> {
         self.base.seek(key)?;
         self.restart(key);
-        self.settle()
+        self.select_next()
     }
 }
 

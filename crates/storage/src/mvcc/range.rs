@@ -159,8 +159,8 @@ impl Source<'_> {
     /// Reads a single key at the current revision.
     fn point(&self, key: &[u8], plan: &Plan, sink: &mut dyn Sink) -> Result<RangeTail, Fault> {
         let found = current::get(self.read, key, plan.values, |version| {
-            if plan.filter.keeps(&version) {
-                sink.push(plan.shown(version));
+            if plan.filter.matches(&version) {
+                sink.push(plan.project(version));
             }
         })?;
         let count = i64::from(found.is_some());
@@ -182,12 +182,12 @@ impl Source<'_> {
                 exhausted = false;
                 return Ok(ControlFlow::Break(()));
             }
-            counted.see(version.key);
-            if plan.filter.keeps(&version) {
+            counted.record(version.key);
+            if plan.filter.matches(&version) {
                 kept += 1;
                 // The first key beyond the limit isn't returned; it is read only to set `more`.
                 if plan.limit.is_none_or(|limit| kept <= limit) {
-                    sink.push(plan.shown(version));
+                    sink.push(plan.project(version));
                 }
             }
             Ok(ControlFlow::Continue(()))
@@ -219,12 +219,12 @@ impl Source<'_> {
                 return Ok(ControlFlow::Break(()));
             }
             found += 1;
-            if plan.filter.keeps(&version) {
+            if plan.filter.matches(&version) {
                 kept += 1;
                 // Buffers values only if the order or the response needs them.
                 kvs.push(match plan.values {
                     Values::Load => version,
-                    Values::Skip => plan.shown(version),
+                    Values::Skip => plan.project(version),
                 });
                 plan.prune(&mut kvs.all);
             }
@@ -233,7 +233,7 @@ impl Source<'_> {
         plan.sort(&mut kvs.all);
         let limit = plan.limit.unwrap_or(usize::MAX);
         for kv in kvs.all.iter().take(limit) {
-            sink.push(plan.shown(Version::of(kv)));
+            sink.push(plan.project(Version::of(kv)));
         }
         let count = if exhausted {
             found
@@ -290,7 +290,7 @@ impl<'s> PartialCount<'s> {
         }
     }
 
-    fn see(&mut self, key: &[u8]) {
+    fn record(&mut self, key: &[u8]) {
         // Keys are in order: after the first key beyond the boundary, all are beyond it.
         if self.inside == self.all && self.boundary.is_some_and(|boundary| key < boundary) {
             self.inside += 1;
@@ -347,9 +347,9 @@ impl Plan {
         let limit = usize::try_from(request.limit)
             .ok()
             .filter(|&limit| limit > 0);
-        let sees_all = sort.is_some() && (order != SortOrder::None || filter.is_set());
+        let needs_all_keys = sort.is_some() && (order != SortOrder::None || filter.is_set());
         let kept_max = limit
-            .filter(|_| !sees_all)
+            .filter(|_| !needs_all_keys)
             .map(|limit| limit.saturating_add(1));
         let keeps_lease = target == SortTarget::Value;
         let values = if request.keys_only && !keeps_lease {
@@ -388,7 +388,7 @@ impl Plan {
     /// Removes the fields that `keys_only` excludes. The lease is removed too,
     /// as in etcd, whose index doesn't contain it. The exception is a sort by
     /// value, for which etcd reads the whole record.
-    fn shown<'v>(&self, mut version: Version<'v>) -> Version<'v> {
+    fn project<'v>(&self, mut version: Version<'v>) -> Version<'v> {
         if self.keys_only {
             version.value = &[];
             if !self.keeps_lease {
@@ -417,7 +417,7 @@ impl Filter {
         self.mod_revision != (0, 0) || self.create_revision != (0, 0)
     }
 
-    fn keeps(&self, version: &Version<'_>) -> bool {
+    fn matches(&self, version: &Version<'_>) -> bool {
         let inside = |(min, max): (i64, i64), value: i64| {
             (min == 0 || value >= min) && (max == 0 || value <= max)
         };
@@ -457,12 +457,12 @@ impl Sink for Copies {
 
 /// The rows of a response are copied into shared buffers of this size, which
 /// saves allocations. The buffers are freed with the response.
-const PIECE_BYTES: usize = 32 << 10;
+const BUFFER_BYTES: usize = 32 << 10;
 
 /// Copies versions from the store.
 #[derive(Default)]
 pub(crate) struct Copier {
-    piece: BytesMut,
+    buffer: BytesMut,
 }
 
 impl Copier {
@@ -473,10 +473,11 @@ impl Copier {
             &[]
         };
         let bytes = version.key.len() + value.len();
-        if self.piece.capacity() < bytes {
+        if self.buffer.capacity() < bytes {
             // Starts with a small buffer, because most responses are small.
-            let first = self.piece.capacity() == 0;
-            self.piece = BytesMut::with_capacity(bytes.max(if first { 512 } else { PIECE_BYTES }));
+            let first = self.buffer.capacity() == 0;
+            self.buffer =
+                BytesMut::with_capacity(bytes.max(if first { 512 } else { BUFFER_BYTES }));
         }
         let key = self.take(version.key);
         let value = self.take(value);
@@ -487,8 +488,8 @@ impl Copier {
         if bytes.is_empty() {
             return Bytes::new();
         }
-        self.piece.put_slice(bytes);
-        self.piece.split().freeze()
+        self.buffer.put_slice(bytes);
+        self.buffer.split().freeze()
     }
 }
 

@@ -3,7 +3,7 @@
 
 use super::{
     count::CountTable, current, digest, digest::DigestRecord, overlay::Pending, range::Source,
-    visit::Values, writer::Writer, written_keys::WrittenKeys,
+    visit::Values, writer::Writer, written_keys::PrefetchedKeys,
 };
 use crate::{
     auth::AuthStore,
@@ -28,8 +28,8 @@ pub(crate) struct WriteTxn<'w> {
     begin: i64,
     events: Vec<Event>,
     changes: Vec<StateChange>,
-    /// The keys that existed before this entry, if `read_ahead` has prefetched them.
-    known: Option<WrittenKeys>,
+    /// The keys that existed before this entry, if `prefetch` has prefetched them.
+    prefetched: Option<PrefetchedKeys>,
 }
 
 /// The results of an entry.
@@ -48,14 +48,14 @@ impl<'w> WriteTxn<'w> {
             begin,
             events: Vec::new(),
             changes: Vec::new(),
-            known: None,
+            prefetched: None,
         }
     }
 
     /// Prefetches the existing keys from `first` to `last`, both inclusive, for
     /// an entry that is about to look up many keys. Does nothing if the range
     /// may contain more than `keys_max` keys.
-    pub(crate) fn read_ahead(
+    pub(crate) fn prefetch(
         &mut self,
         (first, last): (&Bytes, &Bytes),
         keys_max: u64,
@@ -77,7 +77,7 @@ impl<'w> WriteTxn<'w> {
             keys.push(Bytes::copy_from_slice(version.key));
             Ok(ControlFlow::Continue(()))
         })?;
-        self.known = Some(WrittenKeys {
+        self.prefetched = Some(PrefetchedKeys {
             first: first.clone(),
             last: last.clone(),
             keys,
@@ -122,7 +122,9 @@ impl<'w> WriteTxn<'w> {
 
     /// The state, including pending changes.
     pub(crate) fn pending(&self) -> Pending<'_> {
-        self.writer.pending().knowing(self.known.as_ref())
+        self.writer
+            .pending()
+            .with_prefetched(self.prefetched.as_ref())
     }
 
     /// The count table that belongs to [`Self::pending`].
@@ -153,8 +155,8 @@ impl<'w> WriteTxn<'w> {
 
     /// Updates the state digest with a change that is not in the MVCC history, such as a lease or
     /// an alarm.
-    pub(crate) fn digest(&mut self, part: DigestRecord<'_>) {
-        self.writer.state.digest = digest::part(self.writer.state.digest, part);
+    pub(crate) fn digest(&mut self, record: DigestRecord<'_>) {
+        self.writer.state.digest = digest::record(self.writer.state.digest, record);
     }
 
     /// Writes a key. `old` is its current version, which the caller has read.
@@ -345,7 +347,7 @@ impl<'w> WriteTxn<'w> {
     /// Removes a lease. Its keys must already have been deleted.
     pub(crate) fn remove_lease(&mut self, id: LeaseId) {
         self.writer.overlay.delete_meta(&meta::lease(id));
-        self.digest(DigestRecord::LeaseGone { id });
+        self.digest(DigestRecord::LeaseRevoked { id });
         self.changed(StateChange::LeaseRevoked(id));
     }
 }

@@ -8,16 +8,16 @@
 use bytes::Bytes;
 
 /// The existing keys between `first` and `last`, both inclusive.
-pub(crate) struct WrittenKeys {
+pub(crate) struct PrefetchedKeys {
     pub first: Bytes,
     pub last: Bytes,
     /// Sorted.
     pub keys: Vec<Bytes>,
 }
 
-impl WrittenKeys {
+impl PrefetchedKeys {
     /// Whether `key` is known not to exist.
-    pub(crate) fn lack(&self, key: &[u8]) -> bool {
+    pub(crate) fn is_absent(&self, key: &[u8]) -> bool {
         let between = self.first.as_ref()..=self.last.as_ref();
         let find = || self.keys.binary_search_by(|own| own.as_ref().cmp(key));
         between.contains(&key) && find().is_err()

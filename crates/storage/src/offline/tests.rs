@@ -93,10 +93,10 @@ fn a_flipped_bit_is_found_wherever_it_is() {
         .collect();
     assert!(!tables.is_empty());
     for table in tables {
-        let sound = fs::read(&table).unwrap();
+        let intact = fs::read(&table).unwrap();
         for part in 1..8 {
-            let mut bytes = sound.clone();
-            bytes[sound.len() * part / 8] ^= 1;
+            let mut bytes = intact.clone();
+            bytes[intact.len() * part / 8] ^= 1;
             fs::write(&table, bytes).unwrap();
             let fault = checked(&options).unwrap_err().to_string();
             assert!(
@@ -105,7 +105,7 @@ fn a_flipped_bit_is_found_wherever_it_is() {
                 table.display()
             );
         }
-        fs::write(&table, sound).unwrap();
+        fs::write(&table, intact).unwrap();
     }
     checked(&options).unwrap();
 }
@@ -113,11 +113,11 @@ fn a_flipped_bit_is_found_wherever_it_is() {
 #[test]
 fn defragmenting_reclaims_the_space_of_compacted_rows() {
     let (_directory, options) = store();
-    let sound = checked(&options).unwrap();
+    let intact = checked(&options).unwrap();
     let (before, after) = defragment(&options).unwrap();
     assert!(after < before, "{before} to {after}");
     let found = checked(&options).unwrap();
-    assert!(found.events < sound.events);
-    assert_eq!((found.applied, found.keys), (sound.applied, sound.keys));
+    assert!(found.events < intact.events);
+    assert_eq!((found.applied, found.keys), (intact.applied, intact.keys));
     defragment(&options).unwrap();
 }

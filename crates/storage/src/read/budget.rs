@@ -33,31 +33,31 @@ pub struct ReadBudget {
 /// results are valid only if [`BoundedView::budget_exceeded`] returns false afterwards.
 pub struct BoundedView {
     view: ReadView,
-    left: Arc<RemainingBudget>,
+    remaining: Arc<RemainingBudget>,
 }
 
 impl ReadView {
     /// Returns the same state with a budget for its reads.
     pub fn with_budget(&self, budget: ReadBudget) -> BoundedView {
-        let left = Arc::new(RemainingBudget::new(budget));
-        let view = self.through(|read| {
-            let left = left.clone();
-            Arc::new(BoundedRead { read, left })
+        let remaining = Arc::new(RemainingBudget::new(budget));
+        let view = self.wrap_snapshot(|read| {
+            let remaining = remaining.clone();
+            Arc::new(BoundedRead { read, remaining })
         });
-        BoundedView { view, left }
+        BoundedView { view, remaining }
     }
 }
 
 impl BoundedView {
     /// Whether the budget was exceeded. If so, results may lack rows, and errors may be wrong.
     pub fn budget_exceeded(&self) -> bool {
-        self.left.is_cut()
+        self.remaining.is_exceeded()
     }
 
     /// Whether a scan stopped because it had to skip too many tombstones.
     /// RocksDB keeps tombstones until it has flushed and compacted them.
     pub fn hit_tombstones(&self) -> bool {
-        self.left.met_deleted.load(Ordering::Relaxed)
+        self.remaining.hit_tombstones.load(Ordering::Relaxed)
     }
 }
 
@@ -73,8 +73,8 @@ impl Deref for BoundedView {
 struct RemainingBudget {
     rows: AtomicU64,
     bytes: AtomicU64,
-    is_cut: AtomicBool,
-    met_deleted: AtomicBool,
+    is_exceeded: AtomicBool,
+    hit_tombstones: AtomicBool,
 }
 
 impl RemainingBudget {
@@ -82,27 +82,27 @@ impl RemainingBudget {
         Self {
             rows: AtomicU64::new(budget.rows),
             bytes: AtomicU64::new(budget.bytes),
-            is_cut: AtomicBool::new(false),
-            met_deleted: AtomicBool::new(false),
+            is_exceeded: AtomicBool::new(false),
+            hit_tombstones: AtomicBool::new(false),
         }
     }
 
-    fn cut(&self) {
-        self.is_cut.store(true, Ordering::Relaxed);
+    fn set_exceeded(&self) {
+        self.is_exceeded.store(true, Ordering::Relaxed);
     }
 
-    fn is_cut(&self) -> bool {
-        self.is_cut.load(Ordering::Relaxed)
+    fn is_exceeded(&self) -> bool {
+        self.is_exceeded.load(Ordering::Relaxed)
     }
 
     fn take_row(&self, bytes: usize) {
-        let take = |left: &AtomicU64, amount: u64| {
-            let rest = left.load(Ordering::Relaxed).checked_sub(amount);
-            left.store(rest.unwrap_or(0), Ordering::Relaxed);
+        let take = |remaining: &AtomicU64, amount: u64| {
+            let rest = remaining.load(Ordering::Relaxed).checked_sub(amount);
+            remaining.store(rest.unwrap_or(0), Ordering::Relaxed);
             rest.is_some()
         };
         if !take(&self.rows, 1) | !take(&self.bytes, bytes as u64) {
-            self.cut();
+            self.set_exceeded();
         }
     }
 }
@@ -110,23 +110,23 @@ impl RemainingBudget {
 /// A state whose reads are charged to a budget.
 struct BoundedRead {
     read: Arc<dyn Read>,
-    left: Arc<RemainingBudget>,
+    remaining: Arc<RemainingBudget>,
 }
 
 impl Read for BoundedRead {
     fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, Fault> {
         // Once the budget is exceeded, only lookups in `cur` are skipped. A row in another family
         // must still be found, because a row that was already read may refer to it.
-        if family == Family::Cur && self.left.is_cut() {
+        if family == Family::Cur && self.remaining.is_exceeded() {
             return Ok(false);
         }
         let mut bytes = 0;
-        let is_there = self.read.get(family, key, &mut |row| {
+        let exists = self.read.get(family, key, &mut |row| {
             bytes = row.len();
             found(row);
         })?;
-        self.left.take_row(bytes);
-        Ok(is_there)
+        self.remaining.take_row(bytes);
+        Ok(exists)
     }
 
     fn scan<'a>(
@@ -138,26 +138,26 @@ impl Read for BoundedRead {
         let scan = self
             .read
             .scan_limited(family, from, until, DELETED_ROWS_MAX)?;
-        let left = &self.left;
-        let scan = BoundedScan { scan, left };
-        scan.look();
+        let remaining = &self.remaining;
+        let scan = BoundedScan { scan, remaining };
+        scan.charge_row();
         Ok(Box::new(scan))
     }
 }
 
 struct BoundedScan<'a> {
     scan: Box<dyn Scan + 'a>,
-    left: &'a RemainingBudget,
+    remaining: &'a RemainingBudget,
 }
 
 impl BoundedScan<'_> {
     /// Charges the current row to the budget.
-    fn look(&self) {
+    fn charge_row(&self) {
         match self.scan.item() {
-            Some((key, row)) => self.left.take_row(key.len() + row.len()),
+            Some((key, row)) => self.remaining.take_row(key.len() + row.len()),
             None if self.scan.hit_limit() => {
-                self.left.met_deleted.store(true, Ordering::Relaxed);
-                self.left.cut();
+                self.remaining.hit_tombstones.store(true, Ordering::Relaxed);
+                self.remaining.set_exceeded();
             }
             None => {}
         }
@@ -166,7 +166,7 @@ impl BoundedScan<'_> {
 
 impl Scan for BoundedScan<'_> {
     fn item(&self) -> Option<(&[u8], &[u8])> {
-        if self.left.is_cut() {
+        if self.remaining.is_exceeded() {
             return None;
         }
         self.scan.item()
@@ -174,17 +174,17 @@ impl Scan for BoundedScan<'_> {
 
     fn advance(&mut self) -> Result<(), Fault> {
         self.scan.advance()?;
-        self.look();
+        self.charge_row();
         Ok(())
     }
 
     fn seek(&mut self, key: &[u8]) -> Result<(), Fault> {
         self.scan.seek(key)?;
-        self.look();
+        self.charge_row();
         Ok(())
     }
 
     fn hit_limit(&self) -> bool {
-        self.left.is_cut()
+        self.remaining.is_exceeded()
     }
 }

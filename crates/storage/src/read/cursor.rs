@@ -21,7 +21,7 @@ pub struct RangeCursor {
     keys_only: bool,
     /// The number of keys that may still be returned.
     left: u64,
-    handed_out: i64,
+    returned: i64,
     count: i64,
 }
 
@@ -58,7 +58,7 @@ impl RangeCursor {
             } else {
                 limit
             },
-            handed_out: 0,
+            returned: 0,
             count,
             view,
         })
@@ -111,7 +111,7 @@ impl RangeCursor {
                 self.next.extend_from_slice(&last.key);
                 self.next.push(0);
                 self.left -= kvs.len() as u64;
-                self.handed_out += kvs.len() as i64;
+                self.returned += kvs.len() as i64;
             }
         }
         Ok(kvs)
@@ -124,7 +124,7 @@ impl RangeCursor {
 
     /// Whether the limit has truncated the range. Valid after the last chunk.
     pub fn more(&self) -> bool {
-        self.handed_out > 0 && self.left == 0 && self.handed_out < self.count
+        self.returned > 0 && self.left == 0 && self.returned < self.count
     }
 
     /// The revision that is read.

@@ -42,7 +42,7 @@ fn round(index: u64) -> u64 {
 
 impl Digests {
     /// Stores the digest after an entry.
-    pub(crate) fn note(&self, found: StateDigest) {
+    pub(crate) fn record(&self, found: StateDigest) {
         let slot = &self.slots[(found.index % ENTRIES) as usize];
         slot.store(
             round(found.index) | u64::from(found.digest),
@@ -58,7 +58,7 @@ impl Digests {
     }
 
     /// Removes all digests. Called when the store is replaced.
-    pub(crate) fn forget(&self) {
+    pub(crate) fn clear(&self) {
         for slot in &self.slots {
             slot.store(0, Ordering::Relaxed);
         }
@@ -75,13 +75,13 @@ mod tests {
         assert_eq!(digests.at(0), None);
         for index in 0..=ENTRIES {
             let digest = u32::MAX - index as u32;
-            digests.note(StateDigest { index, digest });
+            digests.record(StateDigest { index, digest });
         }
         assert_eq!(digests.at(0), None, "its slot was overwritten");
         assert_eq!(digests.at(1), Some(u32::MAX - 1));
         assert_eq!(digests.at(ENTRIES), Some(u32::MAX - ENTRIES as u32));
         assert_eq!(digests.at(ENTRIES + 1), None, "not stored yet");
-        digests.forget();
+        digests.clear();
         assert_eq!(digests.at(1), None);
     }
 }

@@ -10,14 +10,14 @@ use crate::{
     ids::{LeaseId, LogMark, MemberId},
     lease::{self, LeaseInfo},
     mvcc::{
-        compare::{self, Path},
+        compare::{self, TxnPath},
         count::CountTable,
         history,
         range::{Source, revision_header},
     },
     schema::{
         Family,
-        meta::{StateRow, TakenOver},
+        meta::{StateRow, TakeoverTerms},
     },
     span::KeySpan,
 };
@@ -68,7 +68,7 @@ impl ReadView {
     }
 
     /// Returns the same state with a wrapper around its snapshot.
-    pub(super) fn through(&self, wrap: impl FnOnce(Arc<dyn Read>) -> Arc<dyn Read>) -> Self {
+    pub(super) fn wrap_snapshot(&self, wrap: impl FnOnce(Arc<dyn Read>) -> Arc<dyn Read>) -> Self {
         Self::new(
             wrap(self.snapshot.clone()),
             self.state,
@@ -129,8 +129,8 @@ impl ReadView {
     /// The terms at which etcd's raft log ended, if the data was migrated from etcd. Until the
     /// leader's `DigestBase` is applied ([`Self::digest_is_comparable`]), they describe the log
     /// that this member migrated; afterwards, the log that the leader migrated.
-    pub fn taken_over(&self) -> Option<TakenOver> {
-        self.cluster.taken_over
+    pub fn takeover_terms(&self) -> Option<TakeoverTerms> {
+        self.cluster.takeover_terms
     }
 
     /// Whether all rows that are obsolete at the compact revision have been deleted.
@@ -152,16 +152,16 @@ impl ReadView {
     }
 
     /// Like [`Self::range`], but appends the encoded fields of the response to
-    /// `answer`, without the header. Calls `rest` after each full buffer of a
+    /// `answer`, without the header. Calls `pause` after each full buffer of a
     /// long response, so that the caller can pause.
     pub fn encode_range(
         &self,
         request: &pb::RangeRequest,
         answer: &mut EncodedResponse,
-        rest: &mut dyn FnMut(),
+        pause: &mut dyn FnMut(),
     ) -> Result<(), ReadError> {
-        let mut resting = wire::PausingSink::new(answer, rest);
-        let found = self.source().range_into(request, &mut resting)?;
+        let mut sink = wire::PausingSink::new(answer, pause);
+        let found = self.source().range_into(request, &mut sink)?;
         answer.put_message(&wire::tail(found));
         Ok(())
     }
@@ -170,24 +170,24 @@ impl ReadView {
     /// header.
     pub fn read_txn(&self, request: &pb::TxnRequest) -> Result<pb::TxnResponse, ReadError> {
         let source = self.source();
-        let mut path = Path::decide(&source, request)?;
+        let mut path = TxnPath::decide(&source, request)?;
         self.check_txn(&source, request, &mut path)?;
         path.rewind();
-        self.answer_txn(&source, request, &mut path)
+        self.execute_txn(&source, request, &mut path)
     }
 
     /// Like [`Self::read_txn`], but appends the encoded fields of the response
     /// to `answer`, without the header. The transaction must not contain nested
-    /// transactions. Returns the number of ranges. `rest` is called as in
+    /// transactions. Returns the number of ranges. `pause` is called as in
     /// [`Self::encode_range`].
     pub fn encode_read_txn(
         &self,
         request: &pb::TxnRequest,
         answer: &mut EncodedResponse,
-        rest: &mut dyn FnMut(),
+        pause: &mut dyn FnMut(),
     ) -> Result<usize, ReadError> {
         let source = self.source();
-        let mut path = Path::decide(&source, request)?;
+        let mut path = TxnPath::decide(&source, request)?;
         self.check_txn(&source, request, &mut path)?;
         path.rewind();
         let succeeded = path.step();
@@ -208,7 +208,7 @@ impl ReadView {
                     ..Default::default()
                 },
             );
-            self.encode_range(range, &mut inner, rest)?;
+            self.encode_range(range, &mut inner, pause)?;
             answer.put_operation(inner);
         }
         Ok(operations.len())
@@ -218,7 +218,7 @@ impl ReadView {
         &self,
         source: &Source<'_>,
         txn: &pb::TxnRequest,
-        path: &mut Path,
+        path: &mut TxnPath,
     ) -> Result<(), ReadError> {
         for operation in compare::branch(txn, path.step()) {
             match &operation.request {
@@ -231,11 +231,11 @@ impl ReadView {
         Ok(())
     }
 
-    fn answer_txn(
+    fn execute_txn(
         &self,
         source: &Source<'_>,
         txn: &pb::TxnRequest,
-        path: &mut Path,
+        path: &mut TxnPath,
     ) -> Result<pb::TxnResponse, ReadError> {
         let succeeded = path.step();
         let mut responses = Vec::new();
@@ -247,7 +247,7 @@ impl ReadView {
                     Some(Response::ResponseRange(answer))
                 }
                 Some(Request::RequestTxn(nested)) => {
-                    let mut answer = self.answer_txn(source, nested, path)?;
+                    let mut answer = self.execute_txn(source, nested, path)?;
                     answer.header = Some(pb::ResponseHeader::default());
                     Some(Response::ResponseTxn(answer))
                 }
@@ -339,9 +339,9 @@ impl ReadView {
     }
 
     /// The hash of all rows on this member (etcd's Hash). It can't be compared
-    /// with other members. Calls `rest` after every `step_rows` rows, so that
+    /// with other members. Calls `pause` after every `step_rows` rows, so that
     /// the caller can pause.
-    pub fn hash_all(&self, step_rows: usize, rest: &mut dyn FnMut()) -> Result<u32, Fault> {
+    pub fn hash_all(&self, step_rows: usize, pause: &mut dyn FnMut()) -> Result<u32, Fault> {
         let (mut sum, mut rows) = (0, 0);
         for family in Family::ALL {
             sum = crc32c::crc32c_append(sum, family.name().as_bytes());
@@ -352,7 +352,7 @@ impl ReadView {
                 scan.advance()?;
                 rows += 1;
                 if rows % step_rows.max(1) == 0 {
-                    rest();
+                    pause();
                 }
             }
         }
@@ -405,8 +405,8 @@ impl ReadView {
     }
 
     /// The permissions of a user in this view.
-    pub fn rights<'a>(&'a self, who: AuthInfo<'a>) -> Rights<'a> {
-        Rights::new(&self.cluster.auth, &*self.snapshot, who)
+    pub fn rights<'a>(&'a self, caller: AuthInfo<'a>) -> Rights<'a> {
+        Rights::new(&self.cluster.auth, &*self.snapshot, caller)
     }
 
     /// The cluster version (major.minor.patch), if it has been set.

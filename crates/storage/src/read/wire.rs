@@ -17,17 +17,17 @@ use std::collections::VecDeque;
 use sternpost_proto::etcdserverpb as pb;
 
 /// The size of the first buffer. Most responses are small.
-const FIRST_PIECE_BYTES: usize = 1 << 10;
+const FIRST_BUFFER_BYTES: usize = 1 << 10;
 /// The maximum size of a buffer. Larger buffers waste memory, and smaller ones are slower.
-const PIECE_BYTES_MAX: usize = 256 << 10;
+const BUFFER_BYTES_MAX: usize = 256 << 10;
 /// Responses up to this size are encoded without a pause.
-const LONG_BYTES: usize = 1 << 20;
+const PAUSE_THRESHOLD_BYTES: usize = 1 << 20;
 /// A range response inside a transaction is copied if it is at most this large.
 /// For a larger response, its buffers are appended without copying.
 const COPIED_BYTES_MAX: usize = 4 << 10;
 
 /// The wire type of length-delimited fields.
-const WITH_LENGTH: u32 = 2;
+const LENGTH_DELIMITED: u32 = 2;
 /// Field numbers.
 const KVS: u32 = 2;
 const RESPONSES: u32 = 3;
@@ -36,19 +36,19 @@ const RESPONSE_RANGE: u32 = 1;
 /// An encoded message, in several buffers.
 #[derive(Debug, Default)]
 pub struct EncodedResponse {
-    pieces: VecDeque<Bytes>,
+    buffers: VecDeque<Bytes>,
     /// The current buffer. It is never reallocated.
     open: BytesMut,
-    /// The total size of `pieces`.
+    /// The total size of `buffers`.
     closed_bytes: usize,
 }
 
 impl EncodedResponse {
     /// Creates a response that starts with `prefix` reserved bytes, followed by the encoded
-    /// `fields`. The reserved bytes are filled in by `into_pieces`.
+    /// `fields`. The reserved bytes are filled in by `into_buffers`.
     pub fn new(prefix: usize, fields: &impl Message) -> Self {
         let mut answer = Self::default();
-        answer.room(prefix).put_bytes(0, prefix);
+        answer.reserve(prefix).put_bytes(0, prefix);
         answer.put_message(fields);
         answer
     }
@@ -59,21 +59,21 @@ impl EncodedResponse {
     }
 
     /// Returns all buffers. `fill` receives the first one, which starts with the reserved prefix.
-    pub fn into_pieces(mut self, fill: impl FnOnce(&mut [u8])) -> VecDeque<Bytes> {
+    pub fn into_buffers(mut self, fill: impl FnOnce(&mut [u8])) -> VecDeque<Bytes> {
         self.close();
-        let mut pieces = self.pieces;
-        if let Some(first) = pieces.pop_front() {
+        let mut buffers = self.buffers;
+        if let Some(first) = buffers.pop_front() {
             // The buffer isn't shared, so this conversion doesn't copy it.
             let mut first = BytesMut::from(first);
             fill(&mut first);
-            pieces.push_front(first.freeze());
+            buffers.push_front(first.freeze());
         }
-        pieces
+        buffers
     }
 
     /// Appends the fields of a message.
     pub(crate) fn put_message(&mut self, message: &impl Message) {
-        let buffer = self.room(message.encoded_len());
+        let buffer = self.reserve(message.encoded_len());
         message
             .encode(buffer)
             .expect("the buffer has enough capacity");
@@ -82,33 +82,33 @@ impl EncodedResponse {
     /// Appends a range response as one operation of a transaction response.
     pub(crate) fn put_operation(&mut self, mut range: EncodedResponse) {
         let inner = 1 + encoded_len_varint(range.bytes() as u64) + range.bytes();
-        let buffer = self.room(2 * (1 + VARINT_BYTES_MAX));
+        let buffer = self.reserve(2 * (1 + VARINT_BYTES_MAX));
         put_head(buffer, RESPONSES, inner);
         put_head(buffer, RESPONSE_RANGE, range.bytes());
         range.close();
         if range.closed_bytes <= COPIED_BYTES_MAX {
-            for piece in range.pieces {
-                self.room(piece.len()).put_slice(&piece);
+            for piece in range.buffers {
+                self.reserve(piece.len()).put_slice(&piece);
             }
             return;
         }
         self.close();
         self.closed_bytes += range.closed_bytes;
-        self.pieces.append(&mut range.pieces);
+        self.buffers.append(&mut range.buffers);
     }
 
     fn close(&mut self) {
         if !self.open.is_empty() {
             self.closed_bytes += self.open.len();
-            self.pieces.push_back(self.open.split().freeze());
+            self.buffers.push_back(self.open.split().freeze());
         }
     }
 
     /// Returns a buffer with space for `bytes` more bytes.
-    fn room(&mut self, bytes: usize) -> &mut BytesMut {
+    fn reserve(&mut self, bytes: usize) -> &mut BytesMut {
         if self.open.capacity() - self.open.len() < bytes {
             self.close();
-            let piece = (4 * self.closed_bytes).clamp(FIRST_PIECE_BYTES, PIECE_BYTES_MAX);
+            let piece = (4 * self.closed_bytes).clamp(FIRST_BUFFER_BYTES, BUFFER_BYTES_MAX);
             self.open = BytesMut::with_capacity(piece.max(bytes));
         }
         &mut self.open
@@ -128,7 +128,7 @@ impl Sink for EncodedResponse {
         for (_, number) in numbers {
             length += number_len(number);
         }
-        let buffer = self.room(1 + VARINT_BYTES_MAX + length);
+        let buffer = self.reserve(1 + VARINT_BYTES_MAX + length);
         put_head(buffer, KVS, length);
         put_bytes(buffer, 1, version.key);
         for (field, number) in numbers {
@@ -139,25 +139,25 @@ impl Sink for EncodedResponse {
     }
 }
 
-/// Calls `rest` between the buffers of a long response.
+/// Calls `pause` between the buffers of a long response.
 pub(crate) struct PausingSink<'a> {
     answer: &'a mut EncodedResponse,
-    rest: &'a mut dyn FnMut(),
+    pause: &'a mut dyn FnMut(),
 }
 
 impl<'a> PausingSink<'a> {
-    pub(crate) fn new(answer: &'a mut EncodedResponse, rest: &'a mut dyn FnMut()) -> Self {
-        Self { answer, rest }
+    pub(crate) fn new(answer: &'a mut EncodedResponse, pause: &'a mut dyn FnMut()) -> Self {
+        Self { answer, pause }
     }
 }
 
 impl Sink for PausingSink<'_> {
     fn push(&mut self, version: Version<'_>) {
-        let pieces = self.answer.pieces.len();
+        let buffers = self.answer.buffers.len();
         self.answer.push(version);
-        let is_long = self.answer.closed_bytes >= LONG_BYTES;
-        if is_long && self.answer.pieces.len() > pieces {
-            (self.rest)();
+        let is_long = self.answer.closed_bytes >= PAUSE_THRESHOLD_BYTES;
+        if is_long && self.answer.buffers.len() > buffers {
+            (self.pause)();
         }
     }
 }
@@ -186,7 +186,7 @@ fn number_len(number: i64) -> usize {
 }
 
 fn put_head(out: &mut BytesMut, field: u32, length: usize) {
-    out.put_u8((field << 3 | WITH_LENGTH) as u8);
+    out.put_u8((field << 3 | LENGTH_DELIMITED) as u8);
     encode_varint(length as u64, out);
 }
 

@@ -71,7 +71,7 @@ pub(crate) fn decode<'a>(key: &[u8], value: &'a [u8]) -> Option<(Revision, LogRo
         },
         _ => return None,
     };
-    let is_sound = match change {
+    let is_valid = match change {
         LogChange::Put {
             create_revision,
             version,
@@ -88,7 +88,7 @@ pub(crate) fn decode<'a>(key: &[u8], value: &'a [u8]) -> Option<(Revision, LogRo
     };
     let is_in_range =
         (1..=NUMBER_MAX).contains(&revision.main) && (0..=NUMBER_MAX).contains(&revision.sub);
-    (is_sound && is_in_range).then_some((revision, row))
+    (is_valid && is_in_range).then_some((revision, row))
 }
 
 /// The fields of a `mvccpb.KeyValue`.

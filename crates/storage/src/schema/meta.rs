@@ -24,8 +24,8 @@ pub(crate) const INSTALLED: &[u8] = b"I";
 pub(crate) const AUTH: &[u8] = b"A";
 /// An empty row. It exists while the state digest can't be compared with other members.
 pub(crate) const LOCAL_DIGEST: &[u8] = b"D";
-/// [`TakenOver`]. Exists only if the data was migrated from etcd.
-pub(crate) const TAKEN_OVER: &[u8] = b"E";
+/// [`TakeoverTerms`]. Exists only if the data was migrated from etcd.
+pub(crate) const TAKEOVER_TERMS: &[u8] = b"E";
 
 /// Prefix of alarm rows, followed by the member ID and the alarm type.
 pub(crate) const ALARM: u8 = b'a';
@@ -47,7 +47,7 @@ pub(crate) const USER: u8 = b'u';
 
 /// For data migrated from etcd: the terms at which etcd's raft log ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TakenOver {
+pub struct TakeoverTerms {
     /// The term of the last entry known to be committed.
     pub committed_term: u64,
     /// The term of the last entry. It is an upper bound for the terms of the committed entries on
@@ -55,7 +55,7 @@ pub struct TakenOver {
     pub last_term: u64,
 }
 
-impl TakenOver {
+impl TakeoverTerms {
     pub(crate) fn encode(self) -> Vec<u8> {
         let mut row = Vec::with_capacity(4);
         varint::put(&mut row, self.committed_term);
@@ -71,7 +71,7 @@ impl TakenOver {
                 committed_term,
                 last_term,
             }),
-            _ => Err(corrupt(Family::Meta, TAKEN_OVER, "expected two terms")),
+            _ => Err(corrupt(Family::Meta, TAKEOVER_TERMS, "expected two terms")),
         }
     }
 }
@@ -141,21 +141,21 @@ impl StateRow {
             finished_compaction: varint::take_signed(&mut row)?,
             digest: u32::try_from(varint::take(&mut row)?).ok()?,
         };
-        let sound = state.revision >= 1
+        let valid = state.revision >= 1
             && (-1..=state.revision).contains(&state.compact_revision)
             && (-1..=state.compact_revision).contains(&state.finished_compaction)
             && state.compaction_position >= Revision::default();
-        (any <= 1 && row.is_empty() && sound).then_some(state)
+        (any <= 1 && row.is_empty() && valid).then_some(state)
     }
 }
 
 /// Decodes the value of [`FORMAT`]. Fails if this version doesn't support the format.
 pub(crate) fn check_format(row: &[u8]) -> Result<u32, Fault> {
-    let wrong = |detail| Err(corrupt(Family::Meta, FORMAT, detail));
+    let invalid = |detail| Err(corrupt(Family::Meta, FORMAT, detail));
     let supported = super::FORMAT;
     match row.try_into().map(u32::from_be_bytes) {
-        Err(_) => wrong("format is not a number"),
-        Ok(0) => wrong("format 0 is invalid"),
+        Err(_) => invalid("format is not a number"),
+        Ok(0) => invalid("format 0 is invalid"),
         Ok(found) if found > supported => Err(Fault::Format { found, supported }),
         Ok(found) => Ok(found),
     }
@@ -265,15 +265,15 @@ fn ordered(id: i64) -> u64 {
     id as u64 ^ SIGN
 }
 
-fn named(letter: u8, name: &[u8]) -> Vec<u8> {
+fn named(prefix: u8, name: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(1 + name.len());
-    out.push(letter);
+    out.push(prefix);
     out.extend_from_slice(name);
     out
 }
 
-fn numbered(letter: u8, number: u64) -> [u8; 9] {
-    let mut out = [letter; 9];
+fn numbered(prefix: u8, number: u64) -> [u8; 9] {
+    let mut out = [prefix; 9];
     out[1..].copy_from_slice(&number.to_be_bytes());
     out
 }

@@ -21,7 +21,7 @@ pub(crate) const LARGE_VALUE_BYTES: usize = 16 << 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CurrentValue<'a> {
     /// The row contains the value.
-    Here(&'a [u8]),
+    Inline(&'a [u8]),
     /// Only the `log` row of the same revision contains the value.
     InLog,
 }
@@ -30,7 +30,7 @@ impl<'a> CurrentValue<'a> {
     /// Decides where a new value is stored.
     pub(crate) fn of(value: &'a [u8]) -> Self {
         match value.len() < LARGE_VALUE_BYTES {
-            true => Self::Here(value),
+            true => Self::Inline(value),
             false => Self::InLog,
         }
     }
@@ -39,7 +39,7 @@ impl<'a> CurrentValue<'a> {
 /// Encodes a `cur` row. A negative `version` field means that only `log` contains the value.
 pub(crate) fn encode_current(out: &mut Vec<u8>, header: &Header, value: CurrentValue<'_>) {
     let (version, value) = match value {
-        CurrentValue::Here(value) => (header.version, value),
+        CurrentValue::Inline(value) => (header.version, value),
         CurrentValue::InLog => (-header.version, [].as_slice()),
     };
     varint::put_signed(out, header.create_revision);
@@ -68,15 +68,15 @@ fn split_current(mut row: &[u8]) -> Option<(Header, CurrentValue<'_>)> {
         version: varint::take_signed(&mut row)?,
         lease: varint::take_signed(&mut row)?,
     };
-    let sound = header.create_revision > 0
+    let valid = header.create_revision > 0
         && header.modified.main >= header.create_revision
         && header.modified.sub >= 0
         && header.version != 0;
-    if !sound {
+    if !valid {
         return None;
     }
     if header.version > 0 {
-        return Some((header, CurrentValue::Here(row)));
+        return Some((header, CurrentValue::Inline(row)));
     }
     header.version = header.version.checked_neg()?;
     row.is_empty().then_some((header, CurrentValue::InLog))
@@ -325,7 +325,7 @@ mod tests {
 
     #[test]
     fn impossible_rows_are_refused() {
-        let sound = Header {
+        let valid = Header {
             create_revision: 5,
             modified: Revision::new(9, 0),
             version: 2,
@@ -333,21 +333,21 @@ mod tests {
         };
         let refused = |header: Header| {
             let mut out = Vec::new();
-            encode_current(&mut out, &header, CurrentValue::Here(b""));
+            encode_current(&mut out, &header, CurrentValue::Inline(b""));
             decode_current(b"k", &out).is_err()
         };
-        assert!(!refused(sound));
+        assert!(!refused(valid));
         assert!(refused(Header {
             version: 0,
-            ..sound
+            ..valid
         }));
         assert!(refused(Header {
             create_revision: 0,
-            ..sound
+            ..valid
         }));
         assert!(refused(Header {
             modified: Revision::new(4, 0),
-            ..sound
+            ..valid
         }));
         let change = LogChange::Put {
             create_revision: 1,
@@ -389,7 +389,7 @@ mod tests {
             version: 2,
             lease: -7,
         };
-        for value in [CurrentValue::Here(b"value"), CurrentValue::InLog] {
+        for value in [CurrentValue::Inline(b"value"), CurrentValue::InLog] {
             let mut out = Vec::new();
             encode_current(&mut out, &header, value);
             assert_eq!(decode_current(b"k", &out).unwrap(), (header, value));
@@ -405,7 +405,7 @@ mod tests {
     fn large_values_are_stored_only_in_the_history() {
         let value = vec![7; LARGE_VALUE_BYTES];
         let small = &value[1..];
-        assert_eq!(CurrentValue::of(small), CurrentValue::Here(small));
+        assert_eq!(CurrentValue::of(small), CurrentValue::Inline(small));
         assert_eq!(CurrentValue::of(&value), CurrentValue::InLog);
     }
 

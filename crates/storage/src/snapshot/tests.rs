@@ -184,7 +184,7 @@ fn only_file_names_of_a_store_are_accepted() {
 }
 
 #[test]
-fn after_a_switch_everyone_but_old_views_sees_the_new_store() {
+fn after_a_switch_only_old_views_see_the_old_store() {
     for [mut ahead, mut behind] in [Store::both(), [Store::rocks(), Store::rocks()]] {
         for round in 0..100 {
             ahead.put(&format!("new-{round}"), "value");

@@ -42,7 +42,7 @@ fn entries(store: &mut Store) -> Vec<Entry> {
 
 /// The properties that must be equal for two stores with the same history.
 #[derive(Debug, PartialEq)]
-struct Face {
+struct Fingerprint {
     applied: Option<LogMark>,
     revisions: (i64, i64),
     keys_total: i64,
@@ -51,9 +51,9 @@ struct Face {
     keys: Vec<(String, String)>,
 }
 
-fn face(store: &Store) -> Face {
+fn fingerprint(store: &Store) -> Fingerprint {
     let view = store.view();
-    Face {
+    Fingerprint {
         applied: view.applied(),
         revisions: (view.revision(), view.compact_revision()),
         keys_total: view.keys_total(),
@@ -93,10 +93,10 @@ fn replay_is_a_no_op() {
         let entries = entries(&mut store);
         let outcomes = store.machine.apply_batch(&entries).unwrap().outcomes;
         assert_eq!(outcomes.len(), entries.len());
-        let before = face(&store);
+        let before = fingerprint(&store);
         let again = store.machine.apply_batch(&entries).unwrap();
         assert!(again.outcomes.is_empty());
-        assert_eq!(face(&store), before);
+        assert_eq!(fingerprint(&store), before);
         // Two entries that are already applied, and a new one.
         let mut overlap = entries[entries.len() - 2..].to_vec();
         overlap.push(store.command(Verb::Put(put_request("new", "1", 0))));
@@ -109,17 +109,20 @@ fn replay_is_a_no_op() {
 
 #[test]
 fn results_do_not_depend_on_batching_or_engine() {
-    let mut faces = Vec::new();
+    let mut fingerprints = Vec::new();
     for chunk in [1, 7, 1000] {
         for mut store in Store::both() {
             let entries = entries(&mut store);
             for chunk in entries.chunks(chunk) {
                 store.machine.apply_batch(chunk).unwrap();
             }
-            faces.push(face(&store));
+            fingerprints.push(fingerprint(&store));
         }
     }
-    assert!(faces.windows(2).all(|pair| pair[0] == pair[1]), "{faces:?}");
+    assert!(
+        fingerprints.windows(2).all(|pair| pair[0] == pair[1]),
+        "{fingerprints:?}"
+    );
 }
 
 #[test]
@@ -129,19 +132,19 @@ fn a_crash_goes_back_to_the_last_flush_and_replay_catches_up() {
     let (flushed, lost) = entries.split_at(200);
     store.machine.apply_batch(flushed).unwrap();
     store.machine.flusher().flush().unwrap();
-    let at_flush = face(&store);
+    let at_flush = fingerprint(&store);
     for chunk in lost.chunks(20) {
         store.machine.apply_batch(chunk).unwrap();
     }
     store.machine.compaction_step(50).unwrap();
-    let in_the_end = face(&store);
+    let before_crash = fingerprint(&store);
     let mut store = store.crash();
-    assert_eq!(face(&store), at_flush);
+    assert_eq!(fingerprint(&store), at_flush);
     let replayed = store.machine.apply_batch(&entries).unwrap();
     assert_eq!(replayed.outcomes.len(), lost.len());
-    assert_eq!(face(&store), in_the_end);
+    assert_eq!(fingerprint(&store), before_crash);
     store.run_compaction();
-    assert_eq!(face(&store), in_the_end);
+    assert_eq!(fingerprint(&store), before_crash);
 }
 
 #[test]
@@ -185,7 +188,7 @@ fn crashes_between_automatic_flushes_lose_whole_entries_only() {
             index: 0,
             directory: Some(image),
         };
-        assert_eq!(face(&crashed), face(&store), "at {mark}");
+        assert_eq!(fingerprint(&crashed), fingerprint(&store), "at {mark}");
         marks.push(mark);
     }
     assert!(
@@ -204,11 +207,11 @@ fn a_crash_before_any_flush_leaves_a_new_store() {
 }
 
 #[test]
-fn everything_is_there_after_a_clean_stop() {
+fn state_survives_a_clean_shutdown() {
     let mut store = Store::rocks();
     let entries = entries(&mut store);
     store.machine.apply_batch(&entries).unwrap();
-    let before = face(&store);
+    let before = fingerprint(&store);
     let leases = store.view().leases().unwrap();
     let keys = store.view().lease_keys(LeaseId(7)).unwrap();
     assert!(!keys.is_empty());
@@ -227,7 +230,7 @@ fn everything_is_there_after_a_clean_stop() {
         term,
         index,
     };
-    assert_eq!(face(&store), before);
+    assert_eq!(fingerprint(&store), before);
     assert_eq!(store.view().leases().unwrap(), leases);
     assert_eq!(store.view().lease_keys(LeaseId(7)).unwrap(), keys);
 }
@@ -342,7 +345,7 @@ fn unknown_commands_stop_the_node() {
 }
 
 #[test]
-fn housekeeping_gives_space_back_without_traffic() {
+fn housekeeping_reclaims_space_without_traffic() {
     let mut store = Store::rocks();
     let value: String = (0..4096u32)
         .map(|i| char::from(b'!' + (i.wrapping_mul(2_654_435_761) >> 20) as u8 % 90))
@@ -424,14 +427,14 @@ fn compaction_steps_are_bounded_and_end() {
     assert_eq!(store.list("k", "", 40), [("k".to_owned(), "38".to_owned())]);
 }
 
-/// An in-memory engine that fails its next `refusals` writes as if the disk were full.
+/// An in-memory engine that fails its next `failures_left` writes as if the disk were full.
 #[derive(Default)]
-struct Full {
+struct FullDisk {
     memory: Memory,
-    refusals: AtomicUsize,
+    failures_left: AtomicUsize,
 }
 
-impl Read for Full {
+impl Read for FullDisk {
     fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, Fault> {
         self.memory.get(family, key, found)
     }
@@ -446,14 +449,14 @@ impl Read for Full {
     }
 }
 
-impl Backend for Full {
+impl Backend for FullDisk {
     fn snapshot(&self) -> Arc<dyn Read> {
         self.memory.snapshot()
     }
 
     fn write(&self, batch: &WriteBatch) -> Result<(), Fault> {
-        let less = |left: usize| left.checked_sub(1);
-        match self.refusals.fetch_update(Relaxed, Relaxed, less) {
+        let decrement = |left: usize| left.checked_sub(1);
+        match self.failures_left.fetch_update(Relaxed, Relaxed, decrement) {
             Ok(_) => Err(Fault::DiskFull("full".to_owned())),
             Err(_) => self.memory.write(batch),
         }
@@ -470,8 +473,8 @@ impl Backend for Full {
         self.memory.flush()
     }
 
-    fn has_much_garbage(&self) -> Result<bool, Fault> {
-        self.memory.has_much_garbage()
+    fn needs_blob_gc(&self) -> Result<bool, Fault> {
+        self.memory.needs_blob_gc()
     }
 
     fn compact_values(&self) -> Result<(), Fault> {
@@ -512,7 +515,7 @@ fn a_batch_waits_for_disk_space_and_is_written_once() {
     let all = entries(&mut Store::memory());
     let mut reference = StateMachine::in_memory();
     reference.apply_batch(&all).unwrap();
-    let backend = Arc::new(Full::default());
+    let backend = Arc::new(FullDisk::default());
     let mut full = StateMachine::on(backend.clone()).unwrap();
     let handler_calls = Arc::new(AtomicUsize::new(0));
     let count = handler_calls.clone();
@@ -522,7 +525,7 @@ fn a_batch_waits_for_disk_space_and_is_written_once() {
         true
     });
     let reads = full.read_handle();
-    backend.refusals.store(3, Relaxed);
+    backend.failures_left.store(3, Relaxed);
     full.apply_batch(&all).unwrap();
     assert_eq!(handler_calls.load(Relaxed), 3);
     let (one, other) = (reads.view(), reference.read_handle().view());
@@ -543,14 +546,14 @@ fn a_batch_that_would_block_is_completed_later() {
     let mut reference = StateMachine::in_memory();
     let expected = reference.apply_batch(&all).unwrap();
     for compacts in [false, true] {
-        let backend = Arc::new(Full::default());
+        let backend = Arc::new(FullDisk::default());
         let mut full = StateMachine::on(backend.clone()).unwrap();
         let reads = full.read_handle();
         let mut outcomes = Vec::new();
         for (number, entry) in all.iter().enumerate() {
             let chunk = std::slice::from_ref(entry);
             let before = reads.view().applied();
-            backend.refusals.store(number % 2, Relaxed);
+            backend.failures_left.store(number % 2, Relaxed);
             let batch = match full.try_apply_batch(chunk).unwrap() {
                 Some(batch) => batch,
                 None => {
@@ -578,9 +581,9 @@ fn a_batch_that_would_block_is_completed_later() {
 #[test]
 fn a_full_disk_without_a_handler_is_a_fault() {
     let all = entries(&mut Store::memory());
-    let backend = Arc::new(Full::default());
+    let backend = Arc::new(FullDisk::default());
     let mut full = StateMachine::on(backend.clone()).unwrap();
-    backend.refusals.store(1, Relaxed);
+    backend.failures_left.store(1, Relaxed);
     assert!(matches!(full.apply_batch(&all), Err(Fault::DiskFull(_))));
     // The state in memory differs from that on disk now.
     assert!(matches!(full.apply_batch(&all), Err(Fault::Backend(_))));

@@ -16,7 +16,7 @@ use sternpost_proto::{
 
 /// The caller of a request: an owned counterpart of `AuthInfo`, for scripts.
 #[derive(Clone, Debug, Default)]
-pub struct Who {
+pub struct Caller {
     /// The name of the user.
     pub user: String,
     /// The auth revision of the token.
@@ -25,7 +25,7 @@ pub struct Who {
 
 /// An action that needs a permission.
 #[derive(Clone, Debug)]
-pub enum Right {
+pub enum Action {
     /// An action that every authenticated user may perform.
     Login,
     /// An action that only `root` may perform.
@@ -65,7 +65,7 @@ pub struct AuthSummary {
     pub roles: Vec<(String, Vec<Permission>)>,
 }
 
-impl Who {
+impl Caller {
     /// The user who proposed a command; unauthenticated without a header.
     pub(super) fn proposed(command: &Command) -> Self {
         let header = command.header.clone().unwrap_or_default();
@@ -84,21 +84,21 @@ impl Who {
 }
 
 /// Whether a view permits an action.
-pub(super) fn ask(view: &ReadView, who: &Who, right: &Right) -> Result<(), Rejection> {
-    let rights = view.rights(who.info());
+pub(super) fn authorize(view: &ReadView, caller: &Caller, right: &Action) -> Result<(), Rejection> {
+    let rights = view.rights(caller.info());
     let plain = |result: Result<(), Rejection>| result.map_err(ReadError::from);
     answer(match right {
-        Right::Login => plain(rights.login()),
-        Right::Admin => plain(rights.admin()),
-        Right::Current => plain(rights.check_auth_revision()),
-        Right::Range(key, range_end) => plain(rights.range(key, range_end)),
-        Right::Put(request) => rights.put(request),
-        Right::DeleteRange(request) => plain(rights.delete_range(request)),
-        Right::Txn(request) => rights.txn(request),
-        Right::WriteLease(id) => rights.write_lease(LeaseId(*id)),
-        Right::ReadLease(id) => rights.read_lease(LeaseId(*id)),
-        Right::User(name) => plain(rights.user(name)),
-        Right::Role(name) => plain(rights.role(name)),
+        Action::Login => plain(rights.login()),
+        Action::Admin => plain(rights.admin()),
+        Action::Current => plain(rights.check_auth_revision()),
+        Action::Range(key, range_end) => plain(rights.range(key, range_end)),
+        Action::Put(request) => rights.put(request),
+        Action::DeleteRange(request) => plain(rights.delete_range(request)),
+        Action::Txn(request) => rights.txn(request),
+        Action::WriteLease(id) => rights.write_lease(LeaseId(*id)),
+        Action::ReadLease(id) => rights.read_lease(LeaseId(*id)),
+        Action::User(name) => plain(rights.user(name)),
+        Action::Role(name) => plain(rights.role(name)),
     })
 }
 

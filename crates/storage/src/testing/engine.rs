@@ -3,7 +3,7 @@
 use super::{
     Model,
     audit::audit,
-    auth::{self, AuthSummary, Right, Who},
+    auth::{self, Action, AuthSummary, Caller},
     pin::{Pin, hash_of},
     wire::{self, answer, no_fault},
 };
@@ -92,7 +92,7 @@ pub trait Engine {
     /// Users and roles.
     fn auth(&self) -> AuthSummary;
     /// Whether a user may perform an action.
-    fn may(&self, who: &Who, right: &Right) -> Result<(), Rejection>;
+    fn may(&self, caller: &Caller, right: &Action) -> Result<(), Rejection>;
 }
 
 impl Engine for Model {
@@ -174,15 +174,15 @@ impl Engine for Model {
     fn auth(&self) -> AuthSummary {
         Model::auth(self)
     }
-    fn may(&self, who: &Who, right: &Right) -> Result<(), Rejection> {
-        Model::may(self, who, right)
+    fn may(&self, caller: &Caller, right: &Action) -> Result<(), Rejection> {
+        Model::may(self, caller, right)
     }
 }
 
 /// The real store on either engine, with the log of its entries.
 pub struct Machine {
     machine: Option<StateMachine>,
-    place: StoreLocation,
+    location: StoreLocation,
     chunk_max: usize,
     log: Vec<Entry>,
     outcomes: Vec<String>,
@@ -209,10 +209,10 @@ impl Machine {
         Self::new(open(&path), StoreLocation::Directory(path), chunk_max)
     }
 
-    fn new(machine: StateMachine, place: StoreLocation, chunk_max: usize) -> Self {
+    fn new(machine: StateMachine, location: StoreLocation, chunk_max: usize) -> Self {
         Self {
             machine: Some(machine),
-            place,
+            location,
             chunk_max,
             log: Vec::new(),
             outcomes: Vec::new(),
@@ -240,9 +240,10 @@ impl Machine {
             let digest = self.view().state_digest();
             let batch = no_fault(self.machine_mut().apply_batch(chunk));
             // A login is reported, but doesn't change the state.
-            let lasts = |change: &StateChange| !matches!(change, StateChange::LoggedIn(_));
-            let changes =
-                |applied: &Applied| applied.events.is_some() || applied.changes.iter().any(lasts);
+            let is_persistent = |change: &StateChange| !matches!(change, StateChange::LoggedIn(_));
+            let changes = |applied: &Applied| {
+                applied.events.is_some() || applied.changes.iter().any(is_persistent)
+            };
             assert_eq!(
                 batch.outcomes.iter().any(changes),
                 batch.view.state_digest() != digest,
@@ -277,7 +278,7 @@ impl Machine {
     }
 
     /// When entries are applied again after a crash, their results must be the same as before.
-    fn check_again(&self, again: &[Applied]) {
+    fn check_replayed(&self, again: &[Applied]) {
         let again: Vec<String> = again.iter().map(|applied| format!("{applied:?}")).collect();
         let first = &self.outcomes[self.outcomes.len() - again.len()..];
         assert_eq!(first, again, "replaying the log gave different results");
@@ -318,7 +319,7 @@ impl Engine for Machine {
         self.pin.iter().for_each(Pin::check);
     }
     fn reopen(&mut self) {
-        match &self.place {
+        match &self.location {
             StoreLocation::Memory => {}
             StoreLocation::Directory(path) => {
                 drop(self.pin.take());
@@ -327,7 +328,7 @@ impl Engine for Machine {
             }
         }
         let again = self.replay();
-        self.check_again(&again);
+        self.check_replayed(&again);
         audit(&self.view());
     }
     fn replay(&mut self) -> Vec<Applied> {
@@ -419,8 +420,8 @@ impl Engine for Machine {
     fn auth(&self) -> AuthSummary {
         auth::summary(&self.view())
     }
-    fn may(&self, who: &Who, right: &Right) -> Result<(), Rejection> {
-        auth::ask(&self.view(), who, right)
+    fn may(&self, caller: &Caller, right: &Action) -> Result<(), Rejection> {
+        auth::authorize(&self.view(), caller, right)
     }
 }
 

@@ -9,22 +9,22 @@ use sternpost_proto::etcdserverpb as pb;
 /// An old view that is still in use, and its content when it was pinned.
 pub(super) struct Pin {
     view: Arc<ReadView>,
-    told: String,
+    dump: String,
 }
 
 impl Pin {
     pub(super) fn new(view: Arc<ReadView>) -> Self {
-        let told = told(&view);
-        Self { view, told }
+        let dump = dump(&view);
+        Self { view, dump }
     }
 
     pub(super) fn check(&self) {
-        assert_eq!(told(&self.view), self.told, "a pinned view has changed");
+        assert_eq!(dump(&self.view), self.dump, "a pinned view has changed");
     }
 }
 
 /// Reads the current revision and the history of a view, as text.
-fn told(view: &Arc<ReadView>) -> String {
+fn dump(view: &Arc<ReadView>) -> String {
     let all = Bytes::from_static(b"\0");
     let request = pb::RangeRequest {
         key: all.clone(),

@@ -21,10 +21,10 @@ impl MemoryDisk {
         self.memory.set_busy(busy);
     }
 
-    /// Runs `meanwhile` during the next flush, because a real engine accepts writes while it
+    /// Runs `on_flush` during the next flush, because a real engine accepts writes while it
     /// flushes.
-    pub fn while_flushing(&self, meanwhile: impl FnOnce() + Send + 'static) {
-        self.memory.while_flushing(meanwhile);
+    pub fn while_flushing(&self, on_flush: impl FnOnce() + Send + 'static) {
+        self.memory.while_flushing(on_flush);
     }
 
     /// Returns the disk after a power failure. It contains either all or none

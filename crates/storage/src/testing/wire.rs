@@ -43,7 +43,7 @@ fn encoded<T: Message + Default>(
     let mut wire = EncodedResponse::new(PREFIX.len(), &());
     answer(read(&mut wire))?;
     let bytes = wire.bytes();
-    let pieces = wire.into_pieces(|first| first[..PREFIX.len()].copy_from_slice(PREFIX));
+    let pieces = wire.into_buffers(|first| first[..PREFIX.len()].copy_from_slice(PREFIX));
     let all: Vec<u8> = pieces.into_iter().flatten().collect();
     assert_eq!(all.len(), bytes);
     let message = all.strip_prefix(PREFIX).expect("the prefix is first");

@@ -21,35 +21,35 @@ use sternpost_proto::{
 use sternpost_storage::{
     EntryPayload,
     testing::{
-        auth::{Right, Who},
+        auth::{Action, Caller},
         script::{Step, parse},
     },
 };
 
 /// Most runs start with these steps: authentication is enabled, and a user has
 /// two roles with adjacent ranges.
-const BEGINNING: &str = "user add root h; user grant root root; user add a h; role add r
+const SETUP: &str = "user add root h; user grant root root; user add a h; role add r
     role grant r readwrite a..b; user grant a r; role add s; role grant s read b..\"\\xff\"
     user grant a s; auth enable";
 
 /// Random plans for one run. The last step verifies the whole state.
 pub fn plans() -> impl Strategy<Value = Vec<Plan>> {
-    let beginning = parse(BEGINNING).expect("the beginning is a script");
-    let steps = beginning.len();
+    let setup = parse(SETUP).expect("the beginning is a script");
+    let steps = setup.len();
     let steps = prop_oneof![2 => Just(steps), 1 => 0..steps];
-    let begun = steps.prop_map(move |steps| beginning[..steps].to_vec());
+    let setup_steps = steps.prop_map(move |steps| setup[..steps].to_vec());
     let step = prop_oneof![
-        20 => by_somebody(change()).prop_map(|payload| Step::Apply(vec![payload])),
-        20 => by_somebody(checked_payload()).prop_map(|payload| Step::Apply(vec![payload])),
-        10 => vec(by_somebody(prop_oneof![change(), checked_payload()]), 2..6).prop_map(Step::Apply),
-        20 => (who(), right()).prop_map(|(who, right)| Step::May(who, right)),
-        4 => by_somebody(login()).prop_map(|payload| Step::Apply(vec![payload])),
+        20 => with_caller(change()).prop_map(|payload| Step::Apply(vec![payload])),
+        20 => with_caller(checked_payload()).prop_map(|payload| Step::Apply(vec![payload])),
+        10 => vec(with_caller(prop_oneof![change(), checked_payload()]), 2..6).prop_map(Step::Apply),
+        20 => (caller(), right()).prop_map(|(caller, right)| Step::May(caller, right)),
+        4 => with_caller(login()).prop_map(|payload| Step::Apply(vec![payload])),
         5 => some_step(),
         1 => Just(Step::Auth),
     ];
-    (begun, vec(step, 1..70)).prop_map(|(begun, steps)| {
+    (setup_steps, vec(step, 1..70)).prop_map(|(setup_steps, steps)| {
         let end = [Step::Verify, Step::Reopen, Step::Verify];
-        begun
+        setup_steps
             .into_iter()
             .chain(steps)
             .chain(end)
@@ -58,8 +58,8 @@ pub fn plans() -> impl Strategy<Value = Vec<Plan>> {
     })
 }
 
-/// Converts the raw revisions that [`who`] generates to ones near the current revision.
-pub fn settle(step: &mut Step, current: u64) {
+/// Converts the raw revisions that [`caller`] generates to ones near the current revision.
+pub fn resolve(step: &mut Step, current: u64) {
     let near = |raw: &mut u64| {
         *raw = match *raw {
             0 => 0,
@@ -69,7 +69,7 @@ pub fn settle(step: &mut Step, current: u64) {
         };
     };
     match step {
-        Step::May(who, _) => near(&mut who.revision),
+        Step::May(caller, _) => near(&mut caller.revision),
         Step::Apply(payloads) => {
             for payload in payloads {
                 if let EntryPayload::Command(command) = payload
@@ -83,22 +83,22 @@ pub fn settle(step: &mut Step, current: u64) {
     }
 }
 
-fn who() -> impl Strategy<Value = Who> {
+fn caller() -> impl Strategy<Value = Caller> {
     let user = select(vec!["root", "root", "root", "a", "a", "a", "b", ""]);
-    (user, 0..24_u64).prop_map(|(user, revision)| Who {
+    (user, 0..24_u64).prop_map(|(user, revision)| Caller {
         user: user.to_owned(),
         revision,
     })
 }
 
-fn by_somebody(
+fn with_caller(
     payload: impl Strategy<Value = EntryPayload>,
 ) -> impl Strategy<Value = EntryPayload> {
-    (who(), payload).prop_map(|(who, mut payload)| {
+    (caller(), payload).prop_map(|(caller, mut payload)| {
         if let EntryPayload::Command(command) = &mut payload {
             Arc::make_mut(command).header = Some(CommandHeader {
-                user: who.user,
-                auth_revision: who.revision,
+                user: caller.user,
+                auth_revision: caller.revision,
                 ..CommandHeader::default()
             });
         }
@@ -106,17 +106,17 @@ fn by_somebody(
     })
 }
 
-fn right() -> impl Strategy<Value = Right> {
+fn right() -> impl Strategy<Value = Action> {
     prop_oneof![
-        8 => range().prop_map(|(key, range_end)| Right::Range(key, range_end)),
-        4 => put().prop_map(Right::Put),
-        4 => delete().prop_map(Right::DeleteRange),
-        4 => write_txn().prop_map(Right::Txn),
-        2 => lease_id().prop_map(Right::WriteLease),
-        2 => lease_id().prop_map(Right::ReadLease),
-        1 => user().prop_map(Right::User),
-        1 => role().prop_map(Right::Role),
-        2 => select(vec![Right::Login, Right::Admin, Right::Current]),
+        8 => range().prop_map(|(key, range_end)| Action::Range(key, range_end)),
+        4 => put().prop_map(Action::Put),
+        4 => delete().prop_map(Action::DeleteRange),
+        4 => write_txn().prop_map(Action::Txn),
+        2 => lease_id().prop_map(Action::WriteLease),
+        2 => lease_id().prop_map(Action::ReadLease),
+        1 => user().prop_map(Action::User),
+        1 => role().prop_map(Action::Role),
+        2 => select(vec![Action::Login, Action::Admin, Action::Current]),
     ]
 }
 
@@ -133,7 +133,7 @@ fn hash() -> impl Strategy<Value = Bytes> {
 }
 
 fn login() -> impl Strategy<Value = EntryPayload> {
-    // `BEGINNING` sets the passwords in the first log entries, so these indexes often match.
+    // `SETUP` sets the passwords in the first log entries, so these indexes often match.
     (user(), 0..12_u64).prop_map(|(user, password_index)| {
         let token_digest = Bytes::new();
         let login = Login {

@@ -1,6 +1,6 @@
 //! Random steps. They use few keys, so that many steps affect the same ones.
 //! Numbers that depend on the store's revision are generated as raw values;
-//! [`Plan::settle`] converts them when the revision is known.
+//! [`Plan::resolve`] converts them when the revision is known.
 
 use super::auth;
 use bytes::Bytes;
@@ -34,7 +34,7 @@ impl fmt::Debug for Plan {
 /// The store's current and compact revision. Raw numbers are mapped to revisions in or near this
 /// range.
 #[derive(Clone, Copy)]
-struct Now {
+struct RevisionBounds {
     revision: i64,
     compact_revision: i64,
     term: u64,
@@ -47,22 +47,22 @@ impl Plan {
     }
 
     /// Returns the step with its raw revisions converted to fit the current state of `model`.
-    pub fn settle(&self, model: &Model) -> Step {
+    pub fn resolve(&self, model: &Model) -> Step {
         let summary = model.summary();
-        let now = Now {
+        let now = RevisionBounds {
             revision: summary.revision,
             compact_revision: summary.compact_revision,
             term: summary.applied.map_or(1, |mark| mark.term),
         };
         let mut step = self.0.clone();
-        auth::settle(&mut step, model.auth().revision);
+        auth::resolve(&mut step, model.auth().revision);
         match &mut step {
             Step::Apply(payloads) => payloads
                 .iter_mut()
-                .for_each(|payload| now.settle_payload(payload)),
-            Step::Range(request) => now.settle_range(request),
+                .for_each(|payload| now.resolve_payload(payload)),
+            Step::Range(request) => now.resolve_range(request),
             Step::Stream(_, request) => {
-                now.settle_range(request);
+                now.resolve_range(request);
                 request.sort_order = 0;
                 request.sort_target = 0;
                 request.min_mod_revision = 0;
@@ -71,8 +71,8 @@ impl Plan {
                 request.max_create_revision = 0;
                 request.count_only = false;
             }
-            Step::ReadTxn(request) => now.settle_txn(request),
-            Step::History(revision, _) | Step::Hash(revision) => *revision = now.settle(*revision),
+            Step::ReadTxn(request) => now.resolve_txn(request),
+            Step::History(revision, _) | Step::Hash(revision) => *revision = now.resolve(*revision),
             Step::Term(term) => *term = now.term + *term % 2,
             _ => {}
         }
@@ -80,10 +80,10 @@ impl Plan {
     }
 }
 
-impl Now {
+impl RevisionBounds {
     /// Usually returns a readable revision. Sometimes returns 0, a boundary of
     /// the readable range, or a revision outside that range.
-    fn settle(self, raw: i64) -> i64 {
+    fn resolve(self, raw: i64) -> i64 {
         let (kind, number) = (raw % 8, raw / 8);
         let first = self.compact_revision.max(0);
         match kind {
@@ -102,7 +102,7 @@ impl Now {
         }
     }
 
-    fn settle_payload(self, payload: &mut EntryPayload) {
+    fn resolve_payload(self, payload: &mut EntryPayload) {
         let EntryPayload::Command(command) = payload else {
             return;
         };
@@ -111,8 +111,8 @@ impl Now {
             .as_mut()
             .expect("plans hold known commands")
         {
-            Verb::Txn(request) => self.settle_txn(request),
-            Verb::Compaction(request) => request.revision = self.settle(request.revision),
+            Verb::Txn(request) => self.resolve_txn(request),
+            Verb::Compaction(request) => request.revision = self.resolve(request.revision),
             Verb::LeaseRevoke(revoke) if revoke.expired_in_term != 0 => {
                 revoke.expired_in_term =
                     self.term.saturating_sub(revoke.expired_in_term % 2).max(1);
@@ -121,8 +121,8 @@ impl Now {
         }
     }
 
-    fn settle_range(self, request: &mut pb::RangeRequest) {
-        request.revision = self.settle(request.revision);
+    fn resolve_range(self, request: &mut pb::RangeRequest) {
+        request.revision = self.resolve(request.revision);
         let bounds = [
             &mut request.min_mod_revision,
             &mut request.max_mod_revision,
@@ -134,18 +134,18 @@ impl Now {
         }
     }
 
-    fn settle_txn(self, request: &mut pb::TxnRequest) {
+    fn resolve_txn(self, request: &mut pb::TxnRequest) {
         for compare in &mut request.compare {
             if let Some(TargetUnion::CreateRevision(number) | TargetUnion::ModRevision(number)) =
                 &mut compare.target_union
             {
-                *number = self.settle(*number);
+                *number = self.resolve(*number);
             }
         }
         for operation in request.success.iter_mut().chain(&mut request.failure) {
             match operation.request.as_mut() {
-                Some(Request::RequestRange(range)) => self.settle_range(range),
-                Some(Request::RequestTxn(nested)) => self.settle_txn(nested),
+                Some(Request::RequestRange(range)) => self.resolve_range(range),
+                Some(Request::RequestTxn(nested)) => self.resolve_txn(nested),
                 _ => {}
             }
         }
@@ -297,7 +297,7 @@ fn membership(members: u64) -> EntryPayload {
     EntryPayload::Membership(stored.encode_to_vec().into())
 }
 
-/// Raw numbers for [`Now::settle`].
+/// Raw numbers for [`RevisionBounds::resolve`].
 pub fn raw() -> impl Strategy<Value = i64> {
     0..4096_i64
 }

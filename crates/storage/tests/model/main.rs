@@ -31,8 +31,8 @@ const CASES: u32 = 400;
 /// Opening a RocksDB database takes as long as a whole run in memory.
 const CASES_PER_ROCKSDB_CASE: u32 = 10;
 /// Runs with thousands of keys take a hundred times as long as those with a dozen.
-const CASES_PER_CROWD: u32 = 40;
-const CASES_PER_CROWD_ON_ROCKSDB: u32 = 130;
+const CASES_PER_LARGE_CASE: u32 = 40;
+const CASES_PER_LARGE_ROCKSDB_CASE: u32 = 130;
 
 /// A store with a separate session, so that all stores get the same entries.
 struct Candidate {
@@ -101,7 +101,7 @@ fn compare(
         candidates,
     };
     for plan in plans {
-        script.push(plan.settle(&run.model));
+        script.push(plan.resolve(&run.model));
         run.step(&script[script.len() - 1])?;
     }
     Ok(())
@@ -210,19 +210,23 @@ fn rocksdb_permissions_match_model() {
 /// Tests thousands of keys, with all entries of a step in one batch.
 #[test]
 fn memory_counts_match_model() {
-    explore(cases() / CASES_PER_CROWD, crowd::plans(), || {
+    explore(cases() / CASES_PER_LARGE_CASE, crowd::plans(), || {
         vec![Candidate::in_memory("in memory", usize::MAX)]
     });
 }
 
 #[test]
 fn rocksdb_counts_match_model() {
-    explore(cases() / CASES_PER_CROWD_ON_ROCKSDB, crowd::plans(), || {
-        vec![
-            Candidate::on_rocksdb("RocksDB", usize::MAX),
-            Candidate::in_memory("in memory, by tens", 10),
-        ]
-    });
+    explore(
+        cases() / CASES_PER_LARGE_ROCKSDB_CASE,
+        crowd::plans(),
+        || {
+            vec![
+                Candidate::on_rocksdb("RocksDB", usize::MAX),
+                Candidate::in_memory("in memory, by tens", 10),
+            ]
+        },
+    );
 }
 
 /// The model would be too slow for so many keys, but the expected counts follow

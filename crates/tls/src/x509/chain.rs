@@ -15,11 +15,11 @@ const SIGNATURES_MAX: usize = 100;
 
 /// The reason for rejecting a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum VerifyError {
     /// The validity period hasn't begun.
-    Early,
+    NotValidYet,
     /// The validity period has ended.
-    Late,
+    Expired,
     /// The certificate has an unknown critical extension.
     Extension,
     /// The certificate or an issuer isn't valid for this purpose, client or server authentication.
@@ -34,11 +34,11 @@ pub enum Refusal {
     Unknown,
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for VerifyError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Early => "not valid yet",
-            Self::Late => "expired",
+            Self::NotValidYet => "not valid yet",
+            Self::Expired => "expired",
             Self::Extension => "unhandled critical extension",
             Self::Purpose => "incompatible key usage",
             Self::Names => "a CA in its chain is not authorized to sign for one of its names",
@@ -49,14 +49,14 @@ impl fmt::Display for Refusal {
     }
 }
 
-impl std::error::Error for Refusal {}
+impl std::error::Error for VerifyError {}
 
 /// The inputs of a verification.
 pub struct VerifyOptions<'a> {
     /// Trusted certificates.
     pub roots: &'a [Certificate<'a>],
     /// Intermediate certificates, sent by the other end.
-    pub between: &'a [Certificate<'a>],
+    pub intermediates: &'a [Certificate<'a>],
     /// The purpose that the certificate is used for.
     pub purpose: Purpose,
     /// The current time, in seconds since 1970.
@@ -66,23 +66,30 @@ pub struct VerifyOptions<'a> {
 }
 
 /// Verifies that a certificate is trusted, or has a valid chain to a trusted one.
-pub fn verify<'a>(leaf: &'a Certificate<'a>, terms: &'a VerifyOptions<'a>) -> Result<(), Refusal> {
+pub fn verify<'a>(
+    leaf: &'a Certificate<'a>,
+    options: &'a VerifyOptions<'a>,
+) -> Result<(), VerifyError> {
     if leaf.extensions.has_unknown_critical {
-        return Err(Refusal::Extension);
+        return Err(VerifyError::Extension);
     }
-    if terms.now < *leaf.validity.start() {
-        return Err(Refusal::Early);
+    if options.now < *leaf.validity.start() {
+        return Err(VerifyError::NotValidYet);
     }
-    if terms.now > *leaf.validity.end() {
-        return Err(Refusal::Late);
+    if options.now > *leaf.validity.end() {
+        return Err(VerifyError::Expired);
     }
-    if terms.roots.iter().any(|root| root.encoded == leaf.encoded) {
-        return check(&[leaf], terms.purpose);
+    if options
+        .roots
+        .iter()
+        .any(|root| root.encoded == leaf.encoded)
+    {
+        return check(&[leaf], options.purpose);
     }
     let mut search = Search {
-        terms,
+        options,
         signatures: 0,
-        refusal: Refusal::Unknown,
+        refusal: VerifyError::Unknown,
     };
     match search.extend(&mut vec![leaf]) {
         true => Ok(()),
@@ -91,32 +98,32 @@ pub fn verify<'a>(leaf: &'a Certificate<'a>, terms: &'a VerifyOptions<'a>) -> Re
 }
 
 /// Checks the rules that apply to a chain as a whole.
-fn check(chain: &[&Certificate<'_>], purpose: Purpose) -> Result<(), Refusal> {
+fn check(chain: &[&Certificate<'_>], purpose: Purpose) -> Result<(), VerifyError> {
     if !policies::are_valid(chain) {
-        return Err(Refusal::Policy);
+        return Err(VerifyError::Policy);
     }
     if !chain.iter().all(|one| one.extensions.serves(purpose)) {
-        return Err(Refusal::Purpose);
+        return Err(VerifyError::Purpose);
     }
     if !constraints::are_met(chain) {
-        return Err(Refusal::Names);
+        return Err(VerifyError::Names);
     }
     Ok(())
 }
 
 struct Search<'a> {
-    terms: &'a VerifyOptions<'a>,
+    options: &'a VerifyOptions<'a>,
     signatures: usize,
     /// The reason why the last chain was rejected.
-    refusal: Refusal,
+    refusal: VerifyError,
 }
 
 impl<'a> Search<'a> {
     /// Extends the chain by depth-first search. Returns whether it reaches a trusted certificate.
     fn extend(&mut self, chain: &mut Vec<&'a Certificate<'a>>) -> bool {
         let child = chain[chain.len() - 1];
-        let terms = self.terms;
-        for (is_root, candidates) in [(true, terms.roots), (false, terms.between)] {
+        let options = self.options;
+        for (is_root, candidates) in [(true, options.roots), (false, options.intermediates)] {
             let named = candidates.iter().filter(|one| one.subject == child.issuer);
             let mut parents: Vec<&Certificate<'_>> = named.collect();
             parents.sort_by_key(|parent| distance(child, parent));
@@ -128,16 +135,16 @@ impl<'a> Search<'a> {
                 if chain.iter().any(|one| is_same(one, parent)) {
                     continue;
                 }
-                if !may_stand_above(parent, chain.len(), is_root, terms.now) {
-                    self.refusal = Refusal::Authority;
+                if !is_valid_issuer(parent, chain.len(), is_root, options.now) {
+                    self.refusal = VerifyError::Authority;
                     continue;
                 }
-                if !parent.key.has_signed(child.signed, terms.algorithms) {
+                if !parent.key.has_signed(child.signed, options.algorithms) {
                     continue;
                 }
                 chain.push(parent);
                 let is_found = match is_root {
-                    true => check(chain, terms.purpose)
+                    true => check(chain, options.purpose)
                         .map_err(|why| self.refusal = why)
                         .is_ok(),
                     false => self.extend(chain),
@@ -165,7 +172,7 @@ fn distance(child: &Certificate<'_>, parent: &Certificate<'_>) -> u8 {
 
 /// Whether a certificate may act as a CA at this position in the chain. `below` is the number of
 /// certificates below it, including the leaf.
-fn may_stand_above(parent: &Certificate<'_>, below: usize, is_root: bool, now: i64) -> bool {
+fn is_valid_issuer(parent: &Certificate<'_>, below: usize, is_root: bool, now: i64) -> bool {
     let extensions = &parent.extensions;
     // Certificates before version 3 can't be marked as a CA. They count as CAs if they are trusted
     // roots.

@@ -131,8 +131,8 @@ impl<'a> Extensions<'a> {
             }
             19 => {
                 let mut constraints = der.read(tag::SEQUENCE)?;
-                let says_so = constraints.is_next(tag::BOOLEAN);
-                self.is_authority = Some(says_so && constraints.boolean()?);
+                let has_ca_field = constraints.is_next(tag::BOOLEAN);
+                self.is_authority = Some(has_ca_field && constraints.boolean()?);
                 if constraints.is_next(tag::INTEGER) {
                     let max = constraints.small_integer(tag::INTEGER)?;
                     self.path_max = Some(u64::try_from(max).ok()?);

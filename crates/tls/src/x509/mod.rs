@@ -27,6 +27,6 @@ mod uri;
 mod tests;
 
 pub use certificate::Certificate;
-pub use chain::{Refusal, VerifyOptions, verify};
+pub use chain::{VerifyError, VerifyOptions, verify};
 pub use extensions::Purpose;
 pub use names::address_of;

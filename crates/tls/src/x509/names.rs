@@ -169,8 +169,8 @@ impl Network {
 
     /// Whether the network contains an address. As in Go, both must have the same encoded length.
     pub fn includes(self, address: &[u8]) -> bool {
-        let differs = |(is_four, number): Number| {
-            is_four != self.start.0 || (number ^ self.start.1).leading_zeros() < self.bits
+        let differs = |(is_v4, number): Number| {
+            is_v4 != self.start.0 || (number ^ self.start.1).leading_zeros() < self.bits
         };
         address.len() == self.length && number(address).is_some_and(|number| !differs(number))
     }

@@ -54,9 +54,9 @@ pub fn are_valid(chain: &[&Certificate<'_>]) -> bool {
         }
         limits.descend(policies, is_self_issued);
     }
-    let is_demanded =
+    let is_required =
         limits.explicit <= 1 || chain[0].extensions.policies.explicit_after == Some(0);
-    !is_demanded || layer.is_some_and(|layer| !layer.is_empty())
+    !is_required || layer.is_some_and(|layer| !layer.is_empty())
 }
 
 /// The policies of a certificate that are valid under those of its issuer.

@@ -1,6 +1,6 @@
 //! Verifies chains that each break one rule.
 
-use super::{Certificate, Purpose, Refusal, VerifyOptions, verify};
+use super::{Certificate, Purpose, VerifyError, VerifyOptions, verify};
 use rcgen::{
     BasicConstraints, CertificateParams, CustomExtension, DistinguishedName, DnType,
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, date_time_ymd,
@@ -12,7 +12,7 @@ const NOW: i64 = 1_750_000_000;
 
 type Change = fn(&mut CertificateParams);
 
-const AS_IT_IS: Change = |_| {};
+const UNCHANGED: Change = |_| {};
 
 fn params(name: &str, is_authority: bool) -> CertificateParams {
     let mut params = CertificateParams::default();
@@ -37,7 +37,7 @@ fn named(params: &mut CertificateParams, name: &str) {
 }
 
 /// Verifies a chain of a root, an intermediate CA and a leaf with these changes.
-fn outcome([root, between, leaf]: [Change; 3], purpose: Purpose) -> Result<(), Refusal> {
+fn outcome([root, intermediates, leaf]: [Change; 3], purpose: Purpose) -> Result<(), VerifyError> {
     let made = |name, is_authority, change: Change| {
         let mut params = params(name, is_authority);
         change(&mut params);
@@ -45,18 +45,18 @@ fn outcome([root, between, leaf]: [Change; 3], purpose: Purpose) -> Result<(), R
     };
     let keys = [(); 3].map(|()| KeyPair::generate().unwrap());
     let root = made("root", true, root);
-    let between = made("between", true, between);
+    let intermediates = made("between", true, intermediates);
     let trusted = root.self_signed(&keys[0]).unwrap();
     let root = Issuer::from_params(&root, &keys[0]);
-    let middle = between.signed_by(&keys[1], &root).unwrap();
-    let between = Issuer::from_params(&between, &keys[1]);
+    let middle = intermediates.signed_by(&keys[1], &root).unwrap();
+    let intermediates = Issuer::from_params(&intermediates, &keys[1]);
     let leaf = made("leaf", false, leaf)
-        .signed_by(&keys[2], &between)
+        .signed_by(&keys[2], &intermediates)
         .unwrap();
     let read = |certificate| Certificate::read(certificate).unwrap();
     let options = VerifyOptions {
         roots: &[read(trusted.der())],
-        between: &[read(middle.der())],
+        intermediates: &[read(middle.der())],
         purpose,
         now: NOW,
         algorithms: &default_provider().signature_verification_algorithms,
@@ -79,22 +79,26 @@ const TEN: &[u8] = &[
 
 /// Test cases. Each has a description, three changes (to the root, the intermediate CA and the
 /// leaf), and the expected result for a client certificate.
-const RULES: [(&str, [Change; 3], Result<(), Refusal>); 23] = [
-    ("plain", [AS_IT_IS; 3], Ok(())),
+const RULES: [(&str, [Change; 3], Result<(), VerifyError>); 23] = [
+    ("plain", [UNCHANGED; 3], Ok(())),
     (
         "inhibitAnyPolicy",
-        [AS_IT_IS, |one| extend(one, 54, true, &[2, 1, 0]), AS_IT_IS],
+        [
+            UNCHANGED,
+            |one| extend(one, 54, true, &[2, 1, 0]),
+            UNCHANGED,
+        ],
         Ok(()),
     ),
     (
         "a policy is required but missing",
-        [AS_IT_IS, |one| extend(one, 36, true, EXPLICIT), AS_IT_IS],
-        Err(Refusal::Policy),
+        [UNCHANGED, |one| extend(one, 36, true, EXPLICIT), UNCHANGED],
+        Err(VerifyError::Policy),
     ),
     (
         "a policy is required and present",
         [
-            AS_IT_IS,
+            UNCHANGED,
             |one| {
                 extend(one, 36, true, EXPLICIT);
                 extend(one, 32, true, POLICIES);
@@ -105,113 +109,117 @@ const RULES: [(&str, [Change; 3], Result<(), Refusal>); 23] = [
     ),
     (
         "a leaf with policies",
-        [AS_IT_IS, AS_IT_IS, |one| extend(one, 32, true, POLICIES)],
+        [UNCHANGED, UNCHANGED, |one| extend(one, 32, true, POLICIES)],
         Ok(()),
     ),
     (
         "a directory name constraint",
-        [AS_IT_IS, |one| extend(one, 30, false, DIRECTORY), AS_IT_IS],
+        [
+            UNCHANGED,
+            |one| extend(one, 30, false, DIRECTORY),
+            UNCHANGED,
+        ],
         Ok(()),
     ),
     (
         "a critical directory name constraint",
-        [AS_IT_IS, |one| extend(one, 30, true, DIRECTORY), AS_IT_IS],
-        Err(Refusal::Authority),
+        [UNCHANGED, |one| extend(one, 30, true, DIRECTORY), UNCHANGED],
+        Err(VerifyError::Authority),
     ),
     (
         "an authority as a leaf",
-        [AS_IT_IS, AS_IT_IS, |one| {
+        [UNCHANGED, UNCHANGED, |one| {
             one.is_ca = IsCa::Ca(BasicConstraints::Unconstrained)
         }],
         Ok(()),
     ),
     (
         "an issuer that is not a CA",
-        [AS_IT_IS, |one| one.is_ca = IsCa::ExplicitNoCa, AS_IT_IS],
-        Err(Refusal::Authority),
+        [UNCHANGED, |one| one.is_ca = IsCa::ExplicitNoCa, UNCHANGED],
+        Err(VerifyError::Authority),
     ),
     (
         "an issuer without basic constraints",
-        [AS_IT_IS, |one| one.is_ca = IsCa::NoCa, AS_IT_IS],
-        Err(Refusal::Authority),
+        [UNCHANGED, |one| one.is_ca = IsCa::NoCa, UNCHANGED],
+        Err(VerifyError::Authority),
     ),
     (
         "a path length limit that is exceeded",
         [
             |one| one.is_ca = IsCa::Ca(BasicConstraints::Constrained(0)),
-            AS_IT_IS,
-            AS_IT_IS,
+            UNCHANGED,
+            UNCHANGED,
         ],
-        Err(Refusal::Authority),
+        Err(VerifyError::Authority),
     ),
     (
         "a path length limit that is met",
         [
             |one| one.is_ca = IsCa::Ca(BasicConstraints::Constrained(1)),
-            AS_IT_IS,
-            AS_IT_IS,
+            UNCHANGED,
+            UNCHANGED,
         ],
         Ok(()),
     ),
     (
         "an authority for servers",
         [
-            AS_IT_IS,
+            UNCHANGED,
             |one| one.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth],
-            AS_IT_IS,
+            UNCHANGED,
         ],
-        Err(Refusal::Purpose),
+        Err(VerifyError::Purpose),
     ),
     (
         "a root for servers",
         [
             |one| one.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth],
-            AS_IT_IS,
-            AS_IT_IS,
+            UNCHANGED,
+            UNCHANGED,
         ],
-        Err(Refusal::Purpose),
+        Err(VerifyError::Purpose),
     ),
     (
         "a key that may not sign",
         [
-            AS_IT_IS,
+            UNCHANGED,
             |one| one.key_usages = vec![KeyUsagePurpose::DigitalSignature],
-            AS_IT_IS,
+            UNCHANGED,
         ],
-        Err(Refusal::Authority),
+        Err(VerifyError::Authority),
     ),
     (
         "an unknown critical extension",
-        [AS_IT_IS, AS_IT_IS, |one| extend(one, 99, true, &[5, 0])],
-        Err(Refusal::Extension),
+        [UNCHANGED, UNCHANGED, |one| extend(one, 99, true, &[5, 0])],
+        Err(VerifyError::Extension),
     ),
     (
         "an unknown extension",
-        [AS_IT_IS, AS_IT_IS, |one| extend(one, 99, false, &[5, 0])],
+        [UNCHANGED, UNCHANGED, |one| extend(one, 99, false, &[5, 0])],
         Ok(()),
     ),
     (
         "an expired authority",
         [
-            AS_IT_IS,
+            UNCHANGED,
             |one| one.not_after = date_time_ymd(2020, 1, 1),
-            AS_IT_IS,
+            UNCHANGED,
         ],
-        Err(Refusal::Authority),
+        Err(VerifyError::Authority),
     ),
     (
         "an expired root",
         [
             |one| one.not_after = date_time_ymd(2020, 1, 1),
-            AS_IT_IS,
-            AS_IT_IS,
+            UNCHANGED,
+            UNCHANGED,
         ],
-        Err(Refusal::Authority),
+        Err(VerifyError::Authority),
     ),
     (
         "a permitted name",
         [
-            AS_IT_IS,
+            UNCHANGED,
             |one| extend(one, 30, true, EXAMPLE),
             |one| named(one, "a.example"),
         ],
@@ -220,26 +228,26 @@ const RULES: [(&str, [Change; 3], Result<(), Refusal>); 23] = [
     (
         "another name",
         [
-            AS_IT_IS,
+            UNCHANGED,
             |one| extend(one, 30, true, EXAMPLE),
             |one| named(one, "a.test"),
         ],
-        Err(Refusal::Names),
+        Err(VerifyError::Names),
     ),
     (
         "an excluded address",
         [
             |one| extend(one, 30, true, TEN),
-            AS_IT_IS,
+            UNCHANGED,
             |one| named(one, "10.1.1.1"),
         ],
-        Err(Refusal::Names),
+        Err(VerifyError::Names),
     ),
     (
         "another address",
         [
             |one| extend(one, 30, true, TEN),
-            AS_IT_IS,
+            UNCHANGED,
             |one| named(one, "11.1.1.1"),
         ],
         Ok(()),
@@ -262,13 +270,13 @@ fn chain_search_ends_on_cross_signed_loops() {
         Issuer::from_params(&other, &keys[1]),
     ];
     // Two CAs that have signed each other, one of them many times.
-    let mut between = vec![one.signed_by(&keys[0], &issuers[1]).unwrap()];
+    let mut intermediates = vec![one.signed_by(&keys[0], &issuers[1]).unwrap()];
     for serial in 1..200_u64 {
         let mut other = other.clone();
         other.serial_number = Some(serial.into());
-        between.push(other.signed_by(&keys[1], &issuers[0]).unwrap());
+        intermediates.push(other.signed_by(&keys[1], &issuers[0]).unwrap());
     }
-    let between: Vec<_> = between
+    let intermediates: Vec<_> = intermediates
         .iter()
         .map(|one| Certificate::read(one.der()).unwrap())
         .collect();
@@ -277,13 +285,13 @@ fn chain_search_ends_on_cross_signed_loops() {
         .unwrap();
     let options = VerifyOptions {
         roots: &[],
-        between: &between,
+        intermediates: &intermediates,
         purpose: Purpose::Client,
         now: NOW,
         algorithms: &default_provider().signature_verification_algorithms,
     };
     let leaf = Certificate::read(leaf.der()).unwrap();
-    assert_eq!(verify(&leaf, &options), Err(Refusal::Unknown));
+    assert_eq!(verify(&leaf, &options), Err(VerifyError::Unknown));
 }
 
 #[test]
@@ -295,7 +303,7 @@ fn certificates_that_go_cannot_parse_are_refused() {
         let certificate = params.self_signed(&key).unwrap();
         Certificate::read(certificate.der()).map(drop)
     };
-    assert_eq!(read(AS_IT_IS), Ok(()));
+    assert_eq!(read(UNCHANGED), Ok(()));
     let malformed = Err("malformed extensions");
     assert_eq!(read(|one| extend(one, 14, true, &[4, 1, 1])), malformed);
     assert_eq!(read(|one| extend(one, 32, false, &[5, 0])), malformed);

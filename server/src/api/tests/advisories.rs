@@ -39,7 +39,7 @@ impl Message for Raw {
 
 /// Calls a method and returns code and text of the result. A watch reports errors in its first
 /// response.
-async fn said(caller: &Person, path: &str) -> (Code, String) {
+async fn call_status(caller: &TestUser, path: &str) -> (Code, String) {
     if path.ends_with("Watch/Watch") && path.starts_with("/etcdserverpb") {
         let answer = watch(caller, "x", "").await;
         return match answer.canceled {
@@ -47,7 +47,7 @@ async fn said(caller: &Person, path: &str) -> (Code, String) {
             false => (Code::Ok, String::new()),
         };
     }
-    match caller.ask::<Raw>(path, &Raw(example(path))).await {
+    match caller.call::<Raw>(path, &Raw(example(path))).await {
         Ok(_) => (Code::Ok, String::new()),
         Err(status) => (status.code(), status.message().to_owned()),
     }
@@ -60,28 +60,31 @@ fn is_open(path: &str) -> bool {
 
 #[tokio::test]
 async fn ghsa_q8m4_xhhv_38mg_methods_require_authentication() {
-    let People {
-        bench, nobody, ann, ..
-    } = people().await;
-    let wrong = nobody.with("wrong");
-    for path in methods(&bench.services)
+    let TestUsers {
+        server,
+        anonymous,
+        ann,
+        ..
+    } = test_users().await;
+    let wrong = anonymous.with("wrong");
+    for path in methods(&server.services)
         .paths()
         .filter(|path| !is_open(path))
     {
         if path.ends_with("Election/Observe") {
             // As in etcd, the stream ends without a response.
-            for caller in [&wrong, &nobody, &ann] {
-                let result = caller.ask::<Raw>(path, &Raw(example(path))).await;
+            for caller in [&wrong, &anonymous, &ann] {
+                let result = caller.call::<Raw>(path, &Raw(example(path))).await;
                 assert_eq!(result.unwrap_err().code(), Code::Ok);
             }
             continue;
         }
-        let (_, text) = said(&wrong, path).await;
+        let (_, text) = call_status(&wrong, path).await;
         assert!(
             text.ends_with("invalid auth token"),
             "{path} with a wrong token: {text:?}"
         );
-        let (code, text) = said(&nobody, path).await;
+        let (code, text) = call_status(&anonymous, path).await;
         if path.ends_with("Auth/AuthStatus") {
             assert_eq!(code, Code::Ok);
         } else {
@@ -90,7 +93,7 @@ async fn ghsa_q8m4_xhhv_38mg_methods_require_authentication() {
                 "{path} without a token: {text:?}"
             );
         }
-        let (code, text) = said(&ann, path).await;
+        let (code, text) = call_status(&ann, path).await;
         let for_any_user = [
             "MemberList",
             "Status",
@@ -114,14 +117,14 @@ async fn ghsa_q8m4_xhhv_38mg_methods_require_authentication() {
             );
         }
     }
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn ghsa_rfx7_8w68_q57q_nested_transactions_are_checked_at_every_depth() {
-    let People {
-        bench, root, ann, ..
-    } = people().await;
+    let TestUsers {
+        server, root, ann, ..
+    } = test_users().await;
     root.put("x").await.unwrap();
     let with_prev = |key: &str| pb::PutRequest {
         prev_kv: true,
@@ -154,7 +157,7 @@ async fn ghsa_rfx7_8w68_q57q_nested_transactions_are_checked_at_every_depth() {
                 failure: txn(vec![nested.clone()]).success,
                 ..Default::default()
             };
-            let refused = ann.ask::<pb::TxnResponse>("KV/Txn", &other).await;
+            let refused = ann.call::<pb::TxnResponse>("KV/Txn", &other).await;
             assert!(refused.is_err(), "depth {depth}");
             nested = Op::RequestTxn(txn(vec![nested]));
         }
@@ -166,27 +169,27 @@ async fn ghsa_rfx7_8w68_q57q_nested_transactions_are_checked_at_every_depth() {
         }],
         ..Default::default()
     };
-    let refused = ann.ask::<pb::TxnResponse>("KV/Txn", &compared).await;
+    let refused = ann.call::<pb::TxnResponse>("KV/Txn", &compared).await;
     assert_refused(refused, ApiError::PermissionDenied);
     assert_eq!(root.get("a", "").await.unwrap().count, 0);
     let permitted = Op::RequestTxn(txn(vec![Op::RequestPut(with_prev("a"))]));
     ann.txn(vec![permitted, Op::RequestRange(range("a", "c"))])
         .await
         .unwrap();
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn cve_2026_44283_prev_kv_and_leases_need_extra_permissions() {
-    let People {
-        bench,
-        nobody,
+    let TestUsers {
+        server,
+        anonymous,
         root,
         ..
-    } = people().await;
+    } = test_users().await;
     root.add_user("bob").await.unwrap();
     root.permit("bob", Type::Write, "b", "").await;
-    let bob = nobody.log_in("bob", "bob's").await.unwrap();
+    let bob = anonymous.log_in("bob", "bob's").await.unwrap();
     bob.put("b").await.unwrap();
     root.grant().await;
     root.attach("x").await.unwrap();
@@ -195,17 +198,17 @@ async fn cve_2026_44283_prev_kv_and_leases_need_extra_permissions() {
         ..put("b")
     };
     for request in [reads, on_lease("b")] {
-        let refused = bob.ask::<pb::PutResponse>("KV/Put", &request).await;
+        let refused = bob.call::<pb::PutResponse>("KV/Put", &request).await;
         assert_refused(refused, ApiError::PermissionDenied);
         let refused = bob.txn(vec![Op::RequestPut(request)]).await;
         assert_refused(refused, ApiError::PermissionDenied);
     }
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn ghsa_xg4h_6gfc_h4m8_a_watch_sees_no_more_than_a_read() {
-    let People { bench, ann, .. } = people().await;
+    let TestUsers { server, ann, .. } = test_users().await;
     for (key, end) in [("a", ""), ("a", "c"), ("b", "c\0"), ("c", "")] {
         assert!(!watch(&ann, key, end).await.canceled, "{key:?}..{end:?}");
     }
@@ -224,15 +227,15 @@ async fn ghsa_xg4h_6gfc_h4m8_a_watch_sees_no_more_than_a_read() {
             cancel_reason::refused(ApiError::PermissionDenied)
         );
     }
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn revoking_a_permission_cancels_its_watches() {
-    let People {
-        bench, root, ann, ..
-    } = people().await;
-    let mut client = WatchClient::new(Port::new(&bench.services, &bench.stopping));
+    let TestUsers {
+        server, root, ann, ..
+    } = test_users().await;
+    let mut client = WatchClient::new(Port::new(&server.services, &server.stopping));
     let creates = [("a", "c", 1), ("c", "", 2)].map(|(key, end, watch_id)| pb::WatchRequest {
         request_union: Some(RequestUnion::CreateRequest(pb::WatchCreateRequest {
             key: key.into(),
@@ -247,7 +250,7 @@ async fn revoking_a_permission_cancels_its_watches() {
     request.metadata_mut().insert("token", token);
     let mut answers = client.watch(request).await.unwrap().into_inner();
     let mut next = async || {
-        let next = tokio::time::timeout(PATIENCE, answers.message()).await;
+        let next = tokio::time::timeout(TIMEOUT, answers.message()).await;
         next.expect("in time").unwrap().expect("no end")
     };
     assert!(next().await.created && next().await.created);
@@ -255,7 +258,7 @@ async fn revoking_a_permission_cancels_its_watches() {
         name: "ann".to_owned(),
         role: "annREADc".to_owned(),
     };
-    let revoked = root.ask::<pb::AuthUserRevokeRoleResponse>("Auth/UserRevokeRole", &revoke);
+    let revoked = root.call::<pb::AuthUserRevokeRoleResponse>("Auth/UserRevokeRole", &revoke);
     revoked.await.unwrap();
     let ended = next().await;
     assert!(ended.canceled && !ended.created);
@@ -275,49 +278,49 @@ async fn revoking_a_permission_cancels_its_watches() {
     let delete = pb::AuthUserDeleteRequest {
         name: "ann".to_owned(),
     };
-    root.ask::<pb::AuthUserDeleteResponse>("Auth/UserDelete", &delete)
+    root.call::<pb::AuthUserDeleteResponse>("Auth/UserDelete", &delete)
         .await
         .unwrap();
     let ended = next().await;
     assert!(ended.canceled && ended.watch_id == 1);
-    bench.stop().await;
+    server.stop().await;
 }
 
 const LEASE: i64 = 7;
 
 /// Requests for one lease.
-impl Person {
+impl TestUser {
     async fn grant(&self) {
         let request = pb::LeaseGrantRequest {
             ttl: 100,
             id: LEASE,
         };
-        let granted = self.ask::<pb::LeaseGrantResponse>("Lease/LeaseGrant", &request);
+        let granted = self.call::<pb::LeaseGrantResponse>("Lease/LeaseGrant", &request);
         granted.await.unwrap();
     }
 
     async fn attach(&self, key: &str) -> Result<pb::PutResponse, Status> {
-        self.ask("KV/Put", &on_lease(key)).await
+        self.call("KV/Put", &on_lease(key)).await
     }
 
-    async fn look(&self, keys: bool) -> Result<pb::LeaseTimeToLiveResponse, Status> {
+    async fn time_to_live(&self, keys: bool) -> Result<pb::LeaseTimeToLiveResponse, Status> {
         let request = pb::LeaseTimeToLiveRequest { id: LEASE, keys };
-        self.ask("Lease/LeaseTimeToLive", &request).await
+        self.call("Lease/LeaseTimeToLive", &request).await
     }
 
     async fn renew(&self) -> Result<pb::LeaseKeepAliveResponse, Status> {
         let request = pb::LeaseKeepAliveRequest { id: LEASE };
-        self.ask("Lease/LeaseKeepAlive", &request).await
+        self.call("Lease/LeaseKeepAlive", &request).await
     }
 
     async fn list(&self) -> Result<pb::LeaseLeasesResponse, Status> {
         let request = pb::LeaseLeasesRequest {};
-        self.ask("Lease/LeaseLeases", &request).await
+        self.call("Lease/LeaseLeases", &request).await
     }
 
     async fn revoke(&self) -> Result<pb::LeaseRevokeResponse, Status> {
         let request = pb::LeaseRevokeRequest { id: LEASE };
-        self.ask("Lease/LeaseRevoke", &request).await
+        self.call("Lease/LeaseRevoke", &request).await
     }
 }
 
@@ -330,76 +333,76 @@ fn on_lease(key: &str) -> pb::PutRequest {
 
 #[tokio::test]
 async fn cve_2023_32082_leases_do_not_reveal_or_delete_forbidden_keys() {
-    let people = people().await;
-    let (nobody, root, ann) = (&people.nobody, &people.root, &people.ann);
+    let callers = test_users().await;
+    let (anonymous, root, ann) = (&callers.anonymous, &callers.root, &callers.ann);
     ann.grant().await;
     ann.attach("a").await.unwrap();
-    assert_eq!(ann.look(true).await.unwrap().keys, ["a"]);
+    assert_eq!(ann.time_to_live(true).await.unwrap().keys, ["a"]);
     assert_eq!(ann.renew().await.unwrap().ttl, 100);
     // A key that `ann` can't access, attached to the same lease.
     root.attach("x").await.unwrap();
-    assert_refused(ann.look(true).await, ApiError::PermissionDenied);
-    assert!(ann.look(false).await.unwrap().keys.is_empty());
+    assert_refused(ann.time_to_live(true).await, ApiError::PermissionDenied);
+    assert!(ann.time_to_live(false).await.unwrap().keys.is_empty());
     assert_refused(ann.renew().await, ApiError::PermissionDenied);
     assert_refused(ann.list().await, ApiError::PermissionDenied);
     assert_refused(ann.revoke().await, ApiError::PermissionDenied);
-    assert_refused(nobody.renew().await, ApiError::UserEmpty);
+    assert_refused(anonymous.renew().await, ApiError::UserEmpty);
     assert_eq!(root.renew().await.unwrap().ttl, 100);
     assert_eq!(root.list().await.unwrap().leases.len(), 1);
     root.revoke().await.unwrap();
     assert_eq!(root.get("\0", "\0").await.unwrap().count, 0);
-    people.bench.stop().await;
+    callers.server.stop().await;
 }
 
 /// Permissions are checked on the RPC thread for a few keys, and on a reader thread for many.
 #[tokio::test]
 async fn renewing_a_large_lease_needs_write_permission_on_all_keys() {
-    let people = people().await;
-    people.ann.grant().await;
+    let callers = test_users().await;
+    callers.ann.grant().await;
     let keys = (0..100).map(|number| Op::RequestPut(on_lease(&format!("a{number}"))));
-    people.ann.txn(keys.collect()).await.unwrap();
-    assert_eq!(people.ann.renew().await.unwrap().ttl, 100);
-    people.root.attach("x").await.unwrap();
-    assert_refused(people.ann.renew().await, ApiError::PermissionDenied);
-    people.bench.stop().await;
+    callers.ann.txn(keys.collect()).await.unwrap();
+    assert_eq!(callers.ann.renew().await.unwrap().ttl, 100);
+    callers.root.attach("x").await.unwrap();
+    assert_refused(callers.ann.renew().await, ApiError::PermissionDenied);
+    callers.server.stop().await;
 }
 
 #[tokio::test]
 async fn cve_2020_15115_no_password_user_cannot_log_in() {
-    let People {
-        bench,
-        nobody,
+    let TestUsers {
+        server,
+        anonymous,
         root,
         ..
-    } = people().await;
+    } = test_users().await;
     let add = |name: &str, no_password| pb::AuthUserAddRequest {
         name: name.to_owned(),
         options: Some(UserAddOptions { no_password }),
         ..Default::default()
     };
-    root.ask::<pb::AuthUserAddResponse>("Auth/UserAdd", &add("certified", true))
+    root.call::<pb::AuthUserAddResponse>("Auth/UserAdd", &add("certified", true))
         .await
         .unwrap();
-    root.ask::<pb::AuthUserAddResponse>("Auth/UserAdd", &add("empty", false))
+    root.call::<pb::AuthUserAddResponse>("Auth/UserAdd", &add("empty", false))
         .await
         .unwrap();
     for password in ["", "x"] {
-        let refused = nobody.log_in("certified", password).await.err().unwrap();
+        let refused = anonymous.log_in("certified", password).await.err().unwrap();
         assert_eq!(refused.message(), ApiError::NoPasswordUser.text());
     }
     // An empty password is valid, as in etcd, but doesn't match other passwords.
-    assert!(nobody.log_in("empty", "").await.is_ok());
-    assert!(nobody.log_in("empty", "x").await.is_err());
-    assert!(nobody.log_in("root", "").await.is_err());
-    bench.stop().await;
+    assert!(anonymous.log_in("empty", "").await.is_ok());
+    assert!(anonymous.log_in("empty", "x").await.is_err());
+    assert!(anonymous.log_in("root", "").await.is_err());
+    server.stop().await;
 }
 
 /// Permissions are checked again when a write is applied.
 #[tokio::test]
 async fn write_with_old_auth_revision_is_rejected_at_apply() {
     use sternpost_proto::internal::{Command, CommandHeader, command::Verb};
-    let People { bench, root, .. } = people().await;
-    let checked_at = bench.member.node.reads().view().auth().revision();
+    let TestUsers { server, root, .. } = test_users().await;
+    let checked_at = server.member.node.reads().view().auth().revision();
     root.add_user("bob").await.unwrap();
     let header = CommandHeader {
         id: 1,
@@ -412,7 +415,7 @@ async fn write_with_old_auth_revision_is_rejected_at_apply() {
         header: Some(header),
         verb: Some(Verb::Put(put("a"))),
     };
-    let refused = bench.member.node.propose(command).await.unwrap_err();
+    let refused = server.member.node.propose(command).await.unwrap_err();
     assert_eq!(ApiError::from(refused), ApiError::AuthOldRevision);
-    bench.stop().await;
+    server.stop().await;
 }

@@ -14,13 +14,13 @@ use sternpost_proto::{
 
 /// A client with its credentials.
 #[derive(Clone)]
-pub(super) struct Person {
+pub(super) struct TestUser {
     port: Port,
     token: Option<String>,
     certificate: Option<Arc<str>>,
 }
 
-impl Person {
+impl TestUser {
     /// The token of a client that has logged in.
     pub(super) fn token(&self) -> &str {
         self.token.as_deref().expect("the client has logged in")
@@ -36,7 +36,7 @@ impl Person {
 
     /// Sends one message and waits for the first response. `method` is short, such as `KV/Put`,
     /// or a whole path.
-    pub(super) async fn ask<A: Message + Default>(
+    pub(super) async fn call<A: Message + Default>(
         &self,
         method: &str,
         message: &impl Message,
@@ -71,27 +71,27 @@ impl Person {
                 }
             }
         };
-        tokio::time::timeout(PATIENCE, answer)
+        tokio::time::timeout(TIMEOUT, answer)
             .await
             .expect("in time")
     }
 
     pub(super) async fn put(&self, key: &str) -> Result<pb::PutResponse, Status> {
-        self.ask("KV/Put", &put(key)).await
+        self.call("KV/Put", &put(key)).await
     }
 
     pub(super) async fn get(&self, key: &str, end: &str) -> Result<pb::RangeResponse, Status> {
-        self.ask("KV/Range", &range(key, end)).await
+        self.call("KV/Range", &range(key, end)).await
     }
 
     pub(super) async fn txn(&self, operations: Vec<Op>) -> Result<pb::TxnResponse, Status> {
-        self.ask("KV/Txn", &txn(operations)).await
+        self.call("KV/Txn", &txn(operations)).await
     }
 
     pub(super) async fn log_in(&self, name: &str, password: &str) -> Result<Self, Status> {
         let (name, password) = (name.to_owned(), password.to_owned());
         let request = pb::AuthenticateRequest { name, password };
-        let answer: pb::AuthenticateResponse = self.ask("Auth/Authenticate", &request).await?;
+        let answer: pb::AuthenticateResponse = self.call("Auth/Authenticate", &request).await?;
         Ok(self.with(&answer.token))
     }
 
@@ -101,7 +101,7 @@ impl Person {
             password: format!("{name}'s"),
             ..Default::default()
         };
-        self.ask("Auth/UserAdd", &request).await
+        self.call("Auth/UserAdd", &request).await
     }
 
     pub(super) async fn grant_role(
@@ -111,7 +111,7 @@ impl Person {
     ) -> Result<pb::AuthUserGrantRoleResponse, Status> {
         let (user, role) = (user.to_owned(), role.to_owned());
         let request = pb::AuthUserGrantRoleRequest { user, role };
-        self.ask("Auth/UserGrantRole", &request).await
+        self.call("Auth/UserGrantRole", &request).await
     }
 
     /// Grants a user a new role for these keys.
@@ -119,7 +119,7 @@ impl Person {
         let role = format!("{user}{}{key}", kind.as_str_name());
         let name = role.clone();
         let add = pb::AuthRoleAddRequest { name: name.clone() };
-        self.ask::<pb::AuthRoleAddResponse>("Auth/RoleAdd", &add)
+        self.call::<pb::AuthRoleAddResponse>("Auth/RoleAdd", &add)
             .await
             .unwrap();
         let perm = Some(Permission {
@@ -129,7 +129,7 @@ impl Person {
         });
         let grant = pb::AuthRoleGrantPermissionRequest { name, perm };
         let granted =
-            self.ask::<pb::AuthRoleGrantPermissionResponse>("Auth/RoleGrantPermission", &grant);
+            self.call::<pb::AuthRoleGrantPermissionResponse>("Auth/RoleGrantPermission", &grant);
         granted.await.unwrap();
         self.grant_role(user, &role).await.unwrap();
     }
@@ -161,56 +161,56 @@ pub(super) fn txn(operations: Vec<Op>) -> pb::TxnRequest {
 }
 
 /// A member with authentication enabled, and its clients.
-pub(super) struct People {
-    pub(super) bench: Bench,
-    pub(super) nobody: Person,
-    pub(super) root: Person,
+pub(super) struct TestUsers {
+    pub(super) server: TestServer,
+    pub(super) anonymous: TestUser,
+    pub(super) root: TestUser,
     /// May read and write keys from `a` up to `c` (exclusive), and read `c`.
-    pub(super) ann: Person,
+    pub(super) ann: TestUser,
 }
 
-pub(super) async fn people() -> People {
-    people_with(config()).await
+pub(super) async fn test_users() -> TestUsers {
+    test_users_with(config()).await
 }
 
-pub(super) async fn people_with(config: Config) -> People {
-    let bench = Bench::with(Config {
+pub(super) async fn test_users_with(config: Config) -> TestUsers {
+    let server = TestServer::with(Config {
         bcrypt_cost: 4,
         ..config
     })
     .await;
-    let nobody = Person {
-        port: Port::new(&bench.services, &bench.stopping),
+    let anonymous = TestUser {
+        port: Port::new(&server.services, &server.stopping),
         token: None,
         certificate: None,
     };
-    nobody.add_user("root").await.unwrap();
-    nobody.grant_role("root", "root").await.unwrap();
-    nobody.add_user("ann").await.unwrap();
-    nobody.permit("ann", Type::Readwrite, "a", "c").await;
-    nobody.permit("ann", Type::Read, "c", "").await;
+    anonymous.add_user("root").await.unwrap();
+    anonymous.grant_role("root", "root").await.unwrap();
+    anonymous.add_user("ann").await.unwrap();
+    anonymous.permit("ann", Type::Readwrite, "a", "c").await;
+    anonymous.permit("ann", Type::Read, "c", "").await;
     let enable = pb::AuthEnableRequest {};
-    nobody
-        .ask::<pb::AuthEnableResponse>("Auth/AuthEnable", &enable)
+    anonymous
+        .call::<pb::AuthEnableResponse>("Auth/AuthEnable", &enable)
         .await
         .unwrap();
-    People {
-        root: nobody.log_in("root", "root's").await.unwrap(),
-        ann: nobody.log_in("ann", "ann's").await.unwrap(),
-        bench,
-        nobody,
+    TestUsers {
+        root: anonymous.log_in("root", "root's").await.unwrap(),
+        ann: anonymous.log_in("ann", "ann's").await.unwrap(),
+        server,
+        anonymous,
     }
 }
 
 #[tokio::test]
 async fn key_access_requires_permission() {
-    let People {
-        bench,
-        nobody,
+    let TestUsers {
+        server,
+        anonymous,
         root,
         ann,
-    } = people().await;
-    assert_refused(nobody.put("a").await, ApiError::UserEmpty);
+    } = test_users().await;
+    assert_refused(anonymous.put("a").await, ApiError::UserEmpty);
     ann.put("a").await.unwrap();
     root.put("x").await.unwrap();
     assert_refused(ann.put("c").await, ApiError::PermissionDenied);
@@ -223,11 +223,11 @@ async fn key_access_requires_permission() {
         ..range("x", "")
     };
     assert_refused(
-        ann.ask::<pb::RangeResponse>("KV/Range", &past).await,
+        ann.call::<pb::RangeResponse>("KV/Range", &past).await,
         ApiError::PermissionDenied,
     );
     // The request is validated before the caller is authenticated.
-    let wrong = nobody.with("wrong");
+    let wrong = anonymous.with("wrong");
     assert_refused(wrong.put("").await, ApiError::EmptyKey);
     assert_refused(wrong.put("a").await, ApiError::InvalidAuthToken);
     assert_refused(wrong.get("a", "").await, ApiError::InvalidAuthToken);
@@ -236,63 +236,64 @@ async fn key_access_requires_permission() {
         range_end: "d".into(),
         ..Default::default()
     };
-    let deleted = ann.ask::<pb::DeleteRangeResponse>("KV/DeleteRange", &delete);
+    let deleted = ann.call::<pb::DeleteRangeResponse>("KV/DeleteRange", &delete);
     assert_refused(deleted.await, ApiError::PermissionDenied);
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn login_returns_a_token_in_etcd_format() {
-    let People {
-        bench,
-        nobody,
+    let TestUsers {
+        server,
+        anonymous,
         root,
         ..
-    } = people().await;
+    } = test_users().await;
     let (letters, index) = root.token().split_once('.').unwrap();
     assert!(letters.len() == 16 && letters.bytes().all(|byte| byte.is_ascii_alphabetic()));
     assert!(index.parse::<u64>().is_ok());
     for (name, password) in [("root", "ann's"), ("root", ""), ("none", "x"), ("", "")] {
-        let refused = nobody.log_in(name, password).await.err().unwrap();
+        let refused = anonymous.log_in(name, password).await.err().unwrap();
         assert_eq!(refused.message(), ApiError::AuthFailed.text(), "{name}");
     }
     // `Authenticate` ignores the caller's token.
-    assert!(nobody.with("wrong").log_in("ann", "ann's").await.is_ok());
+    assert!(anonymous.with("wrong").log_in("ann", "ann's").await.is_ok());
     // A token from the future is rejected at once: no member can have issued it.
-    let future = nobody.with(&format!("{letters}.{}", u64::MAX));
+    let future = anonymous.with(&format!("{letters}.{}", u64::MAX));
     assert_refused(future.put("a").await, ApiError::InvalidAuthToken);
     let disable = pb::AuthDisableRequest {};
-    root.ask::<pb::AuthDisableResponse>("Auth/AuthDisable", &disable)
+    root.call::<pb::AuthDisableResponse>("Auth/AuthDisable", &disable)
         .await
         .unwrap();
-    let refused = nobody.log_in("root", "root's").await.err().unwrap();
+    let refused = anonymous.log_in("root", "root's").await.err().unwrap();
     assert_eq!(refused.message(), ApiError::AuthNotEnabled.text());
     // Tokens are ignored while authentication is disabled.
-    nobody.with("wrong").put("x").await.unwrap();
-    bench.stop().await;
+    anonymous.with("wrong").put("x").await.unwrap();
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn a_new_password_ends_the_old_tokens() {
-    let People {
-        bench,
-        nobody,
+    let TestUsers {
+        server,
+        anonymous,
         root,
         ann,
-    } = people().await;
+    } = test_users().await;
     let change = pb::AuthUserChangePasswordRequest {
         name: "ann".to_owned(),
         password: "new".to_owned(),
         ..Default::default()
     };
-    let changed = ann.ask::<pb::AuthUserChangePasswordResponse>("Auth/UserChangePassword", &change);
+    let changed =
+        ann.call::<pb::AuthUserChangePasswordResponse>("Auth/UserChangePassword", &change);
     assert_refused(changed.await, ApiError::PermissionDenied);
     let changed =
-        root.ask::<pb::AuthUserChangePasswordResponse>("Auth/UserChangePassword", &change);
+        root.call::<pb::AuthUserChangePasswordResponse>("Auth/UserChangePassword", &change);
     changed.await.unwrap();
     assert_refused(ann.put("a").await, ApiError::InvalidAuthToken);
-    assert!(nobody.log_in("ann", "ann's").await.is_err());
-    nobody
+    assert!(anonymous.log_in("ann", "ann's").await.is_err());
+    anonymous
         .log_in("ann", "new")
         .await
         .unwrap()
@@ -300,79 +301,79 @@ async fn a_new_password_ends_the_old_tokens() {
         .await
         .unwrap();
     root.put("a").await.unwrap();
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn users_see_only_their_own_user_and_roles() {
-    let People {
-        bench,
-        nobody,
+    let TestUsers {
+        server,
+        anonymous,
         root,
         ann,
-    } = people().await;
+    } = test_users().await;
     let user = |name: &str| pb::AuthUserGetRequest {
         name: name.to_owned(),
     };
     let role = |role: &str| pb::AuthRoleGetRequest {
         role: role.to_owned(),
     };
-    let own: pb::AuthUserGetResponse = ann.ask("Auth/UserGet", &user("ann")).await.unwrap();
+    let own: pb::AuthUserGetResponse = ann.call("Auth/UserGet", &user("ann")).await.unwrap();
     assert_eq!(own.roles, ["annREADWRITEa", "annREADc"]);
     let other = ann
-        .ask::<pb::AuthUserGetResponse>("Auth/UserGet", &user("root"))
+        .call::<pb::AuthUserGetResponse>("Auth/UserGet", &user("root"))
         .await;
     assert_refused(other, ApiError::PermissionDenied);
     let unknown = root
-        .ask::<pb::AuthUserGetResponse>("Auth/UserGet", &user("x"))
+        .call::<pb::AuthUserGetResponse>("Auth/UserGet", &user("x"))
         .await;
     assert_refused(unknown, ApiError::UserNotFound);
-    let held: pb::AuthRoleGetResponse = ann.ask("Auth/RoleGet", &role("annREADc")).await.unwrap();
+    let held: pb::AuthRoleGetResponse = ann.call("Auth/RoleGet", &role("annREADc")).await.unwrap();
     assert_eq!(held.perm.len(), 1);
     let unknown = root
-        .ask::<pb::AuthRoleGetResponse>("Auth/RoleGet", &role("x"))
+        .call::<pb::AuthRoleGetResponse>("Auth/RoleGet", &role("x"))
         .await;
     assert_refused(unknown, ApiError::RoleNotFound);
     let users: pb::AuthUserListResponse = root
-        .ask("Auth/UserList", &pb::AuthUserListRequest {})
+        .call("Auth/UserList", &pb::AuthUserListRequest {})
         .await
         .unwrap();
     assert_eq!(users.users, ["ann", "root"]);
     let roles: pb::AuthRoleListResponse = root
-        .ask("Auth/RoleList", &pb::AuthRoleListRequest {})
+        .call("Auth/RoleList", &pb::AuthRoleListRequest {})
         .await
         .unwrap();
     assert_eq!(roles.roles, ["annREADWRITEa", "annREADc"]);
-    let status: pb::AuthStatusResponse = nobody
-        .ask("Auth/AuthStatus", &pb::AuthStatusRequest {})
+    let status: pb::AuthStatusResponse = anonymous
+        .call("Auth/AuthStatus", &pb::AuthStatusRequest {})
         .await
         .unwrap();
     assert_eq!((status.enabled, status.auth_revision), (true, 10));
-    let wrong = nobody.with("wrong");
-    let status = wrong.ask::<pb::AuthStatusResponse>("Auth/AuthStatus", &pb::AuthStatusRequest {});
+    let wrong = anonymous.with("wrong");
+    let status = wrong.call::<pb::AuthStatusResponse>("Auth/AuthStatus", &pb::AuthStatusRequest {});
     assert_refused(status.await, ApiError::InvalidAuthToken);
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn unauthorized_user_add_is_refused_before_hashing() {
-    let People {
-        bench,
-        nobody,
+    let TestUsers {
+        server,
+        anonymous,
         root,
         ann,
-    } = people().await;
+    } = test_users().await;
     let before = std::time::Instant::now();
-    let slow = Bench::with(Config {
+    let slow = TestServer::with(Config {
         bcrypt_cost: 31,
         ..config()
     })
     .await;
     // A hash takes an hour at this cost, but the rejection must be quick.
     let port = Port::new(&slow.services, &slow.stopping);
-    let there = Person {
+    let there = TestUser {
         port,
-        ..nobody.clone()
+        ..anonymous.clone()
     };
     let add = |name: &str| pb::AuthUserAddRequest {
         name: name.to_owned(),
@@ -380,16 +381,16 @@ async fn unauthorized_user_add_is_refused_before_hashing() {
         ..Default::default()
     };
     there
-        .ask::<pb::AuthUserAddResponse>("Auth/UserAdd", &add("root"))
+        .call::<pb::AuthUserAddResponse>("Auth/UserAdd", &add("root"))
         .await
         .unwrap();
     there.grant_role("root", "root").await.unwrap();
     there
-        .ask::<pb::AuthEnableResponse>("Auth/AuthEnable", &pb::AuthEnableRequest {})
+        .call::<pb::AuthEnableResponse>("Auth/AuthEnable", &pb::AuthEnableRequest {})
         .await
         .unwrap();
     assert_refused(there.add_user("x").await, ApiError::UserEmpty);
-    assert!(before.elapsed() < PATIENCE);
+    assert!(before.elapsed() < TIMEOUT);
     assert_refused(ann.add_user("x").await, ApiError::PermissionDenied);
     assert_refused(root.add_user("ann").await, ApiError::UserAlreadyExist);
     assert_refused(root.add_user("").await, ApiError::UserEmpty);
@@ -398,12 +399,12 @@ async fn unauthorized_user_add_is_refused_before_hashing() {
         password: "x".repeat(73),
         ..Default::default()
     };
-    let refused = nobody
-        .ask::<pb::AuthUserAddResponse>("Auth/UserAdd", &long)
+    let refused = anonymous
+        .call::<pb::AuthUserAddResponse>("Auth/UserAdd", &long)
         .await;
     assert_refused(refused, ApiError::PasswordTooLong);
     slow.stop().await;
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
@@ -417,12 +418,12 @@ async fn jwt_is_rejected_after_the_auth_revision_changes() {
         private_key: secret,
         ttl: Duration::from_secs(300),
     });
-    let People {
-        bench,
-        nobody,
+    let TestUsers {
+        server,
+        anonymous,
         root,
         ann,
-    } = people_with(Config {
+    } = test_users_with(Config {
         auth_token,
         ..config()
     })
@@ -434,30 +435,33 @@ async fn jwt_is_rejected_after_the_auth_revision_changes() {
     assert_refused(ann.get("a", "").await, ApiError::AuthOldRevision);
     // As in etcd, the auth revision is not checked for the root role.
     root.add_user("cid").await.unwrap();
-    let ann = nobody.log_in("ann", "ann's").await.unwrap();
+    let ann = anonymous.log_in("ann", "ann's").await.unwrap();
     ann.put("a").await.unwrap();
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn certificate_name_is_the_user_with_client_cert_auth() {
-    let People {
-        bench, nobody, ann, ..
-    } = people_with(Config {
+    let TestUsers {
+        server,
+        anonymous,
+        ann,
+        ..
+    } = test_users_with(Config {
         client_cert_auth: true,
         ..config()
     })
     .await;
-    let named = |name: &str| Person {
+    let named = |name: &str| TestUser {
         certificate: Some(name.into()),
-        ..nobody.clone()
+        ..anonymous.clone()
     };
     named("ann").put("a").await.unwrap();
     assert_refused(named("ann").put("x").await, ApiError::PermissionDenied);
     named("root").put("x").await.unwrap();
     assert_refused(named("nobody").put("a").await, ApiError::PermissionDenied);
     // A token, even an invalid one, takes precedence over a certificate.
-    let both = Person {
+    let both = TestUser {
         certificate: Some("root".into()),
         ..ann
     };
@@ -466,11 +470,11 @@ async fn certificate_name_is_the_user_with_client_cert_auth() {
         both.with("wrong").put("x").await,
         ApiError::InvalidAuthToken,
     );
-    bench.stop().await;
+    server.stop().await;
 }
 
 /// Creates a watch and returns the first response.
-pub(super) async fn watch(caller: &Person, key: &str, range_end: &str) -> pb::WatchResponse {
+pub(super) async fn watch(caller: &TestUser, key: &str, range_end: &str) -> pb::WatchResponse {
     let create = pb::WatchCreateRequest {
         key: key.to_owned().into(),
         range_end: range_end.to_owned().into(),
@@ -478,7 +482,7 @@ pub(super) async fn watch(caller: &Person, key: &str, range_end: &str) -> pb::Wa
     };
     let request_union = Some(RequestUnion::CreateRequest(create));
     let request = pb::WatchRequest { request_union };
-    caller.ask("Watch/Watch", &request).await.unwrap()
+    caller.call("Watch/Watch", &request).await.unwrap()
 }
 
 /// A request that passes validation, so that authentication is reached.

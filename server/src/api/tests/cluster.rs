@@ -6,7 +6,7 @@ use std::pin::pin;
 
 const LEARNER_URL: &str = "http://127.0.0.1:1";
 
-impl Bench {
+impl TestServer {
     async fn add(&mut self, url: &str, is_learner: bool) -> Result<pb::MemberAddResponse, Status> {
         let request = pb::MemberAddRequest {
             peer_ur_ls: vec![url.to_owned()],
@@ -38,8 +38,8 @@ impl Bench {
 
 #[tokio::test]
 async fn a_learner_is_added_moved_and_removed() {
-    let mut bench = Bench::start().await;
-    let added = bench.add(LEARNER_URL, true).await.unwrap();
+    let mut server = TestServer::start().await;
+    let added = server.add(LEARNER_URL, true).await.unwrap();
     let learner = added.member.unwrap();
     assert_eq!(added.header.unwrap().revision, 0);
     assert_eq!(
@@ -53,84 +53,84 @@ async fn a_learner_is_added_moved_and_removed() {
     assert_eq!(added.members.len(), 2);
     assert!(added.members.contains(&learner));
     assert_refused(
-        bench.add("http://127.0.0.1:2", true).await,
+        server.add("http://127.0.0.1:2", true).await,
         ApiError::TooManyLearners,
     );
     assert_refused(
-        bench.add("http://127.0.0.1:2380", true).await,
+        server.add("http://127.0.0.1:2380", true).await,
         ApiError::PeerURLExist,
     );
     // The learner has never started, so it has no data.
-    assert_refused(bench.promote(learner.id).await, ApiError::LearnerNotReady);
-    assert_refused(bench.promote(MEMBER_ID).await, ApiError::MemberNotLearner);
-    let moved = bench
+    assert_refused(server.promote(learner.id).await, ApiError::LearnerNotReady);
+    assert_refused(server.promote(MEMBER_ID).await, ApiError::MemberNotLearner);
+    let moved = server
         .update(learner.id, &["http://127.0.0.1:3"])
         .await
         .unwrap();
     let urls = moved.members.iter().find(|member| member.id == learner.id);
     assert_eq!(urls.unwrap().peer_ur_ls, ["http://127.0.0.1:3"]);
-    let left = bench.remove(learner.id).await.unwrap();
+    let left = server.remove(learner.id).await.unwrap();
     assert_eq!(left.members.len(), 1);
-    assert_refused(bench.remove(learner.id).await, ApiError::MemberNotFound);
-    bench.stop().await;
+    assert_refused(server.remove(learner.id).await, ApiError::MemberNotFound);
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn added_voter_does_not_block_writes_before_it_starts() {
-    let mut bench = Bench::start().await;
-    let added = bench.add(LEARNER_URL, false).await.unwrap();
+    let mut server = TestServer::start().await;
+    let added = server.add(LEARNER_URL, false).await.unwrap();
     let second = added.member.unwrap();
     assert!(!second.is_learner);
     assert_eq!(added.members.len(), 2);
     // A third voter is refused, because too few of the voters have started.
     assert_refused(
-        bench.add("http://127.0.0.1:2", false).await,
+        server.add("http://127.0.0.1:2", false).await,
         ApiError::MemberNotEnoughStarted,
     );
-    assert_refused(bench.promote(second.id).await, ApiError::LearnerNotReady);
+    assert_refused(server.promote(second.id).await, ApiError::LearnerNotReady);
     // The new voter is not part of the quorum yet.
-    bench.put("a", "1").await.unwrap();
+    server.put("a", "1").await.unwrap();
     assert_refused(
-        bench.add("http://127.0.0.1:2", true).await,
+        server.add("http://127.0.0.1:2", true).await,
         ApiError::Unhealthy,
     );
-    let left = bench.remove(second.id).await.unwrap();
+    let left = server.remove(second.id).await.unwrap();
     assert_eq!(left.members.len(), 1);
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn invalid_changes_are_refused_in_etcd_order() {
-    let mut bench = Bench::start().await;
+    let mut server = TestServer::start().await;
     for url in ["http://10.0.0.1", "10.0.0.1:1", "http://a:1/x", ""] {
-        assert_refused(bench.add(url, false).await, ApiError::MemberBadURLs);
+        assert_refused(server.add(url, false).await, ApiError::MemberBadURLs);
     }
     // The member ID is checked before the URLs.
-    assert_refused(bench.update(5, &["bad"]).await, ApiError::MemberNotFound);
-    assert_refused(bench.update(MEMBER_ID, &[]).await, ApiError::MemberBadURLs);
+    assert_refused(server.update(5, &["bad"]).await, ApiError::MemberNotFound);
+    assert_refused(server.update(MEMBER_ID, &[]).await, ApiError::MemberBadURLs);
     assert_refused(
-        bench.update(MEMBER_ID, &["http://10.0.0.1"]).await,
+        server.update(MEMBER_ID, &["http://10.0.0.1"]).await,
         ApiError::MemberBadURLs,
     );
-    assert_refused(bench.promote(5).await, ApiError::MemberNotFound);
-    assert_refused(bench.remove(5).await, ApiError::MemberNotFound);
+    assert_refused(server.promote(5).await, ApiError::MemberNotFound);
+    assert_refused(server.remove(5).await, ApiError::MemberNotFound);
     // The last voter can't be removed.
     assert_refused(
-        bench.remove(MEMBER_ID).await,
+        server.remove(MEMBER_ID).await,
         ApiError::MemberNotEnoughStarted,
     );
-    bench
+    server
         .update(MEMBER_ID, &["http://127.0.0.1:2380"])
         .await
         .unwrap();
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn lists_of_members_and_alarms_wait_for_a_quorum() {
-    let mut bench = Bench::without_quorum();
+    let mut server = TestServer::without_quorum();
     let list = |linearizable| {
-        let mut cluster = bench.cluster.clone();
+        let mut cluster = server.cluster.clone();
         async move {
             let request = pb::MemberListRequest { linearizable };
             cluster.member_list(request).await
@@ -138,24 +138,24 @@ async fn lists_of_members_and_alarms_wait_for_a_quorum() {
     };
     assert!(poll!(pin!(list(false))).is_ready());
     assert!(poll!(pin!(list(true))).is_pending());
-    let alarms = bench.maintenance.alarm(pb::AlarmRequest::default());
+    let alarms = server.maintenance.alarm(pb::AlarmRequest::default());
     assert!(poll!(pin!(alarms)).is_pending());
-    bench.stop().await;
+    server.stop().await;
 }
 
 /// The member becomes a learner while it is starting. If it missed that change, it would keep
 /// serving requests as a voter until the next membership change.
 #[tokio::test]
 async fn a_learner_answers_serializable_reads_alone() {
-    let mut bench = Bench::learner().await;
+    let mut server = TestServer::learner().await;
     let local = pb::RangeRequest {
         serializable: true,
         ..point("a")
     };
-    bench.range(local).await.unwrap();
+    server.range(local).await.unwrap();
     assert_refused(
-        bench.range(point("a")).await,
+        server.range(point("a")).await,
         ApiError::NotSupportedForLearner,
     );
-    bench.stop().await;
+    server.stop().await;
 }

@@ -4,7 +4,7 @@ use super::*;
 use sternpost_raft::FeedItem;
 use tokio_stream::{StreamExt as _, iter};
 
-impl Bench {
+impl TestServer {
     async fn grant(&mut self, id: i64, ttl: i64) -> Result<pb::LeaseGrantResponse, Status> {
         let request = pb::LeaseGrantRequest { ttl, id };
         self.lease
@@ -48,37 +48,37 @@ impl Bench {
 
 #[tokio::test]
 async fn grant_raises_short_ttls_and_generates_ids() {
-    let mut bench = Bench::start().await;
+    let mut server = TestServer::start().await;
     // The minimum TTL is 1.5 election timeouts of 100 ms, rounded up to seconds.
-    assert_eq!(bench.grant(7, 0).await.unwrap().ttl, 1);
-    assert_eq!(bench.grant(-7, -5).await.unwrap().ttl, 1);
-    let drawn = bench.grant(0, 60).await.unwrap();
-    assert!(drawn.id > 0);
-    assert_eq!(drawn.ttl, 60);
-    assert_refused(bench.grant(drawn.id, 60).await, ApiError::LeaseExist);
+    assert_eq!(server.grant(7, 0).await.unwrap().ttl, 1);
+    assert_eq!(server.grant(-7, -5).await.unwrap().ttl, 1);
+    let generated = server.grant(0, 60).await.unwrap();
+    assert!(generated.id > 0);
+    assert_eq!(generated.ttl, 60);
+    assert_refused(server.grant(generated.id, 60).await, ApiError::LeaseExist);
     assert_refused(
-        bench.grant(1, 9_000_000_001).await,
+        server.grant(1, 9_000_000_001).await,
         ApiError::LeaseTTLTooLarge,
     );
     assert_eq!(
-        bench.grant(1, 9_000_000_000).await.unwrap().ttl,
+        server.grant(1, 9_000_000_000).await.unwrap().ttl,
         9_000_000_000
     );
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn a_lease_is_known_once_granted_and_unknown_once_revoked() {
-    let mut bench = Bench::start().await;
-    bench.grant(7, 60).await.unwrap();
+    let mut server = TestServer::start().await;
+    server.grant(7, 60).await.unwrap();
     assert_eq!(
-        bench.keep_alive(&[7, 8, 7]).await,
+        server.keep_alive(&[7, 8, 7]).await,
         [60, 0, 60],
         "an unknown lease does not end the stream"
     );
-    bench.put_attached("b", 7).await;
-    bench.put_attached("a", 7).await;
-    let left = bench.time_to_live(7, true).await;
+    server.put_attached("b", 7).await;
+    server.put_attached("a", 7).await;
+    let left = server.time_to_live(7, true).await;
     assert!(
         (30..60).contains(&left.ttl),
         "the TTL is rounded down: {}",
@@ -88,26 +88,31 @@ async fn a_lease_is_known_once_granted_and_unknown_once_revoked() {
     assert_eq!(left.keys, ["a", "b"]);
 
     let revoke = pb::LeaseRevokeRequest { id: 7 };
-    let answer = bench.lease.lease_revoke(revoke).await.unwrap().into_inner();
+    let answer = server
+        .lease
+        .lease_revoke(revoke)
+        .await
+        .unwrap()
+        .into_inner();
     assert_eq!(revision(&answer.header), 4, "one revision deletes all keys");
-    assert_eq!(bench.keep_alive(&[7]).await, [0]);
-    let gone = bench.time_to_live(7, true).await;
+    assert_eq!(server.keep_alive(&[7]).await, [0]);
+    let gone = server.time_to_live(7, true).await;
     assert_eq!((gone.id, gone.ttl, gone.granted_ttl), (7, -1, 0));
-    assert_eq!(bench.range(from("a")).await.unwrap().count, 0);
+    assert_eq!(server.range(from("a")).await.unwrap().count, 0);
     assert_refused(
-        bench.lease.lease_revoke(revoke).await,
+        server.lease.lease_revoke(revoke).await,
         ApiError::LeaseNotFound,
     );
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn leases_are_listed_by_the_time_they_have_left() {
-    let mut bench = Bench::start().await;
+    let mut server = TestServer::start().await;
     for (id, ttl) in [(1, 300), (2, 100), (3, 200)] {
-        bench.grant(id, ttl).await.unwrap();
+        server.grant(id, ttl).await.unwrap();
     }
-    let list = bench
+    let list = server
         .lease
         .lease_leases(pb::LeaseLeasesRequest {})
         .await
@@ -115,15 +120,15 @@ async fn leases_are_listed_by_the_time_they_have_left() {
         .into_inner();
     let ids: Vec<i64> = list.leases.iter().map(|lease| lease.id).collect();
     assert_eq!(ids, [2, 3, 1]);
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn lease_expiry_deletes_attached_keys() {
-    let mut bench = Bench::start().await;
-    bench.grant(7, 1).await.unwrap();
-    bench.put_attached("a", 7).await;
-    let (_, mut feed) = bench.member.node.feed().subscribe();
+    let mut server = TestServer::start().await;
+    server.grant(7, 1).await.unwrap();
+    server.put_attached("a", 7).await;
+    let (_, mut feed) = server.member.node.feed().subscribe();
     let granted = tokio::time::Instant::now();
     let deleted = loop {
         let Some(FeedItem::Next(published)) = feed.next().await else {
@@ -140,23 +145,23 @@ async fn lease_expiry_deletes_attached_keys() {
     assert!(deleted.events[0].is_delete());
     assert_eq!(deleted.events[0].key, "a");
     assert_eq!(
-        bench.keep_alive(&[7]).await,
+        server.keep_alive(&[7]).await,
         [0],
         "an expired lease can't be renewed"
     );
-    assert_eq!(bench.member.metrics.lease.revoked.get(), 1);
-    bench.stop().await;
+    assert_eq!(server.member.metrics.lease.revoked.get(), 1);
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn restart_resets_lease_ttls() {
     let directory = Arc::new(tempfile::tempdir().unwrap());
-    let mut bench = Bench::on(directory.clone(), config()).await;
-    bench.grant(7, 60).await.unwrap();
-    bench.put_attached("a", 7).await;
-    bench.stop().await;
-    let mut bench = Bench::on(directory, config()).await;
-    let left = bench.time_to_live(7, true).await;
+    let mut server = TestServer::on(directory.clone(), config()).await;
+    server.grant(7, 60).await.unwrap();
+    server.put_attached("a", 7).await;
+    server.stop().await;
+    let mut server = TestServer::on(directory, config()).await;
+    let left = server.time_to_live(7, true).await;
     assert!(
         (30..=60).contains(&left.ttl),
         "expected the full TTL plus an election timeout: {}",
@@ -164,6 +169,6 @@ async fn restart_resets_lease_ttls() {
     );
     assert_eq!(left.granted_ttl, 60);
     assert_eq!(left.keys, ["a"]);
-    assert_eq!(bench.keep_alive(&[7]).await, [60]);
-    bench.stop().await;
+    assert_eq!(server.keep_alive(&[7]).await, [60]);
+    server.stop().await;
 }

@@ -1,6 +1,6 @@
 //! Tests of the Lock and Election services.
 
-use super::{Bench, PATIENCE, assert_refused, from, point, revision};
+use super::{TIMEOUT, TestServer, assert_refused, from, point, revision};
 use crate::error::ApiError;
 use std::time::Duration;
 use sternpost_proto::{
@@ -11,7 +11,7 @@ use sternpost_proto::{
 use tokio::{task::JoinHandle, time::timeout};
 use tonic::{Code, Status};
 
-impl Bench {
+impl TestServer {
     async fn granted(&mut self, id: i64) -> i64 {
         let grant = etcd::LeaseGrantRequest { ttl: 600, id };
         self.lease.lease_grant(grant).await.unwrap().into_inner().id
@@ -39,7 +39,7 @@ impl Bench {
                 tokio::task::yield_now().await;
             }
         };
-        let counted = timeout(PATIENCE, counted).await;
+        let counted = timeout(TIMEOUT, counted).await;
         counted.unwrap_or_else(|_| panic!("timed out waiting for {wanted} keys"));
     }
 
@@ -59,148 +59,148 @@ impl Bench {
 }
 
 async fn done<T>(task: JoinHandle<Result<T, Status>>) -> Result<T, Status> {
-    timeout(PATIENCE, task).await.expect("it ends").unwrap()
+    timeout(TIMEOUT, task).await.expect("it ends").unwrap()
 }
 
 #[tokio::test]
 async fn oldest_key_holds_the_lock_even_if_put_directly() {
-    let mut bench = Bench::start().await;
+    let mut server = TestServer::start().await;
     for id in [1, 2, 0x7f] {
-        bench.granted(id).await;
+        server.granted(id).await;
     }
     // The key that a client creates if it queues without the service.
-    bench.put("jobs/1", "").await.unwrap();
-    let second = bench.locking(2);
-    bench.keys(2).await;
-    let third = bench.locking(0x7f);
-    bench.keys(3).await;
+    server.put("jobs/1", "").await.unwrap();
+    let second = server.locking(2);
+    server.keys(2).await;
+    let third = server.locking(0x7f);
+    server.keys(3).await;
     assert!(!second.is_finished());
-    bench.unlock("jobs/1").await;
+    server.unlock("jobs/1").await;
     let locked = done(second).await.unwrap();
     assert_eq!(locked.key, "jobs/2");
-    let found = bench.range(point("jobs/2")).await.unwrap();
+    let found = server.range(point("jobs/2")).await.unwrap();
     assert_eq!((found.kvs[0].lease, found.kvs[0].value.len()), (2, 0));
     assert!(!third.is_finished());
     // A client that holds the lock gets it again.
-    assert_eq!(done(bench.locking(2)).await.unwrap().key, "jobs/2");
-    bench.unlock("jobs/2").await;
+    assert_eq!(done(server.locking(2)).await.unwrap().key, "jobs/2");
+    server.unlock("jobs/2").await;
     assert_eq!(done(third).await.unwrap().key, "jobs/7f");
-    bench.unlock("jobs/7f").await;
+    server.unlock("jobs/7f").await;
     // Unlocking a lock that isn't held is no error.
-    bench.unlock("jobs/7f").await;
-    bench.stop().await;
+    server.unlock("jobs/7f").await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn lock_without_a_lease_gets_a_60_second_lease() {
-    let mut bench = Bench::start().await;
-    let key = done(bench.locking(0)).await.unwrap().key;
-    let lease = bench.range(point(str::from_utf8(&key).unwrap())).await;
+    let mut server = TestServer::start().await;
+    let key = done(server.locking(0)).await.unwrap().key;
+    let lease = server.range(point(str::from_utf8(&key).unwrap())).await;
     let id = lease.unwrap().kvs[0].lease;
     assert_eq!(key, format!("jobs/{id:x}"));
     let asked = etcd::LeaseTimeToLiveRequest { id, keys: false };
-    let left = bench.lease.lease_time_to_live(asked).await.unwrap();
+    let left = server.lease.lease_time_to_live(asked).await.unwrap();
     assert_eq!(left.into_inner().granted_ttl, 60);
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn cancelled_waiter_leaves_the_queue() {
-    let mut bench = Bench::start().await;
+    let mut server = TestServer::start().await;
     for id in [1, 2, 3] {
-        bench.granted(id).await;
+        server.granted(id).await;
     }
-    done(bench.locking(1)).await.unwrap();
-    let (second, third) = (bench.locking(2), bench.locking(3));
-    bench.keys(3).await;
+    done(server.locking(1)).await.unwrap();
+    let (second, third) = (server.locking(2), server.locking(3));
+    server.keys(3).await;
     second.abort();
-    bench.keys(2).await;
+    server.keys(2).await;
     // A client whose key was deleted doesn't get the lock.
-    bench.unlock("jobs/3").await;
-    bench.unlock("jobs/1").await;
+    server.unlock("jobs/3").await;
+    server.unlock("jobs/1").await;
     assert_refused(done(third).await, ApiError::SessionExpired);
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn a_deadline_ends_the_wait() {
-    let mut bench = Bench::start().await;
+    let mut server = TestServer::start().await;
     for id in [1, 2] {
-        bench.granted(id).await;
+        server.granted(id).await;
     }
-    done(bench.locking(1)).await.unwrap();
+    done(server.locking(1)).await.unwrap();
     let mut request = tonic::Request::new(pb::LockRequest {
         name: "jobs".into(),
         lease: 2,
     });
     request.set_timeout(Duration::from_millis(50));
-    let late = bench.lock.lock(request).await;
+    let late = server.lock.lock(request).await;
     assert_eq!(late.unwrap_err().code(), Code::DeadlineExceeded);
-    bench.keys(1).await;
-    bench.stop().await;
+    server.keys(1).await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn errors_have_etcd_s_texts_and_no_code() {
-    let mut bench = Bench::start().await;
-    let unknown = done(bench.locking(99)).await.unwrap_err();
+    let mut server = TestServer::start().await;
+    let unknown = done(server.locking(99)).await.unwrap_err();
     let actual = (unknown.code(), unknown.message());
     assert_eq!(actual, (Code::Unknown, ApiError::LeaseNotFound.text()));
-    let unlocked = bench.lock.unlock(pb::UnlockRequest::default()).await;
+    let unlocked = server.lock.unlock(pb::UnlockRequest::default()).await;
     let unlocked = unlocked.unwrap_err();
     let actual = (unlocked.code(), unlocked.message());
     assert_eq!(actual, (Code::Unknown, ApiError::EmptyKey.text()));
-    let resigned = bench.election.resign(election::ResignRequest::default());
+    let resigned = server.election.resign(election::ResignRequest::default());
     assert_refused(resigned.await, ApiError::LeaderFieldMissing);
-    let proclaimed = bench
+    let proclaimed = server
         .election
         .proclaim(election::ProclaimRequest::default());
     assert_refused(proclaimed.await, ApiError::LeaderFieldMissing);
     let name = "office".into();
-    let leader = bench.election.leader(election::LeaderRequest { name });
+    let leader = server.election.leader(election::LeaderRequest { name });
     assert_refused(leader.await, ApiError::ElectionNoLeader);
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn the_oldest_candidate_leads_and_is_observed() {
-    let mut bench = Bench::start().await;
+    let mut server = TestServer::start().await;
     for id in [1, 2] {
-        bench.granted(id).await;
+        server.granted(id).await;
     }
     let request = || election::LeaderRequest {
         name: "office".into(),
     };
-    let observed = bench.election.observe(request()).await.unwrap();
+    let observed = server.election.observe(request()).await.unwrap();
     let mut observed = observed.into_inner();
     let mut next_value = async || {
-        let next = timeout(PATIENCE, observed.message()).await;
+        let next = timeout(TIMEOUT, observed.message()).await;
         let kv = next.unwrap().unwrap().unwrap().kv.unwrap();
         String::from_utf8(kv.value.to_vec()).unwrap()
     };
-    let elected = bench.campaign(1, "one").await.unwrap();
+    let elected = server.campaign(1, "one").await.unwrap();
     let leader = elected.leader.unwrap();
     assert_eq!(leader.key, "office/1");
     assert_eq!(leader.rev, revision(&elected.header));
     assert_eq!(next_value().await, "one");
-    let mut rival = Box::pin(bench.campaign(2, "two"));
+    let mut rival = Box::pin(server.campaign(2, "two"));
     assert!(futures_util::poll!(&mut rival).is_pending());
     // Campaigning again with another value proclaims that value.
-    let again = bench.campaign(1, "uno").await.unwrap().leader.unwrap();
+    let again = server.campaign(1, "uno").await.unwrap().leader.unwrap();
     assert_eq!(again, leader);
     assert_eq!(next_value().await, "uno");
     let proclaim = |leader: &LeaderKey| election::ProclaimRequest {
         leader: Some(leader.clone()),
         value: "eins".into(),
     };
-    let mut client = bench.election.clone();
+    let mut client = server.election.clone();
     client.proclaim(proclaim(&leader)).await.unwrap();
     assert_eq!(next_value().await, "eins");
     let resign = election::ResignRequest {
         leader: Some(leader.clone()),
     };
     client.resign(resign.clone()).await.unwrap();
-    let next = timeout(PATIENCE, rival).await.unwrap().unwrap();
+    let next = timeout(TIMEOUT, rival).await.unwrap().unwrap();
     assert_eq!(next.leader.unwrap().key, "office/2");
     assert_eq!(next_value().await, "two");
     let leading = client.leader(request()).await.unwrap().into_inner();
@@ -208,21 +208,21 @@ async fn the_oldest_candidate_leads_and_is_observed() {
     client.resign(resign).await.expect("may resign twice");
     let late = client.proclaim(proclaim(&leader)).await;
     assert_refused(late, ApiError::ElectionNotLeader);
-    bench.stop().await;
+    server.stop().await;
 }
 
 /// Waiting clients get an error when the server stops, and don't delay the shutdown.
 #[tokio::test]
 async fn shutdown_fails_waiting_lock_requests() {
-    let mut bench = Bench::start().await;
+    let mut server = TestServer::start().await;
     for id in [1, 2] {
-        bench.granted(id).await;
+        server.granted(id).await;
     }
-    done(bench.locking(1)).await.unwrap();
-    let waiting = bench.locking(2);
-    bench.keys(2).await;
-    bench.stopping.cancel();
+    done(server.locking(1)).await.unwrap();
+    let waiting = server.locking(2);
+    server.keys(2).await;
+    server.stopping.cancel();
     assert_refused(done(waiting).await, ApiError::Stopped);
-    bench.keys(1).await;
-    bench.stop().await;
+    server.keys(1).await;
+    server.stop().await;
 }

@@ -3,7 +3,7 @@
 use super::*;
 use pb::{AlarmType, alarm_request::AlarmAction, downgrade_request::DowngradeAction};
 
-impl Bench {
+impl TestServer {
     async fn alarm(
         &mut self,
         action: i32,
@@ -36,9 +36,9 @@ impl Bench {
 
 #[tokio::test]
 async fn status_reports_all_fields() {
-    let mut bench = Bench::start().await;
-    bench.put("a", "1").await.unwrap();
-    let status = bench
+    let mut server = TestServer::start().await;
+    server.put("a", "1").await.unwrap();
+    let status = server
         .maintenance
         .status(pb::StatusRequest {})
         .await
@@ -47,7 +47,7 @@ async fn status_reports_all_fields() {
     assert_eq!(status.version, "3.7.4");
     assert_eq!(status.storage_version, "3.7.0");
     assert_eq!(status.leader, MEMBER_ID);
-    assert_eq!(status.raft_term, bench.member.node.term());
+    assert_eq!(status.raft_term, server.member.node.term());
     assert_eq!(status.raft_index, status.raft_applied_index);
     assert!(status.raft_index > 0);
     assert!(status.db_size > 0 && status.db_size >= status.db_size_in_use);
@@ -56,24 +56,24 @@ async fn status_reports_all_fields() {
     assert!(!status.is_learner);
     assert_eq!(status.errors, Vec::<String>::new());
 
-    bench
+    server
         .alarm(AlarmAction::Activate.into(), 5, AlarmType::Corrupt.into())
         .await
         .unwrap();
-    let status = bench
+    let status = server
         .maintenance
         .status(pb::StatusRequest {})
         .await
         .unwrap()
         .into_inner();
     assert_eq!(status.errors, ["memberID:5 alarm:CORRUPT"]);
-    assert_refused(bench.put("a", "2").await, ApiError::Corrupt);
-    bench.stop().await;
+    assert_refused(server.put("a", "2").await, ApiError::Corrupt);
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn alarms_are_raised_listed_and_cleared() {
-    let mut bench = Bench::start().await;
+    let mut server = TestServer::start().await;
     let (get, activate, deactivate) = (
         AlarmAction::Get as i32,
         AlarmAction::Activate as i32,
@@ -88,43 +88,43 @@ async fn alarms_are_raised_listed_and_cleared() {
         member_id: 5,
         alarm: nospace,
     };
-    assert_eq!(bench.alarm(get, 0, none).await.unwrap(), []);
+    assert_eq!(server.alarm(get, 0, none).await.unwrap(), []);
     assert_eq!(
-        bench.alarm(activate, 5, nospace).await.unwrap(),
+        server.alarm(activate, 5, nospace).await.unwrap(),
         [nospace_of_5]
     );
     assert_eq!(
-        bench.alarm(activate, 5, nospace).await.unwrap(),
+        server.alarm(activate, 5, nospace).await.unwrap(),
         [nospace_of_5],
         "activation is idempotent"
     );
-    assert_eq!(bench.alarm(activate, 5, none).await.unwrap(), []);
+    assert_eq!(server.alarm(activate, 5, none).await.unwrap(), []);
     assert_eq!(
-        bench.alarm(get, 99, none).await.unwrap(),
+        server.alarm(get, 99, none).await.unwrap(),
         [nospace_of_5],
         "GET ignores the member ID"
     );
-    assert_eq!(bench.alarm(get, 0, corrupt).await.unwrap(), []);
-    assert_eq!(bench.alarm(deactivate, 6, nospace).await.unwrap(), []);
+    assert_eq!(server.alarm(get, 0, corrupt).await.unwrap(), []);
+    assert_eq!(server.alarm(deactivate, 6, nospace).await.unwrap(), []);
     assert_eq!(
-        bench.alarm(deactivate, 5, nospace).await.unwrap(),
+        server.alarm(deactivate, 5, nospace).await.unwrap(),
         [nospace_of_5]
     );
-    assert_eq!(bench.alarm(get, 0, none).await.unwrap(), []);
-    assert_refused(bench.alarm(7, 0, none).await, ApiError::UnknownAlarmAction);
+    assert_eq!(server.alarm(get, 0, none).await.unwrap(), []);
+    assert_refused(server.alarm(7, 0, none).await, ApiError::UnknownAlarmAction);
     assert_refused(
-        bench.alarm(activate, 5, 7).await,
+        server.alarm(activate, 5, 7).await,
         ApiError::UnknownAlarmType,
     );
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn hash_kv_matches_etcd() {
-    let mut bench = Bench::start().await;
-    bench.put("a", "1").await.unwrap();
+    let mut server = TestServer::start().await;
+    server.put("a", "1").await.unwrap();
     let request = |revision| pb::HashKvRequest { revision };
-    let hash = bench
+    let hash = server
         .maintenance
         .hash_kv(request(0))
         .await
@@ -136,24 +136,24 @@ async fn hash_kv_matches_etcd() {
     );
     assert_eq!(revision(&hash.header), 2);
     assert_refused(
-        bench.maintenance.hash_kv(request(3)).await,
+        server.maintenance.hash_kv(request(3)).await,
         ApiError::FutureRev,
     );
-    let all = bench
+    let all = server
         .maintenance
         .hash(pb::HashRequest {})
         .await
         .unwrap()
         .into_inner();
     assert_eq!(revision(&all.header), 2);
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn defragment_and_move_leader_answer_without_header() {
-    let mut bench = Bench::start().await;
-    bench.put("a", "1").await.unwrap();
-    let answer = bench
+    let mut server = TestServer::start().await;
+    server.put("a", "1").await.unwrap();
+    let answer = server
         .maintenance
         .defragment(pb::DefragmentRequest {})
         .await
@@ -161,7 +161,7 @@ async fn defragment_and_move_leader_answer_without_header() {
         .into_inner();
     assert_eq!(answer.header, None);
     let to = |target_id| pb::MoveLeaderRequest { target_id };
-    let answer = bench
+    let answer = server
         .maintenance
         .move_leader(to(MEMBER_ID))
         .await
@@ -169,39 +169,39 @@ async fn defragment_and_move_leader_answer_without_header() {
         .into_inner();
     assert_eq!(answer.header, None);
     assert_refused(
-        bench.maintenance.move_leader(to(5)).await,
+        server.maintenance.move_leader(to(5)).await,
         ApiError::BadLeaderTransferee,
     );
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn a_downgrade_is_checked() {
-    let mut bench = Bench::start().await;
+    let mut server = TestServer::start().await;
     let (validate, cancel) = (
         DowngradeAction::Validate as i32,
         DowngradeAction::Cancel as i32,
     );
-    assert_eq!(bench.downgrade(validate, "3.6").await.unwrap(), "3.7");
-    assert_eq!(bench.downgrade(cancel, "").await.unwrap(), "3.7");
+    assert_eq!(server.downgrade(validate, "3.6").await.unwrap(), "3.7");
+    assert_eq!(server.downgrade(cancel, "").await.unwrap(), "3.7");
     assert_refused(
-        bench.downgrade(validate, "x").await,
+        server.downgrade(validate, "x").await,
         ApiError::WrongDowngradeVersionFormat,
     );
     assert_refused(
-        bench.downgrade(validate, "3.5").await,
+        server.downgrade(validate, "3.5").await,
         ApiError::InvalidDowngradeTargetVersion,
     );
-    assert_refused(bench.downgrade(7, "3.6").await, ApiError::UnknownMethod);
-    bench.stop().await;
+    assert_refused(server.downgrade(7, "3.6").await, ApiError::UnknownMethod);
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn member_attributes_are_published_only_once() {
     let directory = Arc::new(tempfile::tempdir().unwrap());
-    let mut bench = Bench::on(directory.clone(), config()).await;
+    let mut server = TestServer::on(directory.clone(), config()).await;
     let request = pb::MemberListRequest { linearizable: true };
-    let answer = bench
+    let answer = server
         .cluster
         .member_list(request)
         .await
@@ -216,31 +216,34 @@ async fn member_attributes_are_published_only_once() {
     assert_eq!((member.id, member.name.as_str()), (MEMBER_ID, "bench"));
     assert_eq!(member.peer_ur_ls, ["http://127.0.0.1:2380"]);
     assert_eq!(member.client_ur_ls, ["http://localhost:2379"]);
-    let digest = bench.member.node.reads().view().state_digest();
-    bench.stop().await;
+    let digest = server.member.node.reads().view().state_digest();
+    server.stop().await;
 
-    let bench = Bench::on(directory, config()).await;
-    let again = bench.member.node.reads().view().state_digest();
+    let server = TestServer::on(directory, config()).await;
+    let again = server.member.node.reads().view().state_digest();
     assert_eq!(again, digest, "nothing new is published at a restart");
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn auth_service_reports_that_auth_is_disabled() {
-    let mut bench = Bench::start().await;
-    let status = bench
+    let mut server = TestServer::start().await;
+    let status = server
         .auth
         .auth_status(pb::AuthStatusRequest {})
         .await
         .unwrap()
         .into_inner();
     assert_eq!((status.enabled, status.auth_revision), (false, 1));
-    let authenticate = bench
+    let authenticate = server
         .auth
         .authenticate(pb::AuthenticateRequest::default())
         .await;
     assert_refused(authenticate, ApiError::AuthNotEnabled);
-    let add = bench.auth.user_add(pb::AuthUserAddRequest::default()).await;
+    let add = server
+        .auth
+        .user_add(pb::AuthUserAddRequest::default())
+        .await;
     assert_refused(add, ApiError::UserEmpty);
-    bench.stop().await;
+    server.stop().await;
 }

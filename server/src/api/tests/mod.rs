@@ -50,7 +50,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Status, codec::CompressionEncoding::Gzip};
 
 /// How long a test waits for an expected event before it fails.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const MEMBER_ID: u64 = 0x2e12_59d4_15f2_a040;
 const CLUSTER_ID: u64 = 0x0482_7530_5ad8_3d27;
 const IDENTITY: Identity = Identity {
@@ -59,7 +59,7 @@ const IDENTITY: Identity = Identity {
 };
 
 /// A member with a temporary data directory, and clients for its services.
-pub(crate) struct Bench {
+pub(crate) struct TestServer {
     pub(crate) services: Arc<Services>,
     pub(crate) member: Arc<Member>,
     kv: KvClient<Port>,
@@ -167,7 +167,7 @@ fn options(
     }
 }
 
-impl Bench {
+impl TestServer {
     async fn start() -> Self {
         Self::with(config()).await
     }
@@ -178,9 +178,9 @@ impl Bench {
     }
 
     pub(crate) async fn on(directory: Arc<TempDir>, config: Config) -> Self {
-        let bench = Self::founded(directory, config, vec![founder(MEMBER_ID)]);
-        bench.services.wait_published().await;
-        bench
+        let server = Self::founded(directory, config, vec![founder(MEMBER_ID)]);
+        server.services.wait_published().await;
+        server
     }
 
     /// One of three members, which never reaches the other two.
@@ -196,7 +196,7 @@ impl Bench {
 
     /// Starts a learner. The test acts as the leader and sends the membership entry.
     pub(crate) async fn learner() -> Self {
-        let bench = Self::without_quorum();
+        let server = Self::without_quorum();
         let leader = MEMBER_ID + 1;
         let id = |term, index| Some(internal::LogId { term, index });
         let membership = internal::Membership {
@@ -218,16 +218,16 @@ impl Bench {
             ..Default::default()
         };
         let caller = Caller::new(CLUSTER_ID, leader, MEMBER_ID);
-        let endpoint = bench.member.node.endpoint();
+        let endpoint = server.member.node.endpoint();
         endpoint.append_one(&caller, append).await.unwrap();
         let became_learner = async {
-            while !bench.member.role.is_learner() {
+            while !server.member.role.is_learner() {
                 tokio::task::yield_now().await;
             }
         };
-        let became_learner = tokio::time::timeout(PATIENCE, became_learner).await;
+        let became_learner = tokio::time::timeout(TIMEOUT, became_learner).await;
         became_learner.expect("the member becomes a learner");
-        bench
+        server
     }
 
     fn founded(directory: Arc<TempDir>, config: Config, members: Vec<Node>) -> Self {
@@ -256,8 +256,8 @@ impl Bench {
 
     /// Waits until calls that require a leader fail.
     async fn leaderless(&self) {
-        let absence = self.member.leadership.absence();
-        let result = tokio::time::timeout(PATIENCE, absence.cancelled()).await;
+        let leader_loss = self.member.leadership.leader_loss();
+        let result = tokio::time::timeout(TIMEOUT, leader_loss.cancelled()).await;
         result.expect("three election timeouts are over");
     }
 
@@ -315,36 +315,36 @@ fn assert_refused<T: std::fmt::Debug>(result: Result<T, Status>, error: ApiError
 
 #[tokio::test]
 async fn every_method_is_registered_once_and_has_metrics() {
-    let bench = Bench::start().await;
-    let methods = methods(&bench.services);
-    let known = &bench.member.metrics.grpc;
+    let server = TestServer::start().await;
+    let methods = methods(&server.services);
+    let known = &server.member.metrics.grpc;
     let mut paths: Vec<_> = methods.paths().collect();
     assert!(paths.iter().all(|path| known.method(path).is_some()));
     let all = paths.len();
     paths.sort_unstable();
     paths.dedup();
     assert_eq!((paths.len(), all), (57, 57));
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn compressed_calls_have_the_same_answers() {
-    let mut bench = Bench::start().await;
-    bench.kv = bench.kv.clone().send_compressed(Gzip);
-    bench.lease = bench.lease.clone().send_compressed(Gzip);
-    bench.put("k", &"x".repeat(5000)).await.unwrap();
-    let found = bench.range(point("k")).await.unwrap();
+    let mut server = TestServer::start().await;
+    server.kv = server.kv.clone().send_compressed(Gzip);
+    server.lease = server.lease.clone().send_compressed(Gzip);
+    server.put("k", &"x".repeat(5000)).await.unwrap();
+    let found = server.range(point("k")).await.unwrap();
     assert_eq!(found.kvs[0].value.len(), 5000);
-    assert_refused(bench.put("", "").await, ApiError::EmptyKey);
+    assert_refused(server.put("", "").await, ApiError::EmptyKey);
     let read = pb::TxnRequest::default();
-    assert!(bench.kv.txn(read).await.unwrap().into_inner().succeeded);
+    assert!(server.kv.txn(read).await.unwrap().into_inner().succeeded);
     let grant = pb::LeaseGrantRequest { ttl: 60, id: 7 };
-    bench.lease.lease_grant(grant).await.unwrap();
+    server.lease.lease_grant(grant).await.unwrap();
     let renewals = [7, 8].map(|id| pb::LeaseKeepAliveRequest { id });
-    let renewed = bench.lease.lease_keep_alive(tokio_stream::iter(renewals));
+    let renewed = server.lease.lease_keep_alive(tokio_stream::iter(renewals));
     let mut renewed = renewed.await.unwrap().into_inner();
     for ttl in [60, 0] {
         assert_eq!(renewed.message().await.unwrap().unwrap().ttl, ttl);
     }
-    bench.stop().await;
+    server.stop().await;
 }

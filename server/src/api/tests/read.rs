@@ -33,7 +33,7 @@ fn reads(serializable: [bool; 2]) -> pb::TxnRequest {
     }
 }
 
-impl Bench {
+impl TestServer {
     async fn read_txn(&self, request: pb::TxnRequest) -> Result<pb::TxnResponse, ApiError> {
         let read = |view: &ReadView, request: &_| Ok((view.read_txn(request)?, 0));
         let reader = &self.services.reader;
@@ -42,7 +42,7 @@ impl Bench {
     }
 
     /// Whether a range is read on the calling thread.
-    async fn is_read_here(&self, request: pb::RangeRequest) -> bool {
+    async fn is_read_inline(&self, request: pb::RangeRequest) -> bool {
         let read = |view: &ReadView, request: &_| {
             view.range(request)?;
             Ok((thread::current().id(), 0))
@@ -59,58 +59,58 @@ impl Bench {
 
 #[tokio::test]
 async fn a_read_only_transaction_is_linearizable_unless_all_its_ranges_are_serializable() {
-    let bench = Bench::without_quorum();
-    let local = bench.read_txn(reads([true, true])).await.unwrap();
+    let server = TestServer::without_quorum();
+    let local = server.read_txn(reads([true, true])).await.unwrap();
     assert!(local.succeeded);
     for mixed in [[false, false], [true, false], [false, true]] {
-        let mut read = pin!(bench.read_txn(reads(mixed)));
+        let mut read = pin!(server.read_txn(reads(mixed)));
         assert!(poll!(&mut read).is_pending(), "{mixed:?} needs a quorum");
     }
     let empty = pb::TxnRequest::default();
-    bench.read_txn(empty).await.unwrap();
-    bench.stop().await;
+    server.read_txn(empty).await.unwrap();
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn counts_at_old_revisions_run_on_the_pool() {
-    let mut bench = Bench::start().await;
+    let mut server = TestServer::start().await;
     for number in 0..300 {
-        bench.put(&format!("k{number:03}"), "").await.unwrap();
+        server.put(&format!("k{number:03}"), "").await.unwrap();
     }
     let all = pb::DeleteRangeRequest {
         key: "k".into(),
         range_end: "l".into(),
         ..Default::default()
     };
-    bench.kv.delete_range(all).await.unwrap();
-    assert!(bench.is_read_here(counted(from("k"))).await);
+    server.kv.delete_range(all).await.unwrap();
+    assert!(server.is_read_inline(counted(from("k"))).await);
     let past = pb::RangeRequest {
         revision: 200,
         ..counted(from("k"))
     };
-    let (answer, _) = bench
+    let (answer, _) = server
         .services
         .reader
         .range(&Actor::System, past.clone())
         .await
         .unwrap();
     assert_eq!(answer.count, 199);
-    assert!(!bench.is_read_here(past).await);
-    bench.stop().await;
+    assert!(!server.is_read_inline(past).await);
+    server.stop().await;
 }
 
 /// An RPC thread may only run ranges that read few bytes. The number of keys doesn't show that: 64
 /// keys can have values of more than a mebibyte each.
 #[tokio::test]
 async fn range_weight_ignores_values_outside_the_range() {
-    let mut bench = Bench::start().await;
+    let mut server = TestServer::start().await;
     let large = "x".repeat(1 << 20);
     for number in 0..8 {
-        bench.put(&format!("a{number}"), &large).await.unwrap();
-        bench.put(&format!("c{number}"), &large).await.unwrap();
+        server.put(&format!("a{number}"), &large).await.unwrap();
+        server.put(&format!("c{number}"), &large).await.unwrap();
     }
     for number in 0..60 {
-        bench.put(&format!("b{number:02}"), "small").await.unwrap();
+        server.put(&format!("b{number:02}"), "small").await.unwrap();
     }
     let range = |key: &str, end: &str, limit| pb::RangeRequest {
         key: key.to_owned().into(),
@@ -120,16 +120,22 @@ async fn range_weight_ignores_values_outside_the_range() {
         ..Default::default()
     };
     for limit in [0, 10] {
-        assert!(bench.is_read_here(range("b", "c", limit)).await, "{limit}");
-        assert!(!bench.is_read_here(range("a", "b", limit)).await, "{limit}");
+        assert!(
+            server.is_read_inline(range("b", "c", limit)).await,
+            "{limit}"
+        );
+        assert!(
+            !server.is_read_inline(range("a", "b", limit)).await,
+            "{limit}"
+        );
     }
-    assert!(bench.is_read_here(counted(range("b", "c", 0))).await);
-    let (answer, _) = bench
+    assert!(server.is_read_inline(counted(range("b", "c", 0))).await);
+    let (answer, _) = server
         .services
         .reader
         .range(&Actor::System, range("a", "b", 2))
         .await
         .unwrap();
     assert_eq!((answer.kvs.len(), answer.count, answer.more), (2, 8, true));
-    bench.stop().await;
+    server.stop().await;
 }

@@ -1,7 +1,7 @@
 //! Tests that log messages and errors contain no secrets.
 
 use super::{
-    auth::{People, people},
+    auth::{TestUsers, test_users},
     *,
 };
 use std::sync::Mutex;
@@ -31,17 +31,17 @@ async fn cve_2021_28235_logs_and_errors_contain_no_secrets() {
         .finish();
     // Only this test may set the global subscriber, which receives the messages of all threads.
     tracing::subscriber::set_global_default(lines).expect("no subscriber is set yet");
-    let People {
-        bench,
-        nobody,
+    let TestUsers {
+        server,
+        anonymous,
         root,
         ann,
-    } = people().await;
+    } = test_users().await;
     let mut errors = Vec::new();
     let canary = "canary-Passw0rd";
-    errors.extend(nobody.log_in("ann", canary).await.err());
-    errors.extend(nobody.log_in("nobody", canary).await.err());
-    errors.extend(nobody.with(canary).put("a").await.err());
+    errors.extend(anonymous.log_in("ann", canary).await.err());
+    errors.extend(anonymous.log_in("nobody", canary).await.err());
+    errors.extend(anonymous.with(canary).put("a").await.err());
     for password in [canary.to_owned(), canary.repeat(9)] {
         let change = pb::AuthUserChangePasswordRequest {
             name: "ann".to_owned(),
@@ -49,22 +49,22 @@ async fn cve_2021_28235_logs_and_errors_contain_no_secrets() {
             ..Default::default()
         };
         errors.extend(
-            ann.ask::<pb::AuthUserChangePasswordResponse>("Auth/UserChangePassword", &change)
+            ann.call::<pb::AuthUserChangePasswordResponse>("Auth/UserChangePassword", &change)
                 .await
                 .err(),
         );
         errors.extend(
-            root.ask::<pb::AuthUserChangePasswordResponse>("Auth/UserChangePassword", &change)
+            root.call::<pb::AuthUserChangePasswordResponse>("Auth/UserChangePassword", &change)
                 .await
                 .err(),
         );
     }
-    let new = nobody.log_in("ann", canary).await.unwrap();
+    let new = anonymous.log_in("ann", canary).await.unwrap();
     let hash = {
-        let view = bench.member.node.reads().view();
+        let view = server.member.node.reads().view();
         String::from_utf8(view.auth().user("ann").unwrap().password_hash.to_vec()).unwrap()
     };
-    bench.stop().await;
+    server.stop().await;
     let logged = String::from_utf8_lossy(&log.0.lock().unwrap()).into_owned();
     assert!(
         logged.contains("invalid authentication was requested"),

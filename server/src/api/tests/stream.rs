@@ -4,7 +4,7 @@ use super::*;
 use sternpost_proto::etcdserverpb::range_request::SortTarget;
 use tokio_stream::StreamExt as _;
 
-impl Bench {
+impl TestServer {
     async fn parts(&mut self, request: pb::RangeRequest) -> Vec<pb::RangeResponse> {
         let stream = self.kv.range_stream(request).await.unwrap().into_inner();
         stream
@@ -26,9 +26,9 @@ impl Bench {
 
 #[tokio::test]
 async fn only_the_last_chunk_has_header_and_count() {
-    let mut bench = Bench::start().await;
-    bench.fill(100).await;
-    let parts = bench.parts(from("k")).await;
+    let mut server = TestServer::start().await;
+    server.fill(100).await;
+    let parts = server.parts(from("k")).await;
     assert_eq!(parts[0].kvs.len(), 10, "the first part is small");
     let (last, before) = parts.split_last().unwrap();
     for part in before {
@@ -39,54 +39,54 @@ async fn only_the_last_chunk_has_header_and_count() {
         (101, false, 100)
     );
     let streamed: Vec<_> = parts.iter().flat_map(|part| part.kvs.clone()).collect();
-    assert_eq!(streamed, bench.range(from("k")).await.unwrap().kvs);
-    bench.stop().await;
+    assert_eq!(streamed, server.range(from("k")).await.unwrap().kvs);
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn limit_truncates_the_stream_and_sets_more() {
-    let mut bench = Bench::start().await;
-    bench.fill(30).await;
+    let mut server = TestServer::start().await;
+    server.fill(30).await;
     let limited = pb::RangeRequest {
         limit: 25,
         ..from("k")
     };
-    let parts = bench.parts(limited).await;
+    let parts = server.parts(limited).await;
     assert_eq!(parts.iter().map(|part| part.kvs.len()).sum::<usize>(), 25);
     let last = parts.last().unwrap();
     assert_eq!((last.more, last.count), (true, 30));
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn short_and_empty_ranges_are_one_part() {
-    let mut bench = Bench::start().await;
-    bench.fill(10).await;
-    let parts = bench.parts(from("k")).await;
+    let mut server = TestServer::start().await;
+    server.fill(10).await;
+    let parts = server.parts(from("k")).await;
     assert_eq!(parts.len(), 1);
     assert_eq!((parts[0].kvs.len(), parts[0].count), (10, 10));
-    let parts = bench.parts(from("x")).await;
+    let parts = server.parts(from("x")).await;
     assert_eq!(parts.len(), 1);
     assert_eq!((revision(&parts[0].header), parts[0].count), (11, 0));
     let counted = pb::RangeRequest {
         count_only: true,
         ..from("k")
     };
-    let parts = bench.parts(counted).await;
+    let parts = server.parts(counted).await;
     assert_eq!(parts.len(), 1);
     assert_eq!((parts[0].kvs.len(), parts[0].count), (0, 10));
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn unsupported_or_invalid_ranges_are_refused() {
-    let mut bench = Bench::start().await;
+    let mut server = TestServer::start().await;
     let sorted = pb::RangeRequest {
         sort_order: 2,
         ..from("k")
     };
     assert_refused(
-        bench.kv.range_stream(sorted).await.map(|_| ()),
+        server.kv.range_stream(sorted).await.map(|_| ()),
         ApiError::StreamSortOrder,
     );
     let filtered = pb::RangeRequest {
@@ -94,7 +94,7 @@ async fn unsupported_or_invalid_ranges_are_refused() {
         ..from("k")
     };
     assert_refused(
-        bench.kv.range_stream(filtered).await.map(|_| ()),
+        server.kv.range_stream(filtered).await.map(|_| ()),
         ApiError::StreamRevisionFilter,
     );
     let future = pb::RangeRequest {
@@ -102,20 +102,20 @@ async fn unsupported_or_invalid_ranges_are_refused() {
         ..from("k")
     };
     assert_refused(
-        bench.kv.range_stream(future).await.map(|_| ()),
+        server.kv.range_stream(future).await.map(|_| ()),
         ApiError::FutureRev,
     );
-    bench.stop().await;
+    server.stop().await;
 }
 
 /// A request may name a sort target without an order. The stream must then be sorted like the
 /// response of Range, and not by key.
 #[tokio::test]
 async fn sort_target_without_an_order_matches_range() {
-    let mut bench = Bench::start().await;
+    let mut server = TestServer::start().await;
     for i in 0..30 {
         let value = format!("{:02}{}", (i * 7) % 30, "x".repeat(60_000));
-        bench.put(&format!("k{i:02}"), &value).await.unwrap();
+        server.put(&format!("k{i:02}"), &value).await.unwrap();
     }
     for limit in [0, 5, 25, 30] {
         let request = pb::RangeRequest {
@@ -123,26 +123,26 @@ async fn sort_target_without_an_order_matches_range() {
             sort_target: SortTarget::Value.into(),
             ..from("k")
         };
-        let parts = bench.parts(request.clone()).await;
+        let parts = server.parts(request.clone()).await;
         let mut whole = parts.last().unwrap().clone();
         whole.kvs = parts.iter().flat_map(|part| part.kvs.clone()).collect();
-        assert_eq!(whole, bench.range(request).await.unwrap(), "limit {limit}");
+        assert_eq!(whole, server.range(request).await.unwrap(), "limit {limit}");
         let (_, before) = parts.split_last().unwrap();
         assert!(limit == 5 || before[0].kvs.len() == 10);
         assert!(before.iter().all(|part| part.header.is_none()));
     }
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn stream_at_the_compact_revision_continues() {
-    let mut bench = Bench::start().await;
-    bench.fill_with(50, &"x".repeat(8 << 10)).await;
+    let mut server = TestServer::start().await;
+    server.fill_with(50, &"x".repeat(8 << 10)).await;
     let old = pb::RangeRequest {
         revision: 40,
         ..from("k")
     };
-    let mut stream = bench.kv.range_stream(old).await.unwrap().into_inner();
+    let mut stream = server.kv.range_stream(old).await.unwrap().into_inner();
     let mut keys = stream
         .next()
         .await
@@ -155,32 +155,32 @@ async fn stream_at_the_compact_revision_continues() {
         revision: 40,
         physical: true,
     };
-    bench.kv.compact(compact).await.unwrap();
+    server.kv.compact(compact).await.unwrap();
     while let Some(part) = stream.next().await {
         keys.extend(part.unwrap().range_response.unwrap().kvs);
     }
     assert_eq!(keys.len(), 39, "all keys that existed at revision 40");
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn compaction_ends_a_stream_at_an_older_revision() {
-    let mut bench = Bench::start().await;
+    let mut server = TestServer::start().await;
     // The first chunk exceeds the limit for batching responses, so the server reads no further
     // chunk until the client requests it.
-    bench.fill_with(50, &"x".repeat(8 << 10)).await;
+    server.fill_with(50, &"x".repeat(8 << 10)).await;
     let old = pb::RangeRequest {
         revision: 40,
         ..from("k")
     };
-    let mut stream = bench.kv.range_stream(old).await.unwrap().into_inner();
+    let mut stream = server.kv.range_stream(old).await.unwrap().into_inner();
     assert!(stream.next().await.unwrap().is_ok());
     let compact = pb::CompactionRequest {
         revision: 51,
         physical: false,
     };
-    bench.kv.compact(compact).await.unwrap();
+    server.kv.compact(compact).await.unwrap();
     let end = stream.next().await.unwrap().unwrap_err();
     assert_refused::<()>(Err(end), ApiError::Compacted);
-    bench.stop().await;
+    server.stop().await;
 }

@@ -19,12 +19,12 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Streaming};
 
 /// A watch stream with the sender for its requests.
-struct Watching {
+struct TestStream {
     requests: mpsc::Sender<pb::WatchRequest>,
     responses: Streaming<pb::WatchResponse>,
 }
 
-impl Watching {
+impl TestStream {
     async fn open(client: &mut WatchClient<Port>) -> Self {
         let (requests, receiver) = mpsc::channel(64);
         let request = Request::new(ReceiverStream::new(receiver));
@@ -49,7 +49,7 @@ impl Watching {
     }
 
     async fn next(&mut self) -> Result<pb::WatchResponse, Status> {
-        let next = timeout(PATIENCE, self.responses.next()).await;
+        let next = timeout(TIMEOUT, self.responses.next()).await;
         next.expect("a response in time").expect("no end")
     }
 
@@ -93,13 +93,13 @@ fn mod_revisions(events: &[mvccpb::Event]) -> Vec<i64> {
         .collect()
 }
 
-impl Bench {
+impl TestServer {
     fn watch_client(&self) -> WatchClient<Port> {
         WatchClient::new(Port::new(&self.services, &self.stopping))
     }
 
-    async fn watch(&self) -> Watching {
-        Watching::open(&mut self.watch_client()).await
+    async fn watch(&self) -> TestStream {
+        TestStream::open(&mut self.watch_client()).await
     }
 
     /// Waits until the gauges have these numbers of streams and watchers.
@@ -110,30 +110,30 @@ impl Bench {
                 tokio::task::yield_now().await;
             }
         };
-        timeout(PATIENCE, reached).await.expect("gauges in time");
+        timeout(TIMEOUT, reached).await.expect("gauges in time");
     }
 }
 
 #[tokio::test]
 async fn an_event_has_all_its_fields() {
-    let mut bench = Bench::start().await;
-    let mut watching = bench.watch().await;
+    let mut server = TestServer::start().await;
+    let mut test_stream = server.watch().await;
     let create = pb::WatchCreateRequest {
         prev_kv: true,
         ..key("a")
     };
-    let created = watching.create(create).await;
+    let created = test_stream.create(create).await;
     assert_eq!((created.watch_id, revision(&created.header)), (0, 1));
-    bench.put("a", "1").await.unwrap();
-    bench.put("a", "2").await.unwrap();
-    let first = watching.next().await.unwrap();
-    let second = watching.next().await.unwrap();
+    server.put("a", "1").await.unwrap();
+    server.put("a", "2").await.unwrap();
+    let first = test_stream.next().await.unwrap();
+    let second = test_stream.next().await.unwrap();
     let header = second.header.unwrap();
     assert_eq!(
         (header.cluster_id, header.member_id, header.revision),
         (CLUSTER_ID, MEMBER_ID, 3)
     );
-    assert_eq!(header.raft_term, bench.member.node.term());
+    assert_eq!(header.raft_term, server.member.node.term());
     let pair = |value: &str, mod_revision, version| mvccpb::KeyValue {
         key: "a".into(),
         create_revision: 2,
@@ -150,40 +150,40 @@ async fn an_event_has_all_its_fields() {
     assert_eq!(first.events, [event(pair("1", 2, 1), None)]);
     let before = Some(pair("1", 2, 1));
     assert_eq!(second.events, [event(pair("2", 3, 2), before)]);
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn half_closing_the_requests_does_not_end_the_watch() {
-    let mut bench = Bench::start().await;
-    let mut watching = bench.watch().await;
-    watching.create(key("a")).await;
+    let mut server = TestServer::start().await;
+    let mut test_stream = server.watch().await;
+    test_stream.create(key("a")).await;
     let (closed, _) = mpsc::channel(1);
-    drop(std::mem::replace(&mut watching.requests, closed));
-    bench.put("a", "1").await.unwrap();
-    bench.put("a", "2").await.unwrap();
-    assert_eq!(mod_revisions(&watching.events(2).await), [2, 3]);
-    bench.stop().await;
+    drop(std::mem::replace(&mut test_stream.requests, closed));
+    server.put("a", "1").await.unwrap();
+    server.put("a", "2").await.unwrap();
+    assert_eq!(mod_revisions(&test_stream.events(2).await), [2, 3]);
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn progress_covers_writes_acknowledged_before_the_request() {
-    let mut bench = Bench::start().await;
-    let mut watching = bench.watch().await;
-    watching.create(all_keys()).await;
+    let mut server = TestServer::start().await;
+    let mut test_stream = server.watch().await;
+    test_stream.create(all_keys()).await;
     for turn in 0..100 {
-        let put = revision(&bench.put("a", "1").await.unwrap().header);
-        watching.progress().await;
-        let events = watching.next().await.unwrap();
+        let put = revision(&server.put("a", "1").await.unwrap().header);
+        test_stream.progress().await;
+        let events = test_stream.next().await.unwrap();
         assert_eq!(mod_revisions(&events.events), [put], "turn {turn}");
-        let progress = watching.next().await.unwrap();
+        let progress = test_stream.next().await.unwrap();
         assert_eq!(progress.watch_id, -1);
         assert_eq!(
             (progress.events.len(), revision(&progress.header)),
             (0, put)
         );
     }
-    bench.stop().await;
+    server.stop().await;
 }
 
 /// Watchers start at the current revision and at past revisions during writes. Each must receive
@@ -191,9 +191,9 @@ async fn progress_covers_writes_acknowledged_before_the_request() {
 #[tokio::test]
 async fn no_gap_and_no_repetition_while_others_write() {
     const WRITES: i64 = 600;
-    let bench = Bench::start().await;
-    let mut kv = bench.kv.clone();
-    let (stop_at, mut client) = (1 + WRITES, bench.watch_client());
+    let server = TestServer::start().await;
+    let mut kv = server.kv.clone();
+    let (stop_at, mut client) = (1 + WRITES, server.watch_client());
     let writer = async {
         for number in 0..WRITES {
             let request = pb::PutRequest {
@@ -205,43 +205,43 @@ async fn no_gap_and_no_repetition_while_others_write() {
         }
     };
     let watchers = async {
-        let mut watchings = Vec::new();
+        let mut test_streams = Vec::new();
         for start_revision in (0..40).map(|number| if number % 2 == 0 { 0 } else { 2 + number }) {
-            let mut watching = Watching::open(&mut client).await;
+            let mut test_stream = TestStream::open(&mut client).await;
             let create = pb::WatchCreateRequest {
                 start_revision,
                 ..all_keys()
             };
-            let created = watching.create(create).await;
+            let created = test_stream.create(create).await;
             let first = match start_revision {
                 0 => revision(&created.header) + 1,
                 from => from,
             };
-            watchings.push((first, watching));
+            test_streams.push((first, test_stream));
         }
         join_all(
-            watchings
+            test_streams
                 .into_iter()
-                .map(|(first, mut watching)| async move {
+                .map(|(first, mut test_stream)| async move {
                     let count = usize::try_from(stop_at - first + 1).unwrap();
                     let expected: Vec<i64> = (first..=stop_at).collect();
-                    assert_eq!(mod_revisions(&watching.events(count).await), expected);
+                    assert_eq!(mod_revisions(&test_stream.events(count).await), expected);
                 }),
         )
         .await
     };
     tokio::join!(writer, watchers);
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn ten_thousand_watches_on_one_stream() {
     const WATCHES: i64 = 10_000;
-    let mut bench = Bench::start().await;
-    let Watching {
+    let mut server = TestServer::start().await;
+    let TestStream {
         requests,
         mut responses,
-    } = bench.watch().await;
+    } = server.watch().await;
     let ask = async {
         for number in 0..WATCHES {
             let create = match number % 2 {
@@ -266,59 +266,59 @@ async fn ten_thousand_watches_on_one_stream() {
         }
     };
     tokio::join!(ask, answers);
-    bench.wait_for_gauges(1, WATCHES).await;
-    let mut watching = Watching {
+    server.wait_for_gauges(1, WATCHES).await;
+    let mut test_stream = TestStream {
         requests,
         responses,
     };
     for number in [0, 1, 4_999, 5_000, 9_999] {
-        bench.put(&format!("key{number:05}"), "1").await.unwrap();
-        let response = watching.next().await.unwrap();
+        server.put(&format!("key{number:05}"), "1").await.unwrap();
+        let response = test_stream.next().await.unwrap();
         assert_eq!((response.watch_id, response.events.len()), (number, 1));
     }
-    watching.progress().await;
-    assert_eq!(watching.next().await.unwrap().watch_id, -1);
-    drop(watching);
-    bench.wait_for_gauges(0, 0).await;
-    bench.stop().await;
+    test_stream.progress().await;
+    assert_eq!(test_stream.next().await.unwrap().watch_id, -1);
+    drop(test_stream);
+    server.wait_for_gauges(0, 0).await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn ten_thousand_streams() {
     const STREAMS: usize = 10_000;
-    let mut bench = Bench::start().await;
-    let mut client = bench.watch_client();
-    let mut watchings = Vec::new();
+    let mut server = TestServer::start().await;
+    let mut client = server.watch_client();
+    let mut test_streams = Vec::new();
     for _ in 0..STREAMS {
-        let mut watching = Watching::open(&mut client).await;
-        watching.create(key("a")).await;
-        watchings.push(watching);
+        let mut test_stream = TestStream::open(&mut client).await;
+        test_stream.create(key("a")).await;
+        test_streams.push(test_stream);
     }
-    bench.wait_for_gauges(STREAMS as i64, STREAMS as i64).await;
-    let put = revision(&bench.put("a", "1").await.unwrap().header);
-    for watching in &mut watchings {
-        assert_eq!(mod_revisions(&watching.events(1).await), [put]);
+    server.wait_for_gauges(STREAMS as i64, STREAMS as i64).await;
+    let put = revision(&server.put("a", "1").await.unwrap().header);
+    for test_stream in &mut test_streams {
+        assert_eq!(mod_revisions(&test_stream.events(1).await), [put]);
     }
-    drop(watchings);
-    bench.wait_for_gauges(0, 0).await;
-    bench.stop().await;
+    drop(test_streams);
+    server.wait_for_gauges(0, 0).await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn slow_client_does_not_delay_other_watchers() {
     const PUTS: usize = 400;
     let value = "v".repeat(8 << 10);
-    let mut bench = Bench::start().await;
-    let mut client = bench.watch_client();
-    let mut idle = Watching::open(&mut client).await;
-    let mut busy = Watching::open(&mut client).await;
+    let mut server = TestServer::start().await;
+    let mut client = server.watch_client();
+    let mut idle = TestStream::open(&mut client).await;
+    let mut busy = TestStream::open(&mut client).await;
     idle.create(all_keys()).await;
     busy.create(all_keys()).await;
     for number in 0..PUTS {
-        bench.put(&format!("k{number}"), &value).await.unwrap();
+        server.put(&format!("k{number}"), &value).await.unwrap();
         busy.events(1).await;
     }
-    let watch = &bench.member.metrics.watch;
+    let watch = &server.member.metrics.watch;
     assert_eq!(watch.slow_watchers.get(), 1, "3 MiB don't fit its queue");
     let waiting = watch.pending_events.get();
     assert!((100..200).contains(&waiting), "{waiting} events of 8 KiB");
@@ -329,68 +329,68 @@ async fn slow_client_does_not_delay_other_watchers() {
     }
     let expected: Vec<i64> = (2..).take(PUTS).collect();
     assert_eq!(events, expected);
-    bench.put("again", "1").await.unwrap();
+    server.put("again", "1").await.unwrap();
     assert_eq!(idle.events(1).await.len(), 1, "it is synced again");
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn compacted_start_revision_cancels_the_watch_after_creation() {
-    let mut bench = Bench::start().await;
+    let mut server = TestServer::start().await;
     for value in ["1", "2", "3"] {
-        bench.put("a", value).await.unwrap();
+        server.put("a", value).await.unwrap();
     }
     let compact = pb::CompactionRequest {
         revision: 3,
         physical: false,
     };
-    bench.kv.compact(compact).await.unwrap();
-    let mut watching = bench.watch().await;
+    server.kv.compact(compact).await.unwrap();
+    let mut test_stream = server.watch().await;
     let create = pb::WatchCreateRequest {
         start_revision: 2,
         ..key("a")
     };
-    watching.create(create).await;
-    let canceled = watching.next().await.unwrap();
+    test_stream.create(create).await;
+    let canceled = test_stream.next().await.unwrap();
     assert!(canceled.canceled && !canceled.created);
     assert_eq!(
         (canceled.compact_revision, revision(&canceled.header)),
         (3, 0)
     );
     assert_eq!(canceled.cancel_reason, "");
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn idle_watches_get_requested_progress_notifications() {
-    let mut bench = Bench::with(Config {
+    let mut server = TestServer::with(Config {
         watch_progress_notify_interval: Duration::from_millis(1),
         ..config()
     })
     .await;
-    let mut watching = bench.watch().await;
+    let mut test_stream = server.watch().await;
     let create = pb::WatchCreateRequest {
         progress_notify: true,
         ..key("a")
     };
-    watching.create(create).await;
-    bench.put("b", "1").await.unwrap();
+    test_stream.create(create).await;
+    server.put("b", "1").await.unwrap();
     let mut reported = 0;
     while reported < 2 {
-        let progress = watching.next().await.unwrap();
+        let progress = test_stream.next().await.unwrap();
         assert_eq!((progress.watch_id, progress.events.len()), (0, 0));
         reported = revision(&progress.header);
     }
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn node_shutdown_ends_all_streams() {
-    let bench = Bench::start().await;
-    let mut watching = bench.watch().await;
-    watching.create(key("a")).await;
-    bench.stop().await;
-    assert_refused(watching.next().await, ApiError::Stopped);
+    let server = TestServer::start().await;
+    let mut test_stream = server.watch().await;
+    test_stream.create(key("a")).await;
+    server.stop().await;
+    assert_refused(test_stream.next().await, ApiError::Stopped);
 }
 
 #[tokio::test]
@@ -416,24 +416,24 @@ async fn a_stream_that_needs_a_leader_ends_without_one() {
             Actor::System,
             requests,
             require_leader,
-            PATIENCE,
+            TIMEOUT,
         )
     };
-    let (mut indifferent, mut demanding) = (open(false), open(true));
-    let end = timeout(PATIENCE, demanding.next()).await.unwrap().unwrap();
-    assert!(matches!(end, Err(Ended::Server(End::NoLeader))));
-    assert!(futures_util::poll!(indifferent.next()).is_pending());
-    node.shutdown().await;
-    let end = timeout(PATIENCE, indifferent.next())
+    let (mut plain, mut needs_leader) = (open(false), open(true));
+    let end = timeout(TIMEOUT, needs_leader.next())
         .await
         .unwrap()
         .unwrap();
+    assert!(matches!(end, Err(Ended::Server(End::NoLeader))));
+    assert!(futures_util::poll!(plain.next()).is_pending());
+    node.shutdown().await;
+    let end = timeout(TIMEOUT, plain.next()).await.unwrap().unwrap();
     assert!(matches!(end, Err(Ended::Server(End::Stopped))));
 }
 
 #[tokio::test]
-async fn who_wants_a_leader_is_told_once_there_was_none_for_long() {
-    let bench = Bench::without_quorum();
-    bench.leaderless().await;
-    bench.stop().await;
+async fn prolonged_leader_absence_is_signalled() {
+    let server = TestServer::without_quorum();
+    server.leaderless().await;
+    server.stop().await;
 }

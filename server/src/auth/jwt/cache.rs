@@ -28,12 +28,12 @@ impl<T> VerifiedTokens<T> {
 
     /// The claims of a recently verified token.
     pub(super) fn get(&self, token: &str) -> Option<Arc<T>> {
-        let mut seen = self.0.lock();
-        if let Some(claims) = seen.new.get(token) {
+        let mut verified = self.0.lock();
+        if let Some(claims) = verified.new.get(token) {
             return Some(claims.clone());
         }
-        let (token, claims) = seen.old.remove_entry(token)?;
-        seen.add(token, claims.clone());
+        let (token, claims) = verified.old.remove_entry(token)?;
+        verified.add(token, claims.clone());
         Some(claims)
     }
 
@@ -60,18 +60,18 @@ mod tests {
 
     #[test]
     fn cache_is_bounded_and_keeps_recently_used_tokens() {
-        let seen = VerifiedTokens::new();
+        let verified = VerifiedTokens::new();
         let claims = Arc::new(());
-        seen.put("used", &claims);
+        verified.put("used", &claims);
         for number in 0..10 * TOKENS_MAX {
-            seen.put(&number.to_string(), &claims);
-            assert!(seen.get("used").is_some());
+            verified.put(&number.to_string(), &claims);
+            assert!(verified.get("used").is_some());
         }
-        let generations = seen.0.lock();
+        let generations = verified.0.lock();
         assert!(generations.new.len() + generations.old.len() <= 2 * TOKENS_MAX);
         drop(generations);
-        assert!(seen.get("0").is_none());
-        seen.put(&"x".repeat(TOKEN_BYTES_MAX + 1), &claims);
-        assert!(seen.get(&"x".repeat(TOKEN_BYTES_MAX + 1)).is_none());
+        assert!(verified.get("0").is_none());
+        verified.put(&"x".repeat(TOKEN_BYTES_MAX + 1), &claims);
+        assert!(verified.get(&"x".repeat(TOKEN_BYTES_MAX + 1)).is_none());
     }
 }

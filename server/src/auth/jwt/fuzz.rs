@@ -17,7 +17,7 @@ pub fn fuzz_token(data: &[u8]) {
             method: "HS256".to_owned(),
             keys: Keys::new(method, Some(b"secret"), None).expect("a key"),
             ttl: Duration::from_secs(1),
-            seen: VerifiedTokens::new(),
+            verified: VerifiedTokens::new(),
         }
     });
     let Some((kind, data)) = data.split_first() else {

@@ -104,7 +104,7 @@ impl Keys {
             public: Some(public),
         };
         match keys.sign(b"") {
-            Some(signature) if !keys.is_signed(b"", &signature) => {
+            Some(signature) if !keys.verify(b"", &signature) => {
                 Err("auth: public and private keys don't match".to_owned())
             }
             _ => Ok(keys),
@@ -127,7 +127,7 @@ impl Keys {
     }
 
     /// Whether a signature is valid.
-    pub(super) fn is_signed(&self, text: &[u8], signature: &[u8]) -> bool {
+    pub(super) fn verify(&self, text: &[u8], signature: &[u8]) -> bool {
         match (&self.public, &self.signer) {
             (Some(key), _) => key.verify_sig(text, signature).is_ok(),
             (None, Some(Signer::Secret(key))) => hmac::verify(key, text, signature).is_ok(),

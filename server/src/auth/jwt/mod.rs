@@ -50,7 +50,7 @@ pub struct Jwt {
     method: String,
     keys: Keys,
     ttl: Duration,
-    seen: VerifiedTokens<Claims>,
+    verified: VerifiedTokens<Claims>,
 }
 
 fn now_secs() -> i64 {
@@ -84,7 +84,7 @@ impl Jwt {
             method: options.sign_method.clone(),
             keys: Keys::new(method, private.as_deref(), public.as_deref())?,
             ttl: options.ttl,
-            seen: VerifiedTokens::new(),
+            verified: VerifiedTokens::new(),
         })
     }
 
@@ -112,21 +112,25 @@ impl Jwt {
     /// The claims of a token, if its signature is valid and the current time is within its validity
     /// period.
     pub fn check(&self, token: &str) -> Option<Claims> {
-        let seen = self.keys.is_slow().then(|| self.seen.get(token)).flatten();
-        let claims = match seen {
+        let verified = self
+            .keys
+            .is_slow()
+            .then(|| self.verified.get(token))
+            .flatten();
+        let claims = match verified {
             Some(claims) => claims,
             None => {
                 let claims = Arc::new(self.read(token)?);
                 if self.keys.is_slow() {
-                    self.seen.put(token, &claims);
+                    self.verified.put(token, &claims);
                 }
                 claims
             }
         };
         let now = now_secs();
-        let is_over = claims.expires.is_some_and(|expires| now >= expires);
+        let is_expired = claims.expires.is_some_and(|expires| now >= expires);
         let is_early = claims.not_before.is_some_and(|from| now < from);
-        (!is_over && !is_early).then(|| Claims::clone(&claims))
+        (!is_expired && !is_early).then(|| Claims::clone(&claims))
     }
 
     fn read(&self, token: &str) -> Option<Claims> {
@@ -138,7 +142,7 @@ impl Jwt {
             return None;
         }
         let signature = BASE64.decode(signature).ok()?;
-        if !self.keys.is_signed(signed.as_bytes(), &signature) {
+        if !self.keys.verify(signed.as_bytes(), &signature) {
             return None;
         }
         Claims::new(&decode(claims)?)

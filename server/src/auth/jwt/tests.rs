@@ -145,7 +145,7 @@ fn every_method_signs_and_verifies_with_every_key_format() {
 }
 
 #[test]
-fn who_has_the_public_key_alone_signs_nothing() {
+fn public_key_alone_cannot_sign() {
     let files = Files::new();
     let (_, public) = files.keys("ES256");
     let reader = load("ES256", &none(), &public).unwrap();

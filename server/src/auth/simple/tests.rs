@@ -71,7 +71,7 @@ fn log_in(tokens: &SimpleTokens, user: &str, index: u64, now: Instant) -> String
         token_digest: token.digest(),
         password_index: 0,
     };
-    tokens.learn_at(index, &login, now);
+    tokens.record_login_at(index, &login, now);
     token.with_index(index)
 }
 
@@ -158,7 +158,7 @@ fn tokens_are_bounded_per_user_and_in_total() {
             ..Default::default()
         };
         let at = now + Duration::from_millis(1) + Duration::from_micros(index);
-        tokens.learn_at(10_000 + index, &login, at);
+        tokens.record_login_at(10_000 + index, &login, at);
     }
     let known = tokens.known.lock();
     assert!(known.tokens.len() <= TOKENS_MAX);

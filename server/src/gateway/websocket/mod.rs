@@ -49,7 +49,7 @@ const BUFFER_BYTES: usize = 8 << 10;
 const CONTROL_HEADER_BYTES: usize = 6;
 
 /// Whether a request asks for an upgrade to WebSocket.
-pub fn is_wanted(headers: &HeaderMap) -> bool {
+pub fn is_upgrade_request(headers: &HeaderMap) -> bool {
     let has = |name, wanted: &str| {
         let values = headers.get_all(name).iter();
         let mut tokens = values.flat_map(|value| value.to_str().unwrap_or_default().split(','));
@@ -71,7 +71,7 @@ pub fn open(
     let upgraded = hyper::upgrade::on(&mut request);
     let protocol = request.headers().get(SEC_WEBSOCKET_PROTOCOL);
     let is_bearer = protocol.is_some_and(|value| value.as_bytes().starts_with(BEARER.as_bytes()));
-    let conversation = WebSocketCall {
+    let call = WebSocketCall {
         translator: translator.clone(),
         connection: connection.clone(),
         uri: request.uri().clone(),
@@ -79,7 +79,7 @@ pub fn open(
     };
     tokio::spawn(async move {
         let served = match upgraded.await {
-            Ok(upgraded) => conversation.serve(TokioIo::new(upgraded)).await,
+            Ok(upgraded) => call.serve(TokioIo::new(upgraded)).await,
             Err(error) => Err(io::Error::other(error).into()),
         };
         if let Err(error) = served {
@@ -129,13 +129,13 @@ fn refused(status: StatusCode) -> Response<Body> {
 }
 
 /// The headers of the call: the token from a cookie or from the list of subprotocols.
-fn headers(of_client: &HeaderMap) -> HeaderMap {
+fn headers(client_headers: &HeaderMap) -> HeaderMap {
     let text = |value: &HeaderValue| value.to_str().unwrap_or_default().to_owned();
-    let protocol = of_client.get(SEC_WEBSOCKET_PROTOCOL).map(text);
+    let protocol = client_headers.get(SEC_WEBSOCKET_PROTOCOL).map(text);
     let protocol = protocol
         .as_deref()
         .and_then(|list| list.split_once("Bearer,"));
-    let cookies: Vec<String> = of_client.get_all(COOKIE).iter().map(text).collect();
+    let cookies: Vec<String> = client_headers.get_all(COOKIE).iter().map(text).collect();
     let mut cookies = cookies.iter().flat_map(|cookies| cookies.split(';'));
     let cookie = cookies.find_map(|cookie| cookie.trim().strip_prefix("token="));
     let token = cookie.or(protocol.map(|(_, token)| token.trim_matches(' ')));
@@ -169,9 +169,9 @@ impl WebSocketCall {
             .max_message_size(bytes_max);
         let socket = WebSocketStream::from_raw_socket(socket, Role::Server, Some(config)).await;
         let (mut to, mut from) = socket.split();
-        let (asked, requests) = mpsc::channel(1);
+        let (sender, requests) = mpsc::channel(1);
         tokio::select! {
-            received = receive(&mut from, asked, &unfinished) => received?,
+            received = receive(&mut from, sender, &unfinished) => received?,
             sent = self.send_responses(&mut to, requests) => {
                 sent?;
                 let (code, reason) = (CloseCode::Normal, Utf8Bytes::default());
@@ -221,7 +221,7 @@ fn frame(kind: Data, payload: Bytes, is_last: bool) -> Message {
 /// Passes the client's messages to the call until the client closes the WebSocket.
 async fn receive<R>(
     from: &mut R,
-    asked: Sender<Bytes>,
+    sender: Sender<Bytes>,
     unfinished: &MessageMemory,
 ) -> Result<(), Error>
 where
@@ -240,8 +240,8 @@ where
             Message::Close(_) | Message::Frame(_) => continue,
         };
         // Sending fails once the call accepts no more requests. Later requests are dropped.
-        let _ = asked.send(request).await;
-        let _ = asked.send(Bytes::from_static(b"\n")).await;
+        let _ = sender.send(request).await;
+        let _ = sender.send(Bytes::from_static(b"\n")).await;
         unfinished.clear();
     }
     Ok(())

@@ -1,16 +1,16 @@
 //! Tests WebSockets with a real member and the client of tungstenite.
 
 use super::*;
-use crate::{api::tests::Bench, gateway::tests as gateway, memory::MemoryBudget};
+use crate::{api::tests::TestServer, gateway::tests as gateway, memory::MemoryBudget};
 use std::error::Error as StdError;
 use tokio::io::{AsyncReadExt as _, DuplexStream};
 
 type Client = WebSocketStream<DuplexStream>;
 
 /// Serves a WebSocket for a method and returns the client's end.
-fn open(bench: &Bench, path: &'static str, connection: Connection) -> DuplexStream {
+fn open(server: &TestServer, path: &'static str, connection: Connection) -> DuplexStream {
     let call = WebSocketCall {
-        translator: gateway::gateway(&bench.services).translator.clone(),
+        translator: gateway::gateway(&server.services).translator.clone(),
         connection,
         uri: Uri::from_static(path),
         headers: HeaderMap::new(),
@@ -38,13 +38,13 @@ fn close(code: CloseCode) -> Message {
 
 #[tokio::test]
 async fn fragmented_message_is_reassembled_and_counts_as_memory() {
-    let bench = gateway::member().await;
+    let server = gateway::member().await;
     let connection = Connection {
         account: MemoryBudget::with(1 << 30).account(),
         ..Connection::default()
     };
     let held = || connection.account.load().0;
-    let mut client = client(open(&bench, "/v3/lease/keepalive", connection.clone())).await;
+    let mut client = client(open(&server, "/v3/lease/keepalive", connection.clone())).await;
     ping(&mut client).await;
     let before = held();
     let start = format!(r#"{{"ID":{}"#, " ".repeat(100_000));
@@ -68,31 +68,31 @@ async fn fragmented_message_is_reassembled_and_counts_as_memory() {
         close(CloseCode::Away)
     );
     assert!(client.next().await.is_none());
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn a_call_that_ends_closes_its_websocket() {
-    let bench = gateway::member().await;
-    let mut client = client(open(&bench, "/v3/kv/nothing", Connection::default())).await;
+    let server = gateway::member().await;
+    let mut client = client(open(&server, "/v3/kv/nothing", Connection::default())).await;
     let answer = client.next().await.unwrap().unwrap().into_text().unwrap();
     assert!(answer.contains("Not Found"), "{answer}");
     assert_eq!(
         client.next().await.unwrap().unwrap(),
         close(CloseCode::Normal)
     );
-    bench.stop().await;
+    server.stop().await;
 }
 
 #[tokio::test]
 async fn a_frame_that_is_too_long_ends_the_connection() -> Result<(), Box<dyn StdError>> {
-    let bench = gateway::member().await;
-    let mut stream = open(&bench, "/v3/watch", Connection::default());
+    let server = gateway::member().await;
+    let mut stream = open(&server, "/v3/watch", Connection::default());
     // A masked text frame of 2^62 bytes.
     stream
         .write_all(&[0x81, 0xff, 0x40, 0, 0, 0, 0, 0, 0, 0, 1, 2, 3, 4])
         .await?;
     assert_eq!(stream.read_to_end(&mut Vec::new()).await?, 0);
-    bench.stop().await;
+    server.stop().await;
     Ok(())
 }

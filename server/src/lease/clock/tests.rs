@@ -168,26 +168,26 @@ fn only_long_leases_get_checkpoints() {
     let countdown = granted(&[lease(1, DAY_SECS), lease(2, 300)]);
     assert!(
         countdown
-            .take_checkpoints(10, CHECKPOINT_EVERY_US - 1)
+            .take_checkpoints(10, CHECKPOINT_INTERVAL_US - 1)
             .is_empty()
     );
     assert_eq!(
-        countdown.take_checkpoints(10, CHECKPOINT_EVERY_US),
+        countdown.take_checkpoints(10, CHECKPOINT_INTERVAL_US),
         [(1, DAY_SECS - 300)]
     );
     assert!(
         countdown
-            .take_checkpoints(10, 10 * CHECKPOINT_EVERY_US)
+            .take_checkpoints(10, 10 * CHECKPOINT_INTERVAL_US)
             .is_empty(),
         "a checkpoint is already in progress"
     );
     countdown.checkpointed(
         &with_checkpoint(1, DAY_SECS, DAY_SECS - 300),
-        CHECKPOINT_EVERY_US,
+        CHECKPOINT_INTERVAL_US,
     );
-    countdown.checkpoint_ended(1, DAY_SECS - 300, CHECKPOINT_EVERY_US);
+    countdown.checkpoint_ended(1, DAY_SECS - 300, CHECKPOINT_INTERVAL_US);
     assert_eq!(
-        countdown.take_checkpoints(10, 2 * CHECKPOINT_EVERY_US),
+        countdown.take_checkpoints(10, 2 * CHECKPOINT_INTERVAL_US),
         [(1, DAY_SECS - 600)]
     );
 }
@@ -195,7 +195,7 @@ fn only_long_leases_get_checkpoints() {
 #[test]
 fn checkpoint_blocks_renewals_until_it_is_cleared() {
     let countdown = granted(&[lease(1, DAY_SECS)]);
-    let at = CHECKPOINT_EVERY_US;
+    let at = CHECKPOINT_INTERVAL_US;
     assert_eq!(countdown.take_checkpoints(10, at).len(), 1);
     assert_eq!(countdown.renew(1, at + 1), Renewal::Checkpointing);
     countdown.checkpoint_ended(1, DAY_SECS - 300, at + 2);
@@ -212,12 +212,12 @@ fn checkpoint_blocks_renewals_until_it_is_cleared() {
 fn a_freshly_renewed_lease_needs_no_checkpoint() {
     let countdown = granted(&[lease(1, DAY_SECS)]);
     assert_eq!(
-        countdown.renew(1, CHECKPOINT_EVERY_US),
+        countdown.renew(1, CHECKPOINT_INTERVAL_US),
         Renewal::Renewed(DAY_SECS)
     );
     assert!(
         countdown
-            .take_checkpoints(10, CHECKPOINT_EVERY_US)
+            .take_checkpoints(10, CHECKPOINT_INTERVAL_US)
             .is_empty()
     );
 }
@@ -228,7 +228,7 @@ fn checkpoints_can_be_off() {
     countdown.granted(&lease(1, DAY_SECS), 0);
     assert!(
         countdown
-            .take_checkpoints(10, 10 * CHECKPOINT_EVERY_US)
+            .take_checkpoints(10, 10 * CHECKPOINT_INTERVAL_US)
             .is_empty()
     );
 }

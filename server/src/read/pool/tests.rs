@@ -3,7 +3,7 @@ use crate::memory::MemoryBudget;
 use tokio::time::timeout;
 
 /// A response of this size that its client doesn't read.
-async fn not_taken(pool: &ReadPool, class: ReadClass, bytes: u64) -> ResponseReservation {
+async fn unsent_response(pool: &ReadPool, class: ReadClass, bytes: u64) -> ResponseReservation {
     let read = move || ((), bytes);
     let memory = ConnectionMemory::default();
     let read = pool.run_reserved(&memory, class, bytes, read);
@@ -30,10 +30,10 @@ async fn result_is_charged_until_its_reservation_is_dropped() {
     // A response that is larger than the whole budget is allowed. The next read waits, but not
     // forever.
     let begun = Instant::now();
-    let held = not_taken(&pool, ReadClass::Long, 2 * LONG_BYTES_MAX).await;
+    let held = unsent_response(&pool, ReadClass::Long, 2 * LONG_BYTES_MAX).await;
     assert_eq!(free(&pool.long), 0);
-    not_taken(&pool, ReadClass::Long, UNIT_BYTES).await;
-    assert!(begun.elapsed() >= SENDING_MAX);
+    unsent_response(&pool, ReadClass::Long, UNIT_BYTES).await;
+    assert!(begun.elapsed() >= SLOW_CLIENT_AFTER);
     drop(held);
     assert_eq!(free(&pool.long), all);
 }
@@ -42,33 +42,33 @@ async fn result_is_charged_until_its_reservation_is_dropped() {
 /// If that timeout restarted for each waiting read, one client could delay all lists. It could also
 /// delay a new leader, which has to read the leases.
 #[tokio::test]
-async fn a_client_that_takes_nothing_costs_nobody_else() {
+async fn stalled_client_does_not_block_other_reads() {
     let pool = ReadPool::new();
     let begun = Instant::now();
-    let _held = not_taken(&pool, ReadClass::Long, 300 << 20).await;
+    let _held = unsent_response(&pool, ReadClass::Long, 300 << 20).await;
     for _ in 0..5 {
-        not_taken(&pool, ReadClass::Short, 1 << 20).await;
+        unsent_response(&pool, ReadClass::Short, 1 << 20).await;
     }
     for class in [ReadClass::Hashes, ReadClass::Leases] {
         pool.run(class, || ()).await.unwrap();
     }
     assert!(
-        begun.elapsed() < SENDING_MAX,
+        begun.elapsed() < SLOW_CLIENT_AFTER,
         "other read classes must not wait for the unread response"
     );
     // The next long read has to wait once. Those after it don't.
-    not_taken(&pool, ReadClass::Long, 1 << 20).await;
+    unsent_response(&pool, ReadClass::Long, 1 << 20).await;
     let begun = Instant::now();
     for _ in 0..5 {
-        not_taken(&pool, ReadClass::Long, 1 << 20).await;
+        unsent_response(&pool, ReadClass::Long, 1 << 20).await;
     }
-    assert!(begun.elapsed() < SENDING_MAX);
+    assert!(begun.elapsed() < SLOW_CLIENT_AFTER);
 }
 
 #[tokio::test]
 async fn long_reads_do_not_block_other_read_classes() {
     let pool = Arc::new(ReadPool::new());
-    let (go_on, wait) = std::sync::mpsc::channel::<()>();
+    let (release, wait) = std::sync::mpsc::channel::<()>();
     let wait = Arc::new(Mutex::new(wait));
     let long = (0..2 * pool.threads).map(|_| {
         let (pool, wait) = (pool.clone(), wait.clone());
@@ -79,15 +79,15 @@ async fn long_reads_do_not_block_other_read_classes() {
     while pool.classes[ReadClass::Long as usize].available_permits() > 0 {
         tokio::task::yield_now().await;
     }
-    assert!(pool.is_crowded());
+    assert!(pool.is_saturated());
     for class in [ReadClass::Short, ReadClass::Hashes, ReadClass::Leases] {
         pool.run(class, || ()).await.unwrap();
     }
-    drop(go_on);
+    drop(release);
     for read in long {
         read.await.unwrap();
     }
-    assert!(!pool.is_crowded());
+    assert!(!pool.is_saturated());
 }
 
 #[tokio::test]
@@ -95,11 +95,11 @@ async fn memory_held_for_slow_clients_is_bounded() {
     let pool = ReadPool::new();
     let account = MemoryBudget::with(LONG_BYTES_MAX).account();
     let mut unread = account.charge(2 * LONG_BYTES_MAX as usize);
-    let _held = not_taken(&pool, ReadClass::Long, LONG_BYTES_MAX).await;
+    let _held = unsent_response(&pool, ReadClass::Long, LONG_BYTES_MAX).await;
     let one_more = pool.run_reserved(&account, ReadClass::Long, UNIT_BYTES, || ((), 0));
     let mut one_more = std::pin::pin!(one_more);
-    assert!(timeout(2 * SENDING_MAX, &mut one_more).await.is_err());
-    not_taken(&pool, ReadClass::Short, 1 << 20).await;
+    assert!(timeout(2 * SLOW_CLIENT_AFTER, &mut one_more).await.is_err());
+    unsent_response(&pool, ReadClass::Short, 1 << 20).await;
     unread.set(0);
     one_more.await.unwrap();
 }

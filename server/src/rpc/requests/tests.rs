@@ -50,9 +50,9 @@ async fn other_bodies_are_left_to_tonic() {
 }
 
 /// Passes bytes through tonic's encoder, which can compress them.
-struct Written;
+struct RawEncoder;
 
-impl Encoder for Written {
+impl Encoder for RawEncoder {
     type Item = &'static [u8];
     type Error = Status;
 
@@ -66,7 +66,7 @@ impl Encoder for Written {
 fn compressed(messages: &'static [&'static [u8]]) -> Body {
     let messages = stream::iter(messages.iter().map(|message| Ok(*message)));
     Body::new(EncodeBody::new_server(
-        Written,
+        RawEncoder,
         messages,
         Some(CompressionEncoding::Gzip),
         SingleMessageCompressionOverride::default(),

@@ -137,7 +137,7 @@ impl Delivery {
     pub fn cancel_compacted(&mut self, compact_revision: i64) {
         for watcher in self.registry.catching_up_in(i64::MIN, compact_revision - 1) {
             let Watch { session, id, .. } = self.registry.get(watcher).watch;
-            self.forget(session, id);
+            self.remove_watch(session, id);
             let notice = Notice {
                 watch_id: id,
                 canceled: true,

@@ -25,7 +25,7 @@ fn watch(key: &[u8], range_end: &[u8]) -> Option<Watch> {
         session: 0,
         id: 0,
         selector,
-        permission: Permission::own(),
+        permission: Permission::system(),
         form,
         start_revision: 0,
         next_revision: 1,
@@ -65,14 +65,14 @@ fn op() -> impl Strategy<Value = Op> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum State {
     Synced,
     CatchingUp,
     Stalled,
 }
 
 /// The fields `key` and `range_end`, the state of the watcher, and its next revision.
-type Known = ((Vec<u8>, Vec<u8>), Place, i64);
+type Known = ((Vec<u8>, Vec<u8>), State, i64);
 
 #[derive(Default)]
 struct Model {
@@ -87,7 +87,7 @@ impl Model {
             .copied()
     }
 
-    fn matches(&self, place: Place, events: &[Event]) -> BTreeMap<WatcherKey, Vec<u32>> {
+    fn matches(&self, state: State, events: &[Event]) -> BTreeMap<WatcherKey, Vec<u32>> {
         let mut found = BTreeMap::new();
         for (key, (range, at, _)) in &self.watchers {
             let hits: Vec<u32> = (0u32..)
@@ -95,7 +95,7 @@ impl Model {
                 .filter(|(_, event)| holds(range, &event.key))
                 .map(|(number, _)| number)
                 .collect();
-            if *at == place && !hits.is_empty() {
+            if *at == state && !hits.is_empty() {
                 found.insert(*key, hits);
             }
         }
@@ -105,15 +105,15 @@ impl Model {
 
 fn matched(
     registry: &mut Registry,
-    place: Place,
+    state: State,
     events: &[Event],
 ) -> BTreeMap<WatcherKey, Vec<u32>> {
     let events: Vec<&Event> = events.iter().collect();
-    let hits = match place {
-        Place::Synced => registry.match_synced(&events),
+    let hits = match state {
+        State::Synced => registry.match_synced(&events),
         _ => registry.match_catching_up(&events),
     };
-    let index = if place == Place::Synced {
+    let index = if state == State::Synced {
         &registry.synced
     } else {
         &registry.unsynced
@@ -141,12 +141,12 @@ fn apply(registry: &mut Registry, model: &mut Model, op: Op) -> Result<(), TestC
                 return Ok(());
             };
             let key = registry.insert(watch, synced);
-            let place = if synced {
-                Place::Synced
+            let state = if synced {
+                State::Synced
             } else {
-                Place::CatchingUp
+                State::CatchingUp
             };
-            model.watchers.insert(key, ((start, end), place, 1));
+            model.watchers.insert(key, ((start, end), state, 1));
         }
         Op::Remove(which) => {
             if let Some(key) = model.any(which) {
@@ -157,7 +157,7 @@ fn apply(registry: &mut Registry, model: &mut Model, op: Op) -> Result<(), TestC
         Op::Sync(which) => {
             if let Some(key) = model.any(which) {
                 registry.set_synced(key);
-                model.watchers.get_mut(&key).expect("known").1 = Place::Synced;
+                model.watchers.get_mut(&key).expect("known").1 = State::Synced;
             }
         }
         Op::CatchUp(which, next) => {
@@ -165,21 +165,21 @@ fn apply(registry: &mut Registry, model: &mut Model, op: Op) -> Result<(), TestC
                 registry.advance(key, next);
                 registry.set_catching_up(key);
                 let known = model.watchers.get_mut(&key).expect("known");
-                (known.1, known.2) = (Place::CatchingUp, next);
+                (known.1, known.2) = (State::CatchingUp, next);
             }
         }
         Op::Stall(which) => {
             if let Some(key) = model.any(which) {
                 registry.set_stalled(key);
-                model.watchers.get_mut(&key).expect("known").1 = Place::Stalled;
+                model.watchers.get_mut(&key).expect("known").1 = State::Stalled;
             }
         }
         Op::Match(keys) => {
             let events: Vec<Event> = keys.iter().map(|key| event(key)).collect();
-            for place in [Place::Synced, Place::CatchingUp] {
+            for state in [State::Synced, State::CatchingUp] {
                 prop_assert_eq!(
-                    matched(registry, place, &events),
-                    model.matches(place, &events)
+                    matched(registry, state, &events),
+                    model.matches(state, &events)
                 );
             }
         }
@@ -195,12 +195,12 @@ proptest! {
         let (mut registry, mut model) = (Registry::default(), Model::default());
         for op in ops {
             apply(&mut registry, &mut model, op)?;
-            let places = |place| model.watchers.values().filter(move |(_, at, _)| *at == place).count();
+            let count_in = |state| model.watchers.values().filter(move |(_, at, _)| *at == state).count();
             prop_assert_eq!(registry.len(), model.watchers.len());
-            prop_assert_eq!(registry.synced_len(), places(Place::Synced));
-            prop_assert_eq!(registry.has_turns(), places(Place::CatchingUp) > 0);
+            prop_assert_eq!(registry.synced_len(), count_in(State::Synced));
+            prop_assert_eq!(registry.has_turns(), count_in(State::CatchingUp) > 0);
             let mut due: Vec<_> =
-                model.watchers.iter().filter(|(_, (_, at, _))| *at == Place::CatchingUp).map(|(key, (_, _, next))| (*next, *key)).collect();
+                model.watchers.iter().filter(|(_, (_, at, _))| *at == State::CatchingUp).map(|(key, (_, _, next))| (*next, *key)).collect();
             due.sort_unstable();
             let due: Vec<_> = due.into_iter().map(|(_, key)| key).collect();
             prop_assert_eq!(registry.catching_up_in(i64::MIN, i64::MAX), due);

@@ -26,7 +26,7 @@ use sternpost_storage::testing::script::{Step, parse};
 const LIMITS: Limits = Limits {
     queue_bytes: 1000,
     all_queues_bytes: 5000,
-    crowded_queue_bytes: 200,
+    reduced_queue_bytes: 200,
     fragment_bytes: 200,
 };
 

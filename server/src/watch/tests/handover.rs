@@ -15,7 +15,7 @@ const STREAMS: usize = 3;
 const LIMITS: Limits = Limits {
     queue_bytes: 700,
     all_queues_bytes: 1600,
-    crowded_queue_bytes: 150,
+    reduced_queue_bytes: 150,
     fragment_bytes: 1 << 20,
 };
 
@@ -321,20 +321,20 @@ impl Run {
 
     /// Checks that all events up to the revision of a progress notification were received.
     fn check_progress(&self, stream: usize, id: i64, revision: i64) -> Result<(), TestCaseError> {
-        let concerned = self.clients.iter().filter(|(other, client)| {
+        let affected = self.clients.iter().filter(|(other, client)| {
             client.stream == stream
                 && client.created
                 && !client.canceled
                 && (id == -1 || id == **other)
         });
-        for (id, client) in concerned {
-            let owed = self
+        for (id, client) in affected {
+            let expected_len = self
                 .expected(client)
                 .into_iter()
                 .filter(|event| event.revision <= revision)
                 .count();
             prop_assert!(
-                client.received.len() >= owed,
+                client.received.len() >= expected_len,
                 "watch {id} got progress {revision} ahead of its events"
             );
             prop_assert!(

@@ -126,7 +126,7 @@ impl World {
 
     fn create(&mut self, key: SessionKey, request: CreateRequest) -> bool {
         let revision = self.revision();
-        let permission = Ok(Permission::own());
+        let permission = Ok(Permission::system());
         self.delivery.create(key, permission, request, revision)
     }
 

@@ -3,7 +3,7 @@
 
 use super::super::super::operation::Outcome;
 use super::super::super::operation::Refusal;
-use super::super::super::watch::Behind;
+use super::super::super::watch::Cancellation;
 use super::*;
 
 /// A request at time `call`, with a response one nanosecond later.
@@ -33,8 +33,8 @@ fn ended(start: i64, events: &[Event], compacted: i64) -> Watch {
     ended
         .responses
         .retain(|response| !response.events.is_empty());
-    ended.wish.start = start;
-    ended.behind = Some(Behind {
+    ended.options.start = start;
+    ended.behind = Some(Cancellation {
         compacted,
         at: SENT,
     });
@@ -45,25 +45,25 @@ fn ended(start: i64, events: &[Event], compacted: i64) -> Watch {
 fn watch_may_be_cancelled_only_if_its_events_were_compacted() {
     let all = happened();
     let none = Vec::<String>::new();
-    assert_eq!(found_beside(&ended(2, &[], 4), &[done(4, 10)]), none);
-    assert_eq!(found_beside(&ended(3, &[], 4), &[done(4, 10)]), none);
+    assert_eq!(found_with(&ended(2, &[], 4), &[done(4, 10)]), none);
+    assert_eq!(found_with(&ended(3, &[], 4), &[done(4, 10)]), none);
     let open = [compaction(4, 10, Outcome::Open)];
-    assert_eq!(found_beside(&ended(3, &[], 4), &open), none);
+    assert_eq!(found_with(&ended(3, &[], 4), &open), none);
     // The events of the compact revision itself remain.
-    assert_eq!(found_beside(&ended(4, &[], 4), &[done(4, 10)]), ["behind"]);
+    assert_eq!(found_with(&ended(4, &[], 4), &[done(4, 10)]), ["behind"]);
     assert_eq!(
-        found_beside(&ended(2, &all[..2], 4), &[done(4, 10)]),
+        found_with(&ended(2, &all[..2], 4), &[done(4, 10)]),
         ["behind"]
     );
-    assert_eq!(found_beside(&ended(2, &all[..1], 4), &[done(4, 10)]), none);
+    assert_eq!(found_with(&ended(2, &all[..1], 4), &[done(4, 10)]), none);
     // The compaction was at another revision, was rejected, or came later.
-    assert_eq!(found_beside(&ended(2, &[], 4), &[done(5, 10)]), ["behind"]);
+    assert_eq!(found_with(&ended(2, &[], 4), &[done(5, 10)]), ["behind"]);
     assert_eq!(
-        found_beside(&ended(2, &[], 4), &[done(4, SENT + 1)]),
+        found_with(&ended(2, &[], 4), &[done(4, SENT + 1)]),
         ["behind"]
     );
     let refusal = [refused(4, 10, Refusal::Compacted), done(5, 8)];
-    assert_eq!(found_beside(&ended(2, &[], 4), &refusal), ["behind"]);
+    assert_eq!(found_with(&ended(2, &[], 4), &refusal), ["behind"]);
 }
 
 #[test]
@@ -72,24 +72,20 @@ fn prev_kv_may_be_missing_only_if_it_was_compacted() {
     missing[2].prev_kv = None;
     let watch = watch(vec![(5, missing)]);
     let none = Vec::<String>::new();
-    assert_eq!(found_beside(&watch, &[done(4, 10)]), none, "3 is compacted");
+    assert_eq!(found_with(&watch, &[done(4, 10)]), none, "3 is compacted");
     let open = [compaction(5, 10, Outcome::Open)];
-    assert_eq!(found_beside(&watch, &open), none, "it may have succeeded");
+    assert_eq!(found_with(&watch, &open), none, "it may have succeeded");
     assert_eq!(
-        found_beside(&watch, &[done(3, 10)]),
+        found_with(&watch, &[done(3, 10)]),
         ["previous"],
         "3 remains"
     );
-    assert_eq!(
-        found_beside(&watch, &[done(4, SENT)]),
-        ["previous"],
-        "later"
-    );
+    assert_eq!(found_with(&watch, &[done(4, SENT)]), ["previous"], "later");
     let future = [refused(9, 10, Refusal::Future)];
-    assert_eq!(found_beside(&watch, &future), ["previous"], "refused");
+    assert_eq!(found_with(&watch, &future), ["previous"], "refused");
     let far = [compaction(9, 10, Outcome::Open)];
     assert_eq!(
-        found_beside(&watch, &far),
+        found_with(&watch, &far),
         ["previous"],
         "above the newest revision"
     );
@@ -97,7 +93,7 @@ fn prev_kv_may_be_missing_only_if_it_was_compacted() {
     wrong[4].prev_kv = Some(kv("k1", "a", 2, 2, 1));
     let wrong = super::watch(vec![(5, wrong)]);
     assert_eq!(
-        found_beside(&wrong, &[done(5, 10)]),
+        found_with(&wrong, &[done(5, 10)]),
         ["previous"],
         "not missing"
     );
@@ -105,11 +101,11 @@ fn prev_kv_may_be_missing_only_if_it_was_compacted() {
 
 /// The number of violations for a read of revision `at`, sent at time 20 and answered at 30.
 /// Revision 4 was acknowledged at time 10.
-fn past(at: i64, local: bool, response: Told, compactions: &[Compaction]) -> usize {
+fn past(at: i64, local: bool, response: OpResult, compactions: &[Compaction]) -> usize {
     let story = story();
-    let mut read = operation(Ask::Past(at), response, local);
+    let mut read = operation(OpRequest::Past(at), response, local);
     (read.call, read.back) = (20, 30);
-    let mut before = operation(Ask::Grant(1), shown(4, Vec::new()), false);
+    let mut before = operation(OpRequest::Grant(1), read_result(4, Vec::new()), false);
     (before.call, before.back) = (9, 10);
     let operations = [before, read];
     let acknowledged = Acknowledged::new(&operations, &[]);
@@ -117,40 +113,44 @@ fn past(at: i64, local: bool, response: Told, compactions: &[Compaction]) -> usi
     past_reads::check(&operations, &story, &compactions, &acknowledged).len()
 }
 
-fn shown(revision: i64, rows: Vec<Row>) -> Told {
-    Told {
+fn read_result(revision: i64, rows: Vec<Row>) -> OpResult {
+    OpResult {
         known: true,
         succeeded: true,
         revision,
         rows,
-        ..Told::default()
+        ..OpResult::default()
     }
 }
 
 #[test]
 fn wrong_read_of_a_past_revision_is_detected() {
     for local in [true, false] {
-        assert_eq!(past(1, local, shown(5, Vec::new()), &[]), 0);
-        assert_eq!(past(2, local, shown(5, vec![row("a", 2)]), &[]), 0);
-        assert_eq!(past(4, local, shown(4, vec![row("c", 4)]), &[]), 0);
+        assert_eq!(past(1, local, read_result(5, Vec::new()), &[]), 0);
+        assert_eq!(past(2, local, read_result(5, vec![row("a", 2)]), &[]), 0);
+        assert_eq!(past(4, local, read_result(4, vec![row("c", 4)]), &[]), 0);
         assert_eq!(
-            past(2, local, shown(5, vec![row("c", 4)]), &[]),
+            past(2, local, read_result(5, vec![row("c", 4)]), &[]),
             1,
             "a later state"
         );
-        assert_eq!(past(4, local, shown(5, Vec::new()), &[]), 1, "a lost key");
         assert_eq!(
-            past(5, local, shown(4, vec![row("d", 5)]), &[]),
+            past(4, local, read_result(5, Vec::new()), &[]),
+            1,
+            "a lost key"
+        );
+        assert_eq!(
+            past(5, local, read_result(4, vec![row("d", 5)]), &[]),
             1,
             "above the revision of its response"
         );
         assert_eq!(
-            past(9, local, shown(9, vec![row("d", 5)]), &[]),
+            past(9, local, read_result(9, vec![row("d", 5)]), &[]),
             1,
             "the revision does not exist"
         );
     }
-    let old = shown(3, vec![row("a", 2)]);
+    let old = read_result(3, vec![row("a", 2)]);
     assert_eq!(
         past(2, true, old.clone(), &[]),
         0,
@@ -161,8 +161,8 @@ fn wrong_read_of_a_past_revision_is_detected() {
 
 #[test]
 fn compacted_error_is_valid_only_for_compacted_revisions() {
-    let compacted = Told::refused(Refusal::Compacted);
-    let state = shown(5, vec![row("a", 2)]);
+    let compacted = OpResult::refused(Refusal::Compacted);
+    let state = read_result(5, vec![row("a", 2)]);
     for local in [true, false] {
         assert_eq!(past(3, local, compacted.clone(), &[done(4, 12)]), 0);
         assert_eq!(
@@ -202,7 +202,7 @@ fn compacted_error_is_valid_only_for_compacted_revisions() {
             0,
             "concurrent"
         );
-        let words = Told::refused(Refusal::Unknown("no".into()));
+        let words = OpResult::refused(Refusal::Unknown("no".into()));
         assert_eq!(past(2, local, words, &[]), 1);
     }
     assert_eq!(
@@ -219,7 +219,7 @@ fn compacted_error_is_valid_only_for_compacted_revisions() {
 
 #[test]
 fn future_revision_error_is_valid_only_for_future_revisions() {
-    let future = Told::refused(Refusal::Future);
+    let future = OpResult::refused(Refusal::Future);
     assert_eq!(past(5, false, future.clone(), &[]), 0);
     assert_eq!(
         past(4, false, future.clone(), &[]),
@@ -236,7 +236,7 @@ fn future_revision_error_is_valid_only_for_future_revisions() {
 #[test]
 fn transaction_rejected_for_its_read_must_not_write() {
     let refused = |value: &str, past| {
-        let ask = Ask::Write(Change {
+        let ask = OpRequest::Write(Change {
             puts: vec![Put {
                 key: "k1".into(),
                 value: value.into(),
@@ -245,7 +245,7 @@ fn transaction_rejected_for_its_read_must_not_write() {
             past,
             ..Change::default()
         });
-        let response = Told::refused(Refusal::Compacted);
+        let response = OpResult::refused(Refusal::Compacted);
         let history = History {
             story: &story(),
             watches: &[],

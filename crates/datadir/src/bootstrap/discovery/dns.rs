@@ -70,7 +70,7 @@ fn parse(answer: &[u8]) -> Option<Vec<SrvTarget>> {
     for _ in 0..questions {
         at = name(answer, at)?.1 + 4;
     }
-    let mut places = Vec::new();
+    let mut targets = Vec::new();
     for _ in 0..records {
         at = name(answer, at)?.1;
         let (kind, length) = (number(answer, at)?, number(answer, at + 8)?);
@@ -80,10 +80,10 @@ fn parse(answer: &[u8]) -> Option<Vec<SrvTarget>> {
             // Skip priority and weight.
             let port = number(answer, data + 4)?;
             let host = name(answer, data + 6)?.0;
-            places.push(SrvTarget { host, port });
+            targets.push(SrvTarget { host, port });
         }
     }
-    Some(places)
+    Some(targets)
 }
 
 fn number(answer: &[u8], at: usize) -> Option<u16> {
@@ -140,11 +140,11 @@ mod tests {
 
     #[test]
     fn records_are_read() {
-        let place = SrvTarget {
+        let target = SrvTarget {
             host: "a.x".to_owned(),
             port: 2380,
         };
-        assert_eq!(parse(&answer()), Some(vec![place]));
+        assert_eq!(parse(&answer()), Some(vec![target]));
     }
 
     #[test]

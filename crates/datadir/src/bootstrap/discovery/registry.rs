@@ -16,7 +16,7 @@ use tonic::Status;
 /// The prefix of all discovery keys.
 const PREFIX: &str = "/_etcd/registry";
 /// The initial and the maximum retry backoff. The backoff doubles after each failed attempt.
-const RETRY_PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(64)];
+const BACKOFF_RANGE: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(64)];
 
 /// Registers this member and waits until all members have registered.
 pub fn join(config: &Config) -> Result<Vec<InitialPeer>, String> {
@@ -62,11 +62,11 @@ impl<'a> Registry<'a> {
 
     async fn join(&self) -> Result<Vec<InitialPeer>, String> {
         let size = self.size().await?;
-        self.check_place(&self.registered().await, size)?;
+        self.check_not_full(&self.registered().await, size)?;
         self.register().await;
         loop {
             let found = self.registered().await;
-            self.check_place(&found, size)?;
+            self.check_not_full(&found, size)?;
             if found.members.len() >= size {
                 let peers = parse_members(&found.members[..size])?;
                 tracing::info!(size, "found all needed peers from discovery service");
@@ -118,10 +118,10 @@ impl<'a> Registry<'a> {
     }
 
     /// Fails if the cluster is full: `size` other members have registered before this one.
-    fn check_place(&self, found: &Registered, size: usize) -> Result<(), String> {
+    fn check_not_full(&self, found: &Registered, size: usize) -> Result<(), String> {
         let own = |member: &KeyValue| member.key == self.own.as_bytes();
-        let place = found.members.iter().position(own);
-        if place.unwrap_or(found.members.len()) < size {
+        let rank = found.members.iter().position(own);
+        if rank.unwrap_or(found.members.len()) < size {
             return Ok(());
         }
         Err(format!(
@@ -164,17 +164,17 @@ async fn retry<T, F>(what: &str, attempt: impl Fn() -> F) -> T
 where
     F: Future<Output = Result<T, Status>>,
 {
-    let [mut rest, longest] = RETRY_PAUSES;
+    let [mut backoff, longest] = BACKOFF_RANGE;
     loop {
         match attempt().await {
             Ok(answer) => return answer,
             Err(error) => {
                 let error = format!("{:?}: {}", error.code(), error.message());
-                tracing::warn!(reason = what, backoff = ?rest, error, "retry connecting to discovery service");
+                tracing::warn!(reason = what, backoff = ?backoff, error, "retry connecting to discovery service");
             }
         }
-        tokio::time::sleep(rest).await;
-        rest = longest.min(rest * 2);
+        tokio::time::sleep(backoff).await;
+        backoff = longest.min(backoff * 2);
     }
 }
 

@@ -70,7 +70,7 @@ impl Service {
             range_end: range_end.to_owned().into(),
             ..Default::default()
         };
-        let request = self.limited(request).await?;
+        let request = self.timed_request(request).await?;
         let answer = KvClient::new(self.channel.clone()).range(request).await?;
         Ok(answer.into_inner())
     }
@@ -82,7 +82,7 @@ impl Service {
             value: value.to_owned().into(),
             ..Default::default()
         };
-        let request = self.limited(request).await?;
+        let request = self.timed_request(request).await?;
         let answer = KvClient::new(self.channel.clone()).put(request).await;
         answer.map(drop)
     }
@@ -113,7 +113,7 @@ impl Service {
         Ok(answer.into_inner())
     }
 
-    async fn limited<T>(&self, message: T) -> Result<Request<T>, Status> {
+    async fn timed_request<T>(&self, message: T) -> Result<Request<T>, Status> {
         let mut request = self.request(message).await?;
         request.set_timeout(self.timeout);
         Ok(request)

@@ -22,7 +22,7 @@ pub fn find_members(config: &Config) -> Result<Vec<InitialPeer>, String> {
         let found = dns::lookup_srv(&record);
         let found = found.map_err(|error| error.to_string());
         let found =
-            found.and_then(|places| resolve_members(scheme, &places, &own, config, peers.len()));
+            found.and_then(|targets| resolve_members(scheme, &targets, &own, config, peers.len()));
         match found {
             Ok(found) => {
                 let urls: Vec<String> = found.iter().map(|one| one.url.to_string()).collect();
@@ -71,20 +71,20 @@ fn own_addresses(config: &Config) -> Result<BTreeSet<(SocketAddr, bool)>, String
 /// doesn't resolve is skipped; if all targets are skipped, the last error is returned.
 fn resolve_members(
     scheme: &str,
-    places: &[SrvTarget],
+    targets: &[SrvTarget],
     own: &BTreeSet<(SocketAddr, bool)>,
     config: &Config,
     known: usize,
 ) -> Result<Vec<InitialPeer>, String> {
     let mut peers = Vec::new();
     let mut last = "there are no SRV records".to_owned();
-    for place in places {
-        let text = format!("{scheme}://{}:{}", place.host, place.port);
+    for target in targets {
+        let text = format!("{scheme}://{}:{}", target.host, target.port);
         let url = Url::parse(&text)?;
-        let addresses = match (place.host.as_str(), place.port).to_socket_addrs() {
+        let addresses = match (target.host.as_str(), target.port).to_socket_addrs() {
             Ok(addresses) => addresses,
             Err(error) => {
-                last = unknown(&place.host, &error);
+                last = unknown(&target.host, &error);
                 tracing::warn!(
                     url = text,
                     error = last,
@@ -134,7 +134,7 @@ mod tests {
 
     fn found(scheme: &str, hosts: &[&str], own: &str) -> Result<Vec<(String, String)>, String> {
         let config = config(own);
-        let places: Vec<SrvTarget> = hosts
+        let targets: Vec<SrvTarget> = hosts
             .iter()
             .map(|host| SrvTarget {
                 host: (*host).to_owned(),
@@ -142,7 +142,7 @@ mod tests {
             })
             .collect();
         let own = own_addresses(&config)?;
-        let peers = resolve_members(scheme, &places, &own, &config, 1)?;
+        let peers = resolve_members(scheme, &targets, &own, &config, 1)?;
         let pair = |peer: InitialPeer| (peer.name, peer.url.to_string());
         Ok(peers.into_iter().map(pair).collect())
     }

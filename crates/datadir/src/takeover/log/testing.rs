@@ -10,7 +10,7 @@ pub struct Log {
     pub bytes: Vec<u8>,
     crc: u32,
     /// The offset of each record.
-    pub places: Vec<usize>,
+    pub offsets: Vec<usize>,
 }
 
 impl Log {
@@ -31,7 +31,7 @@ impl Log {
         if padding > 0 {
             length |= (0x80 | padding as u64) << 56;
         }
-        self.places.push(self.bytes.len());
+        self.offsets.push(self.bytes.len());
         self.bytes.extend(length.to_le_bytes());
         self.bytes.extend(record);
         self.bytes.extend(vec![0; padding]);

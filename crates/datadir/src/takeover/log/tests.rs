@@ -93,7 +93,7 @@ fn a_flipped_bit_is_refused() {
 #[test]
 fn only_the_last_write_may_be_torn() {
     let mut log = log(5);
-    let (committed, at) = (log.bytes.len(), log.places.len());
+    let (committed, at) = (log.bytes.len(), log.offsets.len());
     log.entry(2, 6, 3000);
     log.entry(2, 7, 3000);
     log.state(5);
@@ -104,7 +104,7 @@ fn only_the_last_write_may_be_torn() {
     };
     let first = committed / 512 + 1;
     assert_eq!(lost(&log, first), Ok((1..=5).collect()));
-    let second = log.places[at + 1] / 512 + 1;
+    let second = log.offsets[at + 1] / 512 + 1;
     assert_eq!(lost(&log, second), Ok((1..=6).collect()));
     // A later record shows that these entries were committed.
     log.entry(2, 8, 10);
@@ -113,7 +113,7 @@ fn only_the_last_write_may_be_torn() {
         assert!(lost(&log, sector).unwrap_err().contains("is damaged"));
     }
     // A file that ends in the middle of a record was truncated. The partial record is dropped.
-    let end = log.places[at] + 100;
+    let end = log.offsets[at] + 100;
     assert_eq!(indexes(&log.bytes[..end]), Ok((1..=5).collect()));
 }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 /// The outcome of a write, as its client knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Known {
+pub enum WriteOutcome {
     Written(i64),
     NotAccepted,
     /// The write may have been applied, or may still be.
@@ -14,19 +14,20 @@ pub enum Known {
 }
 
 #[derive(Default)]
-pub struct Acknowledged(BTreeMap<String, Known>);
+pub struct Acknowledged(BTreeMap<String, WriteOutcome>);
 
 impl Acknowledged {
-    pub fn answered(&mut self, value: String, known: Known) {
+    pub fn answered(&mut self, value: String, known: WriteOutcome) {
         self.0.insert(value, known);
     }
 
     pub fn counts(&self) -> (usize, usize, usize) {
-        let count = |of: fn(&Known) -> bool| self.0.values().filter(|known| of(known)).count();
+        let count =
+            |of: fn(&WriteOutcome) -> bool| self.0.values().filter(|known| of(known)).count();
         (
-            count(|known| matches!(known, Known::Written(_))),
-            count(|known| *known == Known::NotAccepted),
-            count(|known| *known == Known::Unknown),
+            count(|known| matches!(known, WriteOutcome::Written(_))),
+            count(|known| *known == WriteOutcome::NotAccepted),
+            count(|known| *known == WriteOutcome::Unknown),
         )
     }
 
@@ -35,12 +36,12 @@ impl Acknowledged {
         for (value, known) in &self.0 {
             let found = history.values.get(value).copied();
             match known {
-                Known::Written(revision) if found != Some(*revision) => {
+                WriteOutcome::Written(revision) if found != Some(*revision) => {
                     return Err(format!(
                         "{value} was acknowledged at revision {revision}, and is found at {found:?}"
                     ));
                 }
-                Known::NotAccepted if found.is_some() => {
+                WriteOutcome::NotAccepted if found.is_some() => {
                     return Err(format!(
                         "{value} was answered as not accepted, and is found at {found:?}"
                     ));

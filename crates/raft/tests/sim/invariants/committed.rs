@@ -7,7 +7,7 @@ use sternpost_raft::types::{Entry, EntryPayload, Membership};
 
 /// One committed entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fixed {
+pub struct CommittedEntry {
     pub term: u64,
     content: Vec<u8>,
 }
@@ -15,7 +15,7 @@ pub struct Fixed {
 /// The committed log, as first seen.
 #[derive(Default)]
 pub struct Committed {
-    log: Vec<Fixed>,
+    log: Vec<CommittedEntry>,
     memberships: BTreeMap<u64, Membership>,
     /// The index up to which each log has been compared, keyed by member ID and start number.
     seen: BTreeMap<(u64, u64), u64>,
@@ -30,7 +30,7 @@ fn content(entry: &Entry) -> Vec<u8> {
 }
 
 impl Committed {
-    pub fn entries(&self) -> &[Fixed] {
+    pub fn entries(&self) -> &[CommittedEntry] {
         &self.log
     }
 
@@ -53,14 +53,17 @@ impl Committed {
 
     /// Compares the member's newly committed entries. Returns the indexes that no member had
     /// committed before.
-    pub fn look(&mut self, member: &Member) -> Result<std::ops::Range<u64>, String> {
+    pub fn observe(&mut self, member: &Member) -> Result<std::ops::Range<u64>, String> {
         let before = self.log.len() as u64;
         let Some((process, node)) = member.process.as_ref().zip(member.node()) else {
             return Ok(before..before);
         };
         let log = process.log.log();
         let committed = node.status().committed_index.min(log.range().end);
-        let seen = self.seen.entry((member.id, member.life)).or_default();
+        let seen = self
+            .seen
+            .entry((member.id, member.incarnation))
+            .or_default();
         let from = (*seen).max(log.range().start);
         if from >= committed {
             return Ok(before..before);
@@ -78,7 +81,7 @@ impl Committed {
 
     fn compare(&mut self, member: u64, entry: &Entry) -> Checked {
         let index = entry.log_id.index;
-        let found = Fixed {
+        let found = CommittedEntry {
             term: entry.log_id.leader_id.term,
             content: content(entry),
         };

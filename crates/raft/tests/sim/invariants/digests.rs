@@ -8,7 +8,7 @@ use sternpost_storage::ReadView;
 pub struct Digests(BTreeMap<u64, (u64, u32, i64)>);
 
 impl Digests {
-    pub fn look(&mut self, member: u64, view: &ReadView) -> Checked {
+    pub fn observe(&mut self, member: u64, view: &ReadView) -> Checked {
         let Some(applied) = view.applied() else {
             return Ok(());
         };

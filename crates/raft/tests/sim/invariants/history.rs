@@ -28,8 +28,8 @@ fn text(bytes: &[u8]) -> String {
 }
 
 impl History {
-    pub fn look(&mut self, member: u64, life: u64, view: &ReadView) -> Checked {
-        let seen = self.seen.entry((member, life)).or_insert(1);
+    pub fn observe(&mut self, member: u64, incarnation: u64, view: &ReadView) -> Checked {
+        let seen = self.seen.entry((member, incarnation)).or_insert(1);
         if view.revision() <= *seen {
             return Ok(());
         }

@@ -6,7 +6,7 @@ use super::{Checked, history::History};
 /// The newest revision that any client has received.
 #[derive(Default)]
 pub struct Linearizable {
-    told: i64,
+    acknowledged: i64,
     reads: Vec<Read>,
 }
 
@@ -22,7 +22,7 @@ pub struct Read {
 impl Linearizable {
     /// The lowest revision that a new request may observe.
     pub fn floor(&self) -> i64 {
-        self.told
+        self.acknowledged
     }
 
     /// Checks the response to a write. `floor` is the newest revision that any client had received
@@ -33,7 +33,7 @@ impl Linearizable {
                 "client {client} wrote at revision {revision} after {floor} had been answered"
             ));
         }
-        self.told = self.told.max(revision);
+        self.acknowledged = self.acknowledged.max(revision);
         Ok(())
     }
 
@@ -46,7 +46,7 @@ impl Linearizable {
                 read.client, read.key, read.revision
             ));
         }
-        self.told = self.told.max(read.revision);
+        self.acknowledged = self.acknowledged.max(read.revision);
         self.reads.push(read);
         Ok(())
     }

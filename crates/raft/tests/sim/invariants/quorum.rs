@@ -24,7 +24,7 @@ pub fn check(members: &Members, committed: &Committed, fresh: Range<u64>) -> Che
             || committed.membership_at(index).is_some_and(majority)
             // A membership takes effect once it is in the leader's log.
             || committed.membership().is_some_and(majority)
-            || coming(members, committed).iter().any(majority);
+            || uncommitted_memberships(members, committed).iter().any(majority);
         if !sound {
             return Err(format!(
                 "entry {index} of term {term} is committed, but no majority of the voters has it on disk"
@@ -35,7 +35,7 @@ pub fn check(members: &Members, committed: &Committed, fresh: Range<u64>) -> Che
 }
 
 /// Memberships that are in a log but not committed yet.
-fn coming(members: &Members, committed: &Committed) -> Vec<Membership> {
+fn uncommitted_memberships(members: &Members, committed: &Committed) -> Vec<Membership> {
     let logs = members
         .values()
         .filter_map(|member| member.process.as_ref());

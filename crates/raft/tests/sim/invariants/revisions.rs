@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 pub struct Revisions(BTreeMap<(u64, u64), i64>);
 
 impl Revisions {
-    pub fn look(&mut self, member: u64, life: u64, revision: i64) -> Checked {
-        let last = self.0.entry((member, life)).or_default();
+    pub fn observe(&mut self, member: u64, incarnation: u64, revision: i64) -> Checked {
+        let last = self.0.entry((member, incarnation)).or_default();
         if revision < *last {
             return Err(format!(
                 "member {member} went back from revision {last} to {revision}"

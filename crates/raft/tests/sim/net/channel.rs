@@ -21,14 +21,14 @@ const WINDOW: usize = 32;
 /// The transport of one member, valid until that member restarts.
 pub struct Wire {
     pub net: Net,
-    pub life: u64,
+    pub incarnation: u64,
 }
 
 impl Transport for Wire {
     fn channel(&self, route: Route) -> Arc<dyn PeerChannel> {
         Arc::new(Channel {
             net: self.net.clone(),
-            life: self.life,
+            incarnation: self.incarnation,
             caller: route.caller,
         })
     }
@@ -36,20 +36,20 @@ impl Transport for Wire {
 
 struct Channel {
     net: Net,
-    life: u64,
+    incarnation: u64,
     caller: Caller,
 }
 
 /// Cancels the call when it is dropped.
-struct Forget {
+struct CallGuard {
     net: Net,
     caller: Caller,
-    life: u64,
+    incarnation: u64,
     call: u64,
     pump: Option<AbortHandle>,
 }
 
-impl Drop for Forget {
+impl Drop for CallGuard {
     fn drop(&mut self) {
         if let Some(pump) = &self.pump {
             pump.abort();
@@ -57,7 +57,7 @@ impl Drop for Forget {
         let dropped = self.net.with(|inner| {
             let waiting = inner.waiting.remove(&self.call);
             let reading = inner.reading.remove(&self.call);
-            let lives = inner.lives.get(&self.caller.from) == Some(&self.life);
+            let lives = inner.lives.get(&self.caller.from) == Some(&self.incarnation);
             if self.pump.is_some() && lives {
                 inner.push(Packet {
                     caller: self.caller,
@@ -86,7 +86,7 @@ impl Channel {
         let (net, caller) = (self.net.clone(), self.caller);
         let call = net.with(|inner| {
             let call = inner.number();
-            if inner.lives.get(&caller.from) == Some(&self.life) {
+            if inner.lives.get(&caller.from) == Some(&self.incarnation) {
                 inner.waiting.insert(call, (caller, sender));
                 inner.send(Packet {
                     caller,
@@ -96,10 +96,10 @@ impl Channel {
             }
             call
         });
-        let forget = Forget {
+        let forget = CallGuard {
             net,
             caller,
-            life: self.life,
+            incarnation: self.incarnation,
             call,
             pump: None,
         };
@@ -118,7 +118,7 @@ impl Channel {
         A: Message + 'static,
         B: Message + Default + 'static,
     {
-        let (net, caller, life) = (self.net.clone(), self.caller, self.life);
+        let (net, caller, incarnation) = (self.net.clone(), self.caller, self.incarnation);
         Box::pin(async move {
             let (sender, accepted) = oneshot::channel();
             let (items, answers) = mpsc::unbounded_channel();
@@ -141,15 +141,15 @@ impl Channel {
                 call
             });
             let pumping = pump(net.clone(), caller, call, requests, credits);
-            let forget = Forget {
+            let forget = CallGuard {
                 net,
                 caller,
-                life,
+                incarnation,
                 call,
                 pump: Some(tokio::spawn(pumping).abort_handle()),
             };
             accepted.await.map_err(gone)??;
-            let state: (mpsc::UnboundedReceiver<Body>, Forget) = (answers, forget);
+            let state: (mpsc::UnboundedReceiver<Body>, CallGuard) = (answers, forget);
             let answers = stream::unfold(state, |(mut answers, forget)| async move {
                 let body = answers.recv().await?;
                 Some((body.and_then(decode), (answers, forget)))

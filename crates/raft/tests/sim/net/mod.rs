@@ -24,9 +24,9 @@ use tokio::{
 };
 
 /// A stream breaks after this time without progress, in microseconds.
-const STUCK_MAX: u64 = 2_000_000;
+const STUCK_TIMEOUT: u64 = 2_000_000;
 /// How often a stuck stream tries again, in microseconds.
-const STUCK_LOOK: u64 = 50_000;
+const STUCK_RETRY_INTERVAL: u64 = 50_000;
 
 /// The calls of the service `Peer` that are simulated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,7 +126,7 @@ struct Host {
 
 /// A claim of leadership or a vote, as seen in a message. The invariants check these events.
 #[derive(Clone, Debug)]
-pub enum Said {
+pub enum Claim {
     /// This member leads this term.
     Leads { member: u64, term: u64 },
     /// This member has voted.
@@ -150,7 +150,7 @@ pub struct Inner {
     pub cut: BTreeSet<(u64, u64)>,
     /// Links on which nothing passes until the given time.
     pub clogs: BTreeMap<(u64, u64), u64>,
-    said: Vec<Said>,
+    claims: Vec<Claim>,
     pub delivered: u64,
 }
 
@@ -175,18 +175,18 @@ impl Net {
             lives: BTreeMap::new(),
             cut: BTreeSet::new(),
             clogs: BTreeMap::new(),
-            said: Vec::new(),
+            claims: Vec::new(),
             delivered: 0,
         })))
     }
 
-    pub fn with<T>(&self, look: impl FnOnce(&mut Inner) -> T) -> T {
-        look(&mut self.0.lock())
+    pub fn with<T>(&self, f: impl FnOnce(&mut Inner) -> T) -> T {
+        f(&mut self.0.lock())
     }
 
     /// Registers a new start of a member, which can't be reached before `host` is called.
-    pub fn begin(&self, member: u64, life: u64) {
-        self.0.lock().lives.insert(member, life);
+    pub fn begin(&self, member: u64, incarnation: u64) {
+        self.0.lock().lives.insert(member, incarnation);
     }
 
     /// Makes the member reachable.
@@ -223,7 +223,7 @@ impl Net {
             let late = inner.chance.permille(300);
             let after = inner
                 .chance
-                .between(1000, if late { STUCK_MAX } else { 20_000 });
+                .between(1000, if late { STUCK_TIMEOUT } else { 20_000 });
             let due = inner.now + after;
             inner.schedule(due, Due::Break(call));
         }
@@ -248,8 +248,8 @@ impl Net {
         inner.wire = wire;
     }
 
-    pub fn take_said(&self) -> Vec<Said> {
-        std::mem::take(&mut self.0.lock().said)
+    pub fn take_claims(&self) -> Vec<Claim> {
+        std::mem::take(&mut self.0.lock().claims)
     }
 
     /// Advances the time to `now`, and delivers the messages that are due.
@@ -265,7 +265,7 @@ impl Net {
             let ((due, _), event) = entry.remove_entry();
             inner.now = inner.now.max(due);
             // Drop the result after unlocking, because its destructor may lock the network again.
-            let dropped = inner.happen(self, event);
+            let dropped = inner.handle_event(self, event);
             drop(inner);
             drop(dropped);
         }
@@ -293,13 +293,13 @@ impl Inner {
         self.chance.between(low, high.max(low + 1))
     }
 
-    fn is_shut(&self, link: (u64, u64)) -> bool {
+    fn is_blocked(&self, link: (u64, u64)) -> bool {
         self.cut.contains(&link) || self.clogs.get(&link).is_some_and(|until| *until > self.now)
     }
 
     /// Sends one message of a unary call.
     fn send(&mut self, packet: Packet) {
-        serve::listen(&packet.caller, &packet.content, &mut self.said);
+        serve::record_leader(&packet.caller, &packet.content, &mut self.claims);
         let copies = 1 + u64::from(self.chance.permille(self.wire.twice));
         for _ in 0..copies {
             if self.chance.permille(self.wire.lost) {
@@ -312,7 +312,7 @@ impl Inner {
 
     /// Sends one message of a stream, after the earlier ones.
     fn push(&mut self, packet: Packet) {
-        serve::listen(&packet.caller, &packet.content, &mut self.said);
+        serve::record_leader(&packet.caller, &packet.content, &mut self.claims);
         let mut delay = self.delay();
         if self.chance.permille(self.wire.lost) {
             delay += self.chance.between(50_000, 400_000);
@@ -333,10 +333,10 @@ impl Inner {
     }
 
     /// Handles an event that is due. The caller must drop the result after releasing the lock.
-    fn happen(&mut self, net: &Net, event: Due) -> Option<Box<dyn Send>> {
+    fn handle_event(&mut self, net: &Net, event: Due) -> Option<Box<dyn Send>> {
         match event {
             Due::Packet(packet) => {
-                let shut = self.is_shut(packet.link());
+                let shut = self.is_blocked(packet.link());
                 if shut { None } else { self.arrive(net, packet) }
             }
             Due::Pipe(call, up) => self.flow(net, call, up),
@@ -361,15 +361,15 @@ impl Inner {
     fn flow(&mut self, net: &Net, call: u64, up: bool) -> Option<Box<dyn Send>> {
         let now = self.now;
         let link = self.pipes.get(&(call, up))?.queue.front()?.1.link();
-        let shut = self.is_shut(link);
+        let shut = self.is_blocked(link);
         let pipe = self.pipes.get_mut(&(call, up))?;
         if shut {
             let since = *pipe.stuck_since.get_or_insert(now);
-            let event = match now - since > STUCK_MAX {
+            let event = match now - since > STUCK_TIMEOUT {
                 true => Due::Break(call),
                 false => Due::Pipe(call, up),
             };
-            self.schedule(now + STUCK_LOOK, event);
+            self.schedule(now + STUCK_RETRY_INTERVAL, event);
             return None;
         }
         pipe.stuck_since = None;
@@ -396,7 +396,7 @@ impl Inner {
         match content {
             Content::Request(method, bytes) => match self.hosts.get(&caller.to) {
                 Some(host) => serve::answer(net.clone(), host, caller, call, method, bytes),
-                None => self.nobody(caller, call),
+                None => self.handle_unreachable(caller, call),
             },
             Content::Open(method) => match self.hosts.get(&caller.to) {
                 Some(host) => {
@@ -443,7 +443,7 @@ impl Inner {
 
     /// Handles a call to a member that is down. The caller gets an error in 70 % of the cases, and
     /// no response otherwise.
-    fn nobody(&mut self, caller: Caller, call: u64) {
+    fn handle_unreachable(&mut self, caller: Caller, call: u64) {
         if self.chance.permille(700) {
             let content = Content::Reply(Err(PeerError::Unreachable(
                 "no process is listening".into(),

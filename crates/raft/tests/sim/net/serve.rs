@@ -1,7 +1,7 @@
 //! The server side: passes the messages that arrive to the member's endpoint, on the member's
 //! runtime.
 
-use super::{Body, Content, Host, Method, Net, Packet, Said};
+use super::{Body, Claim, Content, Host, Method, Net, Packet};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use prost::Message;
@@ -30,7 +30,7 @@ pub(super) fn answer(
     host.runtime.spawn(async move {
         let body = ask(&endpoint, &caller, method, bytes.clone()).await;
         if method == Method::Vote {
-            net.with(|inner| voted(&caller, &bytes, &body, &mut inner.said));
+            net.with(|inner| voted(&caller, &bytes, &body, &mut inner.claims));
         }
         let content = Content::Reply(body);
         net.with(|inner| {
@@ -108,7 +108,7 @@ fn incoming<A: Message + Default + 'static>(
 }
 
 /// Records a claim of leadership for the invariants, if the message contains one.
-pub(super) fn listen(caller: &Caller, content: &Content, said: &mut Vec<Said>) {
+pub(super) fn record_leader(caller: &Caller, content: &Content, claims: &mut Vec<Claim>) {
     let bytes = match content {
         Content::Up(Some(bytes)) | Content::Request(Method::AppendOne, bytes) => bytes,
         _ => return,
@@ -119,14 +119,14 @@ pub(super) fn listen(caller: &Caller, content: &Content, said: &mut Vec<Said>) {
     };
     let Some(vote) = request.vote else { return };
     if vote.node_id == caller.from && vote.committed {
-        said.push(Said::Leads {
+        claims.push(Claim::Leads {
             member: caller.from,
             term: vote.term,
         });
     }
 }
 
-fn voted(caller: &Caller, request: &Bytes, answer: &Body, said: &mut Vec<Said>) {
+fn voted(caller: &Caller, request: &Bytes, answer: &Body, claims: &mut Vec<Claim>) {
     let Ok(request) = pb::VoteRequest::decode(request.clone()) else {
         return;
     };
@@ -136,7 +136,7 @@ fn voted(caller: &Caller, request: &Bytes, answer: &Body, said: &mut Vec<Said>) 
     };
     let Some(vote) = answer.vote else { return };
     if answer.granted && !request.pre_vote {
-        said.push(Said::Granted {
+        claims.push(Claim::Granted {
             member: caller.to,
             term: vote.term,
             node: vote.node_id,

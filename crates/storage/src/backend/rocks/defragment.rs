@@ -11,9 +11,9 @@ use rocksdb::{BottommostLevelCompaction, CompactOptions, properties};
 
 /// `cur` is rewritten if at least 1/N of its bytes are in files that overlap older files. After
 /// automatic compactions, that share is about 1/10.
-const REPLACED_BYTES_SHARE: u64 = 4;
+const REPLACED_BYTES_DIVISOR: u64 = 4;
 /// `cur` is also rewritten if at least 1/N of its rows are tombstones.
-const TOMBSTONE_SHARE: u64 = 64;
+const TOMBSTONE_DIVISOR: u64 = 64;
 
 /// The number of rows in the files of a family.
 struct RowCounts {
@@ -25,7 +25,7 @@ impl Database {
     /// Rewrites the files that contain garbage.
     pub(super) fn defragment(&self) -> Result<(), Fault> {
         self.reporting_errors(|| {
-            if self.cur_has_much_garbage()? {
+            if self.cur_needs_rewrite()? {
                 self.rewrite(Family::Cur);
             }
             let (blobs, dead_blobs) = self.blobs()?;
@@ -64,12 +64,12 @@ impl Database {
         Ok(())
     }
 
-    fn cur_has_much_garbage(&self) -> Result<bool, Fault> {
+    fn cur_needs_rewrite(&self) -> Result<bool, Fault> {
         let bytes = self.property(Family::Cur, properties::LIVE_SST_FILES_SIZE)?;
         let live = self.property(Family::Cur, properties::ESTIMATE_LIVE_DATA_SIZE)?;
         let rows = self.row_counts(Family::Cur)?;
-        Ok(bytes.saturating_sub(live) * REPLACED_BYTES_SHARE >= bytes
-            || rows.tombstones * TOMBSTONE_SHARE >= rows.all)
+        Ok(bytes.saturating_sub(live) * REPLACED_BYTES_DIVISOR >= bytes
+            || rows.tombstones * TOMBSTONE_DIVISOR >= rows.all)
     }
 
     /// Drops tombstones by merging the newer files with the bottommost files that they overlap.

@@ -39,7 +39,7 @@ impl Counts {
     pub(crate) fn created(&mut self, key: &[u8], bytes: usize) {
         let block = self.touch(key);
         block.0.keys += 1;
-        block.0.burden.bytes += bytes as u64;
+        block.0.scan_cost.bytes += bytes as u64;
         *block.1 += 1;
         self.table.total += 1;
     }
@@ -49,7 +49,7 @@ impl Counts {
         let bytes = bytes as u64;
         if bytes >= LARGE_ROW_BYTES {
             // The size of the old row is still included, until the block is split.
-            self.touch(key).0.burden.bytes += bytes;
+            self.touch(key).0.scan_cost.bytes += bytes;
         }
     }
 
@@ -64,9 +64,9 @@ impl Counts {
                 "the block has more keys than its count says",
             ));
         };
-        let burden = &mut block.0.burden;
-        burden.bytes -= burden.bytes / block.0.keys;
-        burden.deleted += 1;
+        let scan_cost = &mut block.0.scan_cost;
+        scan_cost.bytes -= scan_cost.bytes / block.0.keys;
+        scan_cost.deleted += 1;
         block.0.keys = keys;
         *block.1 = run;
         self.table.total -= 1;
@@ -139,12 +139,12 @@ impl Counts {
         while let Some((key, row)) = scan.item() {
             let bytes = (key.len() + row.len()) as u64;
             let has_room = |last: &&mut Block| {
-                last.keys < keys_max && last.burden.bytes + bytes <= BLOCK_BYTES_TARGET
+                last.keys < keys_max && last.scan_cost.bytes + bytes <= BLOCK_BYTES_TARGET
             };
             match blocks.last_mut().filter(has_room) {
                 Some(last) => {
                     last.keys += 1;
-                    last.burden.bytes += bytes;
+                    last.scan_cost.bytes += bytes;
                 }
                 None => {
                     let first = match blocks.is_empty() {
@@ -152,7 +152,7 @@ impl Counts {
                         false => Bytes::copy_from_slice(key),
                     };
                     let mut next = Block::new(first, 1);
-                    next.burden.bytes = bytes;
+                    next.scan_cost.bytes = bytes;
                     blocks.push(next);
                 }
             }
@@ -199,8 +199,8 @@ impl Counts {
         run.keys += removed.keys;
         let block = &mut run.blocks[kept.block];
         block.keys += removed.keys;
-        block.burden.bytes += removed.burden.bytes;
-        block.burden.deleted += removed.burden.deleted;
+        block.scan_cost.bytes += removed.scan_cost.bytes;
+        block.scan_cost.deleted += removed.scan_cost.deleted;
         self.changed.remove(&removed.first);
         self.changed.insert(block.first.clone());
         overlay

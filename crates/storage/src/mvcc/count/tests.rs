@@ -10,14 +10,14 @@ use std::{
 };
 
 /// A set of keys with its store and count table.
-struct Live {
+struct Fixture {
     backend: Memory,
     overlay: Overlay,
     counts: Counts,
     keys: BTreeSet<Vec<u8>>,
 }
 
-impl Live {
+impl Fixture {
     fn new() -> Self {
         Self {
             backend: Memory::default(),
@@ -66,23 +66,23 @@ impl Live {
             sizes.iter().all(|&keys| keys <= BLOCK_KEYS_MAX),
             "{sizes:?}"
         );
-        let mut borders: Vec<Vec<u8>> = self
+        let mut bounds: Vec<Vec<u8>> = self
             .keys
             .iter()
             .step_by(self.keys.len() / 9 + 1)
             .cloned()
             .collect();
-        borders.extend(
+        bounds.extend(
             blocks(table)
                 .iter()
                 .step_by(3)
                 .map(|block| block.first.to_vec()),
         );
-        borders.extend([b"".to_vec(), b"\0".to_vec(), b"\xff\xff".to_vec()]);
-        for from in &borders {
+        bounds.extend([b"".to_vec(), b"\0".to_vec(), b"\xff\xff".to_vec()]);
+        for from in &bounds {
             let open = self.keys.range::<Vec<u8>, _>(from..).count() as u64;
             assert_eq!(self.count(from, b"\0"), open);
-            for until in borders
+            for until in bounds
                 .iter()
                 .filter(|until| until.len() > 1 && *until >= from)
             {
@@ -118,7 +118,7 @@ fn key(number: u32) -> Vec<u8> {
 
 #[test]
 fn grows_and_shrinks_in_order() {
-    let mut live = Live::new();
+    let mut live = Fixture::new();
     for chunk in 0..30 {
         for number in 0..500 {
             live.create(&key(chunk * 500 + number));
@@ -147,7 +147,7 @@ fn grows_and_shrinks_in_order() {
 
 #[test]
 fn random_changes_in_chunks_of_all_sizes() {
-    let mut live = Live::new();
+    let mut live = Fixture::new();
     let mut seed = 7u32;
     let mut random = |below: u32| {
         seed = seed.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
@@ -231,7 +231,7 @@ impl Scan for MeteredScan<'_> {
     }
 }
 
-impl Live {
+impl Fixture {
     /// Creates a key with a row of `bytes` bytes.
     fn create_large(&mut self, key: &[u8], bytes: usize) {
         assert!(self.keys.insert(key.to_vec()));
@@ -263,7 +263,7 @@ impl Live {
 /// thread.
 #[test]
 fn counting_small_rows_does_not_read_adjacent_large_ones() {
-    let mut live = Live::new();
+    let mut live = Fixture::new();
     for number in 0..50 {
         live.create_large(format!("a{number:02}").as_bytes(), 100_000);
         live.create_large(format!("c{number:02}").as_bytes(), 100_000);
@@ -283,7 +283,7 @@ fn counting_small_rows_does_not_read_adjacent_large_ones() {
 /// their number of keys.
 #[test]
 fn blocks_with_large_rows_hold_few_keys() {
-    let mut live = Live::new();
+    let mut live = Fixture::new();
     for number in 0..200 {
         live.create_large(format!("k{number:03}").as_bytes(), 300_000);
         live.store();
@@ -305,7 +305,7 @@ fn blocks_with_large_rows_hold_few_keys() {
 /// blocks, each list over a deleted range would be slow for minutes.
 #[test]
 fn scans_skip_blocks_of_deleted_keys() {
-    let mut live = Live::new();
+    let mut live = Fixture::new();
     for number in 0..40_000 {
         live.create(&key(number));
     }
@@ -336,7 +336,7 @@ fn scans_skip_blocks_of_deleted_keys() {
 
 #[test]
 fn one_huge_batch_is_split_into_blocks_immediately() {
-    let mut live = Live::new();
+    let mut live = Fixture::new();
     for number in 0..30_000 {
         live.create(&key(number));
     }
@@ -350,7 +350,7 @@ fn one_huge_batch_is_split_into_blocks_immediately() {
 
 #[test]
 fn views_keep_their_table() {
-    let mut live = Live::new();
+    let mut live = Fixture::new();
     live.create(b"a");
     live.store();
     let seen = live.counts.table().clone();

@@ -6,16 +6,16 @@ use crate::fixture::{Store, put_op, success};
 use sternpost_proto::internal::{LeaseRevoke, command::Verb};
 
 /// The hash of an empty store, which covers only the name of the bucket.
-const NOTHING: u32 = 1_084_519_789;
+const EMPTY_HASH: u32 = 1_084_519_789;
 
-/// Runs `story` on both engines, with and without deleting the rows after each
+/// Runs `steps` on both engines, with and without deleting the rows after each
 /// compaction, and compares the hashes: (requested revision, hash, compact
 /// revision).
-fn check(story: &dyn Fn(&mut Story), expected: &[(i64, u32, i64)]) {
+fn check(steps: &dyn Fn(&mut Scenario), expected: &[(i64, u32, i64)]) {
     for compacts in [false, true] {
         for store in Store::both() {
-            let mut scenario = Story { store, compacts };
-            story(&mut scenario);
+            let mut scenario = Scenario { store, compacts };
+            steps(&mut scenario);
             for &(revision, hash, compact_revision) in expected {
                 assert_eq!(
                     scenario.store.hash(revision),
@@ -27,12 +27,12 @@ fn check(story: &dyn Fn(&mut Story), expected: &[(i64, u32, i64)]) {
     }
 }
 
-struct Story {
+struct Scenario {
     store: Store,
     compacts: bool,
 }
 
-impl Story {
+impl Scenario {
     fn put(&mut self, key: &str, value: &str) {
         self.store.put(key, value);
     }
@@ -53,7 +53,11 @@ impl Story {
 fn case_1_empty_store() {
     check(
         &|_| {},
-        &[(0, NOTHING, -1), (1, NOTHING, -1), (-5, NOTHING, -1)],
+        &[
+            (0, EMPTY_HASH, -1),
+            (1, EMPTY_HASH, -1),
+            (-5, EMPTY_HASH, -1),
+        ],
     );
 }
 
@@ -68,43 +72,43 @@ fn case_2_one_put() {
 
 #[test]
 fn case_3_tombstone() {
-    let story = |s: &mut Story| {
+    let steps = |s: &mut Scenario| {
         s.put("a", "1");
         s.delete("a");
     };
-    check(&story, &[(3, 3_520_211_144, -1), (2, 2_587_454_935, -1)]);
+    check(&steps, &[(3, 3_520_211_144, -1), (2, 2_587_454_935, -1)]);
 }
 
 #[test]
 fn case_4_created_again() {
-    let story = |s: &mut Story| {
+    let steps = |s: &mut Scenario| {
         s.put("a", "1");
         s.delete("a");
         s.put("a", "2");
     };
-    check(&story, &[(4, 957_593_145, -1)]);
+    check(&steps, &[(4, 957_593_145, -1)]);
 }
 
 #[test]
 fn case_5_sub_revisions() {
-    let story = |s: &mut Story| {
+    let steps = |s: &mut Scenario| {
         s.store
             .txn(success(vec![put_op("a", "1"), put_op("b", "2")]))
             .unwrap();
         assert_eq!(s.store.delete("a", "c"), 2);
     };
-    check(&story, &[(2, 2_787_448_889, -1), (3, 2_867_864_036, -1)]);
+    check(&steps, &[(2, 2_787_448_889, -1), (3, 2_867_864_036, -1)]);
 }
 
 #[test]
 fn case_6_leases() {
-    let story = |s: &mut Story| {
+    let steps = |s: &mut Scenario| {
         s.store.grant(7);
         s.store.put_lease("a", "1", 7);
         s.put("a", "1");
     };
-    check(&story, &[(2, 4_202_119_179, -1), (3, 2_115_297_375, -1)]);
-    let story = |s: &mut Story| {
+    check(&steps, &[(2, 4_202_119_179, -1), (3, 2_115_297_375, -1)]);
+    let steps = |s: &mut Scenario| {
         s.store.grant(7);
         s.store.put_lease("a", "1", 7);
         s.store.put_lease("b", "2", 7);
@@ -116,53 +120,53 @@ fn case_6_leases() {
             .response
             .unwrap();
     };
-    check(&story, &[(4, 636_500_618, -1)]);
+    check(&steps, &[(4, 636_500_618, -1)]);
 }
 
 #[test]
 fn case_7_superseded_at_the_hashed_revision() {
-    let story = |s: &mut Story| {
+    let steps = |s: &mut Scenario| {
         for value in ["1", "2", "3"] {
             s.put("a", value);
         }
         s.compact(3);
     };
-    check(&story, &[(4, 1_619_834_972, 3), (3, 1_483_641_527, 3)]);
+    check(&steps, &[(4, 1_619_834_972, 3), (3, 1_483_641_527, 3)]);
 }
 
 #[test]
 fn case_8_live_at_the_compaction_superseded_later() {
-    let story = |s: &mut Story| {
+    let steps = |s: &mut Scenario| {
         s.put("a", "1");
         s.compact(2);
         s.put("a", "2");
     };
-    check(&story, &[(3, 1_483_641_527, 2), (2, 2_587_454_935, 2)]);
+    check(&steps, &[(3, 1_483_641_527, 2), (2, 2_587_454_935, 2)]);
 }
 
 #[test]
 fn case_9_superseded_next_to_an_unchanged_key() {
-    let story = |s: &mut Story| {
+    let steps = |s: &mut Scenario| {
         s.put("a", "1");
         s.put("b", "2");
         s.compact(3);
         s.put("a", "3");
     };
-    check(&story, &[(4, 1_107_643_163, 3), (3, 1_827_592_406, 3)]);
+    check(&steps, &[(4, 1_107_643_163, 3), (3, 1_827_592_406, 3)]);
 }
 
 #[test]
 fn case_10_compaction_on_a_tombstone() {
-    let story = |s: &mut Story| {
+    let steps = |s: &mut Scenario| {
         s.put("a", "1");
         s.put("b", "2");
         s.delete("a");
         s.compact(4);
         s.put("c", "3");
     };
-    check(&story, &[(5, 4_196_123_440, 4), (4, 728_145_079, 4)]);
-    let further = |s: &mut Story| {
-        story(s);
+    check(&steps, &[(5, 4_196_123_440, 4), (4, 728_145_079, 4)]);
+    let further = |s: &mut Scenario| {
+        steps(s);
         s.compact(5);
     };
     check(&further, &[(5, 4_196_123_440, 5)]);
@@ -170,40 +174,40 @@ fn case_10_compaction_on_a_tombstone() {
 
 #[test]
 fn case_11_no_live_key_remains() {
-    let story = |s: &mut Story| {
+    let steps = |s: &mut Scenario| {
         s.put("a", "1");
         s.put("b", "2");
         s.compact(3);
         s.delete("a");
         s.delete("b");
     };
-    check(&story, &[(4, 776_148_148, 3), (5, 3_647_447_639, 3)]);
+    check(&steps, &[(4, 776_148_148, 3), (5, 3_647_447_639, 3)]);
 }
 
 #[test]
 fn case_12_the_only_key_deleted_after_the_compaction() {
-    let story = |s: &mut Story| {
+    let steps = |s: &mut Scenario| {
         s.put("a", "1");
         s.compact(2);
         s.delete("a");
     };
-    check(&story, &[(3, 3_520_211_144, 2)]);
-    let further = |s: &mut Story| {
-        story(s);
+    check(&steps, &[(3, 3_520_211_144, 2)]);
+    let further = |s: &mut Scenario| {
+        steps(s);
         s.compact(3);
     };
-    check(&further, &[(3, NOTHING, 3)]);
+    check(&further, &[(3, EMPTY_HASH, 3)]);
 }
 
 #[test]
 fn case_13_all_deleted_then_compacted() {
-    let story = |s: &mut Story| {
+    let steps = |s: &mut Scenario| {
         s.put("a", "1");
         s.delete("a");
         s.compact(3);
         s.put("b", "2");
     };
-    check(&story, &[(3, NOTHING, 3), (4, 3_337_853_667, 3)]);
+    check(&steps, &[(3, EMPTY_HASH, 3), (4, 3_337_853_667, 3)]);
 }
 
 #[test]
@@ -280,12 +284,12 @@ fn compacted_and_future_revisions_are_rejected() {
         store.put("a", value);
     }
     store.compact(3).unwrap();
-    let refusal = |revision| match store.view().hash_kv(revision) {
+    let rejection = |revision| match store.view().hash_kv(revision) {
         Err(ReadError::Rejected(rejection)) => Some(rejection),
         _ => None,
     };
-    assert_eq!(refusal(2), Some(Rejection::Compacted));
-    assert_eq!(refusal(5), Some(Rejection::FutureRevision));
-    assert_eq!(refusal(3), None);
-    assert_eq!(refusal(-1), None);
+    assert_eq!(rejection(2), Some(Rejection::Compacted));
+    assert_eq!(rejection(5), Some(Rejection::FutureRevision));
+    assert_eq!(rejection(3), None);
+    assert_eq!(rejection(-1), None);
 }

@@ -23,14 +23,14 @@ fn keys(answer: &pb::RangeResponse) -> String {
         .join(" ")
 }
 
-fn ask(store: &Store, change: impl FnOnce(&mut pb::RangeRequest)) -> pb::RangeResponse {
+fn query(store: &Store, change: impl FnOnce(&mut pb::RangeRequest)) -> pb::RangeResponse {
     let mut request = range_request("a", "z");
     change(&mut request);
     store.view().range(&request).unwrap()
 }
 
 #[test]
-fn every_revision_is_still_there() {
+fn old_revisions_are_readable() {
     let store = store();
     for (revision, expected) in [
         (1, ""),
@@ -43,13 +43,13 @@ fn every_revision_is_still_there() {
         (0, "a a0 b"),
         (-3, "a a0 b"),
     ] {
-        let answer = ask(&store, |request| request.revision = revision);
+        let answer = query(&store, |request| request.revision = revision);
         assert_eq!(
             (keys(&answer).as_str(), answer.count),
             (expected, answer.kvs.len() as i64),
             "at {revision}"
         );
-        let counted = ask(&store, |request| {
+        let counted = query(&store, |request| {
             request.revision = revision;
             request.count_only = true;
         });
@@ -58,7 +58,7 @@ fn every_revision_is_still_there() {
             (0, false, answer.count)
         );
     }
-    let old = ask(&store, |request| {
+    let old = query(&store, |request| {
         request.revision = 4;
         request.range_end = Bytes::new();
     });
@@ -70,7 +70,7 @@ fn every_revision_is_still_there() {
         ),
         ("z", 2, 1)
     );
-    let empty = ask(&store, |request| {
+    let empty = query(&store, |request| {
         request.range_end = Bytes::from_static(b"a")
     });
     assert_eq!(empty, pb::RangeResponse::default());
@@ -80,21 +80,21 @@ fn every_revision_is_still_there() {
 fn compacted_and_future_revisions_are_rejected() {
     let mut store = store();
     store.compact(5).unwrap();
-    let ask = |revision| {
+    let query = |revision| {
         store.view().range(&pb::RangeRequest {
             revision,
             ..range_request("a", "")
         })
     };
     assert!(matches!(
-        ask(8),
+        query(8),
         Err(ReadError::Rejected(Rejection::FutureRevision))
     ));
     assert!(matches!(
-        ask(4),
+        query(4),
         Err(ReadError::Rejected(Rejection::Compacted))
     ));
-    assert!(ask(5).is_ok());
+    assert!(query(5).is_ok());
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn a_limit_truncates_the_keys_but_not_the_count() {
             (0, false),
             (-1, false),
         ] {
-            let answer = ask(&store, |request| {
+            let answer = query(&store, |request| {
                 request.limit = limit;
                 request.revision = revision;
             });
@@ -127,7 +127,7 @@ fn a_limit_truncates_the_keys_but_not_the_count() {
 fn sorts_as_etcd_does() {
     let store = store();
     let sorted = |target: SortTarget, order: SortOrder, limit| {
-        let answer = ask(&store, |request| {
+        let answer = query(&store, |request| {
             request.set_sort_target(target);
             request.set_sort_order(order);
             request.limit = limit;
@@ -152,7 +152,7 @@ fn sorts_as_etcd_does() {
 #[test]
 fn filters_come_after_the_count() {
     let store = store();
-    let filtered = ask(&store, |request| {
+    let filtered = query(&store, |request| {
         request.min_mod_revision = 4;
         request.max_mod_revision = 6;
         request.limit = 1;
@@ -161,7 +161,7 @@ fn filters_come_after_the_count() {
         (keys(&filtered).as_str(), filtered.count, filtered.more),
         ("a", 3, false)
     );
-    let created = ask(&store, |request| {
+    let created = query(&store, |request| {
         request.max_create_revision = 3;
         request.limit = 1;
     });
@@ -169,7 +169,7 @@ fn filters_come_after_the_count() {
         (keys(&created).as_str(), created.count, created.more),
         ("a", 3, true)
     );
-    let point = ask(&store, |request| {
+    let point = query(&store, |request| {
         request.range_end = Bytes::new();
         request.min_create_revision = 3;
     });
@@ -389,7 +389,7 @@ fn a_response_encoded_in_many_buffers_equals_the_message() {
             .encode_range(&request, &mut wire, &mut || ())
             .unwrap();
         let bytes = wire.bytes();
-        let pieces = wire.into_pieces(|first| first[..5].copy_from_slice(b"12345"));
+        let pieces = wire.into_buffers(|first| first[..5].copy_from_slice(b"12345"));
         assert!(limit != 0 || pieces.len() > 3, "{}", pieces.len());
         let all: Vec<u8> = pieces.into_iter().flatten().collect();
         assert_eq!((all.len(), &all[..5]), (bytes, &b"12345"[..]));

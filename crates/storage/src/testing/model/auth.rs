@@ -8,7 +8,7 @@ use crate::{
     error::Rejection,
     event::StateChange,
     ids::LeaseId,
-    testing::auth::{AuthSummary, Right, Who},
+    testing::auth::{Action, AuthSummary, Caller},
 };
 use sternpost_proto::{
     authpb::{Permission, permission::Type},
@@ -53,15 +53,15 @@ impl Model {
         Response::Empty
     }
 
-    /// Applies a change of users or roles by the user `who`, in the entry `index`.
+    /// Applies a change of users or roles by the user `caller`, in the entry `index`.
     pub(super) fn change_auth(
         &mut self,
-        who: &Who,
+        caller: &Caller,
         change: &AuthChange,
         index: u64,
         changes: &mut Vec<StateChange>,
     ) -> Result<Response, Rejection> {
-        self.may(who, &Right::Admin)?;
+        self.may(caller, &Action::Admin)?;
         let change = change.change.as_ref();
         let change = change.expect("the model is given known changes only");
         let before = (self.auth.revision, self.auth.enabled);
@@ -81,42 +81,42 @@ impl Model {
     }
 
     /// Whether a user may perform an action.
-    pub fn may(&self, who: &Who, right: &Right) -> Result<(), Rejection> {
-        if matches!(right, Right::Current) {
-            let old = who.revision != 0 && who.revision != self.auth.revision;
-            return refuse_if(old, Rejection::AuthOldRevision);
+    pub fn may(&self, caller: &Caller, right: &Action) -> Result<(), Rejection> {
+        if matches!(right, Action::Current) {
+            let old = caller.revision != 0 && caller.revision != self.auth.revision;
+            return reject_if(old, Rejection::AuthOldRevision);
         }
         if !self.auth.enabled {
             return Ok(());
         }
-        let root = self.auth.is_root(who);
+        let root = self.auth.is_root(caller);
         match right {
-            Right::Login => refuse_if(who.revision == 0, Rejection::UserEmpty),
-            Right::Admin | Right::Current => root,
-            Right::User(name) if *name == who.user => Ok(()),
-            Right::Role(name) if self.auth.has_role(&who.user, name) => Ok(()),
-            Right::User(_) | Right::Role(_) => root,
-            Right::WriteLease(id) if root.is_err() => self.each_key(who, *id, Type::Write),
-            Right::ReadLease(id) if root.is_err() => self.each_key(who, *id, Type::Read),
-            Right::WriteLease(_) | Right::ReadLease(_) => Ok(()),
-            Right::Range(key, range_end) => self.auth.keys(who, Type::Read, key, range_end),
-            Right::Put(put) => {
-                self.auth.keys(who, Type::Write, &put.key, b"")?;
-                self.may(who, &Right::WriteLease(put.lease))?;
+            Action::Login => reject_if(caller.revision == 0, Rejection::UserEmpty),
+            Action::Admin | Action::Current => root,
+            Action::User(name) if *name == caller.user => Ok(()),
+            Action::Role(name) if self.auth.has_role(&caller.user, name) => Ok(()),
+            Action::User(_) | Action::Role(_) => root,
+            Action::WriteLease(id) if root.is_err() => self.each_key(caller, *id, Type::Write),
+            Action::ReadLease(id) if root.is_err() => self.each_key(caller, *id, Type::Read),
+            Action::WriteLease(_) | Action::ReadLease(_) => Ok(()),
+            Action::Range(key, range_end) => self.auth.keys(caller, Type::Read, key, range_end),
+            Action::Put(put) => {
+                self.auth.keys(caller, Type::Write, &put.key, b"")?;
+                self.may(caller, &Action::WriteLease(put.lease))?;
                 match put.prev_kv {
-                    true => self.auth.keys(who, Type::Read, &put.key, b""),
+                    true => self.auth.keys(caller, Type::Read, &put.key, b""),
                     false => Ok(()),
                 }
             }
-            Right::DeleteRange(delete) => {
+            Action::DeleteRange(delete) => {
                 let (key, range_end) = (&delete.key, &delete.range_end);
-                self.auth.keys(who, Type::Write, key, range_end)?;
+                self.auth.keys(caller, Type::Write, key, range_end)?;
                 match delete.prev_kv {
-                    true => self.auth.keys(who, Type::Read, key, range_end),
+                    true => self.auth.keys(caller, Type::Read, key, range_end),
                     false => Ok(()),
                 }
             }
-            Right::Txn(request) => self.may_txn(who, request),
+            Action::Txn(request) => self.may_txn(caller, request),
         }
     }
 
@@ -124,17 +124,17 @@ impl Model {
     /// revocation needs write access to the keys of the lease.
     pub(super) fn check_revoke(
         &self,
-        who: &Who,
+        caller: &Caller,
         revoke: &LeaseRevoke,
         term: u64,
     ) -> Result<(), Rejection> {
         let expired = revoke.expired_in_term != 0;
         let stale = expired && revoke.expired_in_term != term;
-        refuse_if(stale, Rejection::StaleProposal)?;
+        reject_if(stale, Rejection::StaleProposal)?;
         self.check_alarms(false)?;
         match expired {
             true => Ok(()),
-            false => self.may(who, &Right::WriteLease(revoke.id)),
+            false => self.may(caller, &Action::WriteLease(revoke.id)),
         }
     }
 
@@ -145,49 +145,49 @@ impl Model {
         index: u64,
         changes: &mut Vec<StateChange>,
     ) -> Result<Response, Rejection> {
-        refuse_if(!self.auth.enabled, Rejection::AuthNotEnabled)?;
+        reject_if(!self.auth.enabled, Rejection::AuthNotEnabled)?;
         let user = self.auth.users.get(&login.user);
         let known = user.filter(|user| !user.no_password);
         let set_by = known.map(|user| user.password_index);
-        refuse_if(set_by != Some(login.password_index), Rejection::AuthFailed)?;
+        reject_if(set_by != Some(login.password_index), Rejection::AuthFailed)?;
         changes.push(StateChange::LoggedIn(index));
         Ok(Response::Empty)
     }
 
-    fn may_txn(&self, who: &Who, request: &pb::TxnRequest) -> Result<(), Rejection> {
+    fn may_txn(&self, caller: &Caller, request: &pb::TxnRequest) -> Result<(), Rejection> {
         let compares = request.compare.iter();
         let compared =
-            compares.map(|compare| Right::Range(compare.key.clone(), compare.range_end.clone()));
+            compares.map(|compare| Action::Range(compare.key.clone(), compare.range_end.clone()));
         let operations = request.success.iter().chain(&request.failure);
         let done = operations.map(|operation| match operation.request.clone() {
-            Some(Request::RequestRange(range)) => Right::Range(range.key, range.range_end),
-            Some(Request::RequestPut(put)) => Right::Put(put),
-            Some(Request::RequestDeleteRange(delete)) => Right::DeleteRange(delete),
-            Some(Request::RequestTxn(nested)) => Right::Txn(nested),
-            None => Right::Txn(pb::TxnRequest::default()),
+            Some(Request::RequestRange(range)) => Action::Range(range.key, range.range_end),
+            Some(Request::RequestPut(put)) => Action::Put(put),
+            Some(Request::RequestDeleteRange(delete)) => Action::DeleteRange(delete),
+            Some(Request::RequestTxn(nested)) => Action::Txn(nested),
+            None => Action::Txn(pb::TxnRequest::default()),
         });
         compared
             .chain(done)
-            .try_for_each(|right| self.may(who, &right))
+            .try_for_each(|right| self.may(caller, &right))
     }
 
-    fn each_key(&self, who: &Who, lease: i64, kind: Type) -> Result<(), Rejection> {
+    fn each_key(&self, caller: &Caller, lease: i64, kind: Type) -> Result<(), Rejection> {
         // 0 means no lease. Looking it up would return all keys that have no lease.
         let keys = match lease {
             0 => Vec::new(),
             _ => self.lease_keys(LeaseId(lease)),
         };
         keys.iter()
-            .try_for_each(|key| self.auth.keys(who, kind, key, b""))
+            .try_for_each(|key| self.auth.keys(caller, kind, key, b""))
     }
 }
 
 impl Auth {
     fn enable(&mut self, index: u64) -> Result<(), Rejection> {
         let exists = self.users.contains_key("root");
-        refuse_if(!exists, Rejection::RootUserNotExist)?;
+        reject_if(!exists, Rejection::RootUserNotExist)?;
         let has_role = self.has_role("root", "root");
-        refuse_if(!has_role, Rejection::RootRoleNotExist)?;
+        reject_if(!has_role, Rejection::RootRoleNotExist)?;
         (self.enabled, self.enabled_index) = (true, index);
         Ok(())
     }
@@ -196,12 +196,12 @@ impl Auth {
     fn change(&mut self, change: &Change, index: u64) -> Result<bool, Rejection> {
         let user_missing = |user: &str| !self.users.contains_key(user);
         let role_missing = |role: &str| !self.roles.contains_key(role);
-        let root_needs = |name: &str| self.enabled && name == "root";
+        let is_protected = |name: &str| self.enabled && name == "root";
         match change {
             Change::Enabled(_) => unreachable!("handled apart"),
             Change::UserAdd(add) => {
-                refuse_if(add.name.is_empty(), Rejection::UserEmpty)?;
-                refuse_if(!user_missing(&add.name), Rejection::UserAlreadyExist)?;
+                reject_if(add.name.is_empty(), Rejection::UserEmpty)?;
+                reject_if(!user_missing(&add.name), Rejection::UserAlreadyExist)?;
                 let mut user = UserRecord {
                     no_password: add.options.unwrap_or_default().no_password,
                     ..Default::default()
@@ -210,7 +210,7 @@ impl Auth {
                 self.users.insert(add.name.clone(), user);
             }
             Change::UserDelete(delete) => {
-                refuse_if(root_needs(&delete.name), Rejection::InvalidAuthMgmt)?;
+                reject_if(is_protected(&delete.name), Rejection::InvalidAuthMgmt)?;
                 let gone = self.users.remove(&delete.name);
                 gone.ok_or(Rejection::UserNotFound)?;
             }
@@ -218,7 +218,7 @@ impl Auth {
                 let user = self.users.get_mut(&change.name);
                 let user = user.ok_or(Rejection::UserNotFound)?;
                 let unreadable = change.password_hash.is_none() && !user.no_password;
-                refuse_if(unreadable, Rejection::NoPasswordUser)?;
+                reject_if(unreadable, Rejection::NoPasswordUser)?;
                 set_password(
                     user,
                     &change.password_hash.clone().unwrap_or_default(),
@@ -226,9 +226,9 @@ impl Auth {
                 );
             }
             Change::UserGrantRole(grant) => {
-                refuse_if(user_missing(&grant.user), Rejection::UserNotFound)?;
+                reject_if(user_missing(&grant.user), Rejection::UserNotFound)?;
                 let missing = grant.role != "root" && role_missing(&grant.role);
-                refuse_if(missing, Rejection::RoleNotFound)?;
+                reject_if(missing, Rejection::RoleNotFound)?;
                 if self.has_role(&grant.user, &grant.role) {
                     return Ok(false);
                 }
@@ -237,11 +237,11 @@ impl Auth {
                 user.roles.sort();
             }
             Change::UserRevokeRole(revoke) => {
-                let needed = root_needs(&revoke.name) && revoke.role == "root";
-                refuse_if(needed, Rejection::InvalidAuthMgmt)?;
-                refuse_if(user_missing(&revoke.name), Rejection::UserNotFound)?;
+                let needed = is_protected(&revoke.name) && revoke.role == "root";
+                reject_if(needed, Rejection::InvalidAuthMgmt)?;
+                reject_if(user_missing(&revoke.name), Rejection::UserNotFound)?;
                 let has = self.has_role(&revoke.name, &revoke.role);
-                refuse_if(!has, Rejection::RoleNotGranted)?;
+                reject_if(!has, Rejection::RoleNotGranted)?;
                 let user = self.users.entry(revoke.name.clone()).or_default();
                 user.roles.retain(|role| *role != revoke.role);
             }
@@ -253,14 +253,14 @@ impl Auth {
     fn change_role(&mut self, change: &Change) -> Result<(), Rejection> {
         match change {
             Change::RoleAdd(add) => {
-                refuse_if(add.name.is_empty(), Rejection::RoleEmpty)?;
+                reject_if(add.name.is_empty(), Rejection::RoleEmpty)?;
                 let exists = self.roles.contains_key(&add.name);
-                refuse_if(exists, Rejection::RoleAlreadyExist)?;
+                reject_if(exists, Rejection::RoleAlreadyExist)?;
                 self.roles.insert(add.name.clone(), Vec::new());
             }
             Change::RoleDelete(delete) => {
                 let needed = self.enabled && delete.role == "root";
-                refuse_if(needed, Rejection::InvalidAuthMgmt)?;
+                reject_if(needed, Rejection::InvalidAuthMgmt)?;
                 let gone = self.roles.remove(&delete.role);
                 gone.ok_or(Rejection::RoleNotFound)?;
                 for user in self.users.values_mut() {
@@ -272,7 +272,7 @@ impl Auth {
                 let end = &new.range_end[..];
                 let empty =
                     new.key.is_empty() || !(matches!(end, b"" | b"\0") || *end > new.key[..]);
-                refuse_if(empty, Rejection::InvalidAuthMgmt)?;
+                reject_if(empty, Rejection::InvalidAuthMgmt)?;
                 let all = self.roles.get_mut(&grant.name);
                 let all = all.ok_or(Rejection::RoleNotFound)?;
                 match all.iter_mut().find(|known| known.key == new.key) {
@@ -290,7 +290,7 @@ impl Auth {
                 all.retain(|known| {
                     (&known.key, &known.range_end) != (&revoke.key, &revoke.range_end)
                 });
-                refuse_if(all.len() == before, Rejection::PermissionNotGranted)?;
+                reject_if(all.len() == before, Rejection::PermissionNotGranted)?;
             }
             _ => unreachable!("changes to users are handled separately"),
         }
@@ -302,22 +302,31 @@ impl Auth {
         user.is_some_and(|user| user.roles.iter().any(|known| known == role))
     }
 
-    fn is_root(&self, who: &Who) -> Result<(), Rejection> {
-        refuse_if(who.user.is_empty(), Rejection::UserEmpty)?;
-        refuse_if(!self.users.contains_key(&who.user), Rejection::UserNotFound)?;
-        refuse_if(
-            !self.has_role(&who.user, "root"),
+    fn is_root(&self, caller: &Caller) -> Result<(), Rejection> {
+        reject_if(caller.user.is_empty(), Rejection::UserEmpty)?;
+        reject_if(
+            !self.users.contains_key(&caller.user),
+            Rejection::UserNotFound,
+        )?;
+        reject_if(
+            !self.has_role(&caller.user, "root"),
             Rejection::PermissionDenied,
         )
     }
 
-    fn keys(&self, who: &Who, kind: Type, key: &[u8], range_end: &[u8]) -> Result<(), Rejection> {
-        refuse_if(who.revision == 0, Rejection::UserEmpty)?;
-        refuse_if(who.revision < self.revision, Rejection::AuthOldRevision)?;
-        if self.has_role(&who.user, "root") {
+    fn keys(
+        &self,
+        caller: &Caller,
+        kind: Type,
+        key: &[u8],
+        range_end: &[u8],
+    ) -> Result<(), Rejection> {
+        reject_if(caller.revision == 0, Rejection::UserEmpty)?;
+        reject_if(caller.revision < self.revision, Rejection::AuthOldRevision)?;
+        if self.has_role(&caller.user, "root") {
             return Ok(());
         }
-        let user = self.users.get(&who.user);
+        let user = self.users.get(&caller.user);
         let roles = user.ok_or(Rejection::PermissionDenied)?.roles.iter();
         let kinds = [kind as i32, Type::Readwrite as i32];
         let mut left = vec![span(key, range_end)];
@@ -330,11 +339,11 @@ impl Auth {
                 let covered = span(&permission.key, &permission.range_end);
                 left = left
                     .into_iter()
-                    .flat_map(|span| take_away(span, &covered))
+                    .flat_map(|span| subtract(span, &covered))
                     .collect();
             }
         }
-        refuse_if(!left.is_empty(), Rejection::PermissionDenied)
+        reject_if(!left.is_empty(), Rejection::PermissionDenied)
     }
 }
 
@@ -348,7 +357,7 @@ fn span(key: &[u8], range_end: &[u8]) -> Span {
 }
 
 /// Returns the parts of a span that `covered` doesn't cover.
-fn take_away((from, until): Span, covered: &Span) -> Vec<Span> {
+fn subtract((from, until): Span, covered: &Span) -> Vec<Span> {
     let ends_before =
         |end: &Option<Vec<u8>>, key: &Vec<u8>| end.as_ref().is_some_and(|end| end <= key);
     if ends_before(&until, &covered.0) || ends_before(&covered.1, &from) {
@@ -375,7 +384,7 @@ fn set_password(user: &mut UserRecord, hash: &bytes::Bytes, index: u64) {
     };
 }
 
-fn refuse_if(refused: bool, rejection: Rejection) -> Result<(), Rejection> {
+fn reject_if(refused: bool, rejection: Rejection) -> Result<(), Rejection> {
     match refused {
         true => Err(rejection),
         false => Ok(()),

@@ -17,7 +17,7 @@ use crate::{
     event::{Change, Event, RevisionEvents, StateChange},
     ids::{LeaseId, LogMark, MemberId, Revision},
     lease::LeaseInfo,
-    testing::auth::{Right, Who},
+    testing::auth::{Action, Caller},
 };
 use bytes::Bytes;
 use std::{
@@ -88,7 +88,7 @@ impl Model {
                     .verb
                     .as_ref()
                     .expect("the model is given known commands only");
-                self.carry_out(&Who::proposed(command), verb, entry.mark, &mut changes)
+                self.execute(&Caller::proposed(command), verb, entry.mark, &mut changes)
             }
         };
         let events = self.events[events_before..].to_vec();
@@ -108,9 +108,9 @@ impl Model {
         })
     }
 
-    fn carry_out(
+    fn execute(
         &mut self,
-        who: &Who,
+        caller: &Caller,
         verb: &Verb,
         mark: LogMark,
         changes: &mut Vec<StateChange>,
@@ -118,7 +118,7 @@ impl Model {
         match verb {
             Verb::Put(request) => {
                 self.check_alarms(true)?;
-                self.may(who, &Right::Put(request.clone()))?;
+                self.may(caller, &Action::Put(request.clone()))?;
                 self.check_put(request)?;
                 let response = self.put(request);
                 Ok(Response::Put(pb::PutResponse {
@@ -128,7 +128,7 @@ impl Model {
             }
             Verb::DeleteRange(request) => {
                 self.check_alarms(false)?;
-                self.may(who, &Right::DeleteRange(request.clone()))?;
+                self.may(caller, &Action::DeleteRange(request.clone()))?;
                 let response = self.delete_range(request);
                 Ok(Response::DeleteRange(pb::DeleteRangeResponse {
                     header: None,
@@ -137,7 +137,7 @@ impl Model {
             }
             Verb::Txn(request) => {
                 self.check_alarms(has_put(request))?;
-                self.may(who, &Right::Txn(request.clone()))?;
+                self.may(caller, &Action::Txn(request.clone()))?;
                 self.txn(request).map(Response::Txn)
             }
             Verb::Compaction(request) => {
@@ -152,7 +152,7 @@ impl Model {
                 Ok(Response::LeaseGrant)
             }
             Verb::LeaseRevoke(revoke) => {
-                self.check_revoke(who, revoke, mark.term)?;
+                self.check_revoke(caller, revoke, mark.term)?;
                 changes.push(StateChange::LeaseRevoked(self.revoke(LeaseId(revoke.id))?));
                 Ok(Response::LeaseRevoke)
             }
@@ -172,8 +172,8 @@ impl Model {
                 changes.push(StateChange::Members);
                 Ok(Response::Empty)
             }
-            Verb::Downgrade(asked) => Ok(self.set_downgrade(asked, changes)),
-            Verb::Auth(change) => self.change_auth(who, change, mark.index, changes),
+            Verb::Downgrade(request) => Ok(self.set_downgrade(request, changes)),
+            Verb::Auth(change) => self.change_auth(caller, change, mark.index, changes),
             Verb::Login(login) => self.log_in(login, mark.index, changes),
             Verb::DigestBase(_) => Ok(self.begin_digest(mark.index, changes)),
         }
@@ -181,10 +181,10 @@ impl Model {
 
     fn set_downgrade(
         &mut self,
-        asked: &internal::Downgrade,
+        request: &internal::Downgrade,
         changes: &mut Vec<StateChange>,
     ) -> Response {
-        let target = Some(asked.target_version.clone());
+        let target = Some(request.target_version.clone());
         self.downgrade_target = target.filter(|target| !target.is_empty());
         changes.push(StateChange::Members);
         Response::Empty
@@ -278,15 +278,19 @@ impl Model {
     }
 
     fn delete_range(&mut self, request: &pb::DeleteRangeRequest) -> pb::DeleteRangeResponse {
-        let victims: Vec<mvccpb::KeyValue> =
+        let to_delete: Vec<mvccpb::KeyValue> =
             self.in_range(&request.key, &request.range_end, self.read_revision());
-        for victim in &victims {
-            self.push(victim.key.clone(), Change::Delete);
+        for kv in &to_delete {
+            self.push(kv.key.clone(), Change::Delete);
         }
         pb::DeleteRangeResponse {
             header: header(self.read_revision()),
-            deleted: i64::try_from(victims.len()).expect("few keys"),
-            prev_kvs: if request.prev_kv { victims } else { Vec::new() },
+            deleted: i64::try_from(to_delete.len()).expect("few keys"),
+            prev_kvs: if request.prev_kv {
+                to_delete
+            } else {
+                Vec::new()
+            },
         }
     }
 

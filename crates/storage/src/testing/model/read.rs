@@ -118,7 +118,7 @@ impl Model {
         if request.count_only {
             kvs.clear();
         }
-        cut_in_key_order(&mut kvs, request);
+        truncate_in_key_order(&mut kvs, request);
         kvs.retain(|kv| passes_filters(kv, request));
         sort(&mut kvs, request);
         let limit = usize::try_from(request.limit.max(0)).expect("a 64-bit machine");
@@ -206,7 +206,7 @@ fn contains(start: &[u8], range_end: &[u8], key: &[u8]) -> bool {
 /// Without filters, and if the sort order is ascending or not set, etcd reads
 /// only the first `limit` + 1 keys in key order before it sorts them by the
 /// target.
-fn cut_in_key_order(kvs: &mut Vec<mvccpb::KeyValue>, request: &pb::RangeRequest) {
+fn truncate_in_key_order(kvs: &mut Vec<mvccpb::KeyValue>, request: &pb::RangeRequest) {
     let open = request.sort_order == pb::range_request::SortOrder::None as i32;
     let by_key = request.sort_order == pb::range_request::SortOrder::Ascend as i32
         && request.sort_target == pb::range_request::SortTarget::Key as i32;

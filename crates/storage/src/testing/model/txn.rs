@@ -14,7 +14,7 @@ use sternpost_proto::{
 };
 
 /// The result of each transaction's conditions, in execution order.
-type Path = vec::IntoIter<bool>;
+type TxnPath = vec::IntoIter<bool>;
 
 impl Model {
     /// Applies a transaction. The response has no outer header. All conditions
@@ -51,7 +51,7 @@ impl Model {
         }
     }
 
-    fn check(&self, request: &pb::TxnRequest, path: &mut Path) -> Result<(), Rejection> {
+    fn check(&self, request: &pb::TxnRequest, path: &mut TxnPath) -> Result<(), Rejection> {
         for operation in branch(request, next(path)) {
             match operation.request.as_ref() {
                 Some(Request::RequestRange(range)) => self.check_range(range.revision)?,
@@ -76,7 +76,7 @@ impl Model {
         Ok(())
     }
 
-    fn run(&mut self, request: &pb::TxnRequest, path: &mut Path) -> pb::TxnResponse {
+    fn run(&mut self, request: &pb::TxnRequest, path: &mut TxnPath) -> pb::TxnResponse {
         let succeeded = next(path);
         let operations = branch(request, succeeded);
         let responses = operations.iter().map(|operation| pb::ResponseOp {
@@ -90,7 +90,7 @@ impl Model {
         }
     }
 
-    fn run_one(&mut self, operation: &pb::RequestOp, path: &mut Path) -> Option<Response> {
+    fn run_one(&mut self, operation: &pb::RequestOp, path: &mut TxnPath) -> Option<Response> {
         Some(match operation.request.as_ref()? {
             Request::RequestRange(range) => Response::ResponseRange(
                 self.range(range)
@@ -162,7 +162,7 @@ fn branch(request: &pb::TxnRequest, succeeded: bool) -> &[pb::RequestOp] {
     }
 }
 
-fn next(path: &mut Path) -> bool {
+fn next(path: &mut TxnPath) -> bool {
     path.next()
         .expect("the path covers every transaction on it")
 }

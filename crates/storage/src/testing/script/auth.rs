@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     apply::EntryPayload,
-    testing::auth::{AuthSummary, Right, Who},
+    testing::auth::{Action, AuthSummary, Caller},
 };
 use std::sync::Arc;
 use sternpost_proto::{
@@ -18,8 +18,8 @@ use sternpost_proto::{
 };
 
 impl Parser {
-    fn who(&mut self) -> Result<Who, ParseError> {
-        Ok(Who {
+    fn caller(&mut self) -> Result<Caller, ParseError> {
+        Ok(Caller {
             user: self.text()?,
             revision: self.number()?,
         })
@@ -27,13 +27,13 @@ impl Parser {
 
     /// Parses the rest of an `as` statement: a user, an auth revision, and a statement.
     pub(super) fn payload_of_user(&mut self) -> Result<EntryPayload, ParseError> {
-        let who = self.who()?;
+        let caller = self.caller()?;
         let EntryPayload::Command(mut command) = self.payload()? else {
             return self.error("expected a command");
         };
         Arc::make_mut(&mut command).header = Some(CommandHeader {
-            user: who.user,
-            auth_revision: who.revision,
+            user: caller.user,
+            auth_revision: caller.revision,
             ..CommandHeader::default()
         });
         Ok(EntryPayload::Command(command))
@@ -125,26 +125,26 @@ impl Parser {
     }
 
     /// Parses the rest of a `may` statement: a user, an auth revision, and an action.
-    pub(super) fn question(&mut self) -> Result<Step, ParseError> {
-        let who = self.who()?;
+    pub(super) fn may_statement(&mut self) -> Result<Step, ParseError> {
+        let caller = self.caller()?;
         let right = match self.text()?.as_str() {
-            "login" => Right::Login,
-            "admin" => Right::Admin,
-            "current" => Right::Current,
+            "login" => Action::Login,
+            "admin" => Action::Admin,
+            "current" => Action::Current,
             "get" => {
                 let (key, range_end) = self.range()?;
-                Right::Range(key, range_end)
+                Action::Range(key, range_end)
             }
-            "put" => Right::Put(self.put()?),
-            "delete" => Right::DeleteRange(self.delete()?),
-            "txn" => Right::Txn(self.txn()?),
-            "write_lease" => Right::WriteLease(self.number()?),
-            "read_lease" => Right::ReadLease(self.number()?),
-            "user" => Right::User(self.text()?),
-            "role" => Right::Role(self.text()?),
+            "put" => Action::Put(self.put()?),
+            "delete" => Action::DeleteRange(self.delete()?),
+            "txn" => Action::Txn(self.txn()?),
+            "write_lease" => Action::WriteLease(self.number()?),
+            "read_lease" => Action::ReadLease(self.number()?),
+            "user" => Action::User(self.text()?),
+            "role" => Action::Role(self.text()?),
             other => return self.error(format!("unknown right {other}")),
         };
-        Ok(Step::May(who, right))
+        Ok(Step::May(caller, right))
     }
 }
 

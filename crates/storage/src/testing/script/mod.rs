@@ -51,7 +51,7 @@ pub use parse::{ParseError, parse};
 pub use print::print;
 pub use run::{Session, run};
 
-use super::auth::{Right, Who};
+use super::auth::{Action, Caller};
 use crate::apply::EntryPayload;
 use bytes::Bytes;
 use sternpost_proto::etcdserverpb as pb;
@@ -86,7 +86,7 @@ pub enum Step {
     /// Users and roles.
     Auth,
     /// Whether a user may perform an action.
-    May(Who, Right),
+    May(Caller, Action),
     /// Everything that can be read.
     Verify,
     /// Sets the term of the following entries.

@@ -214,7 +214,7 @@ impl Parser {
             "info" => Step::Info,
             "cluster" => Step::Cluster,
             "auth" if !self.has_word() => Step::Auth,
-            "may" => self.question()?,
+            "may" => self.may_statement()?,
             "verify" => Step::Verify,
             "term" => Step::Term(self.number()?),
             "gc" => Step::CompactionStep(if self.has_word() {

@@ -3,7 +3,7 @@
 use super::{Step, parse::is_bare};
 use crate::{
     apply::EntryPayload,
-    testing::auth::{Right, Who},
+    testing::auth::{Action, Caller},
 };
 use prost::Message as _;
 use std::fmt::Write as _;
@@ -42,7 +42,7 @@ pub(super) fn step_text(step: &Step) -> String {
         Step::Info => "info".to_owned(),
         Step::Cluster => "cluster".to_owned(),
         Step::Auth => "auth".to_owned(),
-        Step::May(who, right) => question_text(who, right),
+        Step::May(caller, right) => may_text(caller, right),
         Step::Verify => "verify".to_owned(),
         Step::Term(term) => format!("term {term}"),
         Step::CompactionStep(None) => "gc".to_owned(),
@@ -100,8 +100,8 @@ fn verb(verb: &Verb) -> String {
         Verb::ClusterVersion(version) => {
             format!("cluster_version {}", quote(version.version.as_bytes()))
         }
-        Verb::Downgrade(asked) => {
-            format!("downgrade {}", quote(asked.target_version.as_bytes()))
+        Verb::Downgrade(request) => {
+            format!("downgrade {}", quote(request.target_version.as_bytes()))
         }
         Verb::Auth(change) => change_text(change),
         Verb::Login(login) => {
@@ -317,23 +317,23 @@ pub(super) fn permission_text(permission: &authpb::Permission) -> String {
     format!("{} {keys}", kind.as_str_name().to_ascii_lowercase())
 }
 
-fn question_text(who: &Who, right: &Right) -> String {
+fn may_text(caller: &Caller, right: &Action) -> String {
     let right = match right {
-        Right::Login => "login".to_owned(),
-        Right::Admin => "admin".to_owned(),
-        Right::Current => "current".to_owned(),
-        Right::Range(key, range_end) => format!("get {}", range(key, range_end)),
-        Right::Put(request) => put(request),
-        Right::DeleteRange(request) => delete(request),
-        Right::Txn(request) => txn(request),
-        Right::WriteLease(id) => format!("write_lease {id}"),
-        Right::ReadLease(id) => format!("read_lease {id}"),
-        Right::User(name) => format!("user {}", quote(name.as_bytes())),
-        Right::Role(name) => format!("role {}", quote(name.as_bytes())),
+        Action::Login => "login".to_owned(),
+        Action::Admin => "admin".to_owned(),
+        Action::Current => "current".to_owned(),
+        Action::Range(key, range_end) => format!("get {}", range(key, range_end)),
+        Action::Put(request) => put(request),
+        Action::DeleteRange(request) => delete(request),
+        Action::Txn(request) => txn(request),
+        Action::WriteLease(id) => format!("write_lease {id}"),
+        Action::ReadLease(id) => format!("read_lease {id}"),
+        Action::User(name) => format!("user {}", quote(name.as_bytes())),
+        Action::Role(name) => format!("role {}", quote(name.as_bytes())),
     };
     format!(
         "may {} {} {right}",
-        quote(who.user.as_bytes()),
-        who.revision
+        quote(caller.user.as_bytes()),
+        caller.revision
     )
 }

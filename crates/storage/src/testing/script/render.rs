@@ -74,15 +74,15 @@ fn outcome(lines: &mut Lines, revision: i64, response: &Response) {
     match response {
         Response::Empty => lines.line(format!("{revision}: done")),
         Response::Put(response) => {
-            headless(response.header.as_ref());
+            assert_no_header(response.header.as_ref());
             put(lines, &format!("{revision}: "), response);
         }
         Response::DeleteRange(response) => {
-            headless(response.header.as_ref());
+            assert_no_header(response.header.as_ref());
             delete(lines, &format!("{revision}: "), response);
         }
         Response::Txn(response) => {
-            headless(response.header.as_ref());
+            assert_no_header(response.header.as_ref());
             txn(lines, &format!("{revision}: "), response);
         }
         Response::Compaction => lines.line(format!("{revision}: compaction marked")),
@@ -93,7 +93,7 @@ fn outcome(lines: &mut Lines, revision: i64, response: &Response) {
 }
 
 /// The server adds the outer header, so it must be missing here.
-fn headless(header: Option<&pb::ResponseHeader>) {
+fn assert_no_header(header: Option<&pb::ResponseHeader>) {
     assert_eq!(header, None, "unexpected outer header");
 }
 

@@ -119,7 +119,7 @@ fn read(lines: &mut Lines, engine: &impl Engine, step: &Step) {
         Step::Info => lines.line(render::summary(&engine.summary())),
         Step::Cluster => cluster(lines, engine),
         Step::Auth => auth::summary(lines, &engine.auth()),
-        Step::May(who, right) => answer(lines, engine.may(who, right), |lines, ()| {
+        Step::May(caller, right) => answer(lines, engine.may(caller, right), |lines, ()| {
             lines.line("yes");
         }),
         _ => unreachable!("steps that change the store are handled separately"),
@@ -154,7 +154,7 @@ fn cluster(lines: &mut Lines, engine: &impl Engine) {
         lines.line(format!("downgrade to {target}"));
     }
     for (id, member) in engine.members() {
-        let standing = match (member.is_learner, member.is_joining) {
+        let role = match (member.is_learner, member.is_joining) {
             (true, _) => " learner",
             (_, true) => " joining",
             _ => "",
@@ -163,10 +163,7 @@ fn cluster(lines: &mut Lines, engine: &impl Engine) {
             "peers {:?} clients {:?}",
             member.peer_urls, member.client_urls
         );
-        lines.line(format!(
-            "member {} {:?}{standing} {urls}",
-            id.0, member.name
-        ));
+        lines.line(format!("member {} {:?}{role} {urls}", id.0, member.name));
     }
 }
 
