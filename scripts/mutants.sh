@@ -29,10 +29,10 @@ part() {
     local name=$1 dir=$2 targets=("${@:3}")
     [[ " ${PARTS:-$name} " == *" $name "* ]] || return 0
     cargo mutants "${options[@]}" --file "$dir/**/*.rs" --output "$CARGO_TARGET_DIR/$name" \
-        "${targets[@]/#/--cargo-arg=}" -- -- -Zunstable-options --fail-fast ${FILTER:+"$FILTER"} || outcome=$?
+        "${targets[@]/#/--cargo-arg=}" -- -- -Zunstable-options --fail-fast || outcome=$?
 }
 part storage crates/storage/src --lib --test=golden --test=model
 part log crates/raft/src/wal --lib --test=wal --test=log_store
-FILTER=auth part auth server/src/auth --bins
+part auth crates/auth/src --lib
 part bolt crates/bolt/src --lib
 exit $outcome

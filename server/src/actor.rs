@@ -8,14 +8,10 @@
 //! verifying it. When the range is read, [`Actor::check_permission`] resolves the token to the user
 //! `ann` and checks that user's permissions in the view that serves the range.
 
-use crate::{
-    audit::AuditContext,
-    credentials::{AuthenticatedUser, Credentials},
-    error::ApiError,
-    memory::ConnectionMemory,
-};
+use crate::{audit::AuditContext, error::ApiError, memory::ConnectionMemory};
 use serde_json::Value;
 use std::{fmt, net::SocketAddr, sync::Arc};
+use sternpost_auth::{AuthError, AuthenticatedUser, Credentials};
 use sternpost_inspect::ClientMeter;
 use sternpost_storage::{AuthInfo, AuthStore, ReadView, Rights};
 use tonic::Code;
@@ -195,7 +191,7 @@ impl Principal {
 #[inline(never)]
 fn check_with_rights<E>(
     credentials: Option<&Credentials>,
-    login: impl FnOnce(&Credentials, &AuthStore) -> Result<AuthenticatedUser, ApiError>,
+    login: impl FnOnce(&Credentials, &AuthStore) -> Result<AuthenticatedUser, AuthError>,
     view: &ReadView,
     check: impl FnOnce(&Rights<'_>) -> Result<(), E>,
 ) -> Result<(), ApiError>
@@ -249,13 +245,13 @@ impl fmt::Display for Actor {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::credentials::{RawCredential, TokenVerifier};
+    use sternpost_auth::{RawCredential, TokenVerifier};
 
     /// Accepts every token and uses its text as the user name.
     struct AcceptAllTokens;
 
     impl TokenVerifier for AcceptAllTokens {
-        fn login(&self, token: &str, auth: &AuthStore) -> Result<AuthenticatedUser, ApiError> {
+        fn login(&self, token: &str, auth: &AuthStore) -> Result<AuthenticatedUser, AuthError> {
             Ok(AuthenticatedUser {
                 user: token.into(),
                 revision: auth.revision(),

@@ -4,6 +4,7 @@
 //! [`ApiError`]; errors of the crates `raft` and `storage` are converted here. Other modules write
 //! a status text only for errors that aren't in etcd's table, such as protocol errors.
 
+use sternpost_auth::AuthError;
 use sternpost_raft::{MembershipError, ProposeError, ReadIndexError};
 use sternpost_storage::{Fault, ReadError, Rejection};
 use tonic::{Code, Status};
@@ -192,6 +193,18 @@ impl From<Rejection> for ApiError {
             Rejection::AuthFailed => Self::AuthFailed,
             // The code that forwards commands and the lease clock normally handle this rejection.
             Rejection::StaleProposal => Self::TimeoutDueToLeaderFail,
+        }
+    }
+}
+
+impl From<AuthError> for ApiError {
+    fn from(error: AuthError) -> Self {
+        match error {
+            AuthError::InvalidToken => Self::InvalidAuthToken,
+            AuthError::VerifyOnlyKey => Self::VerifyOnlyKey,
+            AuthError::PasswordTooLong => Self::PasswordTooLong,
+            AuthError::TooManyRequests => Self::RequestTooManyRequests,
+            AuthError::Stopped => Self::Stopped,
         }
     }
 }

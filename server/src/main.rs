@@ -5,10 +5,8 @@
 mod actor;
 mod api;
 mod audit;
-mod auth;
 mod backup;
 mod cluster;
-mod credentials;
 mod error;
 #[cfg(feature = "testing")]
 mod failpoints;
@@ -18,7 +16,6 @@ mod lease;
 mod listener_service;
 mod member;
 mod memory;
-mod metrics;
 mod peer;
 mod read;
 mod rpc;

@@ -3,19 +3,19 @@
 
 use crate::snapshot_stream::Snapshots;
 use crate::{
-    auth::{Passwords, Tokens},
     backup::{self, BackupPlan},
     cluster::{self, ConsistencyChecker, LeaderLink, Membership, Prober},
     lease::{self, Leases},
     member::{Member, MemberRole},
-    metrics::Metrics,
     read::{Reader, scrub, stream::Streams},
     watch::hub::{HubOptions, Hubs},
     write::{compactor, propose::Proposer, quota::Quota},
 };
 use futures_util::FutureExt as _;
 use std::{panic::AssertUnwindSafe, sync::Arc};
+use sternpost_auth::{Passwords, Tokens};
 use sternpost_config::Config;
+use sternpost_metrics::Metrics;
 use sternpost_raft::{RaftNode, peer::GrpcTransport};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 

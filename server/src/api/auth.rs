@@ -1,16 +1,12 @@
 //! The Auth service: logins, users, roles, and switching authentication on and off.
 
 use super::timing::record_duration;
-use crate::{
-    actor::Actor,
-    auth::{NewToken, Passwords, Tokens},
-    error::ApiError,
-    metrics::RequestKind,
-    rpc::Methods,
-    services::Services,
-};
+use crate::{actor::Actor, error::ApiError, rpc::Methods, services::Services};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use bytes::Bytes;
 use std::{sync::Arc, time::Instant};
+use sternpost_auth::{NewToken, Passwords, Tokens};
+use sternpost_metrics::RequestKind;
 use sternpost_proto::{
     etcdserverpb as pb,
     internal::{
@@ -179,7 +175,7 @@ async fn login(
                 let view = services.member.node.reads().view();
                 let user = view.auth().user(&name);
                 let signed = match user.is_some_and(|user| user.password_index == password_index) {
-                    true => jwt.sign(&name, view.auth().revision()),
+                    true => jwt.sign(&name, view.auth().revision()).map_err(Into::into),
                     false => Err(ApiError::AuthFailed),
                 };
                 let kind = RequestKind::Authenticate;
@@ -244,12 +240,21 @@ pub(super) async fn user_add(
     };
     // Unless `no_password` is set, even an empty password is hashed and stored.
     if !request.options.is_some_and(|options| options.no_password) {
-        Passwords::check(&request.password)?;
-        check_admin(&services, &actor).await?;
-        add.password_hash = services.passwords.hash(request.password).await?;
+        add.password_hash = hash_password(&services, &actor, request.password).await?;
     }
     let header = change(&services, &actor, Change::UserAdd(add)).await?;
     Ok(pb::AuthUserAddResponse { header })
+}
+
+/// Hashes a new password. Hashing is expensive, so the caller's permission is checked first.
+async fn hash_password(
+    services: &Services,
+    actor: &Actor,
+    password: String,
+) -> Result<Bytes, ApiError> {
+    Passwords::check(&password)?;
+    check_admin(services, actor).await?;
+    Ok(services.passwords.hash(password).await?)
 }
 
 async fn user_change_password(
@@ -262,9 +267,7 @@ async fn user_change_password(
         let given = request.hashed_password.replace(['\r', '\n'], "");
         STANDARD.decode(given).ok().map(Into::into)
     } else {
-        Passwords::check(&request.password)?;
-        check_admin(&services, &actor).await?;
-        Some(services.passwords.hash(request.password).await?)
+        Some(hash_password(&services, &actor, request.password).await?)
     };
     let new = Change::UserChangePassword(UserChangePassword {
         name: request.name,

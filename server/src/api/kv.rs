@@ -10,7 +10,6 @@ use crate::{
     actor::Actor,
     audit::is_read_only,
     error::ApiError,
-    metrics::RequestKind,
     rpc::{Framed, Methods, answers, decode},
     services::Services,
     write::{compactor, quota},
@@ -18,6 +17,7 @@ use crate::{
 use axum::body::Body;
 use bytes::Bytes;
 use std::{sync::Arc, time::Instant};
+use sternpost_metrics::RequestKind;
 use sternpost_proto::{etcdserverpb as pb, internal::command::Verb};
 use sternpost_storage::{ReadView, Response as Answer};
 use tonic::Status;

@@ -6,7 +6,6 @@ use crate::{
     actor::Actor,
     error::ApiError,
     member::Member,
-    metrics::RequestKind,
     read::{HASH_STEP_ROWS, ReadClass, throttle::Throttle},
     rpc::{Methods, answers},
     services::Services,
@@ -15,6 +14,7 @@ use axum::body::Body;
 use std::{sync::Arc, time::Instant};
 use sternpost_config::Config;
 use sternpost_config::version::{CLUSTER_VERSION, ETCD_VERSION};
+use sternpost_metrics::RequestKind;
 use sternpost_proto::{
     etcdserverpb::{self as pb, AlarmType, alarm_request::AlarmAction},
     internal::{AlarmChange, command::Verb},

@@ -1,8 +1,9 @@
 //! `--sternpost-root-password-file`: enables authentication before the first client is served.
 
 use super::auth;
-use crate::{actor::Actor, auth::Passwords, services::Services};
+use crate::{actor::Actor, services::Services};
 use std::{fs, sync::Arc, time::Duration};
+use sternpost_auth::Passwords;
 use sternpost_config::Config;
 use sternpost_proto::etcdserverpb as pb;
 use tonic::Status;

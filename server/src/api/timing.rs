@@ -1,7 +1,8 @@
 //! Duration metrics of reads. Commands are measured where they are proposed.
 
-use crate::{error::ApiError, member::Member, metrics::RequestKind};
+use crate::{error::ApiError, member::Member};
 use std::time::Instant;
+use sternpost_metrics::RequestKind;
 
 /// Records the duration of a read, including all waiting. It takes the result, not the future,
 /// because an `async fn` would store a future argument twice in its own state.

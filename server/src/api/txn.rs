@@ -8,12 +8,12 @@ use super::{
 use crate::{
     actor::Actor,
     error::ApiError,
-    metrics::RequestKind,
     rpc::Framed,
     services::Services,
     write::{propose::Outcome, quota},
 };
 use std::time::Instant;
+use sternpost_metrics::RequestKind;
 use sternpost_proto::{
     etcdserverpb::{self as pb, request_op::Request},
     internal::command::Verb,

@@ -1,7 +1,6 @@
 //! The audit context of a call: the caller and the method, which appear in each audit line.
 
 use super::Audit;
-use crate::{credentials::Credentials, metrics::CODES};
 use serde_json::{Map, Value};
 use std::{
     fmt,
@@ -9,6 +8,8 @@ use std::{
     sync::Arc,
     time::{Duration, SystemTime},
 };
+use sternpost_auth::Credentials;
+use sternpost_metrics::CODES;
 use sternpost_process::logging::timestamp;
 use tonic::Code;
 

@@ -1,7 +1,6 @@
 //! Connections to other members, over TCP or Unix sockets, with or without TLS. The transferred
 //! bytes are counted for the metrics.
 
-use crate::metrics::{Metrics, PeerBytes, RemoteEnd, Traffic};
 use futures_util::future::BoxFuture;
 use std::{
     io,
@@ -11,6 +10,7 @@ use std::{
 };
 use sternpost_autojoin::PeerRoutes;
 use sternpost_config::{Config, Url};
+use sternpost_metrics::{Metrics, PeerBytes, RemoteEnd, Traffic};
 use sternpost_raft::peer::{Connection, Dial, GrpcTransport};
 use sternpost_tls::TlsDialer;
 use tokio::{

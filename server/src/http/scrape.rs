@@ -1,7 +1,7 @@
 //! `/metrics`: updates the gauges that mirror the state of the node, then prints all metrics.
 
 use super::reply;
-use crate::{metrics::CONTENT_TYPE, services::Services};
+use crate::services::Services;
 use axum::{body::Body, extract::State};
 use flate2::{Compression, write::GzEncoder};
 use http::{
@@ -12,6 +12,7 @@ use std::{
     io::{self, Write as _},
     sync::Arc,
 };
+use sternpost_metrics::CONTENT_TYPE;
 
 /// Serves a scrape, whatever its HTTP method, as in etcd. The page has thousands of lines, so a
 /// blocking thread generates it instead of the RPC thread.

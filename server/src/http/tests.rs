@@ -1,12 +1,13 @@
 //! Tests the pages with a real member.
 
 use super::*;
-use crate::auth::Tokens;
+use crate::api::tests::TestServer;
 use crate::member::NodeObserver;
-use crate::{api::tests::TestServer, metrics::Metrics};
 use http_body_util::BodyExt as _;
+use sternpost_auth::Tokens;
 use sternpost_config::Config;
 use sternpost_datadir::bootstrap::{DataDir, open_node};
+use sternpost_metrics::Metrics;
 use sternpost_proto::internal::{AlarmChange, Command, CommandHeader, command::Verb};
 use sternpost_raft::peer::GrpcTransport;
 

@@ -1,8 +1,8 @@
 //! The current leader, in the form that request handlers need.
 
-use crate::metrics::Metrics;
 use parking_lot::Mutex;
 use std::time::Duration;
+use sternpost_metrics::Metrics;
 use sternpost_raft::Leadership;
 use tokio::{
     sync::watch,

@@ -12,17 +12,16 @@ pub use role::MemberRole;
 
 use crate::{
     actor::{Actor, Connection},
-    auth::{Tokens, extract_credential},
-    credentials::Credentials,
     error::ApiError,
-    metrics::Metrics,
     rpc::{Admission, MethodPolicy},
 };
 use futures_util::future::BoxFuture;
 use http::HeaderMap;
 use std::{sync::Arc, time::Duration};
+use sternpost_auth::{Credentials, Tokens, extract_credential};
 use sternpost_config::{Config, ConsoleMode};
 use sternpost_inspect::Usage;
+use sternpost_metrics::Metrics;
 use sternpost_proto::etcdserverpb as pb;
 use sternpost_raft::{Identity, RaftNode};
 use sternpost_storage::{MemberId, Rights};
@@ -177,7 +176,8 @@ impl Admission for Member {
             return None;
         }
         let certificates_count = self.config.client_cert_auth;
-        let credential = extract_credential(headers, connection, by_gateway, certificates_count)?;
+        let name = connection.certificate.as_ref();
+        let credential = extract_credential(headers, name, by_gateway, certificates_count)?;
         Some(Arc::new(Credentials::new(credential, self.tokens.clone())))
     }
 

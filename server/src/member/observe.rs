@@ -1,10 +1,7 @@
 //! Receives events from the node's threads: updates the metrics, logs with etcd's messages, and
 //! exits the process after a fatal error.
 
-use crate::{
-    member::{MemberRole, restart},
-    metrics::Metrics,
-};
+use crate::member::{MemberRole, restart};
 use std::{
     path::PathBuf,
     sync::Arc,
@@ -12,6 +9,7 @@ use std::{
 };
 use sternpost_autojoin::Restart;
 use sternpost_config::Config;
+use sternpost_metrics::Metrics;
 use sternpost_process::logging;
 use sternpost_proto::internal::command::Verb;
 use sternpost_raft::{Observer, TransferDirection};

@@ -1,6 +1,5 @@
 //! HTTP bodies that count their bytes for the metrics.
 
-use crate::metrics::PeerBytes;
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use std::{
@@ -8,6 +7,7 @@ use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
     task::{Context, Poll, ready},
 };
+use sternpost_metrics::PeerBytes;
 
 /// The body of a request or response.
 pub struct CountedBody<B> {

@@ -1,15 +1,13 @@
 //! Routes the requests on the peer port.
 
 use super::{counted::CountedBody, duties::DutiesService};
-use crate::{
-    metrics::{Metrics, RemoteEnd},
-    services::Services,
-};
+use crate::services::Services;
 use axum::{BoxError, Router, body::Body};
 use bytes::Bytes;
 use http::{Request, Response};
 use std::sync::Arc;
 use sternpost_autojoin::{PeerRoutes, Supervisor};
+use sternpost_metrics::{Metrics, RemoteEnd};
 use sternpost_proto::internal::duties_server::DutiesServer;
 use tower::Service as _;
 

@@ -21,9 +21,9 @@ use crate::{
     error::ApiError,
     member::Member,
     memory::ConnectionMemory,
-    metrics::Metrics,
 };
 use std::{sync::Arc, time::Duration};
+use sternpost_metrics::Metrics;
 use sternpost_proto::etcdserverpb::{self as pb, range_request::SortTarget, request_op::Request};
 use sternpost_raft::{RaftNode, ReadIndexError};
 use sternpost_storage::{ReadBudget, ReadError, ReadView};

@@ -5,7 +5,6 @@ use super::{call::CallRecorder, framed::Framed, frames::Frames};
 use crate::{
     error::{ApiError, message_too_large},
     memory::MemoryReservation,
-    metrics::Method,
 };
 use axum::BoxError;
 use bytes::Bytes;
@@ -16,6 +15,7 @@ use std::{
     sync::Arc,
     task::{Context, Poll, ready},
 };
+use sternpost_metrics::Method;
 use tokio::time::{Instant, Sleep, sleep_until};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::{Code, Status};

@@ -8,7 +8,6 @@ use super::{
 use crate::{
     audit::{AuditContext, describe_request},
     error::ApiError,
-    metrics::{Method, Metrics},
 };
 use bytes::Bytes;
 use http::HeaderMap;
@@ -19,6 +18,7 @@ use std::{
     time::{Duration, Instant},
 };
 use sternpost_inspect::ClientMeter;
+use sternpost_metrics::{Method, Metrics};
 use tonic::{Code, Status};
 
 /// A running call. Exactly one result is recorded per call: a call that is dropped without a

@@ -6,14 +6,14 @@ use super::{
     methods::Methods,
     requests::{self, Requests},
 };
-use crate::{
-    actor::Connection, auth::extract_credential, memory::ConnectionMemory, metrics::Metrics,
-};
+use crate::memory::ConnectionMemory;
 use axum::body::Body;
 use bytes::Bytes;
 use futures_util::{FutureExt as _, future::poll_fn, stream};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use std::{convert::Infallible, sync::LazyLock};
+use sternpost_auth::extract_credential;
+use sternpost_metrics::Metrics;
 use tonic::codec::CompressionEncoding;
 
 static METRICS: LazyLock<Metrics> = LazyLock::new(Metrics::default);
@@ -39,7 +39,7 @@ pub fn fuzz_headers(data: &[u8]) {
     let _ = call::count_client(&METRICS, method, &headers);
     let _ = call::timeout(&headers);
     let _ = requests::encoding(&headers);
-    extract_credential(&headers, &Connection::default(), false, true);
+    extract_credential(&headers, None, false, true);
 }
 
 const PATH: &str = "/etcdserverpb.KV/Put";

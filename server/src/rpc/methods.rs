@@ -8,15 +8,13 @@ use super::{
     policy::{MethodPolicy, method_policy},
     requests::Requests,
 };
-use crate::{
-    actor::Actor,
-    metrics::{Method, Metrics},
-};
+use crate::actor::Actor;
 use axum::body::Body;
 use bytes::Bytes;
 use futures_util::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
 use prost::Message;
 use std::{future::ready, sync::Arc};
+use sternpost_metrics::{Method, Metrics};
 use tonic::Status;
 
 /// The response of a successful handler.

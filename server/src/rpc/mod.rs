@@ -40,10 +40,8 @@ pub use slow::SlowCallLog;
 use crate::{
     actor::{Actor, Client, Connection},
     audit::{Audit, AuditContext},
-    credentials::Credentials,
     error::ApiError,
     memory::{CALL_BYTES, MemoryReservation},
-    metrics::Method,
 };
 use body::{CallBody, RequestBody, StreamLimits};
 use bytes::Bytes;
@@ -57,7 +55,9 @@ use std::{
     pin::{Pin, pin},
     sync::Arc,
 };
+use sternpost_auth::Credentials;
 use sternpost_inspect::Usage;
+use sternpost_metrics::Method;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;

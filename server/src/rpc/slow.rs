@@ -1,13 +1,11 @@
 //! Warnings about slow calls. They use etcd's log texts, because operators search for those.
 
-use crate::{
-    audit::{describe_request, is_read_only},
-    metrics::Method,
-};
+use crate::audit::{describe_request, is_read_only};
 use bytes::Bytes;
 use prost::Message as _;
 use serde_json::Value;
 use std::time::Duration;
+use sternpost_metrics::Method;
 use sternpost_proto::etcdserverpb::TxnRequest;
 use tonic::Code;
 
@@ -84,7 +82,7 @@ fn read(path: &str, message: &Bytes) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metrics::Metrics;
+    use sternpost_metrics::Metrics;
     use sternpost_proto::etcdserverpb::{
         DeleteRangeRequest, RangeRequest, RequestOp, request_op::Request,
     };

@@ -1,7 +1,7 @@
 //! Tests of the gRPC pipeline behind a real listener service, without sockets.
 
 use super::*;
-use crate::{listener_service::ListenerService, metrics::Metrics};
+use crate::listener_service::ListenerService;
 use http::{StatusCode, Version};
 use http_body_util::{BodyExt as _, Full};
 use hyper::service::Service as _;
@@ -10,6 +10,7 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
+use sternpost_metrics::Metrics;
 use tonic::Code;
 
 /// Timeout for events that must happen.

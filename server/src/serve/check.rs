@@ -1,7 +1,8 @@
 //! `--check-config`: runs all startup checks that need neither a socket nor the data directory.
 
-use crate::{api::RootPassword, auth::Tokens, backup::BackupPlan};
+use crate::{api::RootPassword, backup::BackupPlan};
 use std::{fs, os::unix::fs::DirBuilderExt as _, path::PathBuf};
+use sternpost_auth::Tokens;
 use sternpost_config::{Config, join_urls};
 use sternpost_datadir::bootstrap;
 use sternpost_tls::Tls;

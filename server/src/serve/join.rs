@@ -3,7 +3,6 @@
 use super::{signals::Signals, sockets::Sockets};
 use crate::{
     listener_service::ListenerService,
-    metrics::{self, Metrics},
     transport::{Limits, PeerListeners},
 };
 use axum::{Router, routing::get};
@@ -12,6 +11,7 @@ use std::{io, ops::ControlFlow, sync::Arc};
 use sternpost_autojoin::{Candidate, PeerRoutes, StepLog, Supervisor};
 use sternpost_config::Config;
 use sternpost_datadir::bootstrap::VacantDir;
+use sternpost_metrics::Metrics;
 use sternpost_raft::{Bootstrap, RaftNode};
 use sternpost_tls::Tls;
 use tokio::{runtime::Handle, signal::unix::SignalKind};
@@ -103,8 +103,12 @@ impl AutoJoin {
 
 /// The health endpoints of a process that is waiting to join: alive, but not ready.
 fn probes(metrics: Metrics) -> Router {
-    let scrape =
-        move || std::future::ready(([(CONTENT_TYPE, metrics::CONTENT_TYPE)], metrics.text(|| {})));
+    let scrape = move || {
+        std::future::ready((
+            [(CONTENT_TYPE, sternpost_metrics::CONTENT_TYPE)],
+            metrics.text(|| {}),
+        ))
+    };
     Router::new()
         .route("/livez", get("ok\n"))
         .route("/metrics", get(scrape))

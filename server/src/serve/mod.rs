@@ -19,11 +19,9 @@ mod startup;
 use crate::{
     api::RootPassword,
     audit::Audit,
-    auth::Tokens,
     backup::BackupPlan,
     cluster,
     member::{Member, MemberRole, NodeObserver, restart},
-    metrics::Metrics,
     services::Services,
     transport::{Limits, PeerListeners, Transport, default_host},
 };
@@ -31,9 +29,11 @@ use join::AutoJoin;
 use signals::{Signals, exit_by_signal};
 use sockets::{ListenerServices, Sockets};
 use std::{env, io, ops::ControlFlow, sync::Arc, time::Duration};
+use sternpost_auth::Tokens;
 use sternpost_autojoin::{Restart, Supervisor};
 use sternpost_config::{Config, EarlyExit, Loaded, LogFormat};
 use sternpost_datadir::bootstrap::{self, DataDir};
+use sternpost_metrics::Metrics;
 use sternpost_process::descriptors::{self, ListenerClass};
 use sternpost_process::logging::{self, notify};
 use sternpost_process::priority::Background;

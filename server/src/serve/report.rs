@@ -1,9 +1,10 @@
 //! Startup and shutdown log messages, with etcd's wording, and metrics that never change.
 
-use crate::{member::Member, metrics::Metrics, transport::Listener};
+use crate::{member::Member, transport::Listener};
 use sternpost_config::version::{self, ETCD_VERSION};
 use sternpost_config::{Config, ConfigMessage, Stage, Url, join_urls};
 use sternpost_datadir::bootstrap::DataDir;
+use sternpost_metrics::Metrics;
 use sternpost_process::logging::{self, FATAL};
 use sternpost_raft::Identity;
 use tokio::signal::unix::SignalKind;

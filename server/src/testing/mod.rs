@@ -4,7 +4,7 @@
 #[cfg(feature = "fuzzing")]
 mod search;
 
-use crate::{api, auth, gateway, rpc, transport};
+use crate::{api, gateway, rpc, transport};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use std::{env, fs, path::Path, thread};
 use sternpost_bolt::testing as bolt;
@@ -35,7 +35,7 @@ const TARGETS: [(&str, Target); 18] = [
         "crates/tls/corpus/certificates",
         sternpost_tls::fuzz::fuzz_certificates,
     ),
-    ("server/corpus/token", auth::fuzz_token),
+    ("crates/auth/corpus/token", sternpost_auth::fuzz_token),
     ("server/corpus/headers", rpc::fuzz::fuzz_headers),
     ("server/corpus/frames", rpc::fuzz::fuzz_frames),
     ("server/corpus/authority", transport::fuzz::fuzz_authority),

@@ -4,10 +4,10 @@ use super::*;
 use crate::{
     api::health,
     cluster,
-    metrics::Metrics,
     rpc::{Admission, Methods, RpcServer, SlowCallLog},
 };
 use sternpost_config::{Config, Url};
+use sternpost_metrics::Metrics;
 use sternpost_raft::peer::{GrpcTransport, PeerError};
 use sternpost_tls::{Tls, testing::Authority};
 use tokio::{

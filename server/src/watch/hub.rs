@@ -12,9 +12,9 @@ use super::{
     delivery::{Counts, Delivery, Limits},
     session::End,
 };
-use crate::metrics::Metrics;
 use parking_lot::Mutex;
 use std::{collections::HashMap, future::pending, sync::Arc, time::Duration};
+use sternpost_metrics::Metrics;
 use sternpost_raft::{FeedItem, FeedReader, Leadership, RaftNode};
 use sternpost_storage::{ReadError, ReadView, RevisionEvents};
 use tokio::{

@@ -4,8 +4,8 @@
 //! one key get their responses together. As in etcd, the time includes waiting for the client.
 
 use super::encode::Response;
-use crate::metrics::Watch;
 use std::time::{Duration, Instant};
+use sternpost_metrics::Watch;
 
 /// Responses that a stream has sent without a pause.
 #[derive(Debug, Default)]
@@ -61,8 +61,9 @@ impl Burst {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{metrics::Metrics, watch::encode::Notice};
+    use crate::watch::encode::Notice;
     use bytes::Bytes;
+    use sternpost_metrics::Metrics;
 
     #[test]
     fn a_burst_counts_each_response_once() {

@@ -4,12 +4,13 @@
 //! The command is encoded once, in [`sternpost_raft::RaftNode::propose`]. Keys and values are not
 //! copied here.
 
-use crate::{actor::Actor, error::ApiError, member::Member, metrics::RequestKind};
+use crate::{actor::Actor, error::ApiError, member::Member};
 use prost::{Message as _, encoding::encoded_len_varint};
 use std::sync::{
     Arc,
     atomic::{AtomicU64, Ordering::Relaxed},
 };
+use sternpost_metrics::RequestKind;
 use sternpost_proto::internal::{Command, CommandHeader, command::Verb};
 use sternpost_raft::{Prepared, ProposeError, RaftNode};
 use sternpost_storage::{Applied, Response};

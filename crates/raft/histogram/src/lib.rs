@@ -1,5 +1,5 @@
 //! Replaces the `base2histogram` crate, which openraft uses for its statistics. This version stores
-//! nothing, because no code reads those statistics: `server/src/metrics/` exports etcd's metrics
+//! nothing, because no code reads those statistics: `crates/metrics/src` exports etcd's metrics
 //! instead. Once used, the original crate keeps 25 MiB of tables in memory (docs/adr/0008).
 //!
 //! The interface contains only what openraft uses.

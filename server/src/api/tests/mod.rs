@@ -15,10 +15,8 @@ mod watch;
 use super::methods;
 use crate::{
     actor::Connection,
-    auth::Tokens,
     error::ApiError,
     member::Member,
-    metrics::Metrics,
     rpc::{ResponseBody, RpcServer, SlowCallLog},
     services::Services,
 };
@@ -30,7 +28,9 @@ use std::{
     task::{Context, Poll},
     time::Duration,
 };
+use sternpost_auth::Tokens;
 use sternpost_config::Config;
+use sternpost_metrics::Metrics;
 use sternpost_proto::{
     etcdserverpb::{
         self as pb, auth_client::AuthClient, cluster_client::ClusterClient, kv_client::KvClient,

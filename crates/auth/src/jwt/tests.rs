@@ -149,7 +149,7 @@ fn public_key_alone_cannot_sign() {
     let files = Files::new();
     let (_, public) = files.keys("ES256");
     let reader = load("ES256", &none(), &public).unwrap();
-    assert_eq!(reader.sign("ann", 1), Err(ApiError::VerifyOnlyKey));
+    assert_eq!(reader.sign("ann", 1), Err(AuthError::VerifyOnlyKey));
 }
 
 #[test]

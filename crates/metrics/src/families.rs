@@ -21,13 +21,13 @@ macro_rules! family {
         prometheus::HistogramVec
     };
     (requests) => {
-        $crate::metrics::requests::RequestDurations
+        $crate::requests::RequestDurations
     };
     (outcomes) => {
-        $crate::metrics::requests::OutcomeDurations
+        $crate::requests::OutcomeDurations
     };
     (clients) => {
-        $crate::metrics::requests::ClientRequests
+        $crate::requests::ClientRequests
     };
 }
 
@@ -48,7 +48,7 @@ macro_rules! families {
         pub struct $group {
             $(
                 #[doc = $help]
-                pub $field: $crate::metrics::families::family!($method),
+                pub $field: $crate::families::family!($method),
             )+
         }
 

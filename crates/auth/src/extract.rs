@@ -1,7 +1,8 @@
 //! Extracts a client's credential from the headers and the certificate of a call.
 
-use crate::{actor::Connection, credentials::RawCredential};
+use crate::credentials::RawCredential;
 use http::{HeaderMap, HeaderName, header::AUTHORIZATION};
+use std::sync::Arc;
 
 /// The header in which etcd's Go client sends the token.
 const TOKEN: HeaderName = HeaderName::from_static("token");
@@ -15,7 +16,7 @@ const TOKEN_BYTES_MAX: usize = 16 << 10;
 /// certificate, which identifies the gateway, not the caller.
 pub fn extract_credential(
     headers: &HeaderMap,
-    connection: &Connection,
+    certificate_name: Option<&Arc<str>>,
     via_gateway: bool,
     client_cert_auth: bool,
 ) -> Option<RawCredential> {
@@ -30,7 +31,7 @@ pub fn extract_credential(
         };
         return Some(RawCredential::Token(token.into()));
     }
-    let name = connection.certificate.as_ref()?;
+    let name = certificate_name?;
     let use_certificate = client_cert_auth && !via_gateway && !headers.contains_key(GATEWAY);
     use_certificate.then(|| RawCredential::Certificate(name.clone()))
 }
@@ -48,11 +49,8 @@ mod tests {
                 HeaderValue::from_str(value).unwrap(),
             )
         });
-        let connection = Connection {
-            certificate: Some("ops".into()),
-            ..Connection::default()
-        };
-        let credential = extract_credential(&headers.collect(), &connection, via_gateway, true);
+        let name = "ops".into();
+        let credential = extract_credential(&headers.collect(), Some(&name), via_gateway, true);
         credential.map(|credential| match credential {
             RawCredential::Token(token) => format!("token {token}"),
             RawCredential::Certificate(name) => format!("certificate {name}"),
@@ -87,10 +85,7 @@ mod tests {
 
     #[test]
     fn certificate_is_ignored_without_client_cert_auth() {
-        let connection = Connection {
-            certificate: Some("ops".into()),
-            ..Connection::default()
-        };
-        assert!(extract_credential(&HeaderMap::new(), &connection, false, false).is_none());
+        let name = "ops".into();
+        assert!(extract_credential(&HeaderMap::new(), Some(&name), false, false).is_none());
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A hash deliberately takes as long as thousands of requests, so dedicated threads compute it.
 
-use crate::error::ApiError;
+use crate::error::AuthError;
 use aws_lc_rs::rand;
 use bcrypt::Version;
 use bytes::Bytes;
@@ -42,15 +42,15 @@ impl Passwords {
     }
 
     /// Rejects a password that bcrypt would truncate.
-    pub fn check(password: &str) -> Result<(), ApiError> {
+    pub fn check(password: &str) -> Result<(), AuthError> {
         match password.len() > PASSWORD_BYTES_MAX {
-            true => Err(ApiError::PasswordTooLong),
+            true => Err(AuthError::PasswordTooLong),
             false => Ok(()),
         }
     }
 
     /// Hashes a new password, to be stored in the raft log.
-    pub async fn hash(&self, password: String) -> Result<Bytes, ApiError> {
+    pub async fn hash(&self, password: String) -> Result<Bytes, AuthError> {
         Self::check(&password)?;
         let cost = self.cost;
         self.run(move || hash(&password, cost)).await
@@ -58,7 +58,7 @@ impl Passwords {
 
     /// Whether a password matches a hash. `None` stands for an unknown user: the check fails, but
     /// takes the usual time, so that its duration doesn't reveal whether the user exists.
-    pub async fn verify(&self, password: String, hash: Option<Bytes>) -> Result<bool, ApiError> {
+    pub async fn verify(&self, password: String, hash: Option<Bytes>) -> Result<bool, AuthError> {
         let hash = hash.unwrap_or_else(|| dummy_hash(self.cost));
         self.run(move || {
             let hash = std::str::from_utf8(&hash).unwrap_or_default();
@@ -71,7 +71,7 @@ impl Passwords {
     async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, ApiError> {
+    ) -> Result<T, AuthError> {
         let (sender, done) = oneshot::channel();
         let job = Box::new(move || {
             if !sender.is_closed() {
@@ -80,8 +80,8 @@ impl Passwords {
             }
         });
         let queued = self.queue.get_or_init(start).try_send(job);
-        queued.map_err(|_| ApiError::RequestTooManyRequests)?;
-        done.await.map_err(|_| ApiError::Stopped)
+        queued.map_err(|_| AuthError::TooManyRequests)?;
+        done.await.map_err(|_| AuthError::Stopped)
     }
 }
 
@@ -166,7 +166,7 @@ mod tests {
     async fn password_that_bcrypt_would_truncate_is_rejected() {
         let passwords = passwords(4);
         let long = "x".repeat(PASSWORD_BYTES_MAX + 1);
-        assert_eq!(passwords.hash(long).await, Err(ApiError::PasswordTooLong));
+        assert_eq!(passwords.hash(long).await, Err(AuthError::PasswordTooLong));
         assert!(passwords.hash("x".repeat(PASSWORD_BYTES_MAX)).await.is_ok());
     }
 

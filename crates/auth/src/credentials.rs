@@ -1,11 +1,11 @@
 //! Credentials of a client: a token, or the common name of a verified certificate.
 //!
-//! Admission stores the credentials of a call in its [`Actor`](crate::actor::Actor). The user is
+//! Admission stores the credentials of a call in its `Actor`. The user is
 //! resolved only when the request checks permissions, for two reasons: etcd validates a request
 //! before it authenticates the caller, and a follower may apply the login that issued the token
 //! while the request is waiting.
 
-use crate::error::ApiError;
+use crate::error::AuthError;
 use std::{
     fmt,
     sync::{Arc, OnceLock},
@@ -25,7 +25,7 @@ pub struct AuthenticatedUser {
 pub trait TokenVerifier: Send + Sync {
     /// Returns the token's user, or an error if the token is not valid in `auth`. The call counts
     /// as a use of the token and extends its lifetime.
-    fn login(&self, token: &str, auth: &AuthStore) -> Result<AuthenticatedUser, ApiError>;
+    fn login(&self, token: &str, auth: &AuthStore) -> Result<AuthenticatedUser, AuthError>;
 }
 
 /// A credential as the client sent it.
@@ -55,7 +55,7 @@ impl Credentials {
     }
 
     /// Resolves the credential to a user.
-    pub fn authenticate(&self, auth: &AuthStore) -> Result<AuthenticatedUser, ApiError> {
+    pub fn authenticate(&self, auth: &AuthStore) -> Result<AuthenticatedUser, AuthError> {
         let login = match &self.credential {
             RawCredential::Token(token) => self.verifier.login(token, auth)?,
             RawCredential::Certificate(name) => AuthenticatedUser {
@@ -69,7 +69,7 @@ impl Credentials {
 
     /// Like [`Credentials::authenticate`], for an operation that has started already: the user
     /// resolved earlier stays valid, even if the token has expired since.
-    pub fn authenticate_ongoing(&self, auth: &AuthStore) -> Result<AuthenticatedUser, ApiError> {
+    pub fn authenticate_ongoing(&self, auth: &AuthStore) -> Result<AuthenticatedUser, AuthError> {
         match self.known.get() {
             None => self.authenticate(auth),
             Some(user) => Ok(AuthenticatedUser {

@@ -2,11 +2,11 @@
 //! state.
 
 mod cache;
-#[cfg(test)]
+#[cfg(feature = "testing")]
 pub mod fuzz;
 mod keys;
 
-use crate::error::ApiError;
+use crate::error::AuthError;
 use base64::{
     Engine as _, alphabet,
     engine::{GeneralPurpose, GeneralPurposeConfig},
@@ -89,7 +89,7 @@ impl Jwt {
     }
 
     /// Issues a token for a user who has logged in.
-    pub fn sign(&self, user: &str, revision: u64) -> Result<String, ApiError> {
+    pub fn sign(&self, user: &str, revision: u64) -> Result<String, AuthError> {
         let ttl = i64::try_from(self.ttl.as_secs()).unwrap_or(i64::MAX);
         let header = json!({ "alg": self.method, "typ": "JWT" });
         let claims = json!({
@@ -103,7 +103,7 @@ impl Jwt {
         let signature = self
             .keys
             .sign(token.as_bytes())
-            .ok_or(ApiError::VerifyOnlyKey)?;
+            .ok_or(AuthError::VerifyOnlyKey)?;
         token.push('.');
         BASE64.encode_string(signature, &mut token);
         Ok(token)

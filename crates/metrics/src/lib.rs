@@ -179,7 +179,7 @@ mod tests {
     #[test]
     fn no_metric_of_an_earlier_version_is_missing() {
         let metrics = Metrics::new(MetricsLevel::Extensive);
-        for name in include_str!("../../testdata/metrics-0.1.txt").lines() {
+        for name in include_str!("../testdata/metrics-0.1.txt").lines() {
             let other = IntGauge::new(name, "A second metric with this name.").unwrap();
             // The registry refuses a name that is taken.
             let added = metrics.registry.register(Box::new(other));

@@ -1,7 +1,7 @@
 //! Authentication: issues and verifies tokens, hashes and verifies passwords.
 //!
 //! Authorization is decided by `sternpost_storage::Rights`, which each view of the state machine
-//! provides. Nothing in this module is persistent. Tokens are not revoked individually. Instead, a
+//! provides. Nothing in this crate is persistent. Tokens are not revoked individually. Instead, a
 //! simple token is invalid if it is older than its user's last password change or than the entry
 //! that enabled authentication. The auth store holds the log indexes of both.
 //!
@@ -12,23 +12,22 @@
 //! | simple | `kXoJbYZtRmQwErTy.17` | the login, which all members apply from the log |
 //! | JWT | `eyJhbGciOi...` | its signature |
 
+mod credentials;
+mod error;
 mod extract;
 mod jwt;
 mod passwords;
 mod simple;
 
+pub use credentials::{AuthenticatedUser, Credentials, RawCredential, TokenVerifier};
+pub use error::AuthError;
 pub use extract::extract_credential;
-#[cfg(test)]
+pub use jwt::Jwt;
+#[cfg(feature = "testing")]
 pub use jwt::fuzz::fuzz_token;
 pub use passwords::Passwords;
-pub use simple::NewToken;
+pub use simple::{NewToken, SimpleTokens};
 
-use crate::{
-    credentials::{AuthenticatedUser, TokenVerifier},
-    error::ApiError,
-};
-use jwt::Jwt;
-use simple::SimpleTokens;
 use sternpost_config::{AuthToken, Config};
 use sternpost_proto::internal;
 use sternpost_storage::AuthStore;
@@ -79,7 +78,7 @@ impl Tokens {
 }
 
 impl TokenVerifier for Tokens {
-    fn login(&self, token: &str, auth: &AuthStore) -> Result<AuthenticatedUser, ApiError> {
+    fn login(&self, token: &str, auth: &AuthStore) -> Result<AuthenticatedUser, AuthError> {
         let login = match self {
             Self::Simple(tokens) => tokens.user(token, auth).map(|user| AuthenticatedUser {
                 user,
@@ -90,7 +89,7 @@ impl TokenVerifier for Tokens {
                 revision: claims.revision,
             }),
         };
-        login.ok_or(ApiError::InvalidAuthToken)
+        login.ok_or(AuthError::InvalidToken)
     }
 }
 

@@ -1,0 +1,16 @@
+//! Errors of authentication. The server maps each to one of etcd's errors.
+
+/// Why a token or a password operation failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AuthError {
+    /// The token is unknown, expired, revoked or wrongly signed.
+    InvalidToken,
+    /// This member has only the public JWT key, so it can't issue tokens.
+    VerifyOnlyKey,
+    /// The password is longer than bcrypt supports.
+    PasswordTooLong,
+    /// The queue of the password threads is full.
+    TooManyRequests,
+    /// The password threads have stopped.
+    Stopped,
+}
