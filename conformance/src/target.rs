@@ -10,7 +10,7 @@
 //! ```
 
 use crate::client::Client;
-use crate::environment::company::BackgroundClients;
+use crate::environment::background::BackgroundClients;
 use crate::environment::log_volume::LogVolume;
 use crate::environment::own_backups::OwnBackups;
 use crate::environment::security::Security;
@@ -209,7 +209,7 @@ impl Plan {
         let credentials = server.security.credentials.clone();
         let endpoints = vec![endpoint.clone()];
         Ok(Target {
-            _company: BackgroundClients::start(&server.test_env, endpoints, &credentials),
+            _background: BackgroundClients::start(&server.test_env, endpoints, &credentials),
             server: Some(server),
             endpoint,
             credentials,
@@ -311,7 +311,7 @@ impl Server {
 
 /// A running server.
 pub struct Target {
-    _company: Option<BackgroundClients>,
+    _background: Option<BackgroundClients>,
     server: Option<Server>,
     endpoint: String,
     credentials: Credentials,
@@ -323,7 +323,7 @@ impl Target {
     #[must_use]
     pub fn given(endpoint: &str) -> Self {
         Self {
-            _company: None,
+            _background: None,
             server: None,
             endpoint: endpoint.to_owned(),
             credentials: Credentials::default(),

@@ -196,7 +196,7 @@ fn a_new_etcd_on_the_same_directory_replaces_nothing() {
         ctl(etcd, "put a new");
     });
     let why = refusal(&mut cluster);
-    assert!(why.contains("holds no log for it"), "{why}");
+    assert!(why.contains("contains no raft log"), "{why}");
     assert!(member.join("state/CURRENT").exists());
 }
 

@@ -265,7 +265,7 @@ async fn failures_during_a_migration_lose_no_data() {
         .data_dir(&data)
         .try_start();
     let refused = refused.err().expect("the migration was interrupted");
-    assert!(refused.contains("has not ended"), "{refused}");
+    assert!(refused.contains("has not finished"), "{refused}");
 
     let migration = Migration::start(&endpoints, &data, &[]);
     migration.wait_for_message(READY);

@@ -402,7 +402,7 @@ async fn damaged_snapshots_and_interrupted_restores_are_refused() {
         .try_start()
         .err()
         .expect("the restore was interrupted");
-    assert!(refused.contains("has not ended"), "{refused}");
+    assert!(refused.contains("has not finished"), "{refused}");
     assert_eq!(restored(&whole, &[]).code, 0);
     let again = plan().start();
     compare::check_history(&mut ours.client(0), &mut again.client().await).await;

@@ -14,14 +14,14 @@
 mod acked;
 pub mod failover;
 mod hands;
-pub mod look;
 pub mod member;
 pub mod older;
 mod operator;
+pub mod state;
 pub mod steady;
 
 use crate::client::Client;
-use crate::environment::company::BackgroundClients;
+use crate::environment::background::BackgroundClients;
 use crate::environment::log_volume::LogVolume;
 use crate::environment::own_backups::OwnBackups;
 use crate::environment::security::Security;
@@ -243,7 +243,7 @@ impl Plan {
             .iter()
             .map(|member| member.endpoint().to_owned());
         let endpoints = endpoints.collect();
-        cluster.company =
+        cluster.background =
             BackgroundClients::start(&cluster.test_env, endpoints, cluster.credentials());
         cluster
     }
@@ -281,7 +281,7 @@ impl Plan {
             test_env: self.test_env,
             security,
             addresses,
-            company: None,
+            background: None,
             members: Vec::new(),
             _backups: backups,
             dir,
@@ -303,7 +303,7 @@ pub struct Cluster {
     test_env: Environment,
     security: Security,
     addresses: Addresses,
-    company: Option<BackgroundClients>,
+    background: Option<BackgroundClients>,
     members: Vec<Member>,
     // Declared after `members`, because the members must exit before this field is dropped.
     _backups: Option<OwnBackups>,

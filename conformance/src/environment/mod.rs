@@ -13,11 +13,11 @@
 //!
 //! * [`log_volume`]: a mounted volume for the raft log;
 //! * [`own_backups`]: the servers take backups;
-//! * [`company`]: background clients that generate interfering load;
+//! * [`background`]: background clients that generate interfering load;
 //! * [`security`]: certificates, users and tokens;
 //! * [`values`]: values of any length, and their short form in records.
 
-pub mod company;
+pub mod background;
 pub mod log_volume;
 pub mod own_backups;
 pub mod security;

@@ -20,6 +20,8 @@ pub type Changes = Vec<Event>;
 #[derive(Clone, Default)]
 pub struct History {
     recorded: Arc<Mutex<BTreeMap<i64, (Changes, Instant)>>>,
+    /// Gaps and differences that no call of `follow` has returned yet, because its watch failed.
+    violations: Arc<Mutex<Vec<String>>>,
 }
 
 /// The reason why a watch ended early.
@@ -93,11 +95,10 @@ impl History {
             .await
             .map_err(WatchEnd::Broken)?;
         let mut replies = replies.into_inner();
-        let mut violations = Vec::new();
         let mut next = start;
         loop {
             if end.is_some_and(|end| next > end) {
-                return Ok(violations);
+                return Ok(std::mem::take(&mut *self.violations()));
             }
             let reply = replies.message().await.map_err(WatchEnd::Broken)?;
             let Some(mut reply) = reply else {
@@ -114,7 +115,7 @@ impl History {
                 .events
                 .chunk_by(|one, other| revision(one) == revision(other))
             {
-                next = self.add(changes, next, &mut violations);
+                next = self.add(changes, next, &mut self.violations());
             }
         }
     }
@@ -137,6 +138,10 @@ impl History {
             ));
         }
         at + 1
+    }
+
+    fn violations(&self) -> MutexGuard<'_, Vec<String>> {
+        self.violations.lock().expect("no holder panics")
     }
 
     fn recorded(&self) -> MutexGuard<'_, BTreeMap<i64, (Changes, Instant)>> {

@@ -7,7 +7,7 @@ use super::traffic::Worker;
 use super::watch::{Watch, WatchOptions};
 use super::watching;
 use crate::cluster::Cluster;
-use crate::cluster::look::Digest;
+use crate::cluster::state::Digest;
 use crate::wait;
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -57,7 +57,7 @@ impl FinalState {
     ///
     /// # Panics
     /// When a member does not answer in time.
-    pub async fn look(
+    pub async fn verify(
         &self,
         cluster: &Cluster,
         rng: &mut StdRng,

@@ -1,8 +1,8 @@
 //! Checks the recorded operations for linearizability with Porcupine, in a Go program
 //! (`conformance/porcupine`).
 
+use super::change_log::ChangeLog;
 use super::operation::{OpRequest, Operation, Recorded};
-use super::story::ChangeLog;
 use crate::binaries;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -46,15 +46,15 @@ fn go(arguments: &[&str]) -> PathBuf {
 pub fn check(
     checker: &Path,
     operations: &[Operation],
-    story: &ChangeLog,
+    change_log: &ChangeLog,
     dir: &Path,
 ) -> Result<String, String> {
     let checked = |one: &&Operation| {
         let of_keys = !matches!(one.ask, OpRequest::Grant(_) | OpRequest::Past(_));
         of_keys && !one.local && one.told.refusal.is_none()
     };
-    let end = story.traffic_end();
-    let (mut persisted, mut deletions) = (story.values(), story.deletions());
+    let end = change_log.traffic_end();
+    let (mut persisted, mut deletions) = (change_log.values(), change_log.deletions());
     persisted.retain(|_, revision| *revision < end);
     deletions.retain(|deletion| deletion.revision < end);
     let recorded = Recorded {

@@ -21,10 +21,11 @@
 //! * [`ending`]: requests to every member after the traffic, whose responses are known in advance;
 //! * [`fault`]: the kinds of faults; [`happen`] injects them, and calls [`stuck`] for faults of the
 //!   leader's disk;
-//! * [`story`]: all changes by revision, merged from the events that the watchers received;
+//! * [`change_log`]: all changes by revision, merged from the events that the watchers received;
 //! * [`linearizable`]: checks the recorded operations with Porcupine;
 //! * [`checks`]: one file for each guarantee about watches, reads, compactions and durability.
 
+pub mod change_log;
 pub mod checks;
 pub mod compactor;
 pub mod ending;
@@ -35,7 +36,6 @@ pub mod operation;
 pub mod record;
 mod requests;
 pub mod run;
-pub mod story;
 pub mod stuck;
 pub mod traffic;
 pub mod watch;

@@ -1,6 +1,7 @@
 //! One run: starts a new cluster with clients and watchers on all members, injects one fault after
 //! another, stops the traffic, and checks everything that was recorded.
 
+use super::change_log::ChangeLog;
 use super::checks::History;
 use super::compactor::Compactor;
 use super::ending::{self, FinalState};
@@ -9,7 +10,6 @@ use super::happen;
 use super::linearizable;
 use super::operation::{Outcome, PREFIX};
 use super::record::Record;
-use super::story::ChangeLog;
 use super::traffic::Worker;
 use super::watch::WatchOptions;
 use super::watching;
@@ -154,7 +154,7 @@ pub async fn run(settings: &RunSettings<'_>, seed: u64) -> Result<RunStats, Vec<
     match compacted {
         Ok(compacted) => {
             let ending = FinalState { digest, compacted };
-            wrong.extend(ending.look(&cluster, &mut rng, &record).await);
+            wrong.extend(ending.verify(&cluster, &mut rng, &record).await);
         }
         Err(why) => wrong.push(format!("the last compaction: {why}")),
     }
@@ -170,20 +170,20 @@ fn judge(
     let watches = std::mem::take(&mut *record.watches());
     let operations = std::mem::take(&mut *record.operations.lock().expect("no holder panics"));
     let compactions = std::mem::take(&mut *record.compactions.lock().expect("no holder panics"));
-    let mut story = ChangeLog::default();
+    let mut change_log = ChangeLog::default();
     for watch in watches.iter().filter(|watch| watch.options.is_whole()) {
         let events: Vec<_> = watch.events().cloned().collect();
-        wrong.extend(story.take_in(&watch.who, &events).into_iter().take(3));
+        wrong.extend(change_log.merge(&watch.who, &events).into_iter().take(3));
     }
     let history = History {
-        story: &story,
+        change_log: &change_log,
         watches: &watches,
         operations: &operations,
         compactions: &compactions,
     };
     wrong.extend(history.check());
     let mut seen = seen(&history);
-    match linearizable::check(settings.checker, &operations, &story, settings.dir) {
+    match linearizable::check(settings.checker, &operations, &change_log, settings.dir) {
         Ok(verdict) => seen.verdict = verdict,
         Err(verdict) => wrong.push(verdict),
     }
@@ -232,7 +232,7 @@ fn seen(history: &History<'_>) -> RunStats {
             .filter(|watch| watch.behind.is_some())
             .count(),
         events: watches.map(|watch| watch.events().count()).sum(),
-        revision: history.story.last(),
+        revision: history.change_log.last(),
         verdict: String::new(),
     }
 }

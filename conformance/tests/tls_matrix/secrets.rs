@@ -27,7 +27,7 @@ const REFUSED: [&str; 9] = [
     "--auth-token=jwt,PASSWORD",
     "--listen-client-urls=http://root:PASSWORD@127.0.0.1:0/path --advertise-client-urls=http://127.0.0.1:0",
     "--initial-cluster=default=http://root:PASSWORD@127.0.0.1:0",
-    "migrate --from 127.0.0.1:1 --to DIR/copy --cacert DIR/server.crt --cert DIR/server.crt --key DIR/joined.key",
+    "migrate --from 127.0.0.1:1 --data-dir DIR/copy --cacert DIR/server.crt --cert DIR/server.crt --key DIR/joined.key",
 ];
 
 #[test]
@@ -49,6 +49,8 @@ fn no_log_contains_a_key_or_a_password() {
         let mut process = Process::start(&sternpost(), &words, &[], &log);
         assert!(!process.wait_end(LIMIT).success(), "{line}");
         assert!(!process.last_line().is_empty(), "{line}");
+        // A usage error would stop the program before it reads the secret.
+        assert!(!process.last_line().contains("--help"), "{line}");
     }
 
     let flags = vec![

@@ -1,7 +1,7 @@
 //! A process without data, which waits until it is added to the cluster or may bootstrap one.
 
 use crate::{
-    founding::Founding,
+    election::Election,
     service::{JoinService, random_id},
     size::{Size, SizeSource},
     steps::StepLog,
@@ -24,7 +24,7 @@ pub struct Candidate {
     pub service: Arc<JoinService>,
     surveyor: Surveyor,
     size: SizeSource,
-    founding: Founding,
+    election: Election,
 }
 
 impl Candidate {
@@ -36,7 +36,7 @@ impl Candidate {
             service,
             surveyor: Surveyor::new(config.sternpost_join.clone(), tls),
             size: SizeSource::new(config),
-            founding: Founding::default(),
+            election: Election::default(),
         }
     }
 
@@ -76,7 +76,7 @@ impl Candidate {
                 identity: identity(member.status.cluster_id),
             });
         }
-        self.service.own.lock().founder = self.founding.observe(&own, &survey);
+        self.service.own.lock().founder = self.election.observe(&own, &survey);
         if survey.statuses().any(|it| it.cluster_id != 0) {
             return Err(wait_reason(&own, &survey).to_owned());
         }
@@ -84,7 +84,7 @@ impl Candidate {
         if size == Size::Replicas(0) {
             return Err("the StatefulSet is scaled to zero".to_owned());
         }
-        self.founding.check(&own, &survey, size.count())?;
+        self.election.check(&own, &survey, size.count())?;
         let identity = identity(random_id());
         log.founded(identity.cluster_id);
         let node = Node {

@@ -5,7 +5,7 @@
 //! is exchanged:
 //!
 //! - A process without data is a [`Candidate`] with a new random ID. It waits until that ID is in
-//!   the member list, or until all others elect it to bootstrap the cluster (`founding`).
+//!   the member list, or until all others elect it to bootstrap the cluster (`election`).
 //! - A member runs a [`Supervisor`]. On the leader, it compares the responses with the member list
 //!   and the intended size (`size`), and makes the change that `sternpost_raft::roster` selects.
 //! - [`PeerRoutes`] let members reach each other at new addresses before there is a leader.
@@ -15,7 +15,7 @@
 
 mod candidate;
 mod defaults;
-mod founding;
+mod election;
 mod recovery;
 mod routes;
 mod service;

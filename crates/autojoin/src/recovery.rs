@@ -19,7 +19,7 @@ pub struct Recovery {
 
 impl Recovery {
     /// Surveys the processes at these peer URLs, and the members that they list.
-    pub async fn look(join: Vec<Url>, tls: TlsDialer) -> Self {
+    pub async fn survey(join: Vec<Url>, tls: TlsDialer) -> Self {
         let surveyor = Surveyor::new(join, Arc::new(tls));
         surveyor.survey(None).await;
         let survey = surveyor.survey(None).await;

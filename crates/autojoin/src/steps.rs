@@ -40,7 +40,7 @@ impl StepLog {
         self.steps.with_label_values(&["found"]).inc();
         tracing::info!(
             "cluster-id" = format!("{cluster_id:x}"),
-            "membership: founding a new cluster"
+            "membership: bootstrapping a new cluster"
         );
     }
 

@@ -71,7 +71,7 @@ impl Recover {
                 || env::var("ETCD_PEER_AUTO_TLS").is_ok_and(|it| it == "true"),
         })?;
         runtime()?.block_on(async {
-            let recovery = Recovery::look(urls, tls).await;
+            let recovery = Recovery::survey(urls, tls).await;
             eprintln!("{}", recovery.findings());
             eprintln!("{}", recovery.plan(self.missing_are_lost)?);
             // Prompt on another thread, so that the connections stay alive while we wait.

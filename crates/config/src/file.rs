@@ -263,7 +263,7 @@ mod tests {
                 "client-transport-security: true",
                 "client-transport-security: it is a section",
             ),
-            ("name m1", "it contains no keys with values"),
+            ("name m1", "it must be a mapping of keys to values"),
             (
                 "advertise-client-urls: http://u:secret@${IP}:1",
                 "\"http://u:xxxxx@${IP}:1\" for advertise",

@@ -21,7 +21,7 @@ pub fn read(bytes: &[u8]) -> Result<Map<String, Value>, String> {
     match tree.map_err(|error| error.to_string())?.0 {
         Value::Object(keys) => Ok(keys),
         Value::Null => Ok(Map::new()),
-        _ => Err("it contains no keys with values, such as `name: m1`".to_owned()),
+        _ => Err("it must be a mapping of keys to values, such as `name: m1`".to_owned()),
     }
 }
 

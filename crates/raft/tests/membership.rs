@@ -217,7 +217,8 @@ async fn a_voter_that_lost_its_log_refuses_to_vote() {
     let refused = node.endpoint().vote(&caller, request(7, true)).await;
     refused.unwrap_err();
     assert!(
-        faults.texts()[0].contains("member 1 has already been bootstrapped: member 2 knows it")
+        faults.texts()[0]
+            .contains("member 1 has already been bootstrapped: member 2 has seen it before")
     );
     node.shutdown().await;
 }

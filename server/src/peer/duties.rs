@@ -91,7 +91,9 @@ impl Duties for DutiesService {
         request: Request<pb::ChangeMembersRequest>,
     ) -> Result<Response<pb::ChangeMembersResponse>, Status> {
         let change = self.open(request)?.change;
-        let change: Change = change.ok_or(ApiError::UnexpectedAnswer)?.into();
+        let change: Change = change
+            .ok_or_else(|| Status::invalid_argument("the request contains no membership change"))?
+            .into();
         let index = self.0.membership.change_as_leader(&change).await?;
         Ok(Response::new(pb::ChangeMembersResponse { index }))
     }

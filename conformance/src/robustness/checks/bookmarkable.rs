@@ -1,14 +1,14 @@
 //! Bookmarkable: a progress notification with a revision means that all events up to that revision
 //! have been delivered.
 
-use super::super::story::ChangeLog;
+use super::super::change_log::ChangeLog;
 use super::super::watch::Watch;
 use crate::history::event::revision;
 
 /// Finds progress notifications that arrive before an event they cover, or that have a lower
 /// revision than an earlier notification.
 #[must_use]
-pub fn check(watch: &Watch, story: &ChangeLog) -> Vec<String> {
+pub fn check(watch: &Watch, change_log: &ChangeLog) -> Vec<String> {
     let mut wrong = Vec::new();
     let (mut received, mut notified) = (0, 0);
     let last = watch.first() - 1;
@@ -32,7 +32,7 @@ pub fn check(watch: &Watch, story: &ChangeLog) -> Vec<String> {
             ));
         }
         notified = notified.max(response.revision);
-        let due = story.between(last + 1, response.revision);
+        let due = change_log.between(last + 1, response.revision);
         let due = due.filter(|event| watch.options.wants(event)).count();
         if due > received {
             wrong.push(format!(

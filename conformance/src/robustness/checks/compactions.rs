@@ -1,9 +1,9 @@
 //! A compaction succeeds only above all earlier compactions, and not above the newest revision. Any
 //! other request must fail with the matching etcd error.
 
+use super::super::change_log::ChangeLog;
 use super::super::operation::Refusal;
 use super::super::operation::{Compaction, Outcome};
-use super::super::story::ChangeLog;
 use super::acknowledged::Acknowledged;
 
 /// All compaction requests of a run.
@@ -16,10 +16,10 @@ pub struct Compactions<'a> {
 impl<'a> Compactions<'a> {
     /// Creates the list for a store with this history.
     #[must_use]
-    pub fn new(all: &'a [Compaction], story: &ChangeLog) -> Self {
+    pub fn new(all: &'a [Compaction], change_log: &ChangeLog) -> Self {
         Self {
             all,
-            last: story.last(),
+            last: change_log.last(),
         }
     }
 

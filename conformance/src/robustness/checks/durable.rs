@@ -1,13 +1,13 @@
 //! Durable: the history contains every acknowledged write at the revision of its response.
 
+use super::super::change_log::ChangeLog;
 use super::super::operation::{OpRequest, Operation};
-use super::super::story::ChangeLog;
 
 /// Finds acknowledged puts that are missing or have another revision, and rejected puts that were
 /// executed.
 #[must_use]
-pub fn check(operations: &[Operation], story: &ChangeLog) -> Vec<String> {
-    let values = story.values();
+pub fn check(operations: &[Operation], change_log: &ChangeLog) -> Vec<String> {
+    let values = change_log.values();
     let mut wrong = Vec::new();
     for one in operations {
         let OpRequest::Write(change) = &one.ask else {

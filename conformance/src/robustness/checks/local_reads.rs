@@ -1,21 +1,21 @@
 //! A serializable read returns the keys as they were at the revision in its response header, and
 //! that revision exists.
 
+use super::super::change_log::ChangeLog;
 use super::super::operation::{OpRequest, Operation, Row};
-use super::super::story::ChangeLog;
 use crate::history::event::Keys;
 use std::collections::BTreeMap;
 
 /// Finds serializable reads whose result matches no revision.
 #[must_use]
-pub fn check(operations: &[Operation], story: &ChangeLog) -> Vec<String> {
+pub fn check(operations: &[Operation], change_log: &ChangeLog) -> Vec<String> {
     let mut by_revision: BTreeMap<i64, Vec<&Operation>> = BTreeMap::new();
     let of_now = |one: &&Operation| one.local && one.told.known && one.ask.past().is_none();
     for one in operations.iter().filter(of_now) {
         by_revision.entry(one.told.revision).or_default().push(one);
     }
     let mut wrong = Vec::new();
-    for (revision, keys) in story.states() {
+    for (revision, keys) in change_log.states() {
         for one in by_revision.remove(&revision).into_iter().flatten() {
             let OpRequest::Read { key, prefix } = &one.ask else {
                 continue;

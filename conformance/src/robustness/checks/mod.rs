@@ -20,9 +20,9 @@ pub mod unique;
 #[cfg(test)]
 mod tests;
 
+use super::change_log::ChangeLog;
 use super::operation::Compaction;
 use super::operation::Operation;
-use super::story::ChangeLog;
 use super::watch::Watch;
 use acknowledged::Acknowledged;
 use compactions::Compactions;
@@ -33,7 +33,7 @@ const REPORTS_MAX: usize = 5;
 /// The recorded history of a run.
 pub struct History<'a> {
     /// All changes, merged from the events that the watches received.
-    pub story: &'a ChangeLog,
+    pub change_log: &'a ChangeLog,
     /// All watches.
     pub watches: &'a [Watch],
     /// All operations.
@@ -51,28 +51,28 @@ impl History<'_> {
             let found = found.into_iter().take(REPORTS_MAX);
             wrong.extend(found.map(|what| format!("{guarantee}: {what}")));
         };
-        let (story, operations) = (self.story, self.operations);
-        let gaps = story.gaps();
+        let (change_log, operations) = (self.change_log, self.operations);
+        let gaps = change_log.gaps();
         if !gaps.is_empty() {
             add("reliable", vec![format!("missing revisions {gaps:?}")]);
         }
-        let compactions = Compactions::new(self.compactions, story);
+        let compactions = Compactions::new(self.compactions, change_log);
         for watch in self.watches {
             add("ordered", ordered::check(watch));
             add("unique", unique::check(watch));
-            add("atomic", atomic::check(watch, story));
+            add("atomic", atomic::check(watch, change_log));
             add("filtered", filtered::check(watch));
-            add("resumable", resumable::check(watch, story));
-            add("reliable", reliable::check(watch, story));
-            add("bookmarkable", bookmarkable::check(watch, story));
+            add("resumable", resumable::check(watch, change_log));
+            add("reliable", reliable::check(watch, change_log));
+            add("bookmarkable", bookmarkable::check(watch, change_log));
             add("behind", behind::check(watch, &compactions));
         }
         let acknowledged = Acknowledged::new(operations, self.watches);
-        let previous = previous::check(self.watches, story, &compactions);
+        let previous = previous::check(self.watches, change_log, &compactions);
         add("previous", previous);
-        add("durable", durable::check(operations, story));
-        add("local reads", local_reads::check(operations, story));
-        let past_reads = past_reads::check(operations, story, &compactions, &acknowledged);
+        add("durable", durable::check(operations, change_log));
+        add("local reads", local_reads::check(operations, change_log));
+        let past_reads = past_reads::check(operations, change_log, &compactions, &acknowledged);
         add("past reads", past_reads);
         add("compactions", compactions.check(&acknowledged));
         wrong

@@ -1,9 +1,9 @@
 //! A read of a past revision returns the keys of that revision. It fails only if the revision is
 //! compacted or in the future.
 
+use super::super::change_log::ChangeLog;
 use super::super::operation::PREFIX;
 use super::super::operation::{Operation, Refusal};
-use super::super::story::ChangeLog;
 use super::acknowledged::Acknowledged;
 use super::compactions::Compactions;
 use super::local_reads::rows;
@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 #[must_use]
 pub fn check(
     operations: &[Operation],
-    story: &ChangeLog,
+    change_log: &ChangeLog,
     compactions: &Compactions<'_>,
     acknowledged: &Acknowledged,
 ) -> Vec<String> {
@@ -31,7 +31,7 @@ pub fn check(
         };
         wrong.extend(why.map(|why| format!("{why}: {one:?}")));
     }
-    for (revision, keys) in story.states() {
+    for (revision, keys) in change_log.states() {
         for one in by_revision.remove(&revision).into_iter().flatten() {
             let rows = rows(&keys, PREFIX, true);
             if rows != one.told.rows {

@@ -1,7 +1,7 @@
 //! `prev_kv` is the key as it was before the event's revision. It may be missing only if that
 //! earlier revision was compacted.
 
-use super::super::story::ChangeLog;
+use super::super::change_log::ChangeLog;
 use super::super::watch::Watch;
 use super::compactions::Compactions;
 use crate::history::event::{Keys, apply, is_put, key, revision};
@@ -11,8 +11,12 @@ use sternpost_proto::mvccpb::KeyValue;
 /// Finds events with a wrong or missing `prev_kv`. It checks all watches at once, so that the
 /// history is replayed only once.
 #[must_use]
-pub fn check(watches: &[Watch], story: &ChangeLog, compactions: &Compactions<'_>) -> Vec<String> {
-    let before = all_before(story);
+pub fn check(
+    watches: &[Watch],
+    change_log: &ChangeLog,
+    compactions: &Compactions<'_>,
+) -> Vec<String> {
+    let before = all_before(change_log);
     let mut wrong = Vec::new();
     for watch in watches.iter().filter(|watch| watch.options.previous) {
         for response in &watch.responses {
@@ -33,10 +37,10 @@ pub fn check(watches: &[Watch], story: &ChangeLog, compactions: &Compactions<'_>
 }
 
 /// The previous version of the key for every event, by revision and key.
-fn all_before(story: &ChangeLog) -> BTreeMap<(i64, Vec<u8>), KeyValue> {
+fn all_before(change_log: &ChangeLog) -> BTreeMap<(i64, Vec<u8>), KeyValue> {
     let mut keys = Keys::new();
     let mut before = BTreeMap::new();
-    for event in story.between(2, story.last()) {
+    for event in change_log.between(2, change_log.last()) {
         if let Some(was) = keys.get(key(event)) {
             before.insert((revision(event), key(event).to_vec()), was.clone());
         }

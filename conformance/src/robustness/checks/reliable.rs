@@ -1,18 +1,18 @@
 //! Reliable: a watch receives every matching event, and no others.
 
-use super::super::story::ChangeLog;
+use super::super::change_log::ChangeLog;
 use super::super::watch::Watch;
 use crate::history::event::{revision, without_previous};
 use sternpost_proto::mvccpb::Event;
 
 /// Finds the first difference between the received events and the history.
 #[must_use]
-pub fn check(watch: &Watch, story: &ChangeLog) -> Vec<String> {
+pub fn check(watch: &Watch, change_log: &ChangeLog) -> Vec<String> {
     let received: Vec<Event> = watch.events().map(without_previous).collect();
     let Some(last) = received.last().map(revision) else {
         return Vec::new();
     };
-    let happened: Vec<&Event> = story
+    let happened: Vec<&Event> = change_log
         .between(watch.first(), last)
         .filter(|event| watch.options.wants(event))
         .collect();

@@ -3,8 +3,8 @@
 
 mod compacted;
 
+use super::super::change_log::ChangeLog;
 use super::super::operation::{Change, OpRequest, OpResult, Operation, Put, Row};
-use super::super::story::ChangeLog;
 use super::super::watch::{Response, Watch, WatchOptions};
 use super::*;
 use sternpost_proto::mvccpb::{Event, KeyValue, event::EventType};
@@ -58,10 +58,10 @@ fn gone(key: &'static str, at: i64, previous: Option<KeyValue>) -> Event {
     }
 }
 
-fn story() -> ChangeLog {
-    let mut story = ChangeLog::default();
-    assert!(story.take_in("all", &happened()).is_empty());
-    story
+fn change_log() -> ChangeLog {
+    let mut change_log = ChangeLog::default();
+    assert!(change_log.merge("all", &happened()).is_empty());
+    change_log
 }
 
 /// A watch of all keys with these responses. A response without events is a progress notification.
@@ -93,7 +93,7 @@ fn found(watch: &Watch) -> Vec<String> {
 /// The violated guarantees for a watch and these compactions.
 fn found_with(watch: &Watch, compactions: &[Compaction]) -> Vec<String> {
     let history = History {
-        story: &story(),
+        change_log: &change_log(),
         watches: std::slice::from_ref(watch),
         operations: &[],
         compactions,
@@ -168,12 +168,12 @@ fn wrong_prev_kv_is_detected() {
 
 #[test]
 fn conflicting_events_and_gaps_are_detected() {
-    let mut story = story();
+    let mut change_log = change_log();
     let other = [put("k1", "x", 2, None)];
-    assert_eq!(story.take_in("another", &other).len(), 1);
-    assert!(story.gaps().is_empty());
-    let _ = story.take_in("another", &[put("k1", "y", 9, None)]);
-    assert_eq!(story.gaps(), [6, 7, 8]);
+    assert_eq!(change_log.merge("another", &other).len(), 1);
+    assert!(change_log.gaps().is_empty());
+    let _ = change_log.merge("another", &[put("k1", "y", 9, None)]);
+    assert_eq!(change_log.gaps(), [6, 7, 8]);
 }
 
 #[test]
@@ -183,28 +183,28 @@ fn lease_end_is_distinguished_from_a_delete() {
         event.kv.as_mut().expect("an event has a key").lease = 7;
         event
     };
-    let mut story = ChangeLog::default();
+    let mut change_log = ChangeLog::default();
     let events = [
         leased("k1", 2),
         leased("k2", 3),
         gone("k1", 4, None),
         leased("k1", 5),
     ];
-    let _ = story.take_in("all", &events);
-    let _ = story.take_in("all", &[gone("k1", 6, None), gone("k2", 6, None)]);
-    let found = story.deletions();
+    let _ = change_log.merge("all", &events);
+    let _ = change_log.merge("all", &[gone("k1", 6, None), gone("k2", 6, None)]);
+    let found = change_log.deletions();
     let leases: Vec<(i64, i64)> = found.iter().map(|one| (one.revision, one.lease)).collect();
     assert_eq!(leases, [(4, 0), (6, 7)]);
 }
 
 #[test]
 fn traffic_ends_at_the_first_write_not_from_a_worker() {
-    let mut story = ChangeLog::default();
-    let _ = story.take_in("all", &[put("k1", "x", 2, None)]);
-    assert_eq!(story.traffic_end(), i64::MAX);
+    let mut change_log = ChangeLog::default();
+    let _ = change_log.merge("all", &[put("k1", "x", 2, None)]);
+    assert_eq!(change_log.traffic_end(), i64::MAX);
     let late = [put("last0", "", 3, None), put("k1", "late", 4, None)];
-    let _ = story.take_in("all", &late);
-    assert_eq!(story.traffic_end(), 3);
+    let _ = change_log.merge("all", &late);
+    assert_eq!(change_log.traffic_end(), 3);
 }
 
 fn operation(ask: OpRequest, told: OpResult, local: bool) -> Operation {
@@ -228,7 +228,7 @@ fn written(value: &str, response: OpResult) -> Vec<String> {
         }],
         ..Change::default()
     });
-    durable::check(&[operation(ask, response, false)], &story())
+    durable::check(&[operation(ask, response, false)], &change_log())
 }
 
 #[test]
@@ -283,7 +283,7 @@ fn serializable_read_of_a_nonexistent_state_is_detected() {
             rows,
             ..OpResult::default()
         };
-        local_reads::check(&[operation(ask, response, true)], &story()).len()
+        local_reads::check(&[operation(ask, response, true)], &change_log()).len()
     };
     assert_eq!(read(1, Vec::new()), 0);
     assert_eq!(read(2, vec![row("a", 2)]), 0, "old states are allowed");

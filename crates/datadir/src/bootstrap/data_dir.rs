@@ -42,7 +42,7 @@ impl DataDir {
         let member = config.data_dir.join("member");
         if config.data_dir.join(RESTORING).exists() {
             return Err(format!(
-                "a restore into {} has not ended: wait for it, or run it again if it was interrupted",
+                "a restore into {} has not finished: wait for it, or run it again if it was interrupted",
                 config.data_dir.display()
             ));
         }
@@ -68,7 +68,7 @@ impl DataDir {
         }
         if has_store(&newest) && !found.has_log {
             return Err(format!(
-                "{} holds data but {} holds no log for it: was --wal-dir changed?",
+                "{} contains a store, but {} contains no raft log: was --wal-dir changed?",
                 newest.display(),
                 wal.display()
             ));

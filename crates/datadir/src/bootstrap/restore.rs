@@ -125,7 +125,7 @@ mod tests {
         let cut_off = restore(&config, |_, _| Err("the file is damaged".to_owned()));
         assert_eq!(cut_off, Err("the file is damaged".to_owned()));
         let refused = DataDir::open(&config).unwrap_err();
-        assert!(refused.contains("has not ended"), "{refused}");
+        assert!(refused.contains("has not finished"), "{refused}");
         assert!(!config.data_dir.join("member").exists());
 
         restore(&config, |_, _| Ok((-1, -1))).unwrap();

@@ -28,7 +28,7 @@ impl StoppedMember {
         let member = data_dir.join("member");
         if data_dir.join(RESTORING).exists() {
             return Err(format!(
-                "a restore into {} has not ended: run it again",
+                "a restore into {} has not finished: run it again",
                 data_dir.display()
             ));
         }

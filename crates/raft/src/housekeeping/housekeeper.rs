@@ -400,7 +400,13 @@ impl HousekeeperLoop {
             return;
         };
         let _ = thread.join();
-        tracing::info!(took = ?begun.elapsed(), ok = result.is_ok(), "defragmented");
+        let took = begun.elapsed();
+        match &result {
+            Ok(()) => tracing::info!(?took, "defragmented"),
+            Err(error) => {
+                tracing::warn!(?took, %error, "defragmentation failed; space was not reclaimed");
+            }
+        }
         answer(waiters, &result);
     }
 

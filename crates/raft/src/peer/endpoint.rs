@@ -122,18 +122,18 @@ impl Endpoint {
         }
         if caller.cluster_id != cluster_id {
             return refused(format!(
-                "cluster ID mismatch: {:x} called, this is {cluster_id:x}",
+                "cluster ID mismatch: the caller is in cluster {:x}, this member in {cluster_id:x}",
                 caller.cluster_id
             ));
         }
         if caller.to != member_id {
             return refused(format!(
-                "meant for member {:x}, this is {member_id:x}",
+                "the call is for member {:x}, but this is member {member_id:x}",
                 caller.to
             ));
         }
         if caller.from == member_id {
-            return refused(format!("called by this member, {member_id:x}, itself"));
+            return refused(format!("the caller has this member's ID {member_id:x}"));
         }
         if is_removed(&self.parts.reads, caller.from) {
             return Err(PeerError::Removed);
@@ -296,7 +296,7 @@ impl Endpoint {
         }
         let id = self.parts.identity.member_id;
         let text = format!(
-            "member {id:x} has already been bootstrapped: member {:x} knows it, but its raft log is new. Restore \
+            "member {id:x} has already been bootstrapped: member {:x} has seen it before, but its raft log is new. Restore \
              its data, or remove the member (etcdctl member remove {id:x}) and add it again",
             caller.from
         );

@@ -10,8 +10,8 @@ use openraft::{
     errors::{LinearizableReadError, RaftError},
 };
 
-/// Returns the read index after a quorum has confirmed that this member leads. `None` if there is
-/// nothing to wait for.
+/// Returns the read index after a quorum has confirmed that this member leads. The result is never
+/// `None`; the option matches the peer message.
 pub(crate) async fn read_position(raft: &Raft) -> Result<Option<LogId>, ReadIndexError> {
     let linearizer = raft
         .get_read_linearizer(ReadPolicy::ReadIndex)

@@ -65,7 +65,7 @@ impl Announced {
             .map_err(|error| error.to_string())?;
         let last_id = codec::log_id_from_message(&last);
         if last.term > vote.leader_id.term || membership.log_id().is_none_or(|id| id > last_id) {
-            return Err("the snapshot goes further than its leader's log".into());
+            return Err("the snapshot is ahead of its leader's log".into());
         }
         let files: Vec<_> = offer.files.into_iter().map(file).collect();
         snapshot::check_files(&files)?;

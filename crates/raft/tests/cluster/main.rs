@@ -312,7 +312,7 @@ async fn calls_with_a_wrong_cluster_member_or_protocol_are_refused() {
     assert!(refusal(vote).starts_with("cluster ID mismatch"));
     assert!(refusal(members.unwrap_err()).starts_with("cluster ID mismatch"));
     let (vote, _) = with_timeout(call(Caller::new(harness::CLUSTER, 2, 3))).await;
-    assert!(refusal(vote).starts_with("meant for member 3"));
+    assert!(refusal(vote).starts_with("the call is for member 3"));
     let newer = Caller {
         protocol: 2,
         ..known

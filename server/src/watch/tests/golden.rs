@@ -97,7 +97,7 @@ impl Script {
             .world
             .read_history(usize::try_from(revisions_max).expect("a count"))
         else {
-            return "nobody waits\n".to_owned();
+            return "no watcher is catching up\n".to_owned();
         };
         self.world.serve(&turn);
         let last = turn

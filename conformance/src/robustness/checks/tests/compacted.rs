@@ -102,15 +102,15 @@ fn prev_kv_may_be_missing_only_if_it_was_compacted() {
 /// The number of violations for a read of revision `at`, sent at time 20 and answered at 30.
 /// Revision 4 was acknowledged at time 10.
 fn past(at: i64, local: bool, response: OpResult, compactions: &[Compaction]) -> usize {
-    let story = story();
+    let change_log = change_log();
     let mut read = operation(OpRequest::Past(at), response, local);
     (read.call, read.back) = (20, 30);
     let mut before = operation(OpRequest::Grant(1), read_result(4, Vec::new()), false);
     (before.call, before.back) = (9, 10);
     let operations = [before, read];
     let acknowledged = Acknowledged::new(&operations, &[]);
-    let compactions = Compactions::new(compactions, &story);
-    past_reads::check(&operations, &story, &compactions, &acknowledged).len()
+    let compactions = Compactions::new(compactions, &change_log);
+    past_reads::check(&operations, &change_log, &compactions, &acknowledged).len()
 }
 
 fn read_result(revision: i64, rows: Vec<Row>) -> OpResult {
@@ -247,7 +247,7 @@ fn transaction_rejected_for_its_read_must_not_write() {
         });
         let response = OpResult::refused(Refusal::Compacted);
         let history = History {
-            story: &story(),
+            change_log: &change_log(),
             watches: &[],
             operations: &[operation(ask, response, false)],
             compactions: &[done(4, 0)],
@@ -267,7 +267,7 @@ fn transaction_rejected_for_its_read_must_not_write() {
 fn compacted(compactions: &[Compaction]) -> usize {
     let watch = watch(vec![(5, happened())]);
     let acknowledged = Acknowledged::new(&[], &[watch]);
-    Compactions::new(compactions, &story())
+    Compactions::new(compactions, &change_log())
         .check(&acknowledged)
         .len()
 }

@@ -12,12 +12,12 @@ use sternpost_proto::internal::PeerStatus;
 
 /// Tracks the other processes that a candidate has seen.
 #[derive(Default)]
-pub struct Founding {
+pub struct Election {
     /// The last status seen for each name. A process that stops responding may still have data.
     seen: BTreeMap<String, PeerStatus>,
 }
 
-impl Founding {
+impl Election {
     /// Records a survey, and returns the founder to support from now on; 0 for none.
     pub fn observe(&mut self, own: &PeerStatus, survey: &Survey) -> u64 {
         // If two processes share a name, the one with data wins, or else the one with the lower ID.
@@ -96,7 +96,7 @@ mod tests {
     fn round(
         all: &mut [PeerStatus],
         nth: usize,
-        memory: &mut Founding,
+        memory: &mut Election,
         mut sees: impl FnMut() -> bool,
     ) {
         let own = all[nth].clone();
@@ -120,7 +120,7 @@ mod tests {
 
     fn founders(mut all: Vec<PeerStatus>, seed: u64) -> usize {
         let mut random = StdRng::seed_from_u64(seed);
-        let mut memories: Vec<Founding> = all.iter().map(|_| Founding::default()).collect();
+        let mut memories: Vec<Election> = all.iter().map(|_| Election::default()).collect();
         for step in 0..200 {
             let nth = random.random_range(0..all.len());
             if all[nth].cluster_id == 0 {
