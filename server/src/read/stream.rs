@@ -128,12 +128,7 @@ impl Streams {
             may_range(&principal, &view, &request)?;
             let mut cursor = view.cursor(&request)?;
             let ready = cursor.next_chunk(FIRST_KEYS, bytes_max)?;
-            let current = view.revision();
-            let revision = if request.revision > 0 {
-                request.revision
-            } else {
-                current
-            };
+            let (current, revision) = (view.revision(), cursor.revision());
             Ok((cursor, ready, current, revision))
         };
         let (cursor, ready, current, revision) = reader.pool.run(class, opened).await??;

@@ -250,7 +250,7 @@ impl ApplyLoop {
 }
 
 /// An upper bound on the store accesses of some entries. The methods return `None` if an entry
-/// accesses a range of keys, or changes anything other than keys.
+/// accesses a range of keys or an old revision, or changes anything other than keys.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Accesses {
     keys: usize,
@@ -284,6 +284,8 @@ impl Accesses {
         for operation in txn.success.iter().chain(&txn.failure) {
             match operation.request.as_ref()? {
                 Request::RequestPut(put) => self.add(&[], put.prev_kv)?,
+                // A read at an old revision first writes the pending changes, which may block.
+                Request::RequestRange(range) if range.revision > 0 => return None,
                 Request::RequestRange(range) => self.add(&range.range_end, true)?,
                 Request::RequestDeleteRange(delete) => {
                     self.add(&delete.range_end, delete.prev_kv)?;
@@ -331,6 +333,10 @@ mod tests {
                 ..Default::default()
             }),
             Request::RequestTxn(update.clone()),
+            Request::RequestRange(pb::RangeRequest {
+                revision: 1,
+                ..Default::default()
+            }),
         ];
         for request in long {
             let mut txn = update.clone();
