@@ -30,7 +30,7 @@ help:
 	@echo 'make fix          format the code and apply automatic fixes of lints'
 	@echo 'make conformance  run the black-box suites at full length (takes hours)'
 	@echo 'make browser      test the console in Chromium (SCREENSHOTS=docs/console renews the pictures)'
-	@echo 'make mutants      change the code in many small ways and check that the unit tests detect it (SHARD=7/30 for another part)'
+	@echo 'make mutants      change the code in many small ways and check that the unit tests detect it (SHARD=7/50 for another part)'
 	@echo 'make planted      plant known bugs one by one, and check that the named tests detect them (takes hours)'
 	@echo 'make sim          simulate a cluster with one seed and print every event (SEED=17)'
 	@echo 'make fuzz         fuzz the parsers, SECS=120 for each; MERGE=1 adds new inputs to the corpora'

@@ -1,5 +1,6 @@
 //! Checks the planted bugs in `mutants/`: every patch applies to the current sources, and its
-//! header names what it breaks and which tests must fail. `make planted` runs them.
+//! header names what it breaks and which tests must fail. `make planted` runs them. Also
+//! checks the list of accepted survivors of `make mutants`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -66,6 +67,31 @@ fn product_sources_do_not_contain_the_switch() {
             let text = fs::read_to_string(&file).expect("a source is text");
             let has_switch = text.contains("STERNPOST_MUTANT") || text.contains("mutant(");
             assert!(!has_switch, "{} contains the switch", file.display());
+        }
+    }
+}
+
+#[test]
+fn every_accepted_survivor_has_a_reason_and_still_exists() {
+    let kinds = [
+        "Equivalent",
+        "Performance",
+        "Logging",
+        "Unreachable in tests",
+        "Other suite",
+    ];
+    let list = conformance_dir().join("mutants/accepted.tsv");
+    let list = fs::read_to_string(list).expect("the list is text");
+    for line in list.lines().skip(1) {
+        let [file, change, reason] = line.split('\t').collect::<Vec<_>>()[..] else {
+            panic!("expected three columns: {line}");
+        };
+        let kind = reason.split_once(": ").map(|(kind, _)| kind);
+        assert!(kind.is_some_and(|kind| kinds.contains(&kind)), "{line}");
+        let source = fs::read_to_string(root().join(file)).expect(line);
+        if let Some((_, path)) = change.rsplit_once(" in ") {
+            let function = path.rsplit(':').next().unwrap_or(path);
+            assert!(source.contains(&format!("fn {function}")), "{line}");
         }
     }
 }
