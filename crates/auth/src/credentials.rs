@@ -106,3 +106,52 @@ impl fmt::Debug for Credentials {
             .finish()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    /// Resolves every token to `ann` while `is_valid` is set.
+    #[derive(Default)]
+    struct FakeVerifier {
+        is_valid: AtomicBool,
+    }
+
+    impl TokenVerifier for FakeVerifier {
+        fn login(&self, _: &str, auth: &AuthStore) -> Result<AuthenticatedUser, AuthError> {
+            if !self.is_valid.load(Ordering::Relaxed) {
+                return Err(AuthError::InvalidToken);
+            }
+            Ok(AuthenticatedUser {
+                user: "ann".into(),
+                revision: auth.revision(),
+            })
+        }
+    }
+
+    #[test]
+    fn certificate_name_is_not_a_token() {
+        let with = |credential| Credentials::new(credential, Arc::new(FakeVerifier::default()));
+        let token = with(RawCredential::Token("a.1".into()));
+        assert_eq!(token.token(), Some("a.1"));
+        assert_eq!(with(RawCredential::Certificate("ops".into())).token(), None);
+    }
+
+    #[test]
+    fn resolved_user_is_kept_after_the_token_expires() {
+        let (auth, verifier) = (AuthStore::default(), Arc::new(FakeVerifier::default()));
+        let credentials = Credentials::new(RawCredential::Token("a.1".into()), verifier.clone());
+        let invalid = Err(AuthError::InvalidToken);
+        assert_eq!(credentials.authenticate_ongoing(&auth), invalid);
+        assert_eq!(credentials.resolved_user(), None);
+
+        verifier.is_valid.store(true, Ordering::Relaxed);
+        let ann = credentials.authenticate(&auth).unwrap();
+
+        verifier.is_valid.store(false, Ordering::Relaxed);
+        assert_eq!(credentials.authenticate(&auth), invalid);
+        assert_eq!(credentials.resolved_user(), Some(&ann.user));
+        assert_eq!(credentials.authenticate_ongoing(&auth), Ok(ann));
+    }
+}

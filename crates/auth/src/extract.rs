@@ -88,4 +88,13 @@ mod tests {
         let name = "ops".into();
         assert!(extract_credential(&HeaderMap::new(), Some(&name), false, false).is_none());
     }
+
+    #[test]
+    fn token_of_the_maximum_length_is_kept() {
+        let longest = "x".repeat(TOKEN_BYTES_MAX);
+        for value in [longest.clone(), format!("Bearer {longest}")] {
+            let token = extracted(&[("authorization", &value)], false);
+            assert_eq!(token, Some(format!("token {longest}")));
+        }
+    }
 }

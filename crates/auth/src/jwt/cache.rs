@@ -74,4 +74,17 @@ mod tests {
         verified.put(&"x".repeat(TOKEN_BYTES_MAX + 1), &claims);
         assert!(verified.get(&"x".repeat(TOKEN_BYTES_MAX + 1)).is_none());
     }
+
+    /// A token with a 4096-bit RSA signature has about 800 bytes.
+    #[test]
+    fn cache_holds_the_tokens_of_a_thousand_clients() {
+        let verified = VerifiedTokens::new();
+        let token = |client: usize| format!("{client:x>800}");
+        for client in 0..1000 {
+            verified.put(&token(client), &Arc::new(client));
+        }
+        for client in 0..1000 {
+            assert_eq!(verified.get(&token(client)).as_deref(), Some(&client));
+        }
+    }
 }

@@ -1,4 +1,5 @@
 use super::*;
+use crate::Tokens;
 use aws_lc_rs::{
     encoding::{AsDer as _, PublicKeyX509Der},
     rsa,
@@ -278,4 +279,57 @@ fn errors_name_the_unusable_option() {
     for (error, part) in cases {
         assert!(error.contains(part), "{error}");
     }
+}
+
+/// Issues and verifies tokens with a new key for this method.
+fn with_new_key(method: &str) -> Jwt {
+    let files = Files::new();
+    let (private, public) = files.keys(method);
+    load(method, &private[0], &public).unwrap()
+}
+
+/// Whether a token with this time claim and a valid signature is accepted.
+fn accepts_time_claim(name: &str, secs: i64) -> bool {
+    let jwt = with_new_key("HS256");
+    let claims = json!({ "username": "ann", "revision": 1, name: secs });
+    let token = token(&jwt, json!({ "alg": "HS256" }), claims);
+    jwt.check(&token).is_some()
+}
+
+#[test]
+fn time_claims_are_compared_with_unix_time() {
+    let (in_2001, in_2286) = (1_000_000_000, 10_000_000_000);
+    assert!(!accepts_time_claim("exp", in_2001));
+    assert!(accepts_time_claim("exp", in_2286));
+    assert!(accepts_time_claim("nbf", in_2001));
+    assert!(!accepts_time_claim("nbf", in_2286));
+}
+
+/// Both results also hold if the next second begins during the test.
+#[test]
+fn validity_period_includes_nbf_and_excludes_exp() {
+    assert!(accepts_time_claim("nbf", now_secs()));
+    assert!(!accepts_time_claim("exp", now_secs()));
+}
+
+#[test]
+fn only_tokens_with_a_public_key_signature_are_cached() {
+    for (method, is_cached) in [("ES256", true), ("HS256", false)] {
+        let jwt = with_new_key(method);
+        let token = jwt.sign("ann", 1).unwrap();
+        assert!(jwt.check(&token).is_some(), "{method}");
+        assert_eq!(jwt.verified.get(&token).is_some(), is_cached, "{method}");
+    }
+}
+
+#[test]
+fn token_needs_catch_up_until_its_auth_revision_is_applied() {
+    let jwt = with_new_key("HS256");
+    let token = jwt.sign("ann", 7).unwrap();
+    let tokens = Tokens::Jwt(Box::new(jwt));
+    let waits_at = |revision: u64| tokens.needs_catch_up(&token, 0, || revision);
+    assert_eq!([6, 7, 8].map(waits_at), [true, false, false]);
+    // A token with an invalid signature is rejected without waiting.
+    let foreign = with_new_key("ES256").sign("ann", 7).unwrap();
+    assert!(!tokens.needs_catch_up(&foreign, 0, || 6));
 }

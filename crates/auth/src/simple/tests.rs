@@ -1,4 +1,5 @@
 use super::*;
+use crate::{AuthError, TokenVerifier as _, Tokens};
 use sternpost_proto::{
     etcdserverpb::AuthUserGrantRoleRequest,
     internal::{AuthChange, Command, CommandHeader, UserAdd, auth_change::Change, command::Verb},
@@ -164,4 +165,37 @@ fn tokens_are_bounded_per_user_and_in_total() {
     assert!(known.tokens.len() <= TOKENS_MAX);
     let by_user: usize = known.by_user.values().map(BTreeSet::len).sum();
     assert_eq!(by_user, known.tokens.len());
+}
+
+#[test]
+fn a_token_is_valid_once_its_login_is_recorded() {
+    let (users, tokens) = (Users::new(), Tokens::Simple(SimpleTokens::new(TTL)));
+    let token = NewToken::generate();
+    let verify = || users.auth(|auth| tokens.login(&token.with_index(10), auth));
+    assert_eq!(verify(), Err(AuthError::InvalidToken));
+    let login = Login {
+        user: "ann".to_owned(),
+        token_digest: token.digest(),
+        password_index: 0,
+    };
+    tokens.record_login(10, &login);
+    let verified = verify().unwrap();
+    assert_eq!(&*verified.user, "ann");
+    assert_eq!(verified.revision, users.auth(AuthStore::revision));
+}
+
+/// A sweep reads the whole table while it holds the lock, so most logins must skip it.
+#[test]
+fn logins_remove_expired_tokens_at_most_16_times_per_ttl() {
+    let (tokens, start) = (SimpleTokens::new(TTL), Instant::now());
+    let known = |index: u64| tokens.known.lock().tokens.contains_key(&index);
+    log_in(&tokens, "ann", 10, start);
+    let swept = start + TTL - Duration::from_secs(1);
+    log_in(&tokens, "root", 11, swept);
+    assert!(known(10), "the token has not expired yet");
+    log_in(&tokens, "root", 12, start + TTL);
+    assert!(known(10), "the next sweep is not due yet");
+    log_in(&tokens, "root", 13, swept + TTL / 16);
+    assert_eq!([10, 11, 12, 13].map(known), [false, true, true, true]);
+    assert!(!tokens.known.lock().by_user.contains_key("ann"));
 }
