@@ -188,3 +188,104 @@ impl Scan for BoundedScan<'_> {
         self.remaining.is_exceeded()
     }
 }
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+    use crate::{
+        backend::get_owned,
+        fixture::{Store, put_op, range_request, success},
+        ids::Revision,
+        schema::rows::log_key,
+    };
+
+    const UNLIMITED: u64 = u64::MAX;
+
+    /// Returns a view of the keys `a`, `b` and `c`, written at revisions 2 to 4.
+    fn three_keys() -> Arc<ReadView> {
+        let mut store = Store::memory();
+        for key in ["a", "b", "c"] {
+            store.put(key, "value");
+        }
+        store.view()
+    }
+
+    fn current(view: &ReadView, key: &[u8]) -> Option<Vec<u8>> {
+        get_owned(view.snapshot(), Family::Cur, key).unwrap()
+    }
+
+    #[test]
+    fn a_scan_stops_at_the_first_row_beyond_the_budget() {
+        let view = three_keys();
+        let all = 3 * (1 + current(&view, b"a").unwrap().len() as u64);
+        for (rows, bytes, expected) in [
+            (3, all, "abc"),
+            (2, all, "ab"),
+            (3, all - 1, "ab"),
+            (2, all - 1, "ab"),
+            (0, all, ""),
+        ] {
+            let bounded = view.with_budget(ReadBudget { rows, bytes });
+            let mut scan = bounded.snapshot().scan(Family::Cur, b"", None).unwrap();
+            for key in expected.as_bytes().chunks(1) {
+                let row = current(&view, key).unwrap();
+                assert_eq!(scan.item(), Some((key, row.as_slice())));
+                scan.advance().unwrap();
+            }
+            assert_eq!(scan.item(), None, "{rows} rows, {bytes} bytes");
+            let is_truncated = expected != "abc";
+            assert_eq!(scan.hit_limit(), is_truncated);
+            assert_eq!(bounded.budget_exceeded(), is_truncated);
+            assert!(!bounded.hit_tombstones());
+        }
+    }
+
+    #[test]
+    fn a_seek_is_charged_only_for_the_row_that_it_finds() {
+        let bounded = three_keys().with_budget(ReadBudget {
+            rows: 2,
+            bytes: UNLIMITED,
+        });
+        let mut scan = bounded.snapshot().scan(Family::Cur, b"", None).unwrap();
+        scan.seek(b"c").unwrap();
+        assert_eq!(scan.item().unwrap().0, b"c");
+        assert!(!bounded.budget_exceeded());
+        scan.seek(b"b").unwrap();
+        assert!(bounded.budget_exceeded());
+    }
+
+    #[test]
+    fn an_exceeded_budget_skips_only_lookups_of_current_versions() {
+        let view = three_keys();
+        let bounded = view.with_budget(ReadBudget {
+            rows: 1,
+            bytes: UNLIMITED,
+        });
+        assert_eq!(current(&bounded, b"a"), current(&view, b"a"));
+        assert!(!bounded.budget_exceeded());
+        assert_eq!(current(&bounded, b"b"), current(&view, b"b"));
+        assert!(bounded.budget_exceeded());
+        let exists = |family, key: &[u8]| bounded.snapshot().get(family, key, &mut |_| {}).unwrap();
+        assert!(!exists(Family::Cur, b"c"));
+        assert!(exists(Family::Log, &log_key(Revision::new(4, 0))));
+    }
+
+    #[test]
+    fn many_consecutive_tombstones_exceed_any_budget() {
+        let mut store = Store::rocks();
+        let puts = (0..2 * DELETED_ROWS_MAX).map(|number| put_op(&format!("k{number}"), ""));
+        store.txn(success(puts.collect())).unwrap();
+        store.put("z", "");
+        store.delete("k", "l");
+        let request = range_request("a", "\0");
+        let view = store.view();
+        assert_eq!(view.range(&request).unwrap().kvs.len(), 1);
+        let bounded = view.with_budget(ReadBudget {
+            rows: UNLIMITED,
+            bytes: UNLIMITED,
+        });
+        assert!(bounded.range(&request).unwrap().kvs.is_empty());
+        assert!(bounded.hit_tombstones() && bounded.budget_exceeded());
+    }
+}

@@ -75,7 +75,8 @@ impl ReadView {
 
 #[cfg(test)]
 mod tests {
-    use crate::fixture::Store;
+    use super::*;
+    use crate::fixture::{Store, bytes, put_op, success, text};
 
     #[test]
     fn changes_before_the_compaction_are_not_returned() {
@@ -88,5 +89,51 @@ mod tests {
             [first, second, third].map(found),
             [None, Some(second), Some(third)]
         );
+    }
+
+    #[test]
+    fn a_deletion_is_returned_with_its_key_and_revision() {
+        let mut store = Store::memory();
+        store.put("k", "1");
+        store.delete("k", "");
+        let deleted = store.view().revision();
+        let other = store.put("other", "");
+        store.put("k", "2");
+        let expected = KeyValue {
+            key: bytes("k"),
+            mod_revision: deleted,
+            ..KeyValue::default()
+        };
+        assert_eq!(
+            store.view().last_change(b"k", other).unwrap(),
+            Some(expected)
+        );
+    }
+
+    #[test]
+    fn a_walk_over_change_sizes_continues_after_the_last_visited_change() {
+        let mut store = Store::memory();
+        store
+            .txn(success(vec![put_op("a", "1"), put_op("b", "22")]))
+            .unwrap();
+        store.delete("a", "");
+        let later = store.put("c", "333");
+        let view = store.view();
+        let mut from = Revision::default();
+        let mut step = || {
+            let mut found = None;
+            let next = view.change_sizes(from, later - 1, &mut |key, size| {
+                found = Some((text(key), size));
+                ControlFlow::Break(())
+            });
+            let next = next.unwrap();
+            assert_eq!(next.is_some(), found.is_some());
+            from = next.unwrap_or(from);
+            found
+        };
+        for (key, size) in [("a", 1), ("b", 2), ("a", 0)] {
+            assert_eq!(step(), Some((key.to_owned(), size)));
+        }
+        assert_eq!(step(), None);
     }
 }

@@ -132,3 +132,46 @@ impl RangeCursor {
         self.revision
     }
 }
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+    use crate::fixture::{Store, range_request};
+
+    /// Returns a cursor over five key-value pairs of five bytes each, written at revisions 2 to 6.
+    fn cursor(change: impl FnOnce(&mut pb::RangeRequest)) -> RangeCursor {
+        let mut store = Store::memory();
+        for key in ["a", "b", "c", "d", "e"] {
+            store.put(key, "four");
+        }
+        let mut request = range_request("a", "z");
+        change(&mut request);
+        store.view().cursor(&request).unwrap()
+    }
+
+    #[test]
+    fn a_chunk_ends_with_the_key_that_reaches_the_byte_limit() {
+        for (bytes_max, expected) in [(10, [2, 2, 1]), (11, [3, 2, 0])] {
+            let mut cursor = cursor(|_| {});
+            for keys in expected {
+                assert_eq!(cursor.next_chunk(100, bytes_max).unwrap().len(), keys);
+            }
+        }
+    }
+
+    #[test]
+    fn a_count_only_range_is_not_truncated() {
+        let mut cursor = cursor(|request| request.count_only = true);
+        assert!(cursor.next_chunk(100, 100).unwrap().is_empty());
+        assert_eq!((cursor.count(), cursor.more()), (5, false));
+    }
+
+    #[test]
+    fn a_cursor_reads_the_requested_or_the_current_revision() {
+        for (requested, expected) in [(0, (6, 5)), (3, (3, 2))] {
+            let cursor = cursor(|request| request.revision = requested);
+            assert_eq!((cursor.revision(), cursor.count()), expected);
+        }
+    }
+}

@@ -84,4 +84,20 @@ mod tests {
         digests.clear();
         assert_eq!(digests.at(1), None);
     }
+
+    #[test]
+    fn a_digest_is_not_returned_for_a_much_later_entry_in_its_slot() {
+        let digests = Digests::default();
+        digests.record(StateDigest {
+            index: 5,
+            digest: 7,
+        });
+        for rounds in (0..32).map(|bit| 1 << bit) {
+            assert_eq!(
+                digests.at(5 + rounds * ENTRIES),
+                None,
+                "{rounds} rounds later"
+            );
+        }
+    }
 }

@@ -423,7 +423,12 @@ impl ReadView {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::{Store, op, range_op, success};
+    use crate::{
+        EntryPayload, ReadBudget,
+        fixture::{Store, op, range_op, success},
+    };
+    use prost::Message as _;
+    use sternpost_proto::internal;
 
     #[test]
     fn a_nested_read_only_transaction_returns_its_ranges() {
@@ -438,5 +443,74 @@ mod tests {
             panic!("no response for the range");
         };
         assert_eq!(range.kvs[0].value, "v");
+    }
+
+    #[test]
+    fn the_history_is_complete_until_a_compaction_deletes_rows() {
+        let mut store = Store::memory();
+        let [first, second, third] = ["1", "2", "3"].map(|value| store.put("k", value));
+        let progress = |view: Arc<ReadView>| {
+            let is_complete =
+                [first - 1, second, third].map(|after| view.has_every_change_after(after));
+            (view.finished_compaction(), is_complete)
+        };
+        store.compact(second).unwrap();
+        assert_eq!(progress(store.view()), (-1, [true, true, true]));
+        store.run_compaction();
+        assert_eq!(progress(store.view()), (second, [false, true, true]));
+    }
+
+    #[test]
+    fn the_previous_version_from_an_earlier_revision_takes_one_lookup() {
+        let mut store = Store::memory();
+        let [_, second] = ["1", "2"].map(|value| store.put("k", value));
+        let view = store.view();
+        let history = view.history(second, 1, usize::MAX).unwrap();
+        let bounded = view.with_budget(ReadBudget {
+            rows: 1,
+            bytes: u64::MAX,
+        });
+        let previous = bounded.previous(&history[0].events[0]).unwrap();
+        assert!(!bounded.budget_exceeded());
+        assert_eq!(previous.unwrap().value, "1");
+    }
+
+    #[test]
+    fn hashing_all_rows_pauses_once_per_step() {
+        let mut store = Store::memory();
+        for key in ["a", "b", "c", "d"] {
+            store.put(key, "v");
+        }
+        let hash = |step_rows| {
+            let mut pauses = 0;
+            let hash = store.view().hash_all(step_rows, &mut || pauses += 1);
+            (hash.unwrap(), pauses)
+        };
+        let (sum, rows) = hash(1);
+        assert!(rows >= 8, "each key has a row in `cur` and in `log`");
+        assert_eq!(hash(3), (sum, rows / 3));
+        assert_eq!(hash(usize::MAX), (sum, 0));
+    }
+
+    #[test]
+    fn removed_members_are_listed_by_id() {
+        let mut store = Store::memory();
+        for ids in [&[3, 5, 7][..], &[3, 5], &[5]] {
+            let nodes = ids.iter().map(|&id| internal::Node {
+                id,
+                ..Default::default()
+            });
+            let stored = internal::StoredMembership {
+                log_id: None,
+                membership: Some(internal::Membership {
+                    configs: vec![internal::VoterSet { ids: ids.to_vec() }],
+                    nodes: nodes.collect(),
+                }),
+            };
+            let entry = store.next(EntryPayload::Membership(stored.encode_to_vec().into()));
+            store.apply(entry);
+        }
+        let removed: Vec<_> = store.view().removed_members().collect();
+        assert_eq!(removed, [MemberId(3), MemberId(7)]);
     }
 }

@@ -203,3 +203,93 @@ fn put_number(out: &mut BytesMut, field: u32, number: i64) {
         encode_varint(number as u64, out);
     }
 }
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+    use sternpost_proto::mvccpb::KeyValue;
+
+    fn kv(value_bytes: usize) -> KeyValue {
+        KeyValue {
+            key: Bytes::from_static(b"k"),
+            value: vec![7; value_bytes].into(),
+            ..Default::default()
+        }
+    }
+
+    fn range(value_bytes: usize) -> pb::RangeResponse {
+        pb::RangeResponse {
+            kvs: vec![kv(value_bytes)],
+            ..Default::default()
+        }
+    }
+
+    fn with_prefix(prefix: usize) -> EncodedResponse {
+        EncodedResponse::new(prefix, &pb::TxnResponse::default())
+    }
+
+    #[test]
+    fn only_large_ranges_of_a_transaction_keep_their_own_buffers() {
+        for (value_bytes, is_copied) in [(100, true), (10_000, false)] {
+            let mut answer = with_prefix(0);
+            let mut expected = pb::TxnResponse::default();
+            for range in [range(10), range(value_bytes), range(20)] {
+                answer.put_operation(EncodedResponse::new(0, &range));
+                let response = Some(pb::response_op::Response::ResponseRange(range));
+                expected.responses.push(pb::ResponseOp { response });
+            }
+            assert_eq!(answer.bytes(), expected.encoded_len());
+            let buffers = Vec::from(answer.into_buffers(|_| {}));
+            assert_eq!(buffers.concat(), expected.encode_to_vec());
+            assert_eq!(buffers.len(), if is_copied { 1 } else { 3 });
+        }
+    }
+
+    #[test]
+    fn an_almost_full_buffer_does_not_grow() {
+        let appends: [fn(&mut EncodedResponse); 2] = [
+            |answer| answer.push(Version::of(&kv(10))),
+            |answer| answer.put_operation(EncodedResponse::new(0, &range(10))),
+        ];
+        for append in appends {
+            for free in 0..40 {
+                let mut answer = with_prefix(FIRST_BUFFER_BYTES - free);
+                append(&mut answer);
+                let first = answer.into_buffers(|_| {})[0].len();
+                assert!(first <= FIRST_BUFFER_BYTES, "{free} bytes were free");
+            }
+        }
+    }
+
+    #[test]
+    fn a_long_response_fills_its_buffers() {
+        let kv = kv(10_000);
+        let mut answer = with_prefix(0);
+        for _ in 0..100 {
+            answer.push(Version::of(&kv));
+        }
+        let largest = answer.buffers.iter().map(Bytes::len).max().unwrap();
+        let unused = BUFFER_BYTES_MAX - largest;
+        assert!(unused < 2 * kv.encoded_len(), "{unused} bytes are unused");
+    }
+
+    #[test]
+    fn a_response_pauses_after_each_buffer_once_it_is_long() {
+        let kv = kv(10_000);
+        let mut answer = with_prefix(0);
+        let mut pauses = 0;
+        let mut push = |answer: &mut EncodedResponse| {
+            PausingSink::new(answer, &mut || pauses += 1).push(Version::of(&kv));
+            pauses
+        };
+        for _ in 0..100 {
+            assert_eq!(push(&mut answer), 0, "the response is below 1 MiB");
+        }
+        let before = (0..100).map(|_| push(&mut answer)).max().unwrap();
+        let buffers = answer.buffers.len();
+        let after = (0..100).map(|_| push(&mut answer)).max().unwrap();
+        assert!(after > before);
+        assert_eq!(after - before, answer.buffers.len() - buffers);
+    }
+}

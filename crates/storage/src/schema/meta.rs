@@ -337,4 +337,17 @@ mod tests {
         assert!(decode_alarm(b"a").is_err());
         assert!(decode_lease(b"l").is_err());
     }
+
+    #[test]
+    fn an_installed_mark_must_fill_its_row_exactly() {
+        let mark = LogMark {
+            term: 3,
+            index: 900,
+        };
+        let mut row = installed(mark);
+        assert_eq!(decode_installed(&row).unwrap(), mark);
+        assert!(decode_installed(&row[..row.len() - 1]).is_err());
+        row.push(0);
+        assert!(decode_installed(&row).is_err());
+    }
 }

@@ -509,4 +509,12 @@ mod tests {
         assert!(unescape_ver_prefix(b"no end", &mut user).is_err());
         assert!(unescape_ver_prefix(b"a\0\x02", &mut user).is_err());
     }
+
+    #[test]
+    fn bytes_after_the_end_of_an_escaped_key_are_refused() {
+        let mut prefix = Vec::new();
+        put_ver_prefix(&mut prefix, b"a");
+        prefix.push(b'b');
+        assert!(unescape_ver_prefix(&prefix, &mut Vec::new()).is_err());
+    }
 }
