@@ -179,3 +179,98 @@ fn scan_prefix(
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        StateMachine,
+        backend::{Backend as _, Memory, WriteBatch},
+        fixture::Store,
+    };
+    use std::sync::Arc;
+
+    /// A store in which the key `key` has the value `old` at revision 2 and `new` at revision 3.
+    fn two_versions() -> Arc<Memory> {
+        let backend = Arc::new(Memory::default());
+        let mut store = Store {
+            machine: StateMachine::on(backend.clone()).unwrap(),
+            ..Store::memory()
+        };
+        store.put("key", "old");
+        store.put("key", "new");
+        backend
+    }
+
+    fn put(version: i64, lease: i64, value: &[u8]) -> LogChange<'_> {
+        LogChange::Put {
+            create_revision: 2,
+            version,
+            lease,
+            value,
+        }
+    }
+
+    /// Replaces the event at revision `main` of [`two_versions`], and checks the store.
+    fn check_with_event(main: i64, key: &[u8], change: LogChange<'_>) -> Result<Rows, Fault> {
+        let event = LogRow {
+            key,
+            previous: (main == 3).then(|| Revision::new(2, 0)),
+            change,
+        };
+        let mut row = Vec::new();
+        rows::encode_log(&mut row, &event);
+        let mut batch = WriteBatch::default();
+        batch.put(Family::Log, &rows::log_key(Revision::new(main, 0)), &row);
+        let backend = two_versions();
+        backend.write(&batch).unwrap();
+        rows(&*backend, &mut |_| ())
+    }
+
+    #[test]
+    fn a_current_version_must_match_its_event() {
+        check_with_event(3, b"key", put(2, 0, b"new")).unwrap();
+        for (key, change) in [
+            ("other", put(2, 0, b"new")),
+            ("key", put(1, 0, b"new")),
+            ("key", put(2, 7, b"new")),
+            ("key", put(2, 0, b"other")),
+            ("key", LogChange::Delete),
+        ] {
+            let fault = check_with_event(3, key.as_bytes(), change).unwrap_err();
+            let text = fault.to_string();
+            assert!(text.contains("different event at revision 3"), "{text}");
+        }
+    }
+
+    #[test]
+    fn an_earlier_version_must_match_its_event() {
+        check_with_event(2, b"key", put(1, 0, b"old")).unwrap();
+        for (key, change) in [
+            ("other", put(1, 0, b"old")),
+            ("key", put(2, 0, b"old")),
+            ("key", LogChange::Delete),
+        ] {
+            let fault = check_with_event(2, key.as_bytes(), change).unwrap_err();
+            let text = fault.to_string();
+            assert!(text.contains("different event at revision 2"), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_size_of_each_row_is_reported_once() {
+        let backend = two_versions();
+        let mut stored = Vec::new();
+        for family in [Family::Cur, Family::Ver, Family::Log] {
+            scan_prefix(&*backend, family, &[], &mut |key, row| {
+                stored.push([key, row].concat().len() as u64);
+                Ok(())
+            })
+            .unwrap();
+        }
+        let mut reported = Vec::new();
+        let found = rows(&*backend, &mut |bytes| reported.push(bytes)).unwrap();
+        assert_eq!(found, Rows { keys: 1, events: 2 });
+        assert_eq!((reported.len(), reported), (4, stored));
+    }
+}

@@ -133,3 +133,6 @@ fn run_range(txn: &WriteTxn<'_>, range: &pb::RangeRequest) -> Result<pb::RangeRe
     answer.header = Some(revision_header(txn.revision()));
     Ok(answer)
 }
+
+#[cfg(test)]
+mod tests;

@@ -140,3 +140,53 @@ fn a_login_does_not_change_the_stored_state() {
         assert_eq!(state(&after), state(&before));
     }
 }
+
+#[test]
+fn users_and_roles_are_listed_by_name() {
+    let mut store = Store::memory();
+    for name in ["bob", "alice"] {
+        add_user(&mut store, name);
+    }
+    for name in ["writer", "reader"] {
+        let name = name.to_owned();
+        change(&mut store, Change::RoleAdd(pb::AuthRoleAddRequest { name }));
+    }
+    let permission = Permission {
+        key: "a".into(),
+        ..Permission::default()
+    };
+    change(
+        &mut store,
+        Change::RoleGrantPermission(pb::AuthRoleGrantPermissionRequest {
+            name: "reader".to_owned(),
+            perm: Some(permission.clone()),
+        }),
+    );
+    let view = store.view();
+    let auth = view.auth();
+    assert_eq!(auth.user_names().collect::<Vec<_>>(), ["alice", "bob"]);
+    assert_eq!(auth.role_names().collect::<Vec<_>>(), ["reader", "writer"]);
+    let users = ["alice", "bob"].map(|name| (name, auth.user(name).unwrap()));
+    assert_eq!(auth.users().collect::<Vec<_>>(), users);
+    let roles: Vec<_> = auth
+        .roles()
+        .map(|(name, role)| (name, role.permissions.clone()))
+        .collect();
+    assert_eq!(roles, [("reader", vec![permission]), ("writer", vec![])]);
+}
+
+#[test]
+fn a_read_is_rejected_if_its_token_has_an_older_or_newer_auth_revision() {
+    let mut store = Store::memory();
+    enable(&mut store);
+    let view = store.view();
+    let check = |revision| {
+        let user = ROOT;
+        view.rights(AuthInfo { user, revision })
+            .check_auth_revision()
+    };
+    let current = view.auth().revision();
+    assert_eq!(check(current), Ok(()));
+    assert_eq!(check(current - 1), Err(Rejection::AuthOldRevision));
+    assert_eq!(check(current + 1), Err(Rejection::AuthOldRevision));
+}

@@ -3,15 +3,16 @@
 use super::*;
 use crate::{
     ReadView, StateMachine,
-    backend::Memory,
+    backend::{Memory, Scan},
     fixture::{Store, delete_op, put_op, success},
     testing::audit::audit,
 };
 use proptest::prelude::*;
-use std::ops::ControlFlow;
+use std::{ops::ControlFlow, sync::Mutex};
 use sternpost_proto::{
-    etcdserverpb::{AuthRoleAddRequest, AuthUserGrantRoleRequest},
-    internal::{AuthChange, DigestBase, UserAdd, auth_change::Change, command::Verb},
+    authpb::Permission,
+    etcdserverpb::{AlarmType, AuthRoleAddRequest, AuthUserGrantRoleRequest},
+    internal::{AlarmChange, AuthChange, DigestBase, UserAdd, auth_change::Change, command::Verb},
 };
 
 type Rows = Vec<(Vec<u8>, Vec<u8>)>;
@@ -442,4 +443,177 @@ fn digests_are_comparable_after_a_digest_base() {
     let again = StateMachine::on(backend).unwrap().read_handle().view();
     assert!(again.digest_is_comparable(), "comparable after a restart");
     assert_eq!(again.takeover_terms().map(|log| log.last_term), Some(8));
+}
+
+/// Finishes an import without compactions or members, and opens the store.
+fn finished(importer: Importer, backend: Arc<Memory>) -> Store {
+    let applied = LogMark { term: 1, index: 3 };
+    importer.finish((-1, -1), applied, &Bytes::new()).unwrap();
+    Store {
+        machine: StateMachine::on(backend).unwrap(),
+        term: 1,
+        index: 4,
+        directory: None,
+    }
+}
+
+#[test]
+fn only_an_unfinished_import_is_resumed() {
+    let mut store = Store::memory();
+    store.put("a", "1");
+    let directory = tempfile::tempdir().unwrap();
+    let options = crate::fixture::options(directory.path());
+    let mut first = Importer::resume(&options).unwrap().unwrap();
+    assert_eq!(first.kept(), None);
+    add_new_rows(&mut first, &store);
+    first.flush().unwrap();
+    drop(first);
+    let mut second = Importer::resume(&options).unwrap().unwrap();
+    assert_eq!(second.kept(), Some(2));
+    add_new_rows(&mut second, &store);
+    let applied = LogMark { term: 1, index: 3 };
+    second.finish((-1, -1), applied, &Bytes::new()).unwrap();
+    assert!(Importer::resume(&options).unwrap().is_none());
+}
+
+#[test]
+fn alarms_roles_members_and_the_cluster_version_are_imported() {
+    let alarm = AlarmMember {
+        member_id: 3,
+        alarm: AlarmType::Nospace as i32,
+    };
+    let permissions = vec![Permission {
+        key: "a".into(),
+        ..Permission::default()
+    }];
+    let role = RoleRecord { permissions };
+    let published = MemberRecord {
+        name: "three".to_owned(),
+        ..MemberRecord::default()
+    };
+    let backend = Arc::new(Memory::default());
+    let mut importer = Importer::on(backend.clone()).unwrap();
+    importer.alarm(alarm);
+    importer.role("reader", &role);
+    importer.attributes(MemberId(3), &published);
+    importer.removed_member(MemberId(5));
+    importer.cluster_version("3.6.0");
+    let view = finished(importer, backend.clone()).view();
+    assert_eq!(view.alarms(), [alarm]);
+    assert_eq!(view.auth().role("reader"), Some(role.permissions));
+    let removed = [3, 5].map(|id| view.is_removed_member(MemberId(id)));
+    assert_eq!(removed, [false, true]);
+    assert_eq!(view.cluster_version(), Some("3.6.0"));
+    let attributes = cluster::ClusterState::load(&*backend).unwrap().attributes;
+    assert_eq!(attributes.get(&MemberId(3)), Some(&published));
+}
+
+#[test]
+fn an_imported_alarm_has_the_digest_of_a_raised_alarm() {
+    let (member_id, alarm) = (3, AlarmType::Corrupt as i32);
+    let mut store = Store::memory();
+    store.run(Verb::Alarm(AlarmChange {
+        clear: false,
+        member_id,
+        alarm,
+    }));
+    let mut importer = Importer::on(Arc::new(Memory::default())).unwrap();
+    importer.alarm(AlarmMember { member_id, alarm });
+    let imported = importer.view((-1, -1)).unwrap();
+    assert_eq!(imported.state_digest(), store.view().state_digest());
+}
+
+#[test]
+fn a_new_bump_replaces_a_bump_from_the_interrupted_import() {
+    let mut store = Store::memory();
+    store.put("a", "1");
+    let bumped = copy(&store.view(), Some(10));
+    let mut resumed = copy_resumed(&bumped.view(), 2, Some(7));
+    assert_eq!(rows_of(&resumed.view()).len(), 3);
+    resumed.run_compaction();
+    assert_eq!(rows_of(&resumed.view()).len(), 2, "the older bump is gone");
+}
+
+#[test]
+fn a_bump_must_raise_the_revision_and_stay_within_the_limit() {
+    let mut store = Store::memory();
+    store.put("a", "1");
+    let mut importer = Importer::on(Arc::new(Memory::default())).unwrap();
+    add_new_rows(&mut importer, &store);
+    let room = etcd::NUMBER_MAX - importer.revision();
+    for by in [0, -1, room + 1, i64::MAX] {
+        assert!(importer.bump(by).is_err(), "{by}");
+        assert_eq!(importer.revision(), 2);
+    }
+    assert_eq!(importer.bump(room).unwrap(), etcd::NUMBER_MAX);
+}
+
+/// The memory use of an import must not grow with the size of the data.
+#[test]
+fn rows_are_written_when_the_batch_is_full() {
+    let mut store = Store::memory();
+    let backend = Arc::new(Memory::default());
+    let mut importer = Importer::on(backend.clone()).unwrap();
+    store.put("small", "1");
+    add_new_rows(&mut importer, &store);
+    assert_eq!(newest_row(&*backend).unwrap(), None);
+    store.put("large", &"x".repeat(BATCH_BYTES_MAX));
+    add_new_rows(&mut importer, &store);
+    assert_eq!(newest_row(&*backend).unwrap(), Some(Revision::new(3, 0)));
+}
+
+/// Records the first key of the latest scan.
+struct ScanRecorder<'r> {
+    read: &'r dyn Read,
+    from: Mutex<Vec<u8>>,
+}
+
+impl Read for ScanRecorder<'_> {
+    fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, Fault> {
+        self.read.get(family, key, found)
+    }
+
+    fn scan<'a>(
+        &'a self,
+        family: Family,
+        from: &[u8],
+        until: Option<&[u8]>,
+    ) -> Result<Box<dyn Scan + 'a>, Fault> {
+        *self.from.lock().unwrap() = from.to_vec();
+        self.read.scan(family, from, until)
+    }
+}
+
+#[test]
+fn the_newest_row_is_found_without_scanning_the_whole_history() {
+    let mut store = Store::memory();
+    for number in 0..5 {
+        take(&mut store, &Step::Txn(number));
+        let view = store.view();
+        let recorder = ScanRecorder {
+            read: view.snapshot(),
+            from: Mutex::default(),
+        };
+        let newest = newest_row(&recorder).unwrap().unwrap();
+        assert_eq!(newest.main, view.revision());
+        let from = decode_log_key(&recorder.from.lock().unwrap()).unwrap();
+        assert_eq!(from, Revision::new(newest.main, 0));
+    }
+}
+
+/// A leader that runs an earlier version doesn't set `etcd_term`.
+#[test]
+fn a_digest_base_without_an_etcd_term_removes_the_takeover_terms() {
+    let backend = Arc::new(Memory::default());
+    let mut importer = Importer::on(backend.clone()).unwrap();
+    importer.mark_digest_local(TakeoverTerms {
+        committed_term: 6,
+        last_term: 7,
+    });
+    let mut store = finished(importer, backend.clone());
+    assert!(store.view().takeover_terms().is_some());
+    store.run(Verb::DigestBase(DigestBase { etcd_term: 0 }));
+    assert!(store.view().takeover_terms().is_none());
+    let restarted = StateMachine::on(backend).unwrap().read_handle().view();
+    assert!(restarted.takeover_terms().is_none());
 }

@@ -227,3 +227,34 @@ fn after_a_switch_only_old_views_see_the_old_store() {
         assert_eq!(reads.sizes().pinned_views, 0);
     }
 }
+
+#[test]
+fn a_snapshot_may_have_the_maximum_number_of_files_but_no_more() {
+    let mut all = files(&["CURRENT", "MANIFEST-000005"]);
+    all.extend((all.len()..FILES_MAX).map(|n| file(&format!("{n}.sst"))));
+    check_files(&all).unwrap();
+    all.push(file("0.sst"));
+    let refused = check_files(&all).unwrap_err();
+    assert!(refused.contains("exceed the limit"), "{refused}");
+}
+
+#[test]
+fn the_files_that_rocksdb_creates_on_opening_are_not_listed() {
+    let dir = tempfile::tempdir().unwrap();
+    let own = ["000012.sst", "CURRENT", "MANIFEST-000005"];
+    let ignored = ["IDENTITY", "LOCK", "LOG", "LOG.old.1700000000"];
+    for name in own.iter().chain(&ignored) {
+        std::fs::write(dir.path().join(name), "x").unwrap();
+    }
+    assert_eq!(list(dir.path()).unwrap(), files(&own));
+}
+
+#[test]
+fn a_checksum_covers_the_requested_prefix_of_a_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("file");
+    std::fs::write(&path, "123456789 and more").unwrap();
+    // 0xe3069283 is the standard check value of CRC-32C, for the input `123456789`.
+    let found = checksum(&path, 9, &mut |_| Ok(())).unwrap();
+    assert_eq!(found, (9, 0xe306_9283));
+}

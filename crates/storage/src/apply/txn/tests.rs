@@ -1,0 +1,148 @@
+//! The number of lookups and writes that a transaction causes in the engine.
+
+use super::*;
+use crate::{
+    StateMachine,
+    backend::{Backend, EngineSizes, Memory, Read, Scan, WriteBatch},
+    fixture::{Store, delete_op, op, put_op, put_request, range_request, success},
+    schema::Family,
+};
+use std::{
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+use sternpost_proto::internal::command::Verb;
+
+/// An in-memory engine that counts lookups in `cur`, and writes.
+#[derive(Default)]
+struct CountingBackend {
+    memory: Memory,
+    lookups: AtomicU64,
+    writes: AtomicU64,
+}
+
+impl Read for CountingBackend {
+    fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, Fault> {
+        if family == Family::Cur {
+            self.lookups.fetch_add(1, Ordering::Relaxed);
+        }
+        self.memory.get(family, key, found)
+    }
+
+    fn scan<'a>(
+        &'a self,
+        family: Family,
+        from: &[u8],
+        until: Option<&[u8]>,
+    ) -> Result<Box<dyn Scan + 'a>, Fault> {
+        self.memory.scan(family, from, until)
+    }
+}
+
+impl Backend for CountingBackend {
+    fn snapshot(&self) -> Arc<dyn Read> {
+        self.memory.snapshot()
+    }
+    fn write(&self, batch: &WriteBatch) -> Result<(), Fault> {
+        self.writes.fetch_add(1, Ordering::Relaxed);
+        self.memory.write(batch)
+    }
+    fn try_write(&self, batch: &WriteBatch) -> Result<bool, Fault> {
+        self.write(batch).map(|()| true)
+    }
+    fn flush(&self) -> Result<(), Fault> {
+        self.memory.flush()
+    }
+    fn compact_files(&self) -> Result<(), Fault> {
+        self.memory.compact_files()
+    }
+    fn needs_blob_gc(&self) -> Result<bool, Fault> {
+        self.memory.needs_blob_gc()
+    }
+    fn compact_values(&self) -> Result<(), Fault> {
+        self.memory.compact_values()
+    }
+    fn stop_compacting(&self) {
+        self.memory.stop_compacting();
+    }
+    fn sizes(&self) -> Result<EngineSizes, Fault> {
+        self.memory.sizes()
+    }
+    fn unflushed_bytes(&self) -> u64 {
+        self.memory.unflushed_bytes()
+    }
+    fn write_stalled(&self) -> bool {
+        self.memory.write_stalled()
+    }
+    fn checkpoint(&self, dir: &Path) -> Result<(), Fault> {
+        self.memory.checkpoint(dir)
+    }
+    fn snapshots_held(&self) -> usize {
+        self.memory.snapshots_held()
+    }
+}
+
+fn counted_store() -> (Store, Arc<CountingBackend>) {
+    let backend = Arc::new(CountingBackend::default());
+    let store = Store {
+        machine: StateMachine::on(backend.clone()).unwrap(),
+        ..Store::memory()
+    };
+    (store, backend)
+}
+
+/// Applies a transaction to an empty store. Returns the number of keys that it looked up.
+fn lookups(operations: Vec<pb::RequestOp>) -> u64 {
+    let (mut store, backend) = counted_store();
+    store.txn(success(operations)).unwrap();
+    backend.lookups.load(Ordering::Relaxed)
+}
+
+/// Returns puts and deletes of `count` different keys.
+fn single_key_writes(count: u64) -> Vec<pb::RequestOp> {
+    let write = |number: u64| match number % 2 {
+        0 => put_op(&format!("key-{number}"), ""),
+        _ => delete_op(&format!("key-{number}"), ""),
+    };
+    (0..count).map(write).collect()
+}
+
+#[test]
+fn a_large_txn_does_not_look_up_missing_keys() {
+    assert_eq!(lookups(single_key_writes(PREFETCH_KEYS_MIN)), 0);
+}
+
+/// A range delete scans its range, so it doesn't count towards the threshold for prefetching.
+#[test]
+fn a_txn_with_fewer_keys_looks_up_each_key() {
+    let keys = PREFETCH_KEYS_MIN - 1;
+    let mut operations = single_key_writes(keys);
+    operations.push(delete_op("x", "z"));
+    assert_eq!(lookups(operations), keys);
+}
+
+#[test]
+fn a_batch_is_split_only_if_an_old_revision_is_read_after_a_change() {
+    let put = || Verb::Put(put_request("a", "1", 0));
+    let read = |revision| {
+        Verb::Txn(success(vec![op(Request::RequestRange(pb::RangeRequest {
+            revision,
+            ..range_request("a", "")
+        }))]))
+    };
+    for (verbs, writes) in [
+        ([put(), read(0)], 1),
+        ([read(1), put()], 1),
+        ([put(), read(1)], 2),
+    ] {
+        let (mut store, backend) = counted_store();
+        let entries = verbs.map(|verb| store.command(verb));
+        backend.writes.store(0, Ordering::Relaxed);
+        store.machine.apply_batch(&entries).unwrap();
+        let found = backend.writes.load(Ordering::Relaxed);
+        assert_eq!(found, writes, "{entries:?}");
+    }
+}
