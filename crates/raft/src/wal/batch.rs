@@ -102,4 +102,19 @@ mod tests {
         assert!(!is_small(append, 1, SMALL_BYTES_MAX));
         assert!(!is_small(Op::Purge(log_id(1, 1)), 1, 100));
     }
+
+    #[test]
+    fn the_buffer_is_reused_unless_it_has_grown_too_large() {
+        let kept = |capacity| {
+            let mut batch = Batch {
+                bytes: Vec::with_capacity(capacity),
+                ..Batch::default()
+            };
+            batch.clear();
+            batch.bytes.capacity()
+        };
+        assert_eq!(kept(1000), 1000);
+        assert_eq!(kept(BUFFER_KEPT_MAX), BUFFER_KEPT_MAX);
+        assert_eq!(kept(BUFFER_KEPT_MAX + 1), 0);
+    }
 }

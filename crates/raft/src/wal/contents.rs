@@ -191,4 +191,35 @@ mod tests {
         fs::write(dir.path().join(segment::name(1)), "damaged").unwrap();
         assert!(Contents::of(dir.path()).unwrap().has_entries);
     }
+
+    #[test]
+    fn only_a_few_unrelated_files_are_reported() {
+        let dir = tempfile::tempdir().unwrap();
+        for number in 0..OTHERS_MAX + 5 {
+            fs::write(dir.path().join(format!("notes-{number}")), "").unwrap();
+        }
+        assert_eq!(Contents::of(dir.path()).unwrap().others.len(), OTHERS_MAX);
+    }
+
+    #[test]
+    fn a_missing_directory_has_no_log_to_remove_or_move() {
+        let dir = tempfile::tempdir().unwrap();
+        let missing = dir.path().join("missing");
+        remove_log(&missing).unwrap();
+        move_log(&missing, dir.path()).unwrap();
+    }
+
+    #[test]
+    fn a_path_that_can_not_be_listed_does_not_count_as_empty() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("file");
+        fs::write(&file, "").unwrap();
+        for error in [
+            Contents::of(&file).unwrap_err(),
+            remove_log(&file).unwrap_err(),
+            move_log(&file, dir.path()).unwrap_err(),
+        ] {
+            assert_eq!(error.kind(), io::ErrorKind::NotADirectory);
+        }
+    }
 }

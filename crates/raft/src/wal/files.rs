@@ -258,4 +258,60 @@ mod tests {
         drop(guard);
         second.lock().unwrap();
     }
+
+    /// The parent of such a path is the empty path, which can't be opened for a sync.
+    #[test]
+    fn a_directory_with_a_bare_relative_name_is_created() {
+        let dir = tempfile::tempdir_in(".").unwrap();
+        let name = Path::new(dir.path().file_name().unwrap());
+        fs::remove_dir(name).unwrap();
+        Directory::open(name, true).unwrap();
+        assert!(dir.path().is_dir());
+    }
+
+    #[test]
+    fn creating_a_file_reports_why_the_old_one_can_not_be_removed() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = Directory::open(dir.path(), false).unwrap();
+        fs::create_dir(dir.path().join("x")).unwrap();
+        let error = files.create("x", 100).err().unwrap();
+        assert_eq!(error.kind(), io::ErrorKind::IsADirectory);
+    }
+
+    #[test]
+    fn a_cleared_file_is_empty_and_a_removed_file_is_gone() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = Directory::open(dir.path(), false).unwrap();
+        let file = files.create("x", 100).unwrap();
+        assert!(!file.is_empty().unwrap());
+        file.clear().unwrap();
+        assert!(file.is_empty().unwrap());
+        assert_eq!(files.list().unwrap(), ["x"]);
+        files.remove("x").unwrap();
+        assert_eq!(files.list().unwrap(), [""; 0]);
+    }
+
+    #[test]
+    fn free_space_is_known_while_the_directory_exists() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = Directory::open(dir.path(), false).unwrap();
+        assert!(files.free_bytes().unwrap() > 0);
+        dir.close().unwrap();
+        assert_eq!(files.free_bytes(), None);
+    }
+
+    /// The kernel rejects a sync of a pipe, so the error shows that the call was made.
+    #[test]
+    fn syncs_reach_the_kernel_unless_they_are_turned_off() {
+        let pipe = || fs::File::from(std::os::fd::OwnedFd::from(io::pipe().unwrap().1));
+        for sync in [true, false] {
+            let files = Directory {
+                path: PathBuf::new(),
+                handle: pipe(),
+                sync,
+            };
+            assert_eq!(files.sync_dir().is_err(), sync);
+            assert_eq!(files.wrap(pipe()).sync().is_err(), sync);
+        }
+    }
 }

@@ -246,4 +246,71 @@ mod tests {
         let bytes = [0, 1, 2, 3].map(|entry| index.bytes_since(entry));
         assert_eq!(bytes, [900 + 1000 + 150, 900 + 150, 50, 0]);
     }
+
+    /// An index of one segment with `entries`. Their records have 50 bytes each and no gaps.
+    fn index_of(entries: std::ops::Range<u64>) -> Index {
+        let dir = tempfile::tempdir().unwrap();
+        let files = Directory::open(dir.path(), false).unwrap();
+        let mut index = Index::default();
+        index.segments.push_back(Arc::new(Segment {
+            sequence: 1,
+            file: files.create("1", 1000).unwrap(),
+            bytes: 1000,
+            start: index.marks,
+        }));
+        for (at, entry) in (0..).zip(entries) {
+            let append = Op::Append(log_id(1, entry));
+            index.apply(&append, (1, 100 + 50 * at, 50, 0)).unwrap();
+        }
+        index
+    }
+
+    #[test]
+    fn entries_before_the_oldest_segment_are_missing_unless_purged() {
+        let index = Index::starting_at(index_of(0..10).marks);
+        let missing = [0, 9, 10].map(|purged| index.missing(purged));
+        assert_eq!(missing, [Some(0), Some(9), None]);
+    }
+
+    #[test]
+    fn a_byte_limit_covers_the_newest_entries_that_fit() {
+        for first in [0, 100] {
+            let index = index_of(first..first + 7);
+            for (bytes_max, left_out) in [
+                (u64::MAX, 0),
+                (350, 0),
+                (349, 1),
+                (200, 3),
+                (199, 4),
+                (50, 6),
+                (49, 7),
+                (0, 7),
+            ] {
+                let found = index.first_within(bytes_max);
+                assert_eq!(found, first + left_out, "{bytes_max} bytes");
+            }
+        }
+    }
+
+    #[test]
+    fn the_newest_bytes_of_an_emptied_log_begin_at_its_end() {
+        for (op, end) in [(Op::Purge(log_id(2, 70)), 71), (Op::Truncate(None), 0)] {
+            let mut index = index_of(10..15);
+            index.apply(&op, (1, 350, 25, 0)).unwrap();
+            assert_eq!(index.first_within(u64::MAX), end, "{op:?}");
+        }
+    }
+
+    #[test]
+    fn adjacent_entries_share_a_read_up_to_the_byte_limit() {
+        let index = index_of(0..7);
+        let entries_per_read = |bytes_max| -> Vec<usize> {
+            let stretches = Stretch::plan(&index, 0..7, bytes_max).unwrap();
+            stretches.iter().map(|read| read.positions.len()).collect()
+        };
+        assert_eq!(entries_per_read(u64::MAX), [7]);
+        assert_eq!(entries_per_read(150), [3, 3, 1]);
+        assert_eq!(entries_per_read(149), [2, 2, 2, 1]);
+        assert_eq!(entries_per_read(1), [1; 7]);
+    }
 }

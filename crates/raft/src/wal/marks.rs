@@ -149,4 +149,17 @@ mod tests {
         log.apply(&Op::Append(log_id(4, 91))).unwrap();
         assert_eq!((log.first, log.end()), (91, 92));
     }
+
+    #[test]
+    fn truncating_all_entries_of_an_unpurged_log_leaves_no_last_entry() {
+        let log = marks(&[Op::Append(log_id(1, 10)), Op::Truncate(Some(log_id(1, 9)))]);
+        assert_eq!(log, Marks::default());
+    }
+
+    /// A snapshot may end at the index of a conflicting entry from an older term.
+    #[test]
+    fn a_purge_at_the_last_index_replaces_the_term_of_the_last_entry() {
+        let log = marks(&[Op::Append(log_id(1, 0)), Op::Purge(log_id(3, 0))]);
+        assert_eq!(log.last, Some(log_id(3, 0)));
+    }
 }

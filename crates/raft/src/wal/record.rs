@@ -331,3 +331,105 @@ impl Window {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wal::files::{Directory, Files as _};
+
+    const SEED: u32 = 7;
+
+    /// A window over a file of `len` bytes, which are zero except for `bytes` at `offset`.
+    fn window_over(len: usize, offset: usize, bytes: &[u8]) -> Window {
+        let dir = tempfile::tempdir().unwrap();
+        let files = Directory::open(dir.path(), false).unwrap();
+        let file = files.create("x", len as u64).unwrap();
+        file.write_all_at(bytes, offset as u64).unwrap();
+        Window::new(file).unwrap()
+    }
+
+    fn mark_at(offset: usize) -> Mark {
+        Mark {
+            offset: offset as u64,
+            synced_to: 1,
+            opens: 2,
+        }
+    }
+
+    #[test]
+    fn an_entry_without_content_is_reported_with_its_index() {
+        let mut payload = Vec::new();
+        push_id(&mut payload, &log_id(1, 42));
+        let error = |payload| {
+            let raw = Raw {
+                kind: kind::APPEND,
+                payload,
+                crc: 0,
+            };
+            raw.entry().unwrap_err().to_string()
+        };
+        assert_eq!(error(&payload), "log entry 42 of an unknown kind");
+        assert_eq!(error(&payload[..ID_LEN - 1]), "not an entry");
+    }
+
+    #[test]
+    fn a_block_counts_as_unwritten_only_if_each_byte_is_zero() {
+        assert!(is_zero(&[0; 100]));
+        assert!(!is_zero(&[0, 5, 0, 5]));
+    }
+
+    #[test]
+    fn bytes_in_the_window_are_not_read_again() {
+        let mut window = window_over(100, 0, &[1; 100]);
+        window.bytes(10, 1).unwrap();
+        // Any further read of the file fails.
+        window.file.clear().unwrap();
+        assert_eq!(window.bytes(10, 90).unwrap(), [1; 90]);
+        assert!(window.bytes(9, 1).is_err());
+    }
+
+    /// A damaged length must not cause the rest of the segment to be read into memory.
+    #[test]
+    fn a_record_that_ends_beyond_the_file_is_not_read() {
+        let len = WINDOW + 100;
+        let mut head = [kind::APPEND; HEAD_LEN];
+        head[..4].copy_from_slice(&(len as u32 - 50).to_le_bytes());
+        let mut window = window_over(len, 50, &head);
+        window.bytes(0, 1).unwrap();
+        // Any further read of the file fails.
+        window.file.clear().unwrap();
+        assert!(window.record(50, 0).unwrap().is_none());
+    }
+
+    #[test]
+    fn a_mark_is_found_across_block_and_window_boundaries() {
+        let from = 10;
+        for distance in [
+            0,
+            1,
+            BLOCK - 1,
+            BLOCK,
+            WINDOW - MARK_LEN,
+            WINDOW - MARK_LEN + 1,
+        ] {
+            let (offset, mark) = (from + distance, mark_at(from + distance));
+            // The mark ends with the last byte of the file.
+            let mut window = window_over(offset + MARK_LEN, offset, &mark.encode(SEED));
+            assert_eq!(window.find_mark(from as u64, SEED).unwrap(), Some(mark));
+            assert_eq!(window.find_mark(mark.offset + 1, SEED).unwrap(), None);
+        }
+    }
+
+    #[test]
+    fn foreign_misplaced_and_incomplete_marks_are_skipped() {
+        let of_another_segment = mark_at(100).encode(SEED + 1);
+        let misplaced = mark_at(99).encode(SEED);
+        let whole = mark_at(100).encode(SEED);
+        for bytes in [&of_another_segment[..], &misplaced, &whole[..MARK_LEN - 1]] {
+            let mut window = window_over(100 + bytes.len(), 100, bytes);
+            for from in [99, 0] {
+                assert_eq!(window.find_mark(from, SEED).unwrap(), None);
+            }
+        }
+    }
+}

@@ -320,3 +320,152 @@ fn failed(files: &dyn Files, name: &str, error: &io::Error) -> OpenError {
         source: io::Error::new(error.kind(), error.to_string()),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        types::log_id,
+        wal::{
+            files::Directory,
+            record::{self, MARK_LEN},
+            segment::{SPARE, SegmentStart},
+        },
+    };
+
+    /// A log that is written record by record, without a writer thread.
+    struct TestLog {
+        files: Directory,
+        active: Active,
+        marks: Marks,
+        _dir: tempfile::TempDir,
+    }
+
+    fn begin(files: &Directory, sequence: u64, previous: (u64, u32), marks: Marks) -> Active {
+        let start = SegmentStart {
+            identity: Identity {
+                member_id: 1,
+                cluster_id: 7,
+            },
+            sequence,
+            previous_end: previous.0,
+            previous_crc: previous.1,
+            opens: 1,
+            marks,
+        };
+        segment::begin(files, files.create(SPARE, 4096).unwrap(), &start).unwrap()
+    }
+
+    impl TestLog {
+        fn new() -> Self {
+            let dir = tempfile::tempdir().unwrap();
+            let files = Directory::open(dir.path(), false).unwrap();
+            Self {
+                active: begin(&files, 1, (0, 0), Marks::default()),
+                files,
+                marks: Marks::default(),
+                _dir: dir,
+            }
+        }
+
+        fn next_segment(&mut self) {
+            let previous = (self.active.offset, self.active.crc);
+            let sequence = self.active.segment.sequence + 1;
+            self.active = begin(&self.files, sequence, previous, self.marks);
+        }
+
+        /// Writes a mark and one record, without a sync. Returns the offset of the mark.
+        fn write(&mut self, push: impl FnOnce(&mut Vec<u8>) -> usize) -> u64 {
+            let (offset, mut bytes) = (self.active.offset, vec![0; MARK_LEN]);
+            push(&mut bytes);
+            self.active.write(&mut bytes, |_, _, _| {}).unwrap();
+            offset
+        }
+
+        fn append(&mut self, index: u64) -> u64 {
+            let op = Op::Append(log_id(1, index));
+            self.marks.apply(&op).unwrap();
+            self.write(|bytes| record::push_op(bytes, &op))
+        }
+
+        fn damage(&self, offset: u64) {
+            let file = &self.active.segment.file;
+            file.write_all_at(&[0xff], offset).unwrap();
+        }
+
+        fn recovered(&self) -> RecoveredLog {
+            recover(&self.files).unwrap().unwrap()
+        }
+
+        fn assert_refused(&self, detail: &str) {
+            let text = recover(&self.files).err().unwrap().to_string();
+            assert!(text.contains(detail), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_purge_note_must_cover_all_entries_of_a_removed_segment() {
+        let mut log = TestLog::new();
+        for index in 0..3 {
+            log.append(index);
+        }
+        log.next_segment();
+        log.append(3);
+        let note = |index| segment::purge_note(&log_id(1, index));
+        log.files.rename(&segment::name(1), &note(1)).unwrap();
+        log.assert_refused("entry 2 and those after it are missing");
+        log.files.rename(&note(1), &note(2)).unwrap();
+        let marks = log.recovered().marks();
+        assert_eq!((marks.first, marks.end()), (3, 4));
+    }
+
+    /// Equal counts would let the records of an interrupted write become valid again.
+    #[test]
+    fn each_opening_writes_its_marks_with_a_new_count() {
+        let mut log = TestLog::new();
+        for index in 0..3 {
+            let before = log.active.opens;
+            log.active = log.recovered().active;
+            assert!(log.active.opens > before);
+            log.append(index);
+        }
+    }
+
+    #[test]
+    fn an_unknown_record_counts_as_an_entry() {
+        let mut log = TestLog::new();
+        log.append(0);
+        assert!(!has_entries(&log.files));
+        log.write(|bytes| record::push(bytes, 200, |_| {}));
+        assert!(has_entries(&log.files));
+    }
+
+    #[test]
+    fn a_segment_must_continue_the_checksum_of_the_previous_one() {
+        let mut log = TestLog::new();
+        log.append(0);
+        log.active.crc ^= 1;
+        log.next_segment();
+        log.assert_refused("0000000000000002.log: offset 0: does not continue");
+    }
+
+    #[test]
+    fn damage_is_an_error_once_a_later_mark_says_that_it_was_durable() {
+        let mut log = TestLog::new();
+        log.append(0);
+        log.active.sync().unwrap();
+        let damaged = log.append(1);
+        log.damage(damaged);
+        // The mark of this write says that the log was durable exactly up to the damage.
+        log.append(2);
+        let recovered = log.recovered();
+        assert_eq!(recovered.marks().last, Some(log_id(1, 0)));
+        assert_eq!(recovered.active.offset, damaged);
+
+        log.active.sync().unwrap();
+        let mark = log.append(3);
+        log.assert_refused(&format!(
+            "offset {damaged}: a damaged record, although the mark at offset {mark} "
+        ));
+    }
+}

@@ -95,7 +95,12 @@ mod tests {
     use super::*;
     use crate::{
         types::{Entry, EntryPayload, Identity, Observer, log_id},
-        wal::WalOptions,
+        wal::{
+            WalOptions,
+            files::{Directory, Files as _},
+            marks::{Marks, Op},
+            record,
+        },
     };
     use openraft::storage::{IOFlushed, RaftLogStorage as _};
     use std::{fs::File, os::unix::fs::FileExt as _};
@@ -164,5 +169,32 @@ mod tests {
             );
             assert!(rest < bytes && rest > 0);
         }
+    }
+
+    #[test]
+    fn a_step_ends_with_the_record_that_reaches_its_byte_limit() {
+        // Ten records of 25 bytes, from offset 100 on.
+        let (mut bytes, mut crc) = (vec![0; 100], 0);
+        for index in 0..10 {
+            let start = bytes.len();
+            record::push_op(&mut bytes, &Op::Purge(log_id(1, index)));
+            crc = record::seal(&mut bytes[start..], crc).0;
+        }
+        let dir = tempfile::tempdir().unwrap();
+        let files = Directory::open(dir.path(), false).unwrap();
+        let file = files.create("1", 1000).unwrap();
+        file.write_all_at(&bytes, 0).unwrap();
+        let mut reading = Reading {
+            segment: Arc::new(Segment {
+                sequence: 1,
+                file,
+                bytes: 1000,
+                start: Marks::default(),
+            }),
+            at: (100, 0),
+            end: (350, crc),
+        };
+        let steps = [50, 51, 1, 1000].map(|bytes_max| reading.read(bytes_max).unwrap());
+        assert_eq!(steps, [50, 75, 25, 100]);
     }
 }

@@ -306,4 +306,56 @@ mod tests {
             assert_eq!(self::sequence(name), None, "{name}");
         }
     }
+
+    /// A file of zeros that records the offset and the length of each write.
+    #[derive(Default)]
+    struct RecordingFile(parking_lot::Mutex<Vec<(u64, u64)>>);
+
+    impl File for RecordingFile {
+        fn len(&self) -> io::Result<u64> {
+            Ok(u64::MAX)
+        }
+
+        fn read_exact_at(&self, buffer: &mut [u8], _: u64) -> io::Result<()> {
+            buffer.fill(0);
+            Ok(())
+        }
+
+        fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+            assert!(!bytes.is_empty(), "an empty write makes no progress");
+            self.0.lock().push((offset, bytes.len() as u64));
+            Ok(())
+        }
+
+        fn sync(&self) -> io::Result<()> {
+            Ok(())
+        }
+
+        fn clear(&self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn a_long_unsynced_range_is_rewritten_completely() {
+        let file = Arc::new(RecordingFile::default());
+        let step = REWRITE_BYTES_MAX;
+        let active = Active {
+            segment: Arc::new(Segment {
+                sequence: 1,
+                file: file.clone(),
+                bytes: u64::MAX,
+                start: Marks::default(),
+            }),
+            offset: 100 + 2 * step + 7,
+            crc: 0,
+            begin: 50,
+            seed: 0,
+            synced_to: 100,
+            opens: 1,
+        };
+        active.rewrite_unsynced().unwrap();
+        let expected = [(100, step), (100 + step, step), (100 + 2 * step, 7)];
+        assert_eq!(*file.0.lock(), expected);
+    }
 }

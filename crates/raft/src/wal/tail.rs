@@ -254,4 +254,27 @@ mod tests {
         assert_eq!((tail.cache_start(), tail.durable_end()), (71, 71));
         assert_eq!(tail.synced(tail.queued()), 71);
     }
+
+    #[test]
+    fn a_lower_cache_limit_applies_at_the_next_write() {
+        let mut tail = tail(3);
+        tail.set_cache_bytes_max(60);
+        assert_eq!(tail.cache_start(), 0);
+        tail.written(3);
+        // Two entries fill the cache exactly.
+        assert_eq!(tail.cache_start(), 1);
+    }
+
+    #[test]
+    fn truncated_and_purged_entries_free_their_space_in_the_cache() {
+        for (op, first) in [
+            (Op::Truncate(Some(log_id(1, 2))), 0),
+            (Op::Purge(log_id(1, 1)), 2),
+        ] {
+            let mut tail = tail(5);
+            tail.apply(&op).unwrap();
+            tail.written(tail.queued());
+            assert_eq!(tail.cache_start(), first, "{op:?}");
+        }
+    }
 }
