@@ -214,3 +214,6 @@ impl Writer {
         synced.map_err(|error| self.fatal("remove", sequence, &error))
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -463,3 +463,8 @@ fn existing_spare(
     let spare = files.open(SPARE)?;
     Ok((spare.len()? == segment_bytes).then_some(spare))
 }
+
+#[cfg(test)]
+pub(super) mod fixture;
+#[cfg(test)]
+mod tests;

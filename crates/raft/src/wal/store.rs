@@ -391,3 +391,125 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.wal.purge(log_id)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        types::log_id,
+        wal::log::fixture::{FatalObserver, IDENTITY, TestLog, entry},
+    };
+
+    /// A log without a writer thread. Its files contain `count` entries of term 1.
+    fn with_entries(count: u64) -> LogStore {
+        let log = TestLog::new();
+        log.append(count, 100);
+        assert!(log.wal.turn());
+        LogStore::from_wal(log.wal).0
+    }
+
+    fn append(log: &LogStore, range: Range<u64>, bytes: usize) {
+        let entries = range.map(|index| entry(index, bytes));
+        log.wal.append(entries, IOFlushed::noop()).unwrap();
+    }
+
+    #[test]
+    fn a_segment_of_the_default_size_holds_several_large_entries() {
+        let dir = tempfile::tempdir().unwrap();
+        let options = WalOptions {
+            dir: dir.path().into(),
+            segment_bytes: SEGMENT_BYTES,
+            identity: Some(IDENTITY),
+            unsafe_no_fsync: true,
+        };
+        let (log, _) = LogStore::open(&options, Arc::new(FatalObserver::default())).unwrap();
+        append(&log, 0..2, 1 << 20);
+        log.close();
+        assert_eq!(log.durable().index(), Some(1));
+        assert!(log.complete_after(0).is_none());
+    }
+
+    #[test]
+    fn a_log_is_new_until_an_entry_follows_the_bootstrap_entry() {
+        let is_new = [0, 1, 2].map(|count| with_entries(count).is_new());
+        assert_eq!(is_new, [true, true, false]);
+    }
+
+    #[test]
+    fn a_write_is_tracked_until_the_writer_has_finished_it() {
+        let log = with_entries(1);
+        append(&log, 1..2, 10);
+        assert!(log.writing().waits().is_some());
+        assert!(log.turn());
+        assert!(log.writing().waits().is_none());
+        log.close();
+        assert!(!log.turn());
+    }
+
+    #[test]
+    fn a_failure_to_create_the_next_segment_is_reported_as_low_space() {
+        let TestLog { wal, disk, .. } = TestLog::new();
+        let (log, _) = LogStore::from_wal(wal);
+        assert!(!log.is_low_on_space());
+        disk.state().free_bytes = Some(0);
+        assert!(log.turn());
+        assert!(log.is_low_on_space());
+    }
+
+    #[test]
+    fn queued_records_count_toward_the_size_of_the_log() {
+        let log = with_entries(10);
+        let written = log.log_bytes_since(6);
+        assert_eq!(log.first_within(written), 6);
+        append(&log, 10..11, 200);
+        let with_queued = log.log_bytes_since(6);
+        assert!(with_queued > written + 200, "{with_queued}");
+        assert_eq!(log.first_within(with_queued), 6);
+        assert!(log.first_within(written) > 6);
+    }
+
+    #[test]
+    fn a_purge_before_a_vote_needs_a_waiting_vote_and_a_matching_stored_entry() {
+        let log = with_entries(5);
+        let purged_after = |upto| {
+            log.purge_before_vote(upto).unwrap();
+            log.wal.marks().purged
+        };
+        assert_eq!(purged_after(log_id(1, 2)), None, "no vote waits");
+        let _durable = log.wal.save_vote(Vote::new(2, 1)).unwrap();
+        append(&log, 5..6, 10);
+        assert_eq!(purged_after(log_id(2, 2)), None, "the term differs");
+        assert_eq!(purged_after(log_id(1, 5)), None, "the entry is only queued");
+        assert_eq!(purged_after(log_id(1, 2)), Some(log_id(1, 2)));
+    }
+
+    #[test]
+    fn a_repeated_purge_before_a_vote_queues_no_further_record() {
+        let log = with_entries(5);
+        let _durable = log.wal.save_vote(Vote::new(2, 1)).unwrap();
+        log.purge_before_vote(log_id(1, 2)).unwrap();
+        let bytes = log.log_bytes_since(3);
+        for index in [2, 1] {
+            log.purge_before_vote(log_id(1, index)).unwrap();
+            assert_eq!(log.log_bytes_since(3), bytes);
+        }
+    }
+
+    #[test]
+    fn a_log_that_contains_the_last_entry_of_a_snapshot_is_not_forwarded() {
+        let log = with_entries(5);
+        assert!(!log.forward(log_id(1, 2)).unwrap());
+        assert_eq!(log.range(), 0..5);
+    }
+
+    #[test]
+    fn a_log_that_conflicts_with_a_snapshot_or_ends_before_it_is_emptied() {
+        for mark in [log_id(2, 2), log_id(1, 9)] {
+            let log = with_entries(5);
+            assert!(log.forward(mark).unwrap());
+            assert_eq!(log.range(), mark.index + 1..mark.index + 1);
+            assert_eq!(log.wal.marks().last, Some(mark));
+            assert!(!log.forward(mark).unwrap());
+        }
+    }
+}

@@ -1,0 +1,124 @@
+use super::*;
+use crate::{
+    types::log_id,
+    wal::log::fixture::{SEGMENT_BYTES, TestLog},
+};
+
+/// Runs the writer's reaction to a full disk.
+fn wait_for_space(log: &TestLog) {
+    let full = io::ErrorKind::StorageFull.into();
+    assert!(log.writer().wait_for_space(&full).is_ok());
+}
+
+#[test]
+fn a_log_with_a_single_file_prepares_a_spare_segment_at_once() {
+    let log = TestLog::new();
+    assert!(log.wal.turn());
+    assert!(log.disk.has_spare());
+}
+
+#[test]
+fn an_idle_writer_prepares_a_spare_segment_once_half_of_the_active_one_is_used() {
+    let half = SEGMENT_BYTES / 2;
+    for (remaining, has_spare) in [(half, false), (half - 1, true)] {
+        let log = TestLog::with_two_segments();
+        log.append_leaving(remaining);
+        assert!(log.wal.turn());
+        assert_eq!(log.disk.has_spare(), has_spare, "{remaining}");
+    }
+}
+
+#[test]
+fn heavy_load_gets_a_larger_segment_if_the_disk_has_space_for_it() {
+    let spare_len = |free_bytes| {
+        let log = TestLog::new();
+        log.disk.state().free_bytes = free_bytes;
+        log.writer().load.is_heavy = true;
+        log.writer().make_spare().unwrap();
+        assert!(!log.wal.is_low_on_space());
+        log.disk.file_len(SPARE).unwrap()
+    };
+    assert!(spare_len(None) > SEGMENT_BYTES);
+    assert_eq!(spare_len(Some(SEGMENT_BYTES)), SEGMENT_BYTES);
+}
+
+#[test]
+fn heavy_load_tries_no_other_size_if_segments_are_already_large() {
+    for segment_bytes in [LOADED_SEGMENT_BYTES, 2 * LOADED_SEGMENT_BYTES] {
+        let log = TestLog::new();
+        log.disk.state().free_bytes = Some(0);
+        log.disk.state().requested.clear();
+        let mut writer = log.writer();
+        writer.segment_bytes = segment_bytes;
+        writer.load.is_heavy = true;
+        assert!(writer.make_spare().is_err());
+        assert_eq!(log.disk.state().requested, [segment_bytes]);
+    }
+}
+
+#[test]
+fn the_log_is_low_on_space_until_a_segment_fits_again() {
+    let log = TestLog::new();
+    log.disk.state().free_bytes = Some(0);
+    assert!(!log.writer().recheck_space(), "no segment has failed yet");
+    assert!(log.writer().make_spare().is_err());
+    for (free_bytes, is_low) in [(SEGMENT_BYTES - 1, true), (SEGMENT_BYTES, false)] {
+        log.disk.state().free_bytes = Some(free_bytes);
+        assert!(log.wal.turn());
+        assert_eq!(log.wal.is_low_on_space(), is_low);
+    }
+}
+
+#[test]
+fn the_writer_pauses_on_a_full_disk_if_a_purge_frees_nothing() {
+    let log = TestLog::with_two_segments();
+    log.wal.purge(log_id(1, 0)).unwrap();
+    assert!(log.wal.turn());
+    // The first call tries the purge, and returns at once.
+    wait_for_space(&log);
+    let start = Instant::now();
+    wait_for_space(&log);
+    assert!(start.elapsed() >= FULL_DISK_RETRY);
+}
+
+#[test]
+fn a_purge_note_is_emptied_unless_its_segment_is_being_read() {
+    for (is_read, note_len) in [(false, 0), (true, SEGMENT_BYTES)] {
+        let log = TestLog::with_two_segments();
+        let _reader = is_read.then(|| log.wal.complete_after(0).unwrap());
+        let upto = log_id(1, 1);
+        log.wal.purge(upto).unwrap();
+        wait_for_space(&log);
+        let note = segment::purge_note(&upto);
+        assert_eq!(log.disk.file_len(&note), Some(note_len));
+    }
+}
+
+#[test]
+fn a_purge_note_is_kept_until_its_own_purge_record_is_durable() {
+    let log = TestLog::with_two_segments();
+    log.wal.purge(log_id(1, 0)).unwrap();
+    assert!(log.wal.turn());
+    let upto = log_id(1, 1);
+    let note = segment::purge_note(&upto);
+    log.wal.purge(upto).unwrap();
+    wait_for_space(&log);
+    // The files contain only the record of the earlier purge.
+    assert!(log.writer().retire().is_ok());
+    assert!(log.disk.file_len(&note).is_some());
+    log.append(1, 10);
+    assert!(log.wal.turn());
+    assert_eq!(log.disk.file_len(&note), None);
+}
+
+#[test]
+fn a_purge_is_synced_only_if_it_frees_a_segment() {
+    for (upto, frees) in [(0, false), (1, true)] {
+        let log = TestLog::with_two_segments();
+        log.disk.state().syncs = 0;
+        log.wal.purge(log_id(1, upto)).unwrap();
+        assert!(log.wal.turn());
+        assert_eq!(log.disk.state().syncs, usize::from(frees));
+        assert_eq!(log.disk.file_len(&segment::name(1)).is_none(), frees);
+    }
+}

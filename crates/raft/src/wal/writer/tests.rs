@@ -1,0 +1,167 @@
+use super::*;
+use crate::{
+    types::log_id,
+    wal::{
+        files::Files as _,
+        log::{
+            Wal,
+            fixture::{SEGMENT_BYTES, TestLog},
+        },
+    },
+};
+
+/// A log whose next write goes to the active segment, and a log whose next write begins a segment.
+/// Each has one entry, and comes with the name of that write in a fatal error.
+fn logs_before_each_kind_of_write() -> [(TestLog, &'static str); 2] {
+    [(SEGMENT_BYTES / 2, "write"), (0, "begin")].map(|(remaining, operation)| {
+        let log = TestLog::new();
+        log.append_leaving(remaining);
+        assert!(log.wal.turn());
+        (log, operation)
+    })
+}
+
+#[test]
+fn a_write_is_retried_if_the_disk_or_a_quota_is_full() {
+    for kind in [io::ErrorKind::StorageFull, io::ErrorKind::QuotaExceeded] {
+        for (log, operation) in logs_before_each_kind_of_write() {
+            log.disk.state().write_error = Some(kind);
+            log.append(1, 10);
+            // A new purge makes the writer try again without a pause.
+            log.wal.purge(log_id(1, 0)).unwrap();
+            assert!(log.wal.turn(), "{operation}: {kind}");
+            assert_eq!(log.disk.state().write_error, None);
+            assert_eq!(log.reopen().wal.marks().last, Some(log_id(1, 1)));
+        }
+    }
+}
+
+#[test]
+fn any_other_write_error_is_fatal() {
+    for (log, operation) in logs_before_each_kind_of_write() {
+        log.disk.state().write_error = Some(io::ErrorKind::ReadOnlyFilesystem);
+        log.append(1, 10);
+        assert!(!log.wal.turn());
+        let text = log.fatal.0.lock().clone().unwrap();
+        assert!(text.contains(&format!("{operation} of ")), "{text}");
+        assert_eq!(log.wal.durable().index(), Some(0));
+        assert!(!log.writer().shared.wait_for_work(None));
+    }
+}
+
+#[test]
+fn an_idle_writer_waits_until_its_deadline() {
+    let log = TestLog::new();
+    let due = Instant::now() + Duration::from_millis(10);
+    assert!(log.writer().shared.wait_for_work(Some(due)));
+    assert!(Instant::now() >= due);
+}
+
+#[test]
+fn an_idle_writer_schedules_its_next_attempt_on_a_full_disk() {
+    let log = TestLog::new();
+    log.disk.state().free_bytes = Some(0);
+    // The first call fails to create the spare segment. The second only checks the free space.
+    for _ in 0..2 {
+        let start = Instant::now();
+        assert!(log.writer().idle().unwrap() >= start + FULL_DISK_RETRY);
+    }
+}
+
+#[test]
+fn a_spare_segment_is_not_tried_again_before_the_deadline() {
+    let log = TestLog::new();
+    let mut writer = log.writer();
+    let later = Instant::now() + Duration::from_secs(3600);
+    writer.spare_retry = Some(later);
+    assert_eq!(writer.idle(), Some(later));
+    assert!(!log.disk.has_spare());
+    writer.spare_retry = Some(Instant::now());
+    assert_eq!(writer.idle(), None);
+    assert!(log.disk.has_spare());
+}
+
+#[test]
+fn a_busy_writer_prepares_a_spare_segment_only_in_the_last_quarter_of_the_active_one() {
+    let quarter = SEGMENT_BYTES / 4;
+    for (remaining, has_spare) in [(quarter, false), (quarter - 1, true)] {
+        let log = TestLog::new();
+        log.append_leaving(remaining);
+        assert!(log.writer().turn().is_ok());
+        assert_eq!(log.disk.has_spare(), has_spare, "{remaining}");
+    }
+}
+
+#[test]
+fn a_batch_that_fills_the_segment_exactly_is_written_inline_to_that_segment() {
+    let log = TestLog::new();
+    assert!(log.wal.turn());
+    log.append(1, 10);
+    log.append_leaving(0);
+    assert!(log.writer().try_write_inline());
+    assert_eq!(log.wal.durable().index(), Some(1));
+    assert_eq!(log.writer().active.segment.sequence, 1);
+}
+
+#[test]
+fn a_batch_that_is_large_or_does_not_fit_is_not_written_inline() {
+    for (count, bytes) in [(20, 10), (1, SEGMENT_BYTES as usize)] {
+        let log = TestLog::new();
+        log.append(count, bytes);
+        assert!(!log.writer().try_write_inline());
+        assert_eq!(log.wal.durable().index(), None);
+    }
+}
+
+#[test]
+fn nothing_is_written_inline_while_a_spare_segment_is_due() {
+    let log = TestLog::new();
+    log.append_leaving(SEGMENT_BYTES / 3);
+    assert!(log.writer().try_write_inline());
+    log.append(1, 10);
+    assert!(!log.writer().try_write_inline());
+    assert_eq!(log.wal.durable().index(), Some(0));
+}
+
+#[test]
+fn a_slow_sync_marks_the_disk_as_slow_for_a_limited_time() {
+    let log = TestLog::new();
+    log.disk.state().sync_latency = SLOW_SYNC + Duration::from_millis(1);
+    log.append(1, 10);
+    assert!(log.wal.turn());
+    let mut writer = log.writer();
+    let slow = writer.slow.expect("the sync was slow");
+    writer.slow = Some(slow - 2 * SLOW_FOR);
+    assert!(writer.is_quick());
+}
+
+#[test]
+fn the_unwritten_part_of_a_batch_stays_in_the_cache() {
+    let log = TestLog::new();
+    let shared = log.writer().shared.clone();
+    shared.inner.lock().tail.set_cache_bytes_max(0);
+    log.disk.state().free_bytes = Some(0);
+    log.append(10, 500);
+    // A closing log stops after the first segment, instead of waiting for space.
+    log.wal.close();
+    assert!(!log.wal.turn());
+    let written = shared.inner.lock().index.marks.end();
+    assert!((1..10).contains(&written), "{written}");
+    assert_eq!(shared.inner.lock().tail.cache_start(), written);
+    assert_eq!(log.wal.read(0..10, usize::MAX).unwrap().len(), 10);
+}
+
+#[test]
+fn damage_to_the_last_entry_of_a_closed_log_is_not_mistaken_for_a_torn_write() {
+    let log = TestLog::new();
+    // The segment has just enough space for the last mark.
+    log.append_leaving(MARK_LEN as u64);
+    assert!(log.wal.turn());
+    log.wal.close();
+    assert!(!log.wal.turn());
+    let file = log.disk.open(&segment::name(1)).unwrap();
+    file.write_all_at(&[0xff], SEGMENT_BYTES / 2).unwrap();
+    let opened = Wal::open_idle(log.disk, SEGMENT_BYTES, None, log.fatal);
+    let error = opened.err().expect("the damage is detected");
+    assert!(error.to_string().contains(&segment::name(1)), "{error}");
+}
