@@ -132,3 +132,39 @@ pub(crate) fn step(writer: &mut Writer, rows_max: usize) -> Result<CompactionPro
         rows_deleted: deleted as u64,
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::Store;
+
+    #[test]
+    fn a_step_deletes_as_many_rows_as_its_limit_safely_allows() {
+        for rows_max in 4..14 {
+            let mut store = Store::memory();
+            for _ in 0..20 {
+                store.put("a", "");
+            }
+            store.compact(21).unwrap();
+            let progress = store.machine.compaction_step(rows_max).unwrap();
+            let allowed = rows_max - ROWS_PER_EVENT_MAX + 1..=rows_max;
+            assert!(
+                !progress.done && allowed.contains(&(progress.rows_deleted as usize)),
+                "{rows_max}: {progress:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_step_reads_a_limited_number_of_events_even_if_it_deletes_nothing() {
+        let mut store = Store::memory();
+        for number in 0..20 {
+            store.put(&format!("k{number}"), "");
+        }
+        store.compact(21).unwrap();
+        for done in [false, false, true] {
+            let progress = store.machine.compaction_step(8).unwrap();
+            assert_eq!((progress.done, progress.rows_deleted), (done, 0));
+        }
+    }
+}

@@ -176,7 +176,11 @@ fn holds_for(compare: &pb::Compare, version: &Version<'_>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{ids::Revision, schema::rows::Header};
+    use crate::{
+        fixture::{Store, bytes, op, success},
+        ids::Revision,
+        schema::rows::{Header, LARGE_VALUE_BYTES},
+    };
     use bytes::Bytes;
 
     fn compare(
@@ -255,5 +259,31 @@ mod tests {
         unknown.result = CompareResult::Equal as i32;
         unknown.target = 77;
         assert!(holds_for(&unknown, &version));
+    }
+
+    #[test]
+    fn a_large_value_is_compared_in_full() {
+        let mut store = Store::memory();
+        let value = "v".repeat(2 * LARGE_VALUE_BYTES);
+        store.put("k", &value);
+        let view = store.view();
+        for (operand, expected) in [(value.as_str(), true), (&value[1..], false), ("", false)] {
+            let operand = Some(TargetUnion::Value(bytes(operand)));
+            let equal = compare(CompareTarget::Value, CompareResult::Equal, operand);
+            assert_eq!(holds(&view.source(), &equal).unwrap(), expected);
+        }
+    }
+
+    #[test]
+    fn transactions_nested_beyond_the_depth_limit_are_rejected() {
+        let store = Store::memory();
+        let view = store.view();
+        let nest = |inner| success(vec![op(Request::RequestTxn(inner))]);
+        let deepest = (0..TXN_DEPTH_MAX).fold(TxnRequest::default(), |inner, _| nest(inner));
+        assert!(TxnPath::decide(&view.source(), &deepest).is_ok());
+        assert!(matches!(
+            TxnPath::decide(&view.source(), &nest(deepest)),
+            Err(ReadError::Rejected(Rejection::KeyNotFound))
+        ));
     }
 }

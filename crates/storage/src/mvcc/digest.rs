@@ -127,3 +127,37 @@ fn numbers<const N: usize>(out: &mut Vec<u8>, numbers: [i64; N]) {
         out.extend_from_slice(&number.to_be_bytes());
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn records_that_differ_in_one_number_have_different_digests() {
+        let lease = |id, ttl_secs, remaining_secs| DigestRecord::Lease {
+            id: LeaseId(id),
+            ttl_secs,
+            remaining_secs,
+        };
+        let alarm = |member, kind, raised| DigestRecord::Alarm {
+            member,
+            kind,
+            raised,
+        };
+        let records = [
+            lease(1, 60, 0),
+            lease(2, 60, 0),
+            lease(1, 61, 0),
+            lease(1, 60, 30),
+            alarm(1, 1, true),
+            alarm(2, 1, true),
+            alarm(1, 2, true),
+            alarm(1, 1, false),
+            DigestRecord::Compaction { revision: 5 },
+            DigestRecord::Compaction { revision: 6 },
+        ];
+        let digests = BTreeSet::from(records.map(|change| record(7, change)));
+        assert_eq!(digests.len(), records.len());
+    }
+}

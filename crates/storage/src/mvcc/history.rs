@@ -169,6 +169,7 @@ fn to_event(revision: Revision, row: &LogRow<'_>) -> Option<Event> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixture::Store;
 
     #[test]
     fn a_tombstone_without_a_key_is_no_event() {
@@ -181,5 +182,15 @@ mod tests {
             to_event(Revision::new(2, 0), &row)
         };
         assert!(event(b"").is_none() && event(b"k").is_some());
+    }
+
+    #[test]
+    fn values_count_towards_the_byte_limit() {
+        let mut store = Store::memory();
+        for _ in 0..5 {
+            store.put("k", &"v".repeat(99));
+        }
+        let returned = |bytes_max| store.view().history(2, 100, bytes_max).unwrap().len();
+        assert_eq!([200, 201].map(returned), [2, 3]);
     }
 }

@@ -12,6 +12,8 @@ pub(crate) mod current;
 pub(crate) mod digest;
 pub(crate) mod hash;
 pub(crate) mod history;
+#[cfg(test)]
+mod metered;
 pub(crate) mod overlay;
 pub(crate) mod range;
 pub(crate) mod versions;

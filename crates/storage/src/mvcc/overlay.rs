@@ -251,7 +251,10 @@ impl Scan for PendingScan<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backend::{Backend, Memory, get_owned};
+    use crate::{
+        backend::{Backend, Memory, get_owned},
+        mvcc::metered::Metered,
+    };
 
     fn keys(read: &dyn Read, from: &[u8], until: Option<&[u8]>) -> Vec<(Vec<u8>, Vec<u8>)> {
         let mut scan = read.scan(Family::Meta, from, until).unwrap();
@@ -308,5 +311,40 @@ mod tests {
         scan.advance().unwrap();
         scan.advance().unwrap();
         assert_eq!(scan.item(), None);
+    }
+
+    #[test]
+    fn a_scan_of_an_empty_range_stays_empty_after_a_seek() {
+        let base = Memory::default();
+        let mut overlay = Overlay::default();
+        overlay.put_meta(b"d", b"new");
+        overlay.put_meta(b"e", b"new");
+        let pending = overlay.over(&base);
+        let mut scan = pending.scan(Family::Meta, b"d", Some(b"d")).unwrap();
+        assert_eq!(scan.item(), None);
+        scan.seek(b"e").unwrap();
+        assert_eq!(scan.item(), None);
+    }
+
+    #[test]
+    fn prefetched_keys_save_only_the_lookups_of_missing_keys_in_their_range() {
+        let base = Memory::default();
+        let mut batch = WriteBatch::default();
+        batch.put(Family::Cur, b"c", b"old");
+        batch.put(Family::Cur, b"x", b"old");
+        batch.put(Family::Meta, b"b", b"old");
+        base.write(&batch).unwrap();
+        let prefetched = PrefetchedKeys {
+            first: "b".into(),
+            last: "d".into(),
+            keys: vec!["c".into()],
+        };
+        let (overlay, metered) = (Overlay::default(), Metered::new(&base));
+        let pending = overlay.over(&metered).with_prefetched(Some(&prefetched));
+        let exists = |family, key| get_owned(&pending, family, key).unwrap().is_some();
+        assert!(!exists(Family::Cur, b"b") && !exists(Family::Cur, b"d"));
+        assert_eq!(metered.reads(Family::Cur).lookups, 0);
+        assert!(exists(Family::Cur, b"c") && exists(Family::Cur, b"x"));
+        assert!(exists(Family::Meta, b"b"));
     }
 }

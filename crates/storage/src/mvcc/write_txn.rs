@@ -351,3 +351,27 @@ impl<'w> WriteTxn<'w> {
         self.changed(StateChange::LeaseRevoked(id));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{backend::Memory, fixture::bytes};
+
+    #[test]
+    fn keys_are_prefetched_unless_the_range_may_contain_too_many() {
+        let mut writer = Writer::open(Arc::new(Memory::default())).unwrap();
+        let keys = ["a", "c", "e"].map(bytes);
+        let mut txn = WriteTxn::begin(&mut writer);
+        for key in &keys {
+            txn.put(key, &Bytes::new(), 0, None);
+        }
+        txn.finish();
+        writer.write_out().unwrap();
+        for (keys_max, expected) in [(2, None), (3, Some(&keys[..])), (4, Some(&keys[..]))] {
+            let mut txn = WriteTxn::begin(&mut writer);
+            txn.prefetch((&keys[0], &keys[2]), keys_max).unwrap();
+            let found = txn.prefetched.as_ref().map(|found| found.keys.as_slice());
+            assert_eq!(found, expected, "at most {keys_max}");
+        }
+    }
+}

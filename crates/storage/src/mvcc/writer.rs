@@ -154,3 +154,54 @@ fn write_format(backend: &dyn Backend) -> Result<(), Fault> {
     batch.put(Family::Meta, meta::FORMAT, &format);
     backend.write(&batch)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        backend::{Memory, Rocks},
+        fixture::options,
+    };
+    use tempfile::TempDir;
+
+    #[test]
+    fn a_store_with_rows_but_no_format_number_is_rejected_unchanged() {
+        for family in Family::ALL {
+            let backend = Arc::new(Memory::default());
+            let mut batch = WriteBatch::default();
+            batch.put(family, b"foreign", b"row");
+            backend.write(&batch).unwrap();
+            let Err(Fault::Corrupt { detail, .. }) = Writer::open(backend.clone()) else {
+                panic!("a row in {} is not reported as corrupt", family.name());
+            };
+            assert_eq!(detail, "rows without a format number");
+            let format = get_owned(&*backend, Family::Meta, meta::FORMAT).unwrap();
+            assert_eq!(format, None);
+        }
+    }
+
+    #[test]
+    fn reopening_a_store_writes_nothing() {
+        let directory = TempDir::new().unwrap();
+        let backend = Arc::new(Rocks::open(&options(directory.path())).unwrap());
+        Writer::open(backend.clone()).unwrap();
+        let written = backend.unflushed_bytes();
+        assert!(written > 0, "a new store gets its format number");
+        Writer::open(backend.clone()).unwrap();
+        assert_eq!(backend.unflushed_bytes(), written);
+    }
+
+    #[test]
+    fn the_format_number_is_written_only_when_it_increases() {
+        let mut writer = Writer::open(Arc::new(Memory::default())).unwrap();
+        for (format, writes) in [
+            (schema::FORMAT_WITH_BUMP, 1),
+            (schema::FORMAT_WITH_BUMP, 0),
+            (schema::FORMAT_WITH_AUTH, 0),
+        ] {
+            writer.raise_format(format);
+            assert_eq!(writer.overlay.changes().operations().count(), writes);
+            writer.write_out().unwrap();
+        }
+    }
+}

@@ -1,13 +1,12 @@
 use super::*;
 use crate::{
-    backend::{Backend, Memory, Scan, WriteBatch},
-    mvcc::overlay::Overlay,
+    backend::{Backend, Memory, WriteBatch},
+    mvcc::{
+        metered::{Metered, Reads},
+        overlay::Overlay,
+    },
 };
-use std::{
-    collections::BTreeSet,
-    ops::Bound,
-    sync::atomic::{AtomicU64, Ordering},
-};
+use std::{collections::BTreeSet, ops::Bound};
 
 /// A set of keys with its store and count table.
 struct Fixture {
@@ -178,59 +177,6 @@ fn random_changes_in_chunks_of_all_sizes() {
     }
 }
 
-/// A store that counts the bytes that are read.
-struct Metered<'a> {
-    read: &'a dyn Read,
-    bytes: AtomicU64,
-}
-
-struct MeteredScan<'a> {
-    scan: Box<dyn Scan + 'a>,
-    bytes: &'a AtomicU64,
-}
-
-impl Read for Metered<'_> {
-    fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, Fault> {
-        self.read.get(family, key, found)
-    }
-
-    fn scan<'a>(
-        &'a self,
-        family: Family,
-        from: &[u8],
-        until: Option<&[u8]>,
-    ) -> Result<Box<dyn Scan + 'a>, Fault> {
-        let scan = self.read.scan(family, from, until)?;
-        let bytes = &self.bytes;
-        let scan = MeteredScan { scan, bytes };
-        scan.meter();
-        Ok(Box::new(scan))
-    }
-}
-
-impl MeteredScan<'_> {
-    fn meter(&self) {
-        let bytes = self.scan.item().map_or(0, |(_, row)| row.len() as u64);
-        self.bytes.fetch_add(bytes, Ordering::Relaxed);
-    }
-}
-
-impl Scan for MeteredScan<'_> {
-    fn item(&self) -> Option<(&[u8], &[u8])> {
-        self.scan.item()
-    }
-
-    fn advance(&mut self) -> Result<(), Fault> {
-        self.scan.advance()?;
-        self.meter();
-        Ok(())
-    }
-
-    fn seek(&mut self, key: &[u8]) -> Result<(), Fault> {
-        self.scan.seek(key)
-    }
-}
-
 impl Fixture {
     /// Creates a key with a row of `bytes` bytes.
     fn create_large(&mut self, key: &[u8], bytes: usize) {
@@ -244,17 +190,54 @@ impl Fixture {
 
     /// Returns the number of bytes that are read to count a span.
     fn read_to_count(&self, from: &[u8], until: &[u8]) -> u64 {
-        let metered = Metered {
-            read: &self.backend,
-            bytes: AtomicU64::new(0),
-        };
+        self.reads_of_count(from, until).bytes
+    }
+
+    /// Counts a span, checks the result, and returns the reads of `cur`.
+    fn reads_of_count(&self, from: &[u8], until: &[u8]) -> Reads {
+        let metered = Metered::new(&self.backend);
         let span = KeySpan::new(from, until);
         let count = self.counts.table().count(&metered, span).unwrap();
         let keys = self
             .keys
             .range::<[u8], _>((Bound::Included(from), Bound::Excluded(until)));
         assert_eq!(count, keys.count() as u64);
-        metered.bytes.into_inner()
+        metered.reads(Family::Cur)
+    }
+
+    /// Loads a stored table whose blocks have these numbers of keys, starting at `key(0)`.
+    fn with_blocks(sizes: &[u32]) -> Self {
+        let mut live = Self::new();
+        let mut next = 0;
+        for &size in sizes {
+            let first = if next == 0 { Vec::new() } else { key(next) };
+            let mut row = Vec::new();
+            varint::put(&mut row, u64::from(size));
+            live.overlay.put_meta(&meta::count(&first), &row);
+            (next..next + size).for_each(|number| live.create(&key(number)));
+            next += size;
+        }
+        live.backend.write(live.overlay.changes()).unwrap();
+        live.overlay.clear();
+        live.counts = Counts::new(CountTable::load(&live.backend).unwrap());
+        live
+    }
+
+    /// Overwrites a key with a row of `bytes` bytes.
+    fn rewrite(&mut self, key: &[u8], bytes: usize) {
+        let key = Bytes::copy_from_slice(key);
+        let bytes = self
+            .overlay
+            .put_current(&key, |row| row.resize(row.len() + bytes, 7));
+        self.counts.rewritten(&key, bytes);
+    }
+
+    /// Stores the changes and returns the number of keys in each block.
+    fn stored_sizes(&mut self) -> Vec<u64> {
+        self.store();
+        self.check_stored();
+        let blocks = blocks(self.counts.table());
+        blocks.iter().map(|block| block.keys).collect()
     }
 }
 
@@ -374,4 +357,146 @@ fn a_damaged_count_table_is_rejected() {
         Counts::default().deleted(b"x").is_err(),
         "a key that was never counted"
     );
+}
+
+#[test]
+fn a_full_block_is_split_evenly_by_the_next_key() {
+    let mut live = Fixture::with_blocks(&[511]);
+    live.create(&key(511));
+    assert_eq!(live.stored_sizes(), [512]);
+    live.create(&key(512));
+    assert_eq!(live.stored_sizes(), [257, 256]);
+}
+
+#[test]
+fn a_block_of_more_than_a_mebibyte_is_split_by_size() {
+    let mut live = Fixture::new();
+    for number in 0..8 {
+        live.create_large(&key(number), 128 << 10);
+    }
+    assert_eq!(live.stored_sizes(), [8]);
+    live.create_large(&key(8), 128 << 10);
+    // With their keys, four rows would exceed the target size.
+    assert_eq!(live.stored_sizes(), [3, 3, 3]);
+}
+
+#[test]
+fn a_block_with_one_huge_row_is_not_scanned_for_a_split() {
+    let mut live = Fixture::new();
+    live.create_large(b"k", 2 << 20);
+    let metered = Metered::new(&live.backend);
+    live.counts.store(&mut live.overlay, &metered).unwrap();
+    assert_eq!(metered.reads(Family::Cur), Reads::default());
+}
+
+#[test]
+fn overwriting_keys_with_large_rows_splits_their_block() {
+    let mut live = Fixture::with_blocks(&[6]);
+    for number in 0..6 {
+        live.rewrite(&key(number), 200_000);
+    }
+    assert_eq!(live.stored_sizes(), [2, 2, 2]);
+}
+
+#[test]
+fn overwriting_a_key_with_a_small_row_stores_no_block() {
+    let mut live = Fixture::with_blocks(&[6]);
+    live.rewrite(&key(0), 1000);
+    live.counts.store(&mut live.overlay, &live.backend).unwrap();
+    let mut operations = live.overlay.changes().operations();
+    assert!(operations.all(|operation| operation.family == Family::Cur));
+}
+
+#[test]
+fn deleting_large_rows_makes_room_in_their_block() {
+    let mut live = Fixture::new();
+    for number in 0..10 {
+        live.create_large(&key(number), 100_000);
+    }
+    assert_eq!(live.stored_sizes(), [10]);
+    for number in 0..5 {
+        live.delete(&key(number));
+        live.create_large(&key(10 + number), 100_000);
+    }
+    assert_eq!(live.stored_sizes(), [10]);
+}
+
+#[test]
+fn a_block_is_merged_only_below_the_minimum_number_of_keys() {
+    let mut live = Fixture::with_blocks(&[65, 100]);
+    live.delete(&key(0));
+    assert_eq!(live.stored_sizes(), [64, 100]);
+    live.delete(&key(1));
+    assert_eq!(live.stored_sizes(), [163]);
+}
+
+#[test]
+fn a_merged_block_has_the_bytes_of_both_blocks() {
+    let mut live = Fixture::with_blocks(&[1, 1]);
+    live.rewrite(&key(0), 200_000);
+    live.rewrite(&key(1), 200_000);
+    assert_eq!(live.stored_sizes(), [2]);
+    live.create_large(&key(2), 500_000);
+    assert_eq!(live.stored_sizes(), [3]);
+    live.create_large(&key(3), 200_000);
+    assert_eq!(live.stored_sizes(), [2, 1, 1]);
+}
+
+#[test]
+fn the_first_block_of_a_run_merges_into_the_previous_run() {
+    let boundary = RUN_BLOCKS_MAX / 2;
+    let mut sizes = vec![1; boundary + 3];
+    (sizes[boundary - 1], sizes[boundary]) = (100, 10);
+    let mut live = Fixture::with_blocks(&sizes);
+    assert_eq!(live.counts.table().runs[1].blocks[0].keys, 10);
+    live.delete(&key(boundary as u32 + 100));
+    assert_eq!(live.stored_sizes()[boundary - 1..], [109, 1, 1]);
+    live.check();
+}
+
+/// A change copies the run of its block, so runs must stay short.
+#[test]
+fn a_run_with_too_many_blocks_is_split_in_half() {
+    let empty_blocks = |numbers: std::ops::Range<u32>| -> Vec<Block> {
+        numbers
+            .map(|number| Block::new(key(number).into(), 0))
+            .collect()
+    };
+    let lengths = |table: &CountTable| -> Vec<usize> {
+        table.runs.iter().map(|run| run.blocks.len()).collect()
+    };
+    let mut table = CountTable::default();
+    table.replace(table.locate(b""), empty_blocks(0..64));
+    assert_eq!(lengths(&table), [64]);
+    table.replace(table.locate(&key(63)), empty_blocks(63..66));
+    assert_eq!(lengths(&table), [33, 33]);
+}
+
+#[test]
+fn the_upper_bound_for_an_empty_span_is_zero() {
+    let live = Fixture::with_blocks(&[10, 10]);
+    for (from, until) in [(5, 5), (6, 5), (15, 5)] {
+        let (from, until) = (key(from), key(until));
+        let span = KeySpan::new(&from, &until);
+        assert_eq!(live.counts.table().count_at_most(span), 0);
+    }
+}
+
+#[test]
+fn counting_whole_blocks_reads_nothing() {
+    let live = Fixture::with_blocks(&[10, 10, 10, 10]);
+    assert_eq!(live.reads_of_count(&key(10), &key(30)), Reads::default());
+}
+
+#[test]
+fn a_count_scans_the_cheaper_side_of_a_block() {
+    let mut live = Fixture::new();
+    for number in 0..500 {
+        live.create_large(&key(number), 1000);
+    }
+    assert_eq!(live.stored_sizes(), [500]);
+    let most = live.reads_of_count(&key(2), &key(498));
+    assert!(most.rows < 50, "{most:?}");
+    let few = live.reads_of_count(&key(200), &key(220));
+    assert_eq!((few.scans, few.rows), (1, 20));
 }

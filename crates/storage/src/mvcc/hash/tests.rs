@@ -293,3 +293,14 @@ fn compacted_and_future_revisions_are_rejected() {
     assert_eq!(rejection(3), None);
     assert_eq!(rejection(-1), None);
 }
+
+#[test]
+fn a_step_reads_a_limited_number_of_rows() {
+    let mut store = Store::memory();
+    for _ in 0..10 {
+        store.put("a", "1");
+    }
+    let mut task = store.view().hash_kv(0).unwrap();
+    let done = [4, 4, 4].map(|rows_max| task.step(rows_max).unwrap().is_some());
+    assert_eq!(done, [false, false, true]);
+}

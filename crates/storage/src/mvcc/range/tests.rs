@@ -1,6 +1,8 @@
 use super::*;
-use crate::fixture::{Store, range_request, text};
+use crate::fixture::{Store, delete_op, put_op, range_request, success, text};
+use crate::mvcc::metered::{Metered, Reads};
 use crate::read::EncodedResponse;
+use crate::schema::{Family, rows::LARGE_VALUE_BYTES};
 use prost::Message as _;
 
 /// Writes `a` at revisions 2 and 5, `b` at 3, `c` at 4 (deleted at 6), and `a\0` at 7.
@@ -431,5 +433,153 @@ fn a_sorted_range_with_a_small_limit_returns_the_right_keys() {
             );
             assert_eq!((few.more, few.count), (limit < 1000, 1000));
         }
+    }
+}
+
+#[test]
+fn with_a_filter_all_keys_are_sorted_even_without_an_order() {
+    let store = store();
+    for (min_mod_revision, min_create_revision) in [(1, 0), (0, 1)] {
+        let answer = query(&store, |request| {
+            request.set_sort_target(SortTarget::Mod);
+            request.limit = 1;
+            request.min_mod_revision = min_mod_revision;
+            request.min_create_revision = min_create_revision;
+        });
+        assert_eq!(keys(&answer), "b");
+    }
+}
+
+#[test]
+fn a_single_key_is_returned_with_its_large_value() {
+    let mut store = Store::memory();
+    let value = "v".repeat(2 * LARGE_VALUE_BYTES);
+    store.put("k", &value);
+    assert_eq!(store.list("k", "", 0), [("k".to_owned(), value)]);
+}
+
+/// Answers a request and returns its reads of `cur`, `ver` and `log`.
+fn metered(store: &Store, request: &pb::RangeRequest) -> (pb::RangeResponse, [Reads; 3]) {
+    let view = store.view();
+    let read = Metered::new(view.snapshot());
+    let source = Source {
+        read: &read,
+        ..view.source()
+    };
+    let answer = source.range(request).unwrap();
+    let families = [Family::Cur, Family::Ver, Family::Log];
+    (answer, families.map(|family| read.reads(family)))
+}
+
+/// Creates `count` keys, starting at `k0000`, in revision 2.
+fn numbered(count: usize) -> Store {
+    let mut store = Store::memory();
+    let puts = (0..count).map(|number| put_op(&format!("k{number:04}"), ""));
+    store.txn(success(puts.collect())).unwrap();
+    store
+}
+
+fn count_at(revision: i64) -> pb::RangeRequest {
+    pb::RangeRequest {
+        revision,
+        count_only: true,
+        ..range_request("k", "l")
+    }
+}
+
+#[test]
+fn a_count_reads_the_history_only_for_a_recent_revision() {
+    let mut store = numbered(10);
+    for _ in 0..150 {
+        store.put("other", "");
+    }
+    let now = store.put("k-new", "");
+    let (recent, [_, ver, log]) = metered(&store, &count_at(now - 5));
+    assert_eq!((recent.count, ver.scans, log.rows), (10, 0, 5));
+    let (old, [_, ver, log]) = metered(&store, &count_at(now - 100));
+    assert_eq!((old.count, ver.scans, log.rows), (10, 1, 0));
+}
+
+#[test]
+fn a_count_stops_reading_the_history_in_a_revision_with_many_events() {
+    let mut store = numbered(10);
+    let mut operations: Vec<_> = (0..200)
+        .map(|number| put_op(&format!("other{number}"), ""))
+        .collect();
+    operations.push(delete_op("k0000", ""));
+    store.txn(success(operations)).unwrap();
+    let (answer, [_, _, log]) = metered(&store, &count_at(2));
+    assert_eq!(answer.count, 10);
+    assert!(log.rows <= GROWTH_EVENTS_MIN as u64, "{log:?}");
+}
+
+#[test]
+fn a_page_in_key_order_reads_its_keys_once_and_stops_at_the_limit() {
+    // The page starts in the first of four count blocks and ends in the second.
+    let store = numbered(1024);
+    for order in [SortOrder::None, SortOrder::Ascend] {
+        let mut request = pb::RangeRequest {
+            limit: 200,
+            ..range_request("k0100", "\0")
+        };
+        request.set_sort_order(order);
+        let (page, [cur, ..]) = metered(&store, &request);
+        assert_eq!((page.kvs.len(), page.count, cur.scans), (200, 924, 1));
+        assert!(cur.rows <= 202, "{cur:?}");
+    }
+}
+
+#[test]
+fn an_empty_span_opens_no_scan() {
+    let mut store = numbered(3);
+    let now = store.put("other", "");
+    let view = store.view();
+    let read = Metered::new(view.snapshot());
+    let source = Source {
+        read: &read,
+        counts: None,
+        ..view.source()
+    };
+    for revision in [now, now - 1] {
+        assert_eq!(source.count(KeySpan::new(b"l", b"k"), revision).unwrap(), 0);
+    }
+    assert_eq!(Family::ALL.map(|family| read.reads(family).scans), [0; 4]);
+}
+
+#[test]
+fn a_sorted_range_drops_keys_beyond_the_limit_once_it_has_buffered_many() {
+    let mut request = pb::RangeRequest {
+        limit: 2,
+        ..range_request("k", "l")
+    };
+    request.set_sort_order(SortOrder::Descend);
+    let plan = Plan::of(&request);
+    let mut buffered = numbered(200)
+        .view()
+        .range(&range_request("k", "l"))
+        .unwrap();
+    let mut few = buffered.kvs[..10].to_vec();
+    plan.prune(&mut few);
+    assert_eq!(few, buffered.kvs[..10]);
+    plan.prune(&mut buffered.kvs);
+    assert_eq!(keys(&buffered), "k0199 k0198");
+}
+
+#[test]
+fn small_rows_are_copied_into_a_few_shared_buffers() {
+    let version = Version {
+        key: &[1; 30],
+        header: Default::default(),
+        value: &[2; 70],
+    };
+    for values in [Values::Load, Values::Skip] {
+        let mut copier = Copier::default();
+        let kvs: Vec<_> = (0..1000).map(|_| copier.copy(&version, values)).collect();
+        // In a shared buffer, each key directly follows the previous row.
+        let gaps = kvs.windows(2).filter(|pair| {
+            let end = pair[0].key.as_ptr_range().end.addr() + pair[0].value.len();
+            pair[1].key.as_ptr().addr() != end
+        });
+        assert!(gaps.count() < 10, "{values:?}");
     }
 }
