@@ -51,3 +51,16 @@ fn fault_at(dir: &Path, error: &io::Error) -> Fault {
 fn sync(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn syncing_a_missing_directory_fails() {
+        let dir = tempfile::tempdir().unwrap();
+        sync(dir.path()).unwrap();
+        let error = sync(&dir.path().join("missing")).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::NotFound);
+    }
+}

@@ -112,3 +112,23 @@ impl WriteBatch {
         self.operations.shrink_to(KEPT_OPERATIONS_MAX);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clear_keeps_the_memory_of_ordinary_batches_only() {
+        for (rows, is_kept) in [(1000, true), (100_000, false)] {
+            let mut batch = WriteBatch::default();
+            for _ in 0..rows {
+                batch.put(Family::Log, b"key", &[0; 64]);
+            }
+            let bytes = batch.bytes();
+            batch.clear();
+            assert_eq!((batch.len(), batch.bytes()), (0, 0));
+            assert_eq!(batch.bytes.capacity() >= bytes, is_kept);
+            assert_eq!(batch.operations.capacity() >= rows, is_kept);
+        }
+    }
+}

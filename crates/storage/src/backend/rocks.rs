@@ -472,3 +472,6 @@ impl Scan for RocksScan<'_> {
         self.hit_limit
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -320,3 +320,15 @@ fn a_failed_file_rewrite_is_reported() {
     let message = backend.compact_files().unwrap_err().to_string();
     assert!(message.contains("failed; see"), "{message}");
 }
+
+#[test]
+fn a_scan_that_reaches_the_end_has_not_hit_its_limit() {
+    let directory = TempDir::new().unwrap();
+    for backend in engines(&directory) {
+        write(&*backend, &[("a", Some("1")), ("b", None)]);
+        let snapshot = backend.snapshot();
+        let mut scan = snapshot.scan_limited(Family::Log, b"", None, 10).unwrap();
+        scan.advance().unwrap();
+        assert_eq!((scan.item(), scan.hit_limit()), (None, false));
+    }
+}

@@ -589,3 +589,82 @@ fn a_full_disk_without_a_handler_is_a_fault() {
     assert!(matches!(full.apply_batch(&all), Err(Fault::Backend(_))));
     assert_eq!(full.read_handle().view().revision(), 1);
 }
+
+/// Returns an in-memory store and its engine.
+fn store_and_engine() -> (Store, Arc<Memory>) {
+    let engine = Arc::new(Memory::default());
+    let store = Store {
+        machine: StateMachine::on(engine.clone()).unwrap(),
+        ..Store::memory()
+    };
+    (store, engine)
+}
+
+/// Returns a batch with one put. The value is written twice, to `cur` and to `log`.
+fn put_of(store: &mut Store, value_bytes: usize) -> [Entry; 1] {
+    let key = format!("k{}", store.index);
+    [store.command(Verb::Put(put_request(&key, &"x".repeat(value_bytes), 0)))]
+}
+
+#[test]
+fn try_apply_batch_completes_a_batch_unless_the_engine_is_busy() {
+    for is_busy in [false, true] {
+        let (mut store, engine) = store_and_engine();
+        engine.set_busy(is_busy);
+        let put = put_of(&mut store, 1);
+        let batch = store.machine.try_apply_batch(&put).unwrap();
+        assert_eq!(batch.is_none(), is_busy);
+        assert_eq!(store.list("k0", "", 0).is_empty(), is_busy);
+    }
+}
+
+/// The quota check reads the cached size, so writes that don't wait must update it too.
+#[test]
+fn db_size_is_measured_after_a_few_kilobytes_have_been_written() {
+    let (mut store, engine) = store_and_engine();
+    let reads = store.machine.read_handle();
+    let empty = reads.db_bytes();
+    // A batch that has to wait counts once, when it is written.
+    let put = put_of(&mut store, 1300);
+    engine.set_busy(true);
+    assert!(store.machine.try_apply_batch(&put).unwrap().is_none());
+    engine.set_busy(false);
+    store.machine.apply_batch(&put).unwrap();
+    assert_eq!(reads.db_bytes(), empty);
+    let put = put_of(&mut store, 1300);
+    assert!(store.machine.try_apply_batch(&put).unwrap().is_some());
+    let measured = reads.db_bytes();
+    assert!(measured > empty + 2600);
+    let put = put_of(&mut store, 4096);
+    assert!(store.machine.try_apply_batch(&put).unwrap().is_some());
+    assert!(reads.db_bytes() > measured + 4096);
+}
+
+#[test]
+fn a_large_store_is_measured_less_often() {
+    let mut store = Store::memory();
+    let reads = store.machine.read_handle();
+    store.put("large", &"x".repeat(8 << 20));
+    let measured = reads.db_bytes();
+    assert!(measured > 8 << 20);
+    store.put("a", &"x".repeat(4 << 10));
+    assert_eq!(reads.db_bytes(), measured);
+    store.put("b", &"x".repeat(8 << 10));
+    assert!(reads.db_bytes() > measured);
+}
+
+/// The files of a replaced store must not be deleted while a flush still writes to them.
+#[test]
+fn a_replaced_store_is_in_use_until_its_flush_ends() {
+    let (store, engine) = store_and_engine();
+    let (mut machine, (sender, receiver)) = (store.machine, std::sync::mpsc::channel());
+    let flusher = machine.flusher();
+    engine.while_flushing(move || {
+        let old = machine.switch_to(StateMachine::in_memory());
+        assert!(old.is_in_use());
+        assert!(sender.send(old).is_ok());
+    });
+    drop(engine);
+    flusher.flush().unwrap();
+    assert!(!receiver.try_recv().unwrap().is_in_use());
+}

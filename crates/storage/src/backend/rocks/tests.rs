@@ -1,0 +1,380 @@
+//! Tests that control RocksDB's compactions or read its statistics.
+
+use super::*;
+use crate::{
+    StateMachine,
+    backend::get_owned,
+    fixture::{noise, options},
+    schema::rows::LARGE_VALUE_BYTES,
+    state_machine::Flusher,
+};
+use std::collections::BTreeSet;
+use tempfile::TempDir;
+
+/// A database without automatic compactions, so that only the test rewrites files.
+struct Manual {
+    rocks: Rocks,
+    flusher: Flusher,
+    directory: TempDir,
+}
+
+impl Manual {
+    fn new() -> Self {
+        let directory = TempDir::new().unwrap();
+        let rocks = Rocks::open(&options(directory.path())).unwrap();
+        let flusher = StateMachine::on(Arc::new(rocks.clone())).unwrap().flusher();
+        let manual = Self {
+            rocks,
+            flusher,
+            directory,
+        };
+        for family in Family::ALL {
+            manual.set(family, "disable_auto_compactions", "true");
+        }
+        manual
+    }
+
+    fn set(&self, family: Family, option: &str, value: &str) {
+        let database = &self.rocks.database;
+        let family = database.family(family);
+        database
+            .db
+            .set_options_cf(family, &[(option, value)])
+            .unwrap();
+    }
+
+    /// Writes and flushes rows with the same value. Deletes them if `value` is `None`.
+    fn write_file(&self, family: Family, numbers: impl Iterator<Item = u32>, value: Option<&[u8]>) {
+        for number in numbers {
+            self.rocks.write(&row(family, number, value)).unwrap();
+        }
+        self.rocks.flush().unwrap();
+    }
+
+    /// Merges files as an automatic compaction would. Deleted large values become garbage in their
+    /// blob files.
+    fn merge(&self, family: Family) {
+        let database = &self.rocks.database;
+        let (from, to) = (None::<&[u8]>, None::<&[u8]>);
+        database
+            .db
+            .compact_range_cf(database.family(family), from, to);
+    }
+
+    /// The names of the live table files of a family.
+    fn files(&self, family: Family) -> BTreeSet<String> {
+        let files = self.rocks.database.db.live_files().unwrap().into_iter();
+        files
+            .filter(|file| file.column_family_name == family.name())
+            .map(|file| file.name)
+            .collect()
+    }
+
+    /// Returns a statistic of the table files of a family.
+    fn table_property(&self, family: Family, name: &str) -> u64 {
+        let database = &self.rocks.database;
+        let all = properties::AGGREGATED_TABLE_PROPERTIES;
+        let text = database.db.property_value_cf(database.family(family), all);
+        let text = text.unwrap().unwrap();
+        let value = text.split("; ").find_map(|field| field.strip_prefix(name));
+        value.expect(&text).parse().unwrap()
+    }
+
+    /// The number of large values in the blob files, including deleted ones.
+    fn large_values(&self) -> u64 {
+        self.rocks.database.blobs().unwrap().0 / LARGE_VALUE_BYTES as u64
+    }
+}
+
+fn row(family: Family, number: u32, value: Option<&[u8]>) -> WriteBatch {
+    let mut batch = WriteBatch::default();
+    match value {
+        Some(value) => {
+            batch.put(family, &number.to_be_bytes(), value);
+        }
+        None => batch.delete(family, &number.to_be_bytes()),
+    }
+    batch
+}
+
+/// Returns a database with ten large values in one blob file.
+fn with_large_values() -> Manual {
+    let manual = Manual::new();
+    manual.write_file(Family::Log, 0..10, Some(&noise(LARGE_VALUE_BYTES, 1)));
+    manual.merge(Family::Log);
+    assert_eq!(manual.large_values(), 10);
+    manual
+}
+
+/// Returns a database in which `log` has 100 rows, with a damaged block among the middle ones, and
+/// the name of the damaged file.
+fn with_a_damaged_block() -> (Manual, String) {
+    let manual = Manual::new();
+    for number in 0..100 {
+        let value = noise(4096, number.into());
+        manual
+            .rocks
+            .write(&row(Family::Log, number, Some(&value)))
+            .unwrap();
+    }
+    manual.rocks.flush().unwrap();
+    manual.rocks.verify_files().unwrap();
+    let name = manual.files(Family::Log).pop_first().unwrap();
+    let path = manual.directory.path().join(name.trim_start_matches('/'));
+    let mut bytes = std::fs::read(&path).unwrap();
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    std::fs::write(&path, bytes).unwrap();
+    (manual, name)
+}
+
+#[test]
+fn verification_names_a_damaged_file() {
+    let (manual, name) = with_a_damaged_block();
+    let message = manual.rocks.verify_files().unwrap_err().to_string();
+    assert!(message.contains(&name), "{message}");
+}
+
+/// If the scan ended silently, a range request would return only some of its keys.
+#[test]
+fn a_scan_fails_at_a_damaged_block() {
+    let (manual, name) = with_a_damaged_block();
+    let mut scan = manual.rocks.scan(Family::Log, b"", None).unwrap();
+    let fault = (0..100).find_map(|_| scan.advance().err());
+    let message = fault.expect("the scan must fail").to_string();
+    assert!(message.contains(&name), "{message}");
+    assert!(!scan.hit_limit());
+}
+
+#[test]
+fn a_limited_scan_reports_that_it_stopped_among_deleted_rows() {
+    let manual = Manual::new();
+    manual.write_file(Family::Log, 0..100, Some(b"v"));
+    manual.write_file(Family::Log, 1..99, None);
+    let snapshot = manual.rocks.snapshot();
+    for (deleted_max, expected) in [(10, (1, true)), (1000, (2, false))] {
+        let mut scan = snapshot
+            .scan_limited(Family::Log, b"", None, deleted_max)
+            .unwrap();
+        let mut rows = 0;
+        while scan.item().is_some() {
+            rows += 1;
+            scan.advance().unwrap();
+        }
+        assert_eq!((rows, scan.hit_limit()), expected);
+    }
+}
+
+/// Stalls writes by lowering a limit on the number of level-0 files to one.
+fn stalled_by(limit: &str) -> Manual {
+    let manual = Manual::new();
+    // RocksDB ignores the limits while automatic compactions are disabled. One file is too few to
+    // start a compaction.
+    manual.set(Family::Log, "disable_auto_compactions", "false");
+    manual.set(Family::Log, limit, "1");
+    assert!(!manual.flusher.write_stalled());
+    manual.write_file(Family::Log, 0..1, Some(b"v"));
+    manual
+}
+
+#[test]
+fn delayed_and_stopped_writes_are_both_reported_as_a_stall() {
+    for limit in [
+        "level0_slowdown_writes_trigger",
+        "level0_stop_writes_trigger",
+    ] {
+        let manual = stalled_by(limit);
+        assert!(manual.flusher.write_stalled(), "{limit}");
+        manual.merge(Family::Log);
+        assert!(!manual.flusher.write_stalled(), "{limit}");
+    }
+}
+
+#[test]
+fn try_write_writes_nothing_during_a_stall() {
+    let manual = stalled_by("level0_stop_writes_trigger");
+    let batch = row(Family::Log, 7, Some(b"v"));
+    let read = || get_owned(&manual.rocks, Family::Log, &7u32.to_be_bytes()).unwrap();
+    assert!(!manual.rocks.try_write(&batch).unwrap());
+    assert_eq!((read(), manual.flusher.unflushed_bytes()), (None, 0));
+    manual.merge(Family::Log);
+    assert!(manual.rocks.try_write(&batch).unwrap());
+    assert_eq!(read(), Some(b"v".to_vec()));
+}
+
+#[test]
+fn try_write_does_not_mistake_an_error_for_a_stall() {
+    let directory = TempDir::new().unwrap();
+    drop(Rocks::open(&options(directory.path())).unwrap());
+    let rocks = Rocks::open_read_only(&options(directory.path())).unwrap();
+    let written = rocks.try_write(&row(Family::Log, 0, Some(b"v")));
+    assert!(matches!(written, Err(Fault::Backend(_))), "{written:?}");
+}
+
+/// The housekeeper flushes by this number to limit memory. Small rows take several times their own
+/// size in a memtable.
+#[test]
+fn unflushed_bytes_approximate_the_memory_of_small_rows() {
+    let manual = Manual::new();
+    let mut batch = WriteBatch::default();
+    for number in 0..5000u32 {
+        batch.put(Family::Log, &number.to_be_bytes(), b"v");
+    }
+    manual.rocks.write(&batch).unwrap();
+    let memory = manual.rocks.sizes().unwrap().data_bytes;
+    let unflushed = manual.flusher.unflushed_bytes();
+    assert!(
+        (memory / 2..memory * 2).contains(&unflushed),
+        "{unflushed} {memory}"
+    );
+}
+
+#[test]
+fn a_little_garbage_needs_no_blob_gc_but_can_be_reclaimed() {
+    let manual = with_large_values();
+    manual.write_file(Family::Log, 1..10, None);
+    manual.merge(Family::Log);
+    assert_eq!(manual.large_values(), 10);
+    assert!(!manual.flusher.needs_blob_gc().unwrap());
+    manual.flusher.compact_values().unwrap();
+    assert_eq!(manual.large_values(), 1);
+    let kept = get_owned(&manual.rocks, Family::Log, &0u32.to_be_bytes()).unwrap();
+    assert_eq!(kept, Some(noise(LARGE_VALUE_BYTES, 1)));
+}
+
+/// Blob garbage collection copies all live values, so it must free at least as much as it copies.
+#[test]
+fn blob_gc_waits_until_half_of_the_large_values_are_garbage() {
+    let manual = Manual::new();
+    // One memtable and one blob file hold many values, so that no file is all garbage.
+    manual.set(Family::Log, "write_buffer_size", "33554432");
+    manual.write_file(Family::Log, 0..136, Some(&noise(1 << 20, 1)));
+    manual.write_file(Family::Log, (0..132).step_by(2), None);
+    manual.merge(Family::Log);
+    assert!(manual.rocks.database.blobs().unwrap().1 >= DEAD_BLOBS_MIN);
+    assert!(!manual.flusher.needs_blob_gc().unwrap());
+    manual.write_file(Family::Log, [21, 61, 101].into_iter(), None);
+    manual.merge(Family::Log);
+    assert!(manual.flusher.needs_blob_gc().unwrap());
+}
+
+#[test]
+fn a_defragmentation_reclaims_deleted_large_values() {
+    // The deletions are still tombstones, or an earlier compaction has turned them into garbage.
+    for is_merged in [false, true] {
+        let manual = with_large_values();
+        manual.write_file(Family::Log, 0..3, None);
+        if is_merged {
+            manual.merge(Family::Log);
+        }
+        manual.flusher.compact_files().unwrap();
+        assert_eq!(manual.large_values(), 7, "{is_merged}");
+    }
+}
+
+#[test]
+fn a_defragmentation_leaves_large_values_without_garbage_alone() {
+    let manual = with_large_values();
+    let before = manual.files(Family::Log);
+    manual.flusher.compact_files().unwrap();
+    assert_eq!(manual.files(Family::Log), before);
+}
+
+#[test]
+fn a_defragmentation_of_small_values_rewrites_only_files_with_deleted_rows() {
+    let manual = Manual::new();
+    manual.write_file(Family::Log, 0..10, Some(b"v"));
+    manual.merge(Family::Log);
+    let untouched = manual.files(Family::Log);
+    manual.write_file(Family::Log, 10..20, Some(b"v"));
+    manual.merge(Family::Log);
+    manual.write_file(Family::Log, 12..15, None);
+    manual.flusher.compact_files().unwrap();
+    assert!(untouched.is_subset(&manual.files(Family::Log)));
+    assert_eq!(manual.table_property(Family::Log, "# entries="), 17);
+}
+
+#[test]
+fn a_defragmentation_rewrites_current_rows_only_if_many_are_deleted() {
+    for (deleted, rows_left) in [(5, 1005), (40, 960)] {
+        let manual = Manual::new();
+        for number in 0..1000 {
+            let value = noise(64, number.into());
+            manual
+                .rocks
+                .write(&row(Family::Cur, number, Some(&value)))
+                .unwrap();
+        }
+        manual.merge(Family::Cur);
+        manual.write_file(Family::Cur, 0..deleted, None);
+        manual.flusher.compact_files().unwrap();
+        assert_eq!(manual.table_property(Family::Cur, "# entries="), rows_left);
+    }
+}
+
+/// A shutdown must not wait for a rewrite of the whole store.
+#[test]
+fn no_file_is_rewritten_after_compactions_are_stopped() {
+    let manual = with_large_values();
+    manual.write_file(Family::Log, 0..3, None);
+    let before = manual.files(Family::Log);
+    manual.flusher.stop_compacting();
+    manual.flusher.compact_files().unwrap();
+    manual.flusher.compact_values().unwrap();
+    assert_eq!(manual.files(Family::Log), before);
+}
+
+/// Writes until RocksDB starts a new memtable, but at most 8 MiB. Returns the number of bytes.
+fn memtable_capacity(options: &StorageOptions, family: Family) -> u64 {
+    let rocks = Rocks::open(options).unwrap();
+    let value = [0; 8 << 10];
+    let fitting = (1..=1024).take_while(|&number| {
+        rocks.write(&row(family, number, Some(&value))).unwrap();
+        let rows = properties::NUM_ENTRIES_ACTIVE_MEM_TABLE;
+        rocks.database.property(family, rows).unwrap() == u64::from(number)
+    });
+    (fitting.count() * value.len()) as u64
+}
+
+#[test]
+fn families_with_small_rows_have_smaller_memtables() {
+    let [log, ver, meta] = [Family::Log, Family::Ver, Family::Meta].map(|family| {
+        let directory = TempDir::new().unwrap();
+        memtable_capacity(&options(directory.path()), family)
+    });
+    assert!(log > ver && ver > meta, "{log} {ver} {meta}");
+    // One full memtable flushes all families, so none may be tiny.
+    assert!(meta > log / 8, "{log} {meta}");
+}
+
+#[test]
+fn default_memtables_absorb_megabytes_of_writes() {
+    let directory = TempDir::new().unwrap();
+    let capacity = memtable_capacity(&StorageOptions::at(directory.path()), Family::Log);
+    assert!(capacity > 4 << 20, "{capacity}");
+}
+
+#[test]
+fn all_families_use_the_configured_block_cache() {
+    let manual = Manual::new();
+    let configured = options(manual.directory.path()).block_cache_bytes as u64;
+    for family in Family::ALL {
+        let capacity = manual
+            .rocks
+            .database
+            .property(family, properties::BLOCK_CACHE_CAPACITY);
+        assert_eq!(capacity.unwrap(), configured, "{family:?}");
+    }
+}
+
+#[test]
+fn files_of_cur_suit_point_lookups_and_files_of_log_suit_scans() {
+    let manual = Manual::new();
+    let [cur, log] = [Family::Cur, Family::Log].map(|family| {
+        manual.write_file(family, 0..100, Some(&[0; 1024]));
+        ["# data blocks=", "filter block size="].map(|name| manual.table_property(family, name))
+    });
+    let ([cur_blocks, cur_filter], [log_blocks, log_filter]) = (cur, log);
+    assert!(cur_blocks > log_blocks, "{cur:?} {log:?}");
+    assert!(cur_filter > 0 && log_filter == 0, "{cur:?} {log:?}");
+}
