@@ -270,11 +270,19 @@ impl Accesses {
             return None;
         };
         match data.command().ok()?.verb.as_ref()? {
-            Verb::Put(put) => self.add(&[], put.prev_kv),
+            Verb::Put(put) => self.add_put(put),
             Verb::DeleteRange(delete) => self.add(&delete.range_end, delete.prev_kv),
             Verb::Txn(txn) => self.add_txn(txn),
             _ => None,
         }
+    }
+
+    fn add_put(&mut self, put: &pb::PutRequest) -> Option<()> {
+        // With `ignore_value`, the put copies the stored value, which can have any size.
+        if put.ignore_value {
+            return None;
+        }
+        self.add(&[], put.prev_kv)
     }
 
     fn add_txn(&mut self, txn: &pb::TxnRequest) -> Option<()> {
@@ -283,7 +291,7 @@ impl Accesses {
         }
         for operation in txn.success.iter().chain(&txn.failure) {
             match operation.request.as_ref()? {
-                Request::RequestPut(put) => self.add(&[], put.prev_kv)?,
+                Request::RequestPut(put) => self.add_put(put)?,
                 // A read at an old revision first writes the pending changes, which may block.
                 Request::RequestRange(range) if range.revision > 0 => return None,
                 Request::RequestRange(range) => self.add(&range.range_end, true)?,
@@ -333,6 +341,10 @@ mod tests {
                 ..Default::default()
             }),
             Request::RequestTxn(update.clone()),
+            Request::RequestPut(pb::PutRequest {
+                ignore_value: true,
+                ..Default::default()
+            }),
             Request::RequestRange(pb::RangeRequest {
                 revision: 1,
                 ..Default::default()

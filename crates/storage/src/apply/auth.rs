@@ -101,7 +101,6 @@ impl Edit<'_, '_> {
         let no_password = request.options.is_some_and(|options| options.no_password);
         let user = UserRecord {
             no_password,
-            roles: Vec::new(),
             ..self.with_password(no_password, &request.password_hash)
         };
         self.put_user(&request.name, user);

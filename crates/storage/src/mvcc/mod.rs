@@ -15,9 +15,9 @@ pub(crate) mod history;
 #[cfg(test)]
 mod metered;
 pub(crate) mod overlay;
+pub(crate) mod prefetched_keys;
 pub(crate) mod range;
 pub(crate) mod versions;
 pub(crate) mod visit;
 pub(crate) mod write_txn;
 pub(crate) mod writer;
-pub(crate) mod written_keys;

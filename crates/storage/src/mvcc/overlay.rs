@@ -6,7 +6,7 @@
 //! all `ver` rows are needed only for reads at an old revision. The writer
 //! commits the batch to the engine before it applies an entry with such a read.
 
-use super::written_keys::PrefetchedKeys;
+use super::prefetched_keys::PrefetchedKeys;
 use crate::{
     backend::{Read, Scan, WriteBatch},
     error::Fault,
@@ -203,6 +203,11 @@ impl PendingScan<'_> {
             Bound::Excluded(until) => Bound::Excluded(until.as_ref()),
             _ => Bound::Unbounded,
         };
+        // `BTreeMap::range` panics if the start is beyond the end.
+        let from = match upper {
+            Bound::Excluded(until) => from.min(until),
+            _ => from,
+        };
         self.over = self.rows.range::<[u8], _>((Bound::Included(from), upper));
     }
 
@@ -305,6 +310,9 @@ mod tests {
             get_owned(&pending, Family::Meta, b"f").unwrap(),
             Some(b"old".to_vec())
         );
+        let mut scan = pending.scan(Family::Meta, b"", Some(b"c")).unwrap();
+        scan.seek(b"e").unwrap();
+        assert_eq!(scan.item(), None);
         let mut scan = pending.scan(Family::Meta, b"", None).unwrap();
         scan.seek(b"e").unwrap();
         assert_eq!(scan.item(), Some((b"f".as_slice(), b"old".as_slice())));

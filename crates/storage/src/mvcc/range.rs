@@ -463,6 +463,7 @@ const BUFFER_BYTES: usize = 32 << 10;
 #[derive(Default)]
 pub(crate) struct Copier {
     buffer: BytesMut,
+    has_allocated: bool,
 }
 
 impl Copier {
@@ -475,7 +476,7 @@ impl Copier {
         let bytes = version.key.len() + value.len();
         if self.buffer.capacity() < bytes {
             // Starts with a small buffer, because most responses are small.
-            let first = self.buffer.capacity() == 0;
+            let first = !std::mem::replace(&mut self.has_allocated, true);
             self.buffer =
                 BytesMut::with_capacity(bytes.max(if first { 512 } else { BUFFER_BYTES }));
         }

@@ -2,8 +2,8 @@
 //! sub-revisions in the order in which they are made.
 
 use super::{
-    count::CountTable, current, digest, digest::DigestRecord, overlay::Pending, range::Source,
-    visit::Values, writer::Writer, written_keys::PrefetchedKeys,
+    count::CountTable, current, digest, digest::DigestRecord, overlay::Pending,
+    prefetched_keys::PrefetchedKeys, range::Source, visit::Values, writer::Writer,
 };
 use crate::{
     auth::AuthStore,
