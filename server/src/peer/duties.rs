@@ -1,6 +1,6 @@
 //! The gRPC service `Duties`.
 
-use crate::{cluster::Change, error::ApiError, services::Services};
+use crate::{cluster::Change, services::Services};
 use std::sync::Arc;
 use sternpost_proto::internal::{self as pb, duties_server::Duties};
 use sternpost_raft::peer::Caller;

@@ -583,3 +583,15 @@ fn small_rows_are_copied_into_a_few_shared_buffers() {
         assert!(gaps.count() < 10, "{values:?}");
     }
 }
+
+#[test]
+fn rows_share_a_buffer_after_a_first_row_that_filled_its_own() {
+    let version = Version {
+        key: b"key",
+        header: Default::default(),
+        value: &[2; 1000],
+    };
+    let mut copier = Copier::default();
+    let [_, second, third] = [(); 3].map(|()| copier.copy(&version, Values::Load));
+    assert_eq!(second.value.as_ptr_range().end, third.key.as_ptr());
+}
