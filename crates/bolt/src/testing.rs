@@ -65,3 +65,75 @@ fn rows(reader: &Reader, mut cursor: Cursor<'_>, depth: usize) {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        format::{IS_BUCKET, LEAF},
+        read::Source,
+    };
+    use std::{
+        io,
+        sync::{
+            Arc,
+            atomic::{AtomicUsize, Ordering},
+        },
+    };
+
+    /// A file that counts its reads.
+    struct CountingSource(Vec<u8>, Arc<AtomicUsize>);
+
+    impl Source for CountingSource {
+        fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<()> {
+            if !into.is_empty() {
+                self.1.fetch_add(1, Ordering::Relaxed);
+            }
+            self.0.read_at(offset, into)
+        }
+    }
+
+    /// A leaf for page 2. Its only row is a bucket whose root is page 2 again.
+    fn bucket_that_contains_itself() -> Vec<u8> {
+        let head = PageHeader {
+            page: 2,
+            kind: LEAF,
+            count: 1,
+            overflow: 0,
+        };
+        let mut leaf = head.encode().to_vec();
+        leaf.extend([IS_BUCKET, 16, 1, 16].map(u32::to_le_bytes).concat());
+        leaf.push(b'k');
+        leaf.extend([2, 0].map(u64::to_le_bytes).concat());
+        leaf
+    }
+
+    #[test]
+    fn the_fuzz_target_returns_for_empty_input_and_for_a_bucket_cycle() {
+        fuzz_file(&[]);
+        fuzz_file(&bucket_that_contains_itself());
+    }
+
+    #[test]
+    fn nested_buckets_are_read_down_to_the_given_depth() {
+        let meta = Meta {
+            page_bytes: PAGE_BYTES as u32,
+            root: 2,
+            freelist: 0,
+            pages: 3,
+            transaction: 1,
+        };
+        let mut file = meta.encode(0).to_vec();
+        file.resize(2 * PAGE_BYTES, 0);
+        file.extend(bucket_that_contains_itself());
+        file.resize(3 * PAGE_BYTES, 0);
+        let (bytes, reads) = (file.len() as u64, Arc::new(AtomicUsize::new(0)));
+        let reader = Reader::open(CountingSource(file, reads.clone()), bytes).unwrap();
+        for depth in 0..3 {
+            let buckets = reader.buckets().unwrap();
+            reads.store(0, Ordering::Relaxed);
+            rows(&reader, buckets, depth);
+            assert_eq!(reads.load(Ordering::Relaxed), depth);
+        }
+    }
+}

@@ -3,9 +3,10 @@
 
 use super::*;
 use crate::error::Error;
+use crate::format::{BRANCH, LEAF, META_BYTES, Meta, PageHeader};
 use crate::write::{Layout, Writer};
 use proptest::{collection, prelude::*, sample::Index};
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, fs, io};
 
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 type Buckets = BTreeMap<Vec<u8>, Rows>;
@@ -200,4 +201,164 @@ fn different_rows_in_the_second_pass_are_detected() {
         writer.put(&key, &value).unwrap();
     }
     assert!(matches!(writer.finish(), Err(Error::PassMismatch)));
+}
+
+/// One bucket with one row. In the file, page 3 is the bucket's leaf and page 4 is the root.
+fn one_row() -> Buckets {
+    Buckets::from([(b"b".to_vec(), numbered(1, 20))])
+}
+
+fn change_meta(file: &mut [u8], page: usize, change: impl FnOnce(&mut Meta)) {
+    let bytes = &mut file[page * 4096..][..META_BYTES];
+    let mut meta = Meta::decode(bytes).unwrap();
+    change(&mut meta);
+    bytes.copy_from_slice(&meta.encode(page as u64));
+}
+
+fn change_header(node: &mut [u8], change: impl FnOnce(&mut PageHeader)) {
+    let mut head = PageHeader::decode(node).unwrap();
+    change(&mut head);
+    node[..16].copy_from_slice(&head.encode());
+}
+
+fn refusal(file: Vec<u8>) -> String {
+    read(file).unwrap_err().to_string()
+}
+
+const FOREIGN: &str = "not a bbolt file, or both meta pages are damaged";
+
+#[test]
+fn the_meta_page_with_the_higher_transaction_id_is_used() {
+    // The first meta page has transaction ID 2. It wins a tie, as in bbolt.
+    for (transaction, pages) in [(1, 5), (2, 5), (3, 6)] {
+        let mut file = written(&one_row());
+        file.resize(7 * 4096, 0);
+        change_meta(&mut file, 1, |meta| {
+            meta.transaction = transaction;
+            meta.pages = 6;
+        });
+        let reader = Reader::open(file, 7 * 4096).unwrap();
+        assert_eq!(reader.bytes(), pages * 4096, "transaction {transaction}");
+    }
+}
+
+#[test]
+fn only_powers_of_two_from_1_kib_to_32_mib_are_page_sizes() {
+    let open = |page_bytes| {
+        let mut file = written(&one_row());
+        file.truncate(4096);
+        change_meta(&mut file, 0, |meta| {
+            meta.page_bytes = page_bytes;
+            meta.pages = 0;
+        });
+        Reader::open(file, 4096).map(drop)
+    };
+    for page_bytes in [1 << 10, 1 << 25] {
+        open(page_bytes).unwrap();
+    }
+    for page_bytes in [0, 1 << 9, 3000, 1 << 26] {
+        assert_eq!(open(page_bytes).unwrap_err().to_string(), FOREIGN);
+    }
+}
+
+#[test]
+fn a_truncated_file_is_refused_with_its_page_count() {
+    let file = written(&one_row());
+    for (bytes, expected) in [
+        (file.len() - 1, "truncated bbolt file: 4 of 5 pages"),
+        (META_BYTES, "truncated bbolt file: 0 of 5 pages"),
+        (META_BYTES - 1, FOREIGN),
+    ] {
+        assert_eq!(refusal(file[..bytes].to_vec()), expected);
+    }
+}
+
+#[test]
+fn a_node_must_lie_between_the_meta_pages_and_the_end_of_the_database() {
+    let with_root_on = |root: u64| {
+        let mut file = written(&one_row());
+        file.extend_from_within(4 * 4096..);
+        if root >= 2 {
+            let at = root as usize * 4096;
+            file.copy_within(5 * 4096.., at);
+            change_header(&mut file[at..], |head| head.page = root);
+        }
+        change_meta(&mut file, 0, |meta| meta.root = root);
+        file
+    };
+    assert_eq!(read(with_root_on(2)).unwrap(), one_row());
+    for root in [0, 1, 5] {
+        let expected = format!("page {root} is damaged: page number out of range");
+        assert_eq!(refusal(with_root_on(root)), expected);
+    }
+}
+
+#[test]
+fn a_node_may_have_one_spare_overflow_page_inside_the_database() {
+    let with_overflow = |overflow, pages| {
+        let mut file = written(&one_row());
+        file.resize(7 * 4096, 0);
+        change_meta(&mut file, 0, |meta| meta.pages = pages);
+        change_header(&mut file[4 * 4096..], |head| head.overflow = overflow);
+        file
+    };
+    assert_eq!(read(with_overflow(1, 6)).unwrap(), one_row());
+    assert_eq!(
+        refusal(with_overflow(1, 5)),
+        "page 4 is damaged: overflow pages beyond the end of the file"
+    );
+    assert_eq!(
+        refusal(with_overflow(2, 7)),
+        "page 4 is damaged: number of overflow pages does not match the elements"
+    );
+}
+
+#[test]
+fn elements_must_fit_into_their_node() {
+    // 255 elements fit into a page, but leave no room for a key.
+    for (count, detail) in [
+        (255, "number of overflow pages does not match the elements"),
+        (256, "too many elements for the page"),
+    ] {
+        let mut file = written(&one_row());
+        change_header(&mut file[3 * 4096..], |head| head.count = count);
+        assert_eq!(refusal(file), format!("page 3 is damaged: {detail}"));
+    }
+}
+
+#[test]
+fn an_inline_bucket_must_be_a_leaf_with_all_its_elements() {
+    let open = |kind, count, element_bytes: usize| {
+        let mut value = vec![0; 16 + 16 + element_bytes];
+        change_header(&mut value[16..], |head| {
+            head.kind = kind;
+            head.count = count;
+        });
+        let rows = Rows::from([(b"k".to_vec(), value)]);
+        let mut file = written(&Buckets::from([(b"b".to_vec(), rows)]));
+        // Turns the row `k` into a bucket, and its leaf into the root.
+        file[3 * 4096 + 16] = 1;
+        change_meta(&mut file, 0, |meta| meta.root = 3);
+        read(file)
+    };
+    // An empty inline bucket is only a header.
+    let empty = Buckets::from([(b"k".to_vec(), Rows::new())]);
+    assert_eq!(open(LEAF, 0, 0).unwrap(), empty);
+    for (kind, count, element_bytes) in [(BRANCH, 0, 0), (LEAF, 3, 47)] {
+        assert_eq!(
+            open(kind, count, element_bytes).unwrap_err().to_string(),
+            "page 3 is damaged: inline bucket without a leaf"
+        );
+    }
+}
+
+#[test]
+fn a_file_on_disk_is_read_at_an_offset_and_not_beyond_its_end() {
+    let path = "corpus/file/inline_bucket";
+    let (file, content) = (fs::File::open(path).unwrap(), fs::read(path).unwrap());
+    let mut part = vec![0; content.len() - 8];
+    file.read_at(8, &mut part).unwrap();
+    assert_eq!(part, content[8..]);
+    let refused = file.read_at(9, &mut part).unwrap_err();
+    assert_eq!(refused.kind(), io::ErrorKind::UnexpectedEof);
 }

@@ -110,3 +110,6 @@ impl Writer {
         self.pages.take()
     }
 }
+
+#[cfg(test)]
+mod tests;
