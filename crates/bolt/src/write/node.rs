@@ -39,6 +39,16 @@ impl Node {
         self.data.extend_from_slice(value);
     }
 
+    /// Moves the last child of a branch to a new branch.
+    pub(super) fn split_off_last(&mut self) -> Self {
+        let last = self.elements.pop().expect("the branch is not empty");
+        let key = self.data.len() - last.key_bytes as usize;
+        Self {
+            elements: vec![last],
+            data: self.data.split_off(key),
+        }
+    }
+
     /// Returns the first key; empty if there is no element.
     pub(super) fn first_key(&self) -> &[u8] {
         let bytes = self.elements.first().map_or(0, |first| first.key_bytes);

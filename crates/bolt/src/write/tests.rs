@@ -3,14 +3,14 @@
 use super::*;
 use crate::format::{BRANCH, ELEMENT_BYTES, HEADER_BYTES, LEAF, PageHeader, u32_at};
 
-/// Six ascending rows with the given lengths.
-fn rows(key_bytes: usize, value_bytes: usize) -> Vec<(Vec<u8>, Vec<u8>)> {
+/// Ascending rows with the given lengths.
+fn rows(count: u8, key_bytes: usize, value_bytes: usize) -> Vec<(Vec<u8>, Vec<u8>)> {
     let row = |byte| (vec![byte; key_bytes], vec![7; value_bytes]);
-    (b'a'..=b'f').map(row).collect()
+    (b'a'..b'a' + count).map(row).collect()
 }
 
-/// Writes one bucket and returns the header and the bytes of its first node of type `kind`.
-fn first_node(rows: &[(Vec<u8>, Vec<u8>)], kind: u16) -> (PageHeader, Vec<u8>) {
+/// Writes one bucket and returns the header and the bytes of each node of type `kind`.
+fn nodes(rows: &[(Vec<u8>, Vec<u8>)], kind: u16) -> Vec<(PageHeader, Vec<u8>)> {
     let pass = |mut writer: Writer| {
         writer.bucket(b"b").unwrap();
         for (key, value) in rows {
@@ -20,21 +20,26 @@ fn first_node(rows: &[(Vec<u8>, Vec<u8>)], kind: u16) -> (PageHeader, Vec<u8>) {
     };
     let (layout, _) = pass(Writer::measuring());
     let (_, file) = pass(Writer::writing(layout));
-    let mut rest = file.as_slice();
-    loop {
+    let (mut rest, mut found) = (file.as_slice(), Vec::new());
+    while !rest.is_empty() {
         let head = PageHeader::decode(rest).unwrap();
         let (node, after) = rest.split_at((head.overflow as usize + 1) * PAGE_BYTES);
         if head.kind == kind {
-            return (head, node.to_vec());
+            found.push((head, node.to_vec()));
         }
         rest = after;
     }
+    found
+}
+
+fn first_node(rows: &[(Vec<u8>, Vec<u8>)], kind: u16) -> (PageHeader, Vec<u8>) {
+    nodes(rows, kind).remove(0)
 }
 
 #[test]
 fn a_leaf_is_split_when_it_would_exceed_sixteen_pages() {
     // The header and three rows take exactly 64 KiB.
-    let mut rows = rows(4, 21_820);
+    let mut rows = rows(6, 4, 21_820);
     let (leaf, _) = first_node(&rows, LEAF);
     assert_eq!((leaf.count, leaf.overflow), (3, 15));
     rows[2].1.push(7);
@@ -43,19 +48,30 @@ fn a_leaf_is_split_when_it_would_exceed_sixteen_pages() {
 
 #[test]
 fn a_branch_is_split_when_it_would_exceed_one_page() {
-    // Each leaf has two rows. The header and the keys of three leaves take exactly one page.
-    let mut rows = rows(1344, 30_000);
+    // Each leaf has two rows. The header and the keys of four leaves take exactly one page.
+    let mut rows = rows(8, 1004, 30_000);
     let (branch, _) = first_node(&rows, BRANCH);
-    assert_eq!((branch.count, branch.overflow), (3, 0));
-    rows[4].0.push(b'e');
-    rows.push((vec![b'g'; 1344], vec![7; 30_000]));
+    assert_eq!((branch.count, branch.overflow), (4, 0));
+    rows[6].0.push(0);
     assert_eq!(first_node(&rows, BRANCH).0.count, 2);
+}
+
+/// bbolt panics if a deletion makes it rebalance the only child of a branch.
+#[test]
+fn every_branch_has_at_least_two_children() {
+    for key_bytes in [1004, 5000] {
+        for leaves in 2..40 {
+            for (branch, _) in nodes(&rows(2 * leaves, key_bytes, 25_000), BRANCH) {
+                assert!(branch.count >= 2, "{leaves} leaves, keys of {key_bytes}");
+            }
+        }
+    }
 }
 
 #[test]
 fn a_branch_contains_the_first_key_of_each_child() {
     // bbolt searches by these keys. Each leaf has two rows.
-    let (head, branch) = first_node(&rows(2, 30_000), BRANCH);
+    let (head, branch) = first_node(&rows(6, 2, 30_000), BRANCH);
     let key = |element| {
         let element = &branch[HEADER_BYTES + element * ELEMENT_BYTES..];
         let [offset, bytes] = [0, 4].map(|at| u32_at(element, at).unwrap() as usize);

@@ -15,10 +15,11 @@ use crate::{
 const LEAF_BYTES: usize = 16 * PAGE_BYTES;
 /// Size limit of a branch.
 const BRANCH_BYTES: usize = PAGE_BYTES;
-/// A node has at least this many elements, so that each level has fewer nodes than the one below.
+/// A branch has at least this many elements, and so has each leaf except the last. bbolt panics if
+/// it has to rebalance the only child of a branch.
 const ELEMENTS_MIN: usize = 2;
-/// A node has at most this many elements: the header stores their number in two bytes.
-const ELEMENTS_MAX: usize = u16::MAX as usize;
+// The page header stores the number of elements in two bytes.
+const _: () = assert!(LEAF_BYTES / ELEMENT_BYTES <= u16::MAX as usize);
 
 /// The unfinished (open) nodes, one per level, starting with the leaf.
 #[derive(Default)]
@@ -55,13 +56,15 @@ impl Tree {
         }
         let node = &self.open[level];
         let bytes = HEADER_BYTES + node.bytes() + ELEMENT_BYTES + key.len() + value.len();
-        let bytes_max = match level {
-            0 => LEAF_BYTES,
-            _ => BRANCH_BYTES,
-        };
-        let is_full = node.len() == ELEMENTS_MAX || bytes > bytes_max;
-        if is_full && node.len() >= ELEMENTS_MIN {
+        if level == 0 {
+            if bytes > LEAF_BYTES && node.len() >= ELEMENTS_MIN {
+                self.close(pages, level);
+            }
+        } else if bytes > BRANCH_BYTES && node.len() > ELEMENTS_MIN {
+            // The new child may be the last of its level, so the next branch also gets a sibling.
+            let next = self.open[level].split_off_last();
             self.close(pages, level);
+            self.open[level] = next;
         }
         self.open[level].push(number, key, value);
     }
