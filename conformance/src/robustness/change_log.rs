@@ -15,7 +15,7 @@ pub struct ChangeLog {
 impl ChangeLog {
     /// Adds the events of a watcher of all keys. Returns a description of each revision that
     /// differs from what other watchers received.
-    pub fn take_in(&mut self, who: &str, events: &[Event]) -> Vec<String> {
+    pub fn merge(&mut self, who: &str, events: &[Event]) -> Vec<String> {
         let mut wrong = Vec::new();
         for changes in events.chunk_by(|one, other| revision(one) == revision(other)) {
             let changes: Vec<Event> = changes.iter().map(without_previous).collect();
