@@ -95,8 +95,8 @@ pub async fn section(options: &Options) -> Section {
     }
 }
 
-/// Measures a window after a warm-up, in which the server takes its first full backup. Calls `begin`
-/// when the window begins.
+/// Measures one window. A warm-up comes first, during which the server takes its first full backup.
+/// Calls `begin` when the window begins.
 async fn measure(target: Target, options: &Options, begin: impl FnOnce()) -> Sample {
     let make = |number: u64| pb::PutRequest {
         key: CONTENT.key(number % KEYS).into(),

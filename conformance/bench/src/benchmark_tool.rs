@@ -12,7 +12,7 @@ use sternpost_conformance::binaries;
 use sternpost_conformance::target::{Kind, Plan};
 use sternpost_conformance::usage;
 
-/// Column headings, and how to read their values.
+/// The heading of each column, and the function that reads the column's value from a sample.
 const COLUMNS: [(&str, ReadValue<Sample>); 7] = [
     ("ops/s", |sample| sample.per_sec),
     ("p50 ms", |sample| sample.p50),
@@ -68,8 +68,8 @@ pub fn section(options: &Options) -> Option<Section> {
     })
 }
 
-/// Measures etcd, Sternpost and the null server (the floor). The three take turns, so that other
-/// load on the machine affects all of them.
+/// Measures etcd, Sternpost and the null server, whose results are called the floor. The three take
+/// turns, so that other load on the machine affects all of them.
 fn measure(case: &'static Workload, rounds: usize) -> Measured {
     let mut samples = [Vec::new(), Vec::new()];
     let mut floors = Vec::new();

@@ -14,7 +14,7 @@ use sternpost_conformance::work::fill::{VALUE, fill, writes};
 
 /// Writes that the follower misses.
 const MISSED: u64 = 200_000;
-/// Number of distinct keys that these writes go to.
+/// Number of distinct keys that the missed writes change.
 const KEYS: u64 = 50_000;
 /// Writes per second before and during the catch-up.
 const RATE: u64 = 2000;

@@ -1,4 +1,5 @@
-//! Three local members, etcd and Sternpost in turn: puts through all members, reads on followers.
+//! Measures a local cluster of three members, with etcd and with Sternpost in turn. Puts go to all
+//! members, and reads go to the followers.
 
 use crate::benchmark_tool;
 use crate::budget::{Check, Limit};

@@ -30,9 +30,9 @@ const CONNECTIONS: usize = 10;
 const HANDSHAKES: u64 = 1;
 /// Connections that exchange HTTP/2 settings and then stay idle.
 const IDLE_CONNECTIONS: usize = 10_000;
-/// Connections that send garbage until the server closes them, and the interval at which each
-/// reconnects. Without the interval the section would measure how the hypervisor throttles a
-/// virtual machine that uses its whole CPU share.
+/// The number of connections that send garbage, and the interval at which each reconnects. A
+/// connection sends until the server closes it. Without the interval, the section would measure how
+/// the hypervisor throttles a virtual machine that uses its whole CPU share.
 const GARBAGE_CONNECTIONS: usize = 200;
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
 /// Bytes of garbage per connection.
@@ -91,7 +91,8 @@ pub async fn handshakes(options: &Options) -> Section {
     table.section("Effect of TLS handshakes on other clients")
 }
 
-/// Effect of idle connections and of connections that send garbage on other clients.
+/// Measures how other clients are affected by idle connections and by connections that send
+/// garbage.
 ///
 /// # Panics
 /// When a request of the other clients fails.
@@ -119,14 +120,15 @@ pub async fn idle_and_malformed(options: &Options) -> Section {
     table.section("Effect of idle and malformed connections on other clients")
 }
 
-/// Baseline: the effect of a busy core alone. Cores share caches and execution units.
+/// Measures the baseline: one core is kept busy, but sends no requests. Even that affects the
+/// clients, because cores share caches and execution units.
 async fn measure_baseline(table: &mut Table, target: &Target, options: &Options) {
     let busy_core_load = async || stop_on_drop(BackgroundLoad::busy_core());
     let pairs = measure_pairs(target, options, busy_core_load).await;
     table.show(target.kind(), "a busy core without requests", &pairs);
 }
 
-/// Background load that repeats until this is dropped.
+/// Background load that repeats until this value is dropped.
 struct BackgroundLoad {
     runtime: Option<Runtime>,
     what: &'static str,
@@ -141,7 +143,7 @@ impl BackgroundLoad {
         // the CPU time that they don't use.
         let lower_priority = || {
             let priority = libc::sched_param { sched_priority: 0 };
-            // SAFETY: it only reads `priority`; 0 means this thread alone.
+            // SAFETY: the call only reads `priority`; 0 means this thread alone.
             unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &raw const priority) };
         };
         let runtime = runtime

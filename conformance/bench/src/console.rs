@@ -16,8 +16,8 @@ use sternpost_proto::sternpostpb::{BrowseRequest, UsageRequest, inspect_client::
 
 const KEYS: u64 = 10_000_000;
 const KEYS_PER_TXN: u64 = 125;
-/// Prefixes to browse: the root, a flat prefix, a prefix with 10,000 folders, and a subset of each
-/// of the last two.
+/// Prefixes to browse, starting at the root. `/flat/` has no folders, and `/tree/` has 10,000. Each
+/// of these two is followed by a longer prefix that selects some of its keys.
 const PREFIXES: [&str; 6] = ["", "/", "/flat/", "/flat/004", "/tree/", "/tree/7777/"];
 const RATE: u64 = 1000;
 const WINDOW_SECS: u64 = 5;

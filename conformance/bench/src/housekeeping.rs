@@ -28,7 +28,8 @@ const WINDOW_SECS: u64 = 10;
 const WINDOW_MIN: Duration = Duration::from_secs(3);
 /// Pause before each window.
 const PAUSE: Duration = Duration::from_secs(3);
-/// Keys that are overwritten before a compaction, so that it has a million old revisions to remove.
+/// Keys that are overwritten before a compaction, so that the compaction has a million old
+/// revisions to remove.
 const OVERWRITTEN_KEYS: u64 = 10_000;
 const OVERWRITTEN_BYTES: usize = 100;
 const LISTS: usize = 20;
@@ -284,8 +285,8 @@ impl MaintenanceRun {
     }
 }
 
-/// Niceness of the threads that read the long ranges. They stand for clients on other machines, so
-/// they must not take CPU time from the server and the measured clients.
+/// Niceness of the threads that read the long ranges. These threads simulate clients on other
+/// machines, so they must not take CPU time from the server and the measured clients.
 const LISTING_NICE: libc::c_int = 10;
 
 /// A range request that is repeated until the end of the window.
@@ -301,7 +302,7 @@ struct List {
 impl List {
     /// Reads responses on the current thread and returns how many were complete.
     fn read_all(self) -> u64 {
-        // SAFETY: it takes and returns numbers; 0 means this thread.
+        // SAFETY: the call takes and returns only integers; 0 means this thread.
         let done = unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, LISTING_NICE) };
         assert_eq!(done, 0, "a thread can lower its own priority");
         let runtime = tokio::runtime::Builder::new_current_thread()

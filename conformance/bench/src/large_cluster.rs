@@ -1,5 +1,5 @@
-//! A large Kubernetes cluster: 20 GB of objects that change 2,000 times a second, a compaction every
-//! five minutes, lists, and 5,000 watches.
+//! Simulates a large Kubernetes cluster with 20 GB of objects and 2,000 changes a second. Clients
+//! list objects and hold 5,000 watches, and a compaction runs every five minutes.
 
 mod objects;
 mod readers;
@@ -21,17 +21,18 @@ use sternpost_conformance::usage::{self, Sampler};
 use sternpost_proto::etcdserverpb::{self as pb, request_op::Request};
 use tokio::task::JoinSet;
 
-/// Objects of 3.6 kB on average.
+/// The number of objects. Their average size is 3.6 kB.
 const OBJECTS: u64 = 5_500_000;
 const RATE: u64 = 2000;
-/// Length of the measurement window. Compactions run at 5/11 and 10/11 of the window. As in the API
-/// server, each compacts up to the revision that was current one interval earlier, so only the
-/// second compaction removes a full interval of history.
+/// Length of the measurement window. Compactions run at 5/11 and 10/11 of the window. As in the
+/// Kubernetes API server, each compaction goes up to the revision that was current one compaction
+/// interval earlier. Therefore only the second compaction removes a full interval of history.
 const WINDOW_SECS: u64 = 660;
 const QUOTA_FLAG: &str = "--quota-backend-bytes=68719476736";
 /// The time limit for etcd's restart, which reads the whole store.
 const START_LIMIT: Duration = Duration::from_secs(900);
-/// Objects in a transaction of the initial load, and transactions in flight.
+/// The number of objects per transaction in the initial load, and the number of concurrent
+/// transactions.
 const BATCH: u64 = 50;
 const BATCHES_AT_ONCE: usize = 8;
 
@@ -138,7 +139,8 @@ async fn measure(kind: Kind, options: &Options) -> Figures {
     figures
 }
 
-/// Creates the objects of a resource, spread over the namespaces. Returns their size.
+/// Creates the objects of a resource, spread over the namespaces. Returns the total size of their
+/// keys and values in bytes.
 async fn fill(target: &Target, resource: &'static Resource, all: u64) -> usize {
     let (client, count) = (target.client().await, resource.count(all));
     let (mut running, mut bytes) = (JoinSet::new(), 0);

@@ -191,8 +191,8 @@ impl Size {
     }
 
     async fn round(&self, kind: Kind, options: &Options) -> Round {
-        // Flush the writes of the previous server, so that they don't slow down this one.
-        // SAFETY: it takes and returns nothing.
+        // Flush the writes of the previous server, so that they don't slow down this one. SAFETY:
+        // the call has no arguments and no result.
         unsafe { libc::sync() };
         tokio::time::sleep(SETTLE).await;
         let target = Plan::new(kind).flag(load::QUOTA_FLAG).start();
@@ -227,7 +227,8 @@ impl Size {
     }
 }
 
-/// Writes two tables: loading rate and cost of the servers, and latencies of the small calls.
+/// Writes two tables. The first shows each server's loading rate and cost, and the second shows the
+/// latencies of the small calls.
 fn tables<'a>(
     text: &mut String,
     servers: impl Iterator<Item = &'a (&'a str, &'a [Round])> + Clone,

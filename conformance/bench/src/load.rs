@@ -42,7 +42,7 @@ pub struct LoadResult {
     pub cpu_us: f64,
     /// Time from the request to the response of each put.
     pub latencies: Latencies,
-    /// The longest time without a response to any client.
+    /// The longest period in which no client received a response.
     pub gap_ms: f64,
     /// Accepted puts. Fewer than requested only if the database was full.
     pub accepted: u64,
@@ -78,7 +78,7 @@ pub async fn fill(target: &Target, content: Content, keys: u64) -> LoadResult {
 /// Sends all puts, roughly in the order of their numbers.
 ///
 /// # Panics
-/// When a put fails for another reason than an exceeded quota.
+/// When a put fails for a reason other than an exceeded quota.
 pub async fn run(target: &Target, load: Load) -> LoadResult {
     let mut connections = Vec::new();
     for _ in 0..CONNECTIONS.min(load.clients) {

@@ -38,7 +38,8 @@ fn commit() -> String {
     }
 }
 
-/// The cargo profile of a binary: cargo names the directory after it, except for `dev`.
+/// Derives the cargo profile of a binary from the name of its directory. Cargo names the directory
+/// after the profile, except for the `dev` profile.
 fn profile(binary: &Path) -> String {
     let directory = binary.parent().and_then(Path::file_name);
     match directory.map(|name| name.to_string_lossy()) {

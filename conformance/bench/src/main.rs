@@ -11,8 +11,8 @@
 //! `--keys`, `--secs`, `--rate` and `--rounds` change the size of a run, `--ours` skips etcd.
 //!
 //! As soon as a section is measured, its detailed report is printed and appended to the `--details`
-//! file. Its summary rows replace the section's old rows in the table of the `--out` page. Missed
-//! limits are listed at the end. With `--assert` the exit code is then 1.
+//! file. The section's summary rows replace its old rows in the table of the `--out` page. Missed
+//! limits are listed at the end. With `--assert`, a missed limit makes the exit code 1.
 
 mod archive;
 mod benchmark_tool;
@@ -134,13 +134,15 @@ impl Run<'_> {
         }
     }
 
-    /// Runs a section that decides itself whether it is selected.
+    /// Runs a section that checks the `--only` selection internally. Such a section returns `None`
+    /// if it is not selected.
     fn some<F: Future<Output = Option<Section>>>(
         &mut self,
         name: &'static str,
         measure: impl FnOnce() -> F,
     ) {
-        // Each section has its own runtime, which ends all tasks that the section leaves behind.
+        // Each section gets a separate runtime. Dropping the runtime ends all tasks that the
+        // section leaves behind.
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(2)
             .enable_all()

@@ -62,7 +62,7 @@ type Window = [[f64; 3]; CALLS.len()];
 /// A future that stops background work and waits until it has ended.
 pub type StopWork = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Background work that stops when `work` is dropped.
+/// Returns a future that stops the background work by dropping `work`.
 pub fn stop_on_drop(work: impl Send + 'static) -> StopWork {
     Box::pin(async { drop(work) })
 }
@@ -107,8 +107,8 @@ pub fn kinds(options: &Options) -> impl Iterator<Item = Kind> + use<> {
 pub struct Table {
     name: &'static str,
     text: String,
-    /// etcd's results for each kind of background work: its name, the p99 of puts and the peak
-    /// memory.
+    /// etcd's results. Each entry holds the name of a kind of background work, the p99 of puts and
+    /// the peak memory.
     reference: Vec<(String, [f64; 2])>,
     rows: Vec<Row>,
     checks: Vec<Check>,
@@ -175,7 +175,7 @@ impl Table {
         });
     }
 
-    /// Adds pairs of windows without a limit, for comparison.
+    /// Adds pairs of windows for comparison only, without checking them against a limit.
     pub fn show(&mut self, kind: Kind, work: &str, pairs: &[Pair]) {
         for (call, name) in CALLS.iter().enumerate() {
             let cell = |of: &dyn Fn(&Pair) -> f64| {
@@ -239,7 +239,8 @@ pub async fn measure_pairs(
 
 async fn txn(target: &Target) -> StopWork {
     let mut client = RawGrpcClient::connect(target.endpoint()).await;
-    // Encode the request before the window starts: it takes half a second of CPU time.
+    // Encode the request before the window starts, because encoding takes half a second of CPU
+    // time.
     let request = framed(&huge_txn());
     let call = tokio::spawn(async move {
         // Send it in the middle of the first second of the window.
@@ -263,7 +264,7 @@ async fn measure_calls(target: &Target, rate: u64, window: Duration) -> Window {
             call.to_calls(),
         ));
     }
-    // Don't measure the time for connecting.
+    // Wait, so that the window doesn't include the time it takes to connect.
     tokio::time::sleep(PAUSE).await;
     let (from, to) = (Instant::now(), Instant::now() + window);
     tokio::time::sleep(window).await;

@@ -41,7 +41,8 @@ pub struct NullServer {
 }
 
 impl NullServer {
-    /// Starts the process, with a file to sync if writes have to be durable.
+    /// Starts the process. If `file` is given, the server syncs that file before it answers a
+    /// write.
     ///
     /// # Panics
     /// When it does not start.

@@ -151,7 +151,7 @@ fn transaction(step: Step, key: Bytes, revision: i64) -> pb::TxnRequest {
     }
 }
 
-/// Bytes that compress about as well as an object.
+/// Bytes that compress about as well as a real Kubernetes object.
 fn object(revision: i64) -> Bytes {
     let mut text = String::with_capacity(OBJECT_BYTES + 64);
     for field in 0_i64.. {

@@ -1,4 +1,4 @@
-//! Open-loop load: puts or ranges at a fixed rate that slow responses don't reduce.
+//! Open-loop load: sends puts or ranges at a fixed rate, even if the responses are slow.
 //!
 //! A client that waits for a response before it sends the next put hides a stall, because it sends
 //! less during the stall. Here each put has a time at which it is due, and its latency counts from
@@ -43,7 +43,7 @@ impl Calls {
     }
 }
 
-/// A load that continues until this is dropped.
+/// A load that continues until this value is dropped.
 pub struct OpenLoopLoad {
     start: Instant,
     rate: u64,
@@ -54,7 +54,7 @@ pub struct OpenLoopLoad {
 #[derive(Default)]
 struct SharedResults {
     stop: AtomicBool,
-    /// Number and latency of completed calls, in the order of the responses.
+    /// The sequence number and latency of each completed call, in the order of the responses.
     answered: Mutex<Vec<(u64, Duration)>>,
     failed: Mutex<Option<String>>,
     /// Whether to repeat failed calls. Their latency includes all attempts.
@@ -114,7 +114,7 @@ impl OpenLoopLoad {
         due(self.start, self.rate, number)
     }
 
-    /// The schedule of the calls: returns the due time for a number.
+    /// Returns a function that maps a call's sequence number to the time when the call is due.
     pub fn clock(&self) -> impl Fn(u64) -> Instant + Send + Sync + 'static {
         let (start, rate) = (self.start, self.rate);
         move |number| due(start, rate, number)
@@ -153,7 +153,7 @@ impl OpenLoopLoad {
         }
     }
 
-    /// Stops the load, waits until all calls are answered, and returns their number.
+    /// Stops the load, waits until all calls are answered, and returns how many calls there were.
     pub async fn finish(mut self) -> u64 {
         self.shared.stop.store(true, Ordering::Relaxed);
         let thread = self.thread.take().expect("it is finished once");

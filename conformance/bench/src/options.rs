@@ -7,7 +7,8 @@ use std::path::PathBuf;
 pub struct Options {
     /// Names of workloads and sections to run; `None` selects all.
     pub only: Option<Vec<String>>,
-    /// Rounds of each workload, or pairs of windows of each operation.
+    /// How many rounds to run for each workload, or how many pairs of windows to measure for each
+    /// operation.
     pub rounds: Option<usize>,
     /// Keys to load, instead of the section's default.
     pub keys: Option<u64>,
@@ -29,7 +30,7 @@ impl Options {
     /// Reads the arguments that the crate's documentation lists.
     ///
     /// # Errors
-    /// With a message when an option is unknown or its value is missing or invalid.
+    /// Returns a message if an option is unknown, or if its value is missing or invalid.
     pub fn read(mut arguments: impl Iterator<Item = String>) -> Result<Self, String> {
         let mut options = Self {
             only: None,

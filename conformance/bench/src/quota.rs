@@ -1,4 +1,4 @@
-//! Whether data that fits into etcd's quota fits into Sternpost's.
+//! Checks that data that fits within etcd's quota also fits within Sternpost's.
 
 use crate::budget::{Check, Limit, number};
 use crate::load::{self, Load};
@@ -10,7 +10,8 @@ use sternpost_conformance::work::content::{Content, Kind as Values};
 
 const QUOTA_MIB: u64 = 128;
 const CLIENTS: usize = 100;
-/// Sternpost is filled with at most this many times the number of puts that etcd accepted.
+/// Limits the puts that are sent to Sternpost, as a multiple of the number of puts that etcd
+/// accepted.
 const FILL_FACTOR_MAX: u64 = 2;
 
 /// The data sets. Each is written until a put is rejected. Fields: description, value size, number

@@ -1,5 +1,5 @@
-//! The report of a run: a few rows of each section for the table in a Markdown page, and all
-//! details for the terminal.
+//! The report of a run. Each section adds a few rows to the table in a Markdown page, and prints
+//! all its details to the terminal.
 
 use crate::budget::{Check, number};
 use std::fmt::Write as _;
@@ -62,8 +62,8 @@ impl Row {
     }
 }
 
-/// A cell with the values of both servers and their ratio. If etcd's value is NaN, it was not
-/// measured, and the cell has only Sternpost's.
+/// A cell with the values of both servers and their ratio. If `etcd` is NaN, etcd was not measured,
+/// and the cell has only Sternpost's value.
 #[must_use]
 pub fn compare(etcd: f64, ours: f64, unit: &str) -> String {
     if etcd.is_nan() {
@@ -150,7 +150,8 @@ fn parse(inside: &str) -> Vec<Entry> {
     entries
 }
 
-/// A list of the runs with the names that each measured, and the table.
+/// Renders a list of the runs, followed by the table. The list names the entries that each run
+/// measured.
 fn render(entries: &[Entry]) -> String {
     let mut runs: Vec<(&str, String)> = Vec::new();
     for entry in entries {
@@ -205,8 +206,8 @@ mod tests {
         assert!(new.ends_with("| `put` | | 1 | | | |\n<!-- bench: end -->\n\nbottom\n"));
     }
 
-    /// If the page had a different format, the next run would lose or change rows of sections that
-    /// it does not measure.
+    /// The page must have the format that the benchmark generates. Otherwise a run that measures
+    /// only some sections would lose or change the rows of the other sections.
     #[test]
     fn docs_page_has_the_generated_format() {
         let page = include_str!("../../../docs/benchmarks.md");

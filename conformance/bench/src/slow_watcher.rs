@@ -24,7 +24,7 @@ const VALUE_BYTES: usize = 1024;
 const KEYS: u64 = 1000;
 /// Length of a phase.
 const SECS: u64 = 60;
-/// Other watchers of the same events, which always read.
+/// The number of other watchers. They receive the same events, and never stop reading.
 const OTHERS: usize = 8;
 /// The watcher has caught up when its last event was due at most this long ago.
 const CAUGHT_UP: Duration = Duration::from_millis(200);

@@ -29,7 +29,8 @@ impl Latencies {
         self.micros.len()
     }
 
-    /// The quantile `share` in milliseconds. It is always a latency that was measured.
+    /// The latency at the quantile `share`, in milliseconds. The result is always one of the
+    /// measured latencies, and is never interpolated.
     #[allow(
         clippy::cast_precision_loss,
         clippy::cast_possible_truncation,

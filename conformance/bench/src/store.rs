@@ -86,7 +86,7 @@ struct Figures {
     rss_restarted: f64,
 }
 
-/// Row headings, and how to read their values.
+/// The heading of each row, and the function that reads the row's value.
 const ROWS: [(&str, ReadValue<Figures>); 20] = [
     ("puts/s", |f| f.per_sec),
     ("server CPU of a put, us", |f| f.cpu_us),

@@ -38,7 +38,8 @@ impl Sample {
     }
 }
 
-/// The name of a value, how to read it, and the limit for its ratio to etcd's.
+/// The name of a measured value, a function that reads it, and the limit for the ratio of
+/// Sternpost's value to etcd's.
 type RatioLimit = (&'static str, ReadValue<Sample>, Limit);
 
 /// A workload of the benchmark tool.
@@ -47,8 +48,8 @@ pub struct Workload {
     pub name: &'static str,
     /// Its description in the report.
     pub load: &'static str,
-    /// Arguments of a preceding run that is not measured. It writes the keys that the workload
-    /// reads.
+    /// The tool's arguments for a preparatory run, which is not measured. That run writes the keys
+    /// that the workload reads.
     pub before: Option<&'static str>,
     /// Arguments after the endpoint.
     pub arguments: &'static str,

@@ -15,7 +15,7 @@ use tempfile::TempDir;
 
 const WRITABLE: &str = "the temporary directory is writable";
 
-/// The files of all pods.
+/// Starts containers, and holds the files of all pods.
 pub struct Kubelet {
     dir: TempDir,
     /// `host:port` of the API server.
@@ -37,14 +37,16 @@ impl Kubelet {
         kubelet
     }
 
-    /// A directory, which is created if it is missing: `secrets/NAME`, `claims/NAME` and others.
+    /// Returns the path of a subdirectory such as `secrets/NAME` or `claims/NAME`. Creates the
+    /// directory if it is missing.
     pub fn dir(&self, name: &str) -> PathBuf {
         let dir = self.dir.path().join(name);
         fs::create_dir_all(&dir).expect(WRITABLE);
         dir
     }
 
-    /// Replaces a file atomically. Pods resolve names with the file `hosts` in `etc`.
+    /// Replaces a file atomically. For example, this updates `etc/hosts`, which pods use to resolve
+    /// names.
     pub fn write(&self, dir: &str, file: &str, content: impl AsRef<[u8]>) {
         let dir = self.dir(dir);
         fs::write(dir.join(".new"), content).expect(WRITABLE);

@@ -16,7 +16,7 @@ use tokio::{
 const PAUSE: Duration = Duration::from_millis(100);
 const PUT_LIMIT: Duration = Duration::from_secs(3);
 
-/// The response header of each acknowledged key.
+/// Maps the key of each acknowledged put to the header of its response.
 type Acks = BTreeMap<String, pb::ResponseHeader>;
 
 /// A running load. Dropping it ends the load.
@@ -47,8 +47,8 @@ impl Ledger {
     }
 
     /// Waits for the rollout and for more writes. Then checks that the pods are the voters of one
-    /// cluster, and that each pod has every acknowledged write at its revision. Returns the
-    /// members.
+    /// cluster, and that each pod has every acknowledged write, at the revision that the write's
+    /// response reported. Returns the members.
     pub fn check(&self, set: &mut StatefulSet) -> Vec<pb::Member> {
         set.roll_out();
         let before = self.count();

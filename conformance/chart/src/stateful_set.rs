@@ -42,7 +42,7 @@ pub struct StatefulSet {
 }
 
 impl StatefulSet {
-    /// Runs a scenario in a new network, without pods at first.
+    /// Runs a scenario in a new network. The scenario starts with no pods.
     pub fn run(scenario: impl FnOnce(&mut Self) + Send) {
         if helm().is_none() {
             return;

@@ -157,8 +157,8 @@ fn reference(name: &str) -> PathBuf {
     existing(dir.join(name), "make reference")
 }
 
-/// The path of a binary of the build that the tests belong to. Test executables are in
-/// `target/debug/deps`, binaries one directory up.
+/// The path of a binary that was built together with the tests. Test executables are in
+/// `target/debug/deps`, and binaries are one directory up.
 fn built_binary(name: &str) -> PathBuf {
     let me = env::current_exe().expect("a running program knows its own path");
     let mut dir = me.parent().expect("an executable is in a directory");

@@ -164,7 +164,8 @@ impl Request<'_> {
         let line = |(name, value): &(&str, &str)| format!("{name}: {value}\r\n");
         let headers: String = headers.iter().map(line).collect();
         let length = body.len();
-        // One write for the whole request: a second write could wait for a delayed acknowledgement.
+        // Send the whole request in one write, because a second write could wait for a delayed TCP
+        // acknowledgement.
         let request = format!(
             "{method} {path} HTTP/1.1\r\nHost: {host}\r\n{first}{headers}Content-Length: {length}\r\n\r\n{body}"
         );
@@ -173,7 +174,8 @@ impl Request<'_> {
     }
 }
 
-/// Parses a response of which at least one chunk, or the whole body, has arrived.
+/// Parses a response that may be incomplete. At least one chunk of the body, or the whole body,
+/// must have arrived.
 fn parse_partial(raw: &[u8], ended: bool) -> Option<HttpResponse> {
     let closed = parse(&[raw, LAST_CHUNK].concat());
     let chunks = closed.filter(|answer| {

@@ -8,8 +8,9 @@
 //! * [`wait`]: polls for a condition instead of sleeping for a fixed time;
 //! * [`http`]: a plain HTTP client;
 //! * [`tls`]: certificates for tests, and connections that use them;
-//! * [`network`]: hosts in network namespaces whose links can be cut, slow or lossy;
-//! * [`volume`]: file systems that are full, slow or lose unsynced writes;
+//! * [`network`]: hosts in network namespaces. A test can cut their links, or make them slow or
+//!   lossy;
+//! * [`volume`]: file systems that fill up, are slow, or lose unsynced writes;
 //! * [`preload`]: libraries for `LD_PRELOAD` that replace calls of the C library;
 //! * [`modes`]: file permissions of members' data;
 //! * [`usage`]: CPU, memory and disk usage of a process.

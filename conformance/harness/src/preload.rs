@@ -1,4 +1,4 @@
-//! Builds small C libraries that replace calls of the C library in a server, for `LD_PRELOAD`.
+//! Builds small C libraries for `LD_PRELOAD`. They replace libc functions in a server process.
 
 use crate::binaries;
 use std::path::{Path, PathBuf};

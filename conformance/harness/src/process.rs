@@ -12,7 +12,7 @@ use std::sync::{Arc, Condvar, Mutex, OnceLock, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// Both servers log this text when they accept clients.
+/// Both servers log this text once they are ready to accept clients.
 const READY: &str = "ready to serve client requests";
 /// Number of log lines that a failing test prints.
 const TAIL: usize = 15;
@@ -81,7 +81,7 @@ pub fn limit_descriptors(soft: u64, hard: u64) -> io::Result<()> {
 /// client ends of many connections.
 ///
 /// # Panics
-/// When the system rejects the change, although it needs no privilege.
+/// When the system rejects the change. That is unexpected, because the change needs no privilege.
 pub fn raise_descriptors() {
     let (_, most) = descriptors();
     limit_descriptors(most, most).expect("any process may raise its soft limit to the hard one");
@@ -106,7 +106,8 @@ struct Log {
     tail: VecDeque<String>,
 }
 
-/// Searches a log for secrets. Returns the part of the line before the first match.
+/// Searches a log for secrets. If a line contains a secret, returns the part of that line before
+/// the secret.
 pub type Search = fn(&mut dyn BufRead) -> Option<String>;
 
 static SEARCH: OnceLock<Search> = OnceLock::new();
@@ -196,7 +197,8 @@ impl Process {
         let sink = Arc::clone(&log);
         let (started, child) = mpsc::sync_channel(1);
         // `PR_SET_PDEATHSIG` kills a process when the thread that started it ends. The log reader
-        // therefore starts the process: it runs until the process closes its log.
+        // thread therefore starts the process, because that thread runs until the process closes
+        // its log.
         let reader = std::thread::spawn(move || {
             let pids = if isolation.is_pid_one {
                 unshare_pids()
@@ -333,8 +335,8 @@ impl Process {
 
     fn signal(&self, signal: libc::c_int) {
         let pid = i32::try_from(self.child.id()).expect("a pid is positive and small");
-        // SAFETY: the process is our child and not yet reaped, so that the pid can't belong to
-        // another one.
+        // SAFETY: the process is our child and not yet reaped, so the pid can't belong to another
+        // process.
         unsafe { libc::kill(pid, signal) };
     }
 

@@ -12,7 +12,8 @@ pub const NAMESPACES: u64 = 5000;
 /// A kind of object.
 pub struct Resource {
     name: &'static str,
-    /// Its share of all objects, in thousandths. Zero stands for one object in each namespace.
+    /// Its share of all objects, in thousandths. Zero means that each namespace has one object of
+    /// this kind.
     objects: u64,
     /// Its share of the changes, in hundredths.
     changes: u64,
@@ -52,7 +53,7 @@ impl Resource {
         (all * self.objects / 1000).max(NAMESPACES)
     }
 
-    /// The range of its keys, in one namespace or in all.
+    /// Builds the range request for objects of this kind, in one namespace or in all namespaces.
     pub fn range(&self, namespace: Option<u64>) -> pb::RangeRequest {
         let folder = namespace.map(|number| format!("/team-{number:04}"));
         let folder = format!("/registry/{}{}", self.name, folder.unwrap_or_default());

@@ -1,4 +1,5 @@
-//! The clients that read while a large cluster changes: watches, lists in pages and as streams.
+//! The clients that read while a large cluster changes. They watch objects, and list them either in
+//! pages or as a stream.
 
 use super::objects::{CONFIG_MAPS, NAMESPACES, PODS, RESOURCES};
 use crate::stats::Latencies;
@@ -10,7 +11,7 @@ use tokio::time::sleep;
 use tonic::Streaming;
 use tonic::codegen::tokio_stream;
 
-/// The keys in a page, as the API server requests them.
+/// The number of keys per page, which is the page size that the API server requests.
 const PAGE_KEYS: i64 = 500;
 /// The pauses between two pages, and between two streams.
 const PAGE_PAUSE: Duration = Duration::from_millis(500);
@@ -51,7 +52,8 @@ pub async fn watch(client: Client) -> Streaming<pb::WatchResponse> {
     answers
 }
 
-/// Records the time from when a change was due until each of its events arrives.
+/// Records the latency of each event, measured from the time when its change was scheduled to be
+/// sent.
 pub async fn receive(
     mut answers: Streaming<pb::WatchResponse>,
     due: impl Fn(u64) -> Instant,

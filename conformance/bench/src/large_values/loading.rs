@@ -16,8 +16,8 @@ pub(super) const LOADERS: usize = 8;
 /// Size of a pool of random bytes. Values are slices of the pool, so creating them costs nothing.
 const POOL_BYTES: usize = 16 << 20;
 
-/// Niceness of the loading thread. It stands for clients on other machines, so it must not take CPU
-/// time from the server and the measured clients.
+/// Niceness of the loading thread. The thread simulates clients on other machines, so it must not
+/// take CPU time from the server and the measured clients.
 const LOADING_NICE: libc::c_int = 10;
 
 /// Clients that send puts from a background thread until [`finish`](Self::finish) is called.
@@ -37,7 +37,8 @@ struct LoaderState {
 }
 
 impl Loading {
-    /// Starts to put values of `bytes` bytes, `rate` of them per second or as many as possible.
+    /// Starts to put values of `bytes` bytes. The clients send `rate` puts per second, or as many
+    /// as possible if `rate` is `None`.
     pub(super) fn start(target: &Target, bytes: usize, rate: Option<u64>) -> Self {
         let shared = Arc::new(LoaderState {
             started: Instant::now(),
@@ -48,7 +49,7 @@ impl Loading {
         });
         let (endpoint, sharing) = (target.endpoint().to_owned(), Arc::clone(&shared));
         let thread = std::thread::spawn(move || {
-            // SAFETY: they take and return numbers; 0 means this thread.
+            // SAFETY: the calls take and return only integers; 0 means this thread.
             let done = unsafe {
                 let now = libc::getpriority(libc::PRIO_PROCESS, 0);
                 libc::setpriority(libc::PRIO_PROCESS, 0, now + LOADING_NICE)

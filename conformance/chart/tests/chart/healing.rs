@@ -46,8 +46,8 @@ fn an_empty_or_older_volume_heals() {
     });
 }
 
-/// A volume copy from when the cluster had one member forms a quorum alone. It must still not serve
-/// its old data.
+/// The volume is copied while the cluster has only one member. A member that later starts on this
+/// copy therefore forms a quorum alone. Even so, it must not serve the old data.
 #[test]
 fn a_copy_from_before_the_cluster_grew_serves_nothing() {
     with_release("replicaCount=1", |set, ledger| {
@@ -58,8 +58,8 @@ fn a_copy_from_before_the_cluster_grew_serves_nothing() {
         set.until("the copy is retired", |set| {
             set.volume(0).join("data/retired").exists()
         });
-        // The member on the copy has elected itself. It must not have followed the real leader
-        // while it still had the entries from that election.
+        // The member that started on the copy has elected itself and appended entries as leader. It
+        // must not have followed the real leader while it still had those entries.
         let log = set.log(0);
         let (_, isolated) = log
             .split_once("the data is an older copy")
@@ -137,7 +137,8 @@ fn a_lost_quorum_waits_for_the_operator() {
     });
 }
 
-/// On a busy machine, a command may first refuse because a member answers late.
+/// Repeats `command` until it fails with `reason`. On a busy machine, it may first fail for a
+/// different reason, because a member answers late.
 fn refuses(set: &mut StatefulSet, command: &str, reason: &str) {
     set.until(reason, |set| {
         let (succeeded, log) = set.exec(command);

@@ -54,7 +54,8 @@ fn a_rolling_update_keeps_the_members() {
 /// API server.
 #[test]
 fn members_outside_of_kubernetes_scale_and_change_all_addresses() {
-    // Test hosts have no default route, from which a member would learn its address.
+    // A member normally learns its address from the default route. Test hosts have no such route,
+    // so pass the address explicitly.
     let compose = include_str!("../../../../deploy/compose-scale.yml").replace("0.0.0.0", "$(IP)");
     let service = &Manifests::parse(&compose).0[0]["services"]["etcd"];
     let container = json!({

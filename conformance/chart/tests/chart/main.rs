@@ -1,6 +1,6 @@
 //! The chart's pods form, scale, heal and recover their cluster, under load.
 //!
-//! `STERNPOST_CHART_PERCENT` (default 3) sets how many percent of each scenario's rounds are run.
+//! `STERNPOST_CHART_PERCENT` (default 3) sets the percentage of each scenario's rounds to run.
 
 mod healing;
 mod lifecycle;

@@ -54,7 +54,7 @@ fn members_with_certificates_and_a_password_heal_and_recover() {
     });
 }
 
-/// `STERNPOST_CHART_VALUES` names further files of values, separated by commas.
+/// `STERNPOST_CHART_VALUES` names additional Helm values files, separated by commas.
 #[test]
 fn a_release_of_bitnamis_chart_moves_with_its_data() {
     move_from_bitnami("--set=auth.rbac.allowNoneAuthentication=false");

@@ -1,5 +1,5 @@
-//! Tests the client `etcd-client` against the server that the environment variables of etcdctl
-//! name.
+//! Tests the client `etcd-client` against a server. etcdctl's environment variables select the
+//! server.
 
 use etcd_client::{
     Certificate, Client, Compare, CompareOp, ConnectOptions, DeleteOptions, Error, EventType,

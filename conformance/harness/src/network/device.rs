@@ -9,7 +9,8 @@ use std::os::fd::{AsRawFd, FromRawFd, RawFd};
 /// `_IOW('T', 202, int)`.
 const TUNSETIFF: libc::c_ulong = 0x4004_54ca;
 const NAME: &str = "switch0";
-/// Packet size. Large packets need less CPU, and packet loss still has an effect on TCP.
+/// The maximum packet size. It is large to save CPU time, but small enough that packet loss still
+/// affects TCP.
 const MTU: c_int = 9000;
 /// Buffer size for a packet.
 pub const PACKET_MAX: usize = 9216;
@@ -46,7 +47,7 @@ pub fn receiver(packet: &[u8]) -> Option<u8> {
     address.last().copied().filter(|_| ours)
 }
 
-/// The TUN device of a host, from the switch's side.
+/// The switch's end of a host's TUN device.
 pub struct Device {
     /// The number of the host.
     pub number: u8,
@@ -189,7 +190,7 @@ fn socket_address(address: Ipv4Addr) -> libc::sockaddr {
         sa_family: libc::sa_family_t::try_from(libc::AF_INET).expect("AF_INET fits the field"),
         sa_data: [0; 14],
     };
-    // The port takes two bytes, the address follows.
+    // The first two bytes hold the port, and the address follows them.
     for (to, from) in plain.sa_data[2..6].iter_mut().zip(address.octets()) {
         *to = libc::c_char::from_ne_bytes([from]);
     }

@@ -10,7 +10,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 const RESOLVER: &str = "/etc/resolv.conf";
-/// Interval of checks whether the server has to stop.
+/// How often the server checks whether it has to stop.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const TYPE_A: u16 = 1;
 const TYPE_SRV: u16 = 33;
@@ -29,7 +29,7 @@ pub enum Record {
 pub struct DnsServer {
     stop: Arc<AtomicBool>,
     server: Option<JoinHandle<()>>,
-    // The directory of the `resolv.conf` that is mounted over the machine's.
+    // The directory of the `resolv.conf` that is mounted over `/etc/resolv.conf`.
     _dir: tempfile::TempDir,
 }
 
@@ -123,7 +123,7 @@ fn answer(query: &[u8], table: &[(&str, Record)]) -> Option<Vec<u8>> {
     answer.extend([0; 4]);
     answer.extend(query.get(12..end)?);
     for data in found {
-        // A reference to the name in the query; the TTL is a minute.
+        // The record's name is a pointer to the name in the query. Its TTL is one minute.
         answer.extend([0xc0, 12]);
         answer.extend(kind.to_be_bytes());
         answer.extend(CLASS_INTERNET);

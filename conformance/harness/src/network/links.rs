@@ -15,7 +15,8 @@ pub struct Rule {
     pub duplicate_percent: u32,
     /// Minimum delay.
     pub delay: Duration,
-    /// Maximum of the random delay in addition to `delay`, which reorders packets.
+    /// The upper limit of a random delay that is added to `delay`. The random delay reorders
+    /// packets.
     pub jitter: Duration,
     /// Bandwidth limit.
     pub bytes_per_sec: Option<u64>,

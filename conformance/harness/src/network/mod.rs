@@ -1,4 +1,4 @@
-//! A test network on this machine, whose links can be cut, slow or lossy.
+//! A test network on this machine. A test can cut its links, or make them slow or lossy.
 //!
 //! Every host is a network namespace with a TUN device. A thread acts as the switch between the
 //! devices: it reads each packet and forwards, delays or drops it according to the rule for the
@@ -46,7 +46,7 @@ struct Host {
 }
 
 impl Network {
-    /// Creates a network with this many hosts for members and runs a scenario in it. The scenario's
+    /// Creates a network with one host for each member, and runs a scenario in it. The scenario's
     /// thread, and the threads that it starts, run on the clients' host.
     ///
     /// # Errors
@@ -110,7 +110,7 @@ impl Network {
         &self.links
     }
 
-    /// The address of a host in the form for URLs.
+    /// The address of a host, formatted for use in a URL.
     #[must_use]
     pub fn address(&self, number: u8) -> String {
         match self.protocol {

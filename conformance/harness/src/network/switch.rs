@@ -12,9 +12,9 @@ use std::time::{Duration, Instant};
 
 /// Number of packets read from one device before the next device is served.
 const READ_BATCH: usize = 64;
-/// Limit of delayed packets. Further ones are dropped.
+/// The maximum number of packets in the delay queue. Further packets are dropped.
 const DELAYED_MAX: usize = 20_000;
-/// Interval of checks whether the switch has to stop.
+/// How often the switch checks whether it has to stop.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A delayed packet: delivery time, sequence number (for packets with the same time), receiver and
