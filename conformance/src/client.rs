@@ -14,11 +14,12 @@ use sternpost_proto::{
     v3lockpb::lock_client::LockClient,
 };
 
-/// Larger than any message in the tests, so that only the server's own limits apply.
+/// The client's limit on the message size. It is larger than any message in the tests, so that only
+/// the server's own limits apply.
 const MESSAGE_MAX: usize = 1 << 30;
 /// Time limit for connecting, retries included.
 const CONNECT_LIMIT: Duration = Duration::from_secs(20);
-/// Time limit for one attempt of a lazy client to connect.
+/// Time limit for each connection attempt of a client that `Client::lazy` created.
 const LAZY_LIMIT: Duration = Duration::from_secs(1);
 /// Interval and timeout of the HTTP/2 keep-alive pings that detect a dead connection. etcd closes
 /// connections that ping more often than every five seconds.

@@ -2,7 +2,7 @@
 //!
 //! Each service whose command is `etcd` is a member. It serves clients on the port that the file
 //! publishes, and peers on that port plus one. Service names in URLs are replaced by a loopback
-//! address. `--data-dir` becomes a subdirectory of a directory that the caller chooses.
+//! address. Each member's `--data-dir` is placed below a directory that the caller chooses.
 
 use serde_yaml_ng::Value;
 use std::collections::BTreeMap;

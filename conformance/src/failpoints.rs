@@ -1,7 +1,8 @@
 //! Controls a server's failpoints over HTTP, using the same interface as etcd's gofail.
 //!
-//! The server must be built with failpoints. [`Failpoints::environment`] has the variables to start
-//! it with; after that, [`Failpoints::arm`] makes the server panic, sleep or fail at a named step.
+//! The server must be built with failpoints, and started with the variables from
+//! [`Failpoints::environment`]. [`Failpoints::arm`] then makes the server panic, sleep or fail at a
+//! named step.
 
 use crate::cluster::Addresses;
 use crate::http::{self, HttpResponse};
@@ -11,8 +12,8 @@ use std::path::PathBuf;
 pub const ADDRESS: &str = "GOFAIL_HTTP";
 /// The variable with the failpoints that are armed from the start.
 pub const ARMED: &str = "GOFAIL_FAILPOINTS";
-/// Port of the failpoint listener. It differs from a member's client and peer ports, so that it can
-/// use the same host.
+/// Port of the failpoint listener. It differs from a member's client and peer ports, so that the
+/// listener can use the member's host address.
 const PORT: u16 = 12382;
 
 /// The failpoints of one server.
@@ -49,8 +50,8 @@ impl Failpoints {
         vec![(ADDRESS.to_owned(), PathBuf::from(&self.address))]
     }
 
-    /// Like [`Failpoints::environment`], with failpoints armed from the start:
-    /// `name=terms;name=terms`.
+    /// Like [`Failpoints::environment`], but also arms failpoints from the start. `armed` has the
+    /// form `name=terms;name=terms`, where the terms are gofail's description of the action.
     #[must_use]
     pub fn environment_with(&self, armed: &str) -> Vec<(String, PathBuf)> {
         let mut variables = self.environment();

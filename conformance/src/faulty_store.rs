@@ -1,4 +1,4 @@
-//! A proxy that injects several kinds of failures in front of an object store.
+//! A proxy in front of an object store that injects several kinds of failures.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};

@@ -42,7 +42,7 @@ pub fn rss_mib(pid: u32) -> f64 {
     memory(pid, "VmRSS:").expect("a running process has VmRSS")
 }
 
-/// Resident anonymous memory in MiB: without mapped files such as the program itself.
+/// Resident anonymous memory in MiB. This excludes mapped files, such as the executable.
 ///
 /// # Panics
 /// When the process does not exist.
@@ -67,7 +67,8 @@ fn memory(pid: u32, name: &str) -> Option<f64> {
     Some(kib / 1024.0)
 }
 
-/// Disk space that a directory occupies, in MiB: allocated blocks, which include preallocated logs.
+/// Disk space that a directory occupies, in MiB. This counts allocated blocks, so it includes space
+/// that is preallocated for logs.
 #[must_use]
 pub fn disk_mib(dir: &Path) -> f64 {
     fn blocks(path: &Path) -> u64 {

@@ -1,4 +1,5 @@
-//! Polls a condition until a deadline, with an error message that names the condition.
+//! Polls a condition until it holds. If the deadline passes first, the panic message names the
+//! condition.
 
 use std::future::Future;
 use std::time::{Duration, Instant};

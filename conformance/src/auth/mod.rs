@@ -1,4 +1,5 @@
-//! A fixed set of users, roles and permissions, and requests for each method to test them with.
+//! A fixed set of users, roles and permissions, and requests that test these permissions for every
+//! RPC method.
 //!
 //! * [`server`]: a server with these users, and their tokens;
 //! * [`requests`]: a request for every method, as text;
@@ -23,7 +24,7 @@ pub const USERS: [(&str, &[&str]); 6] = [
     ("other", &["other"]),
     ("guest", &[]),
 ];
-/// Roles with their permission and the key prefix that it covers.
+/// Each entry is a role, its permission type, and the key prefix that the permission covers.
 const ROLES: [(&str, Type, &str); 3] = [
     ("reader", Type::Read, "k/"),
     ("writer", Type::Write, "k/"),

@@ -80,8 +80,8 @@ impl AuthServer {
         self.anonymous.with_token(self.token(user))
     }
 
-    /// Opens a new connection with these credentials, for calls with an optional authentication
-    /// header.
+    /// Opens a new connection with these credentials. If `header` is given, the returned caller
+    /// sends it as the authentication header of each call.
     pub async fn caller(
         &self,
         name: &'static str,

@@ -1,5 +1,5 @@
-//! A client that writes consecutive numbers to a key or lease that no other client uses. After a
-//! restart, it checks that the server still has the last acknowledged number.
+//! A client that writes consecutive numbers to a key or lease that no other client uses. After the
+//! server restarts, the client checks that the server still has the last acknowledged number.
 
 use crate::client::Client;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -70,7 +70,7 @@ impl Acked {
         Ok(())
     }
 
-    /// Grants the next lease, then revokes the one before it.
+    /// Grants the next lease, then revokes the previous lease.
     async fn grant(&self, client: &mut Client, number: u64) -> Result<(), Status> {
         let grant = pb::LeaseGrantRequest {
             id: self.lease(number),

@@ -7,8 +7,9 @@ use sternpost_proto::etcdserverpb as pb;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
-/// Interval between two probes at each remaining member. Probes don't wait for earlier ones,
-/// because a request that was forwarded to the dead leader can hang until it times out.
+/// Interval between two probes (put requests) to each remaining member. A probe doesn't wait for
+/// earlier probes, because a request that was forwarded to the dead leader can hang until it times
+/// out.
 const PROBE_EVERY: Duration = Duration::from_millis(10);
 /// Time limit for the first successful write.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -35,7 +36,7 @@ impl FailoverTimes {
         cluster.wait_equal().await;
     }
 
-    /// The median gap.
+    /// The median failover time.
     #[must_use]
     pub fn median(&self) -> Duration {
         let mut sorted = self.took.clone();
@@ -43,7 +44,7 @@ impl FailoverTimes {
         sorted.get(sorted.len() / 2).copied().unwrap_or_default()
     }
 
-    /// The longest gap.
+    /// The longest failover time.
     #[must_use]
     pub fn longest(&self) -> Duration {
         self.took.iter().max().copied().unwrap_or_default()

@@ -1,7 +1,7 @@
 //! Lets etcd and Sternpost serve the same data directories in turn. Clients write while etcd
-//! serves. Sternpost takes over the directories, must have all acknowledged writes, and stops
-//! without new writes. So from the second takeover on, the directories contain older data of
-//! Sternpost next to newer data of etcd.
+//! serves. Sternpost then takes over the directories and must have all acknowledged writes. Clients
+//! write nothing before Sternpost stops again. From the second takeover on, the directories
+//! therefore contain both Sternpost's older data and etcd's newer data.
 
 use super::Cluster;
 use super::acked::{Acked, Item};
@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use sternpost_proto::etcdserverpb as pb;
 
-/// Concurrent clients, each with a key or lease that no other client writes.
+/// Number of concurrent clients. Each client has a key or lease that no other client writes.
 const WRITERS: usize = 4;
 /// How often each server runs in the environment [`Condition::ChangedHands`].
 const TIMES: usize = 2;
@@ -24,8 +24,8 @@ const LIMIT: Duration = Duration::from_secs(60);
 
 impl Cluster {
     /// Starts etcd and Sternpost on the members' directories in turn, `times` times each. The
-    /// members must be stopped. Afterwards they are stopped again, and the cluster uses the same
-    /// server as before.
+    /// members must be stopped. When this returns, they are stopped again, and the cluster is set
+    /// to run the same server program as before the call.
     ///
     /// # Panics
     /// When a member does not start, or an acknowledged write is missing.
@@ -87,7 +87,8 @@ impl Cluster {
         (self.kind, self.program) = (kind, program);
     }
 
-    /// Ends all members: with kill -9 at once, with kill -9 one by one, or with SIGTERM.
+    /// Stops all members. `way` selects the method: kill -9 for all at once, kill -9 for one after
+    /// another, or SIGTERM.
     fn end(&mut self, way: u32) {
         match way {
             0 => self.kill_all(),
@@ -113,8 +114,8 @@ impl Cluster {
         .expect("nothing is missing");
     }
 
-    /// Writes through all members until `answers` more writes are acknowledged, then ends the
-    /// members while the clients still write.
+    /// Writes through all members until `answers` more writes are acknowledged, then stops the
+    /// members while the clients are still writing.
     fn write_until_the_end(&mut self, all: &[Arc<Acked>], answers: u64, way: u32) {
         let acked = || -> u64 { all.iter().map(|one| one.last()).sum() };
         let enough = acked() + answers;

@@ -135,7 +135,7 @@ impl Member {
         self.security.credentials.url(&self.endpoint)
     }
 
-    /// The directory with its data and logs, except a raft log on another volume.
+    /// The directory with the member's data and log files. The raft log may be on another volume.
     #[must_use]
     pub fn dir(&self) -> &Path {
         &self.dir

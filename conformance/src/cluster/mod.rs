@@ -7,9 +7,10 @@
 //! cluster.start(0);                          // waits until the member is healthy
 //! ```
 //!
-//! Each cluster reserves loopback addresses that no other cluster uses. Members always use the same
-//! ports, so two clusters that use the same [`Addresses`] one after the other have the same member
-//! IDs. On a [`Network`], each member runs on a separate host.
+//! Each cluster reserves loopback addresses that no other cluster uses. Member IDs depend on the
+//! peer URLs, and members always use the same ports. So if a later cluster reuses the same
+//! [`Addresses`], it gets the same member IDs. On a [`Network`], each member runs on a separate
+//! host.
 
 mod acked;
 pub mod failover;
@@ -53,10 +54,11 @@ const SLOW_MEMBER: usize = 2;
 /// The write rate of a cheap network volume. At this rate, writing the largest value takes a third
 /// of a second.
 const SLOW_DISK_BYTES_PER_SEC: u64 = 4 << 20;
-/// Ports of a cluster on `[::1]`: two for each member.
+/// Number of ports that a cluster on `[::1]` reserves. Each member uses two.
 const CLUSTER_PORTS: u16 = 20;
 /// A process reserves the addresses of a cluster by listening on this port. For IPv4, it listens on
-/// the last host of the cluster's subnet. For `[::1]`, it adds the cluster's number to the port.
+/// the last host of the cluster's subnet. For `[::1]`, it listens on this port plus the cluster's
+/// number.
 const CLAIM_PORT: u16 = 31_000;
 
 /// The addresses on which the members of a cluster listen.
@@ -107,7 +109,8 @@ impl Addresses {
         }
     }
 
-    /// `host:port` for the peers of the `nth` member, and for its clients.
+    /// Returns two `host:port` addresses of the `nth` member: the first for peers, the second for
+    /// clients.
     fn endpoints(&self, nth: usize) -> (String, String) {
         let (peer, client) = match self {
             Self::LoopbackIpv6(first) => {
@@ -128,8 +131,8 @@ fn numbers(end: u32) -> impl Iterator<Item = u32> {
     (0..end).map(move |nth| (first + nth) % end)
 }
 
-/// Reserves addresses for the lifetime of this process, because many suites run at a time. Returns
-/// false if another process has them.
+/// Reserves a cluster's addresses for the lifetime of this process, so that concurrent suites don't
+/// use them. Returns false if another process has reserved them.
 fn claim(host: &str, port: u16) -> bool {
     static HELD: Mutex<Vec<TcpListener>> = Mutex::new(Vec::new());
     let listener = TcpListener::bind(format!("{host}:{port}"));
@@ -222,7 +225,8 @@ impl Plan {
         self
     }
 
-    /// Starts all members, waits until each is healthy, and prepares what the environment requires.
+    /// Starts all members, waits until each is healthy, and runs the setup steps that the test
+    /// environment requires.
     ///
     /// # Panics
     /// When a member does not become healthy.
@@ -356,7 +360,8 @@ impl Cluster {
         &self.members[nth]
     }
 
-    /// The number of the member with this name, even if it does not exist yet; 0 for other names.
+    /// The number of the member with this name, even if that member does not exist yet. Returns 0
+    /// if the name is not a valid member name.
     #[must_use]
     pub fn position(&self, name: &str) -> usize {
         let all = 0..member::MEMBERS_MAX;
@@ -394,14 +399,14 @@ impl Cluster {
         all.join(",")
     }
 
-    /// A gRPC client of one member. It connects on its first request, and shares no connection with
-    /// others.
+    /// A gRPC client for one member. It connects on its first request, and doesn't share its
+    /// connection with other clients.
     #[must_use]
     pub fn client(&self, nth: usize) -> Client {
         Client::lazy(self.endpoint(nth), self.credentials())
     }
 
-    /// Switches all members to this server from their next start on. Flags and data stay the same.
+    /// Makes each member run this server from its next start on. Flags and data stay the same.
     pub fn switch_to(&mut self, kind: Kind) {
         self.program = kind.program();
         self.kind = kind;
@@ -543,7 +548,7 @@ impl Cluster {
         self.members[nth].empty();
     }
 
-    /// Lets a member without data join the cluster at its next start.
+    /// Configures a member that has no data to join the existing cluster at its next start.
     ///
     /// # Panics
     /// When no member returns a member list.

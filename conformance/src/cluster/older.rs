@@ -59,7 +59,7 @@ impl Cluster {
     }
 
     /// If the environment requires it, starts a follower on an older copy of its data, checks that
-    /// it exits, and replaces it. No key is written meanwhile.
+    /// the follower exits, and replaces it with a new member. This writes no keys.
     ///
     /// # Panics
     /// When the member does not exit, or can't be replaced.
@@ -88,8 +88,8 @@ impl Cluster {
         self.wait_healthy(nth);
     }
 
-    /// Grants and revokes leases, which doesn't change the revision, and waits until the member has
-    /// applied them.
+    /// Grants and revokes leases, and waits until the member has applied these writes. They don't
+    /// change the revision.
     async fn write_leases(&self, nth: usize) {
         let mut client = self.client(self.wait_leader().await).lease;
         for id in 1..=LEASES {
@@ -108,7 +108,7 @@ impl Cluster {
     }
 }
 
-/// Copies the contents of a directory into another, which may exist.
+/// Copies the contents of a directory into another directory, which may already exist.
 fn copy(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).expect("the temporary directory is writable");
     let mut command = Command::new("cp");

@@ -9,23 +9,24 @@ use std::time::Duration;
 use sternpost_proto::etcdserverpb as pb;
 use tonic::Status;
 
-/// Time after a start by which the cluster must accept a membership change, according to etcd's
-/// documentation.
+/// According to etcd's documentation, a cluster must accept a membership change once it has been
+/// running for this long.
 const DOCUMENTED_DELAY: Duration = Duration::from_secs(5);
 /// Minimum cluster size. Smaller clusters are skipped, because adding a member that does not run
 /// can leave them without a quorum.
 const MEMBERS_MIN: usize = 3;
 
 impl Cluster {
-    /// If the environment requires it, adds a member five seconds after a start and removes it
-    /// again. Neither request is retried.
+    /// If the environment requires it, adds a member five seconds after the cluster has started,
+    /// and then removes that member. Neither request is retried.
     ///
     /// # Panics
     /// When a request is rejected.
     pub(super) fn change_members_early(&self) {
         let whole = self.running().len() == self.size();
-        // Until the added member is removed, a quorum is three of four members and must include the
-        // slow member. Its disk is still busy with the writes from its startup.
+        // Skip a cluster of three that has a slow member. While the added member exists, a quorum
+        // is three of four members and must include the slow member. But that member's disk is
+        // still busy with the writes from startup.
         let needs_slow = self.size() == MEMBERS_MIN && self.test_env().has(Condition::SlowFollower);
         let has = self.test_env().has(Condition::EarlyChanges);
         if !has || !whole || needs_slow || self.size() < MEMBERS_MIN {

@@ -1,5 +1,5 @@
-//! Requests for the state of a cluster: status, leader, member list, hashes. Also leadership
-//! transfers and member replacement, which build on these requests.
+//! Queries the state of a cluster: its status, leader, member list and hashes. Leadership transfers
+//! and member replacement are also here, because they build on these queries.
 
 use super::{Cluster, START_LIMIT};
 use crate::client::Client;
@@ -44,9 +44,9 @@ impl Cluster {
             .member_id
     }
 
-    /// The value of `--initial-cluster` for a joining member, built from the member list that a
-    /// running member returns. A `linearizable` list needs a quorum. A serializable list may lack a
-    /// member that was just added.
+    /// Builds the value of `--initial-cluster` for a joining member from the member list of a
+    /// running member. If `linearizable` is set, reading the list needs a quorum. Otherwise the
+    /// list may lack a member that was just added.
     ///
     /// # Panics
     /// When no member answers in time.

@@ -1,4 +1,5 @@
-//! A light, constant load through every member, which records when each write was acknowledged.
+//! Sends a light, constant write load through every member, and records when each write was
+//! acknowledged.
 
 use super::Cluster;
 use std::collections::HashSet;
@@ -80,7 +81,8 @@ impl SteadyLoad {
         acks.iter().filter(|ack| ack.through == nth).count()
     }
 
-    /// The longest time since `from` without an acknowledged put, ignoring the member `without`.
+    /// The longest interval since `from` in which no put was acknowledged. Puts through the member
+    /// `without` don't count.
     #[must_use]
     pub fn longest_gap(&self, from: Instant, without: usize) -> Duration {
         let acks = locked(&self.acks);

@@ -1,7 +1,7 @@
 //! A watch stream for differential tests.
 //!
-//! A background task reads the stream, sorts responses into control responses, progress responses
-//! and events by watch, and checks the guarantees that etcd documents for every stream.
+//! A background task reads the stream and separates control responses, progress responses and the
+//! events of each watch. The task also checks the guarantees that etcd documents for every stream.
 
 use crate::client::Client;
 use crate::history::event::revision as revision_of;
@@ -93,8 +93,8 @@ impl Inbox {
             .await
     }
 
-    /// Returns the first progress response at `revision` or later. Calls `ask` repeatedly to send
-    /// the request until there is such a response.
+    /// Returns the first progress response at `revision` or later. Until that response arrives,
+    /// calls `ask` repeatedly to send a progress request.
     ///
     /// # Errors
     /// When no response arrives before the limit, or the stream has ended.
@@ -141,7 +141,7 @@ impl Inbox {
         self.take(watch_id, enough).await
     }
 
-    /// Returns the violated guarantees since the last call.
+    /// Returns the violations of guarantees that were found since the last call.
     #[must_use]
     pub fn violations(&self) -> Vec<String> {
         std::mem::take(&mut self.state().violations)
@@ -244,8 +244,8 @@ impl InboxState {
             }
             self.controls.push_back(reply);
         } else if reply.events.is_empty() {
-            // A progress response with a watch id is a periodic notification, which depends on the
-            // server's clock.
+            // Ignore a progress response that has a watch id. It is a periodic notification, so it
+            // depends on the server's clock.
             if id == -1 {
                 self.progress.push_back(reply);
             }

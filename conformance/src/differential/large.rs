@@ -1,5 +1,5 @@
-//! Revisions larger than a gRPC message. This is the only case in which the boundaries of watch
-//! responses are specified, so they are compared.
+//! Revisions larger than a gRPC message. Only for such revisions is it specified how events are
+//! split into watch responses, so only here does the run compare that split.
 
 use crate::client::Client;
 use bytes::Bytes;
@@ -12,9 +12,9 @@ use pb::watch_request::RequestUnion;
 /// Range of the keys in a large revision. No other operation writes there.
 const KEYS: (&[u8], &[u8]) = (b"large/", b"large0");
 
-/// Puts `keys` values of `bytes` each and deletes them in one revision. Returns two kinds of
-/// responses of a watcher with `prev_kv`: first the `created` response, then the responses for the
-/// delete.
+/// Puts `keys` values of `bytes` bytes each, then deletes them all in one revision. A watcher with
+/// `prev_kv` observes these keys. Returns the watcher's `created` response, followed by its
+/// responses for the delete.
 ///
 /// # Errors
 /// When the server rejects a request.
@@ -34,8 +34,8 @@ pub async fn revision(
             ..Default::default()
         };
         client.kv.put(put).await?;
-        // Waits for each event, so that the watcher never lags: a lagging watcher takes another
-        // code path.
+        // Wait for each event, so that the watcher never lags. The server handles a lagging watcher
+        // in a different code path.
         next(&mut responses).await?;
     }
     let delete = pb::DeleteRangeRequest {

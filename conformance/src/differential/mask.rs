@@ -163,9 +163,9 @@ pub const MASKS: &[Mask] = &[
 /// Removes the permitted differences from a response.
 ///
 /// Two differences are not in the table, because they depend on timing: how events are batched into
-/// responses, and the header revision of a batch. The header has the event's revision for a live
-/// event, and the store's revision while the watcher catches up. The `watch` module compares single
-/// events instead and checks the guarantees.
+/// responses, and the header revision of a batch. For a live event, the header has the event's
+/// revision. While the watcher catches up, the header has the store's revision. The `watch` module
+/// therefore compares individual events instead of batches, and checks the watch guarantees.
 pub fn apply(op: &Op, mut reply: Reply) -> Reply {
     for mask in MASKS {
         (mask.apply)(op, &mut reply);
@@ -211,8 +211,9 @@ fn for_each_header(reply: &mut Reply, act: &mut dyn FnMut(&mut pb::ResponseHeade
     }
 }
 
-/// Also visits the nested headers of a transaction's response, which should contain only a
-/// revision. The masks preserve whether an id is zero, so an unexpected id is still detected.
+/// Calls `act` on the header of a transaction's response and on all nested headers. A nested header
+/// should contain only a revision. The masks preserve whether an id is zero, so an unexpected id in
+/// a nested header is still detected.
 fn for_each_txn_header(txn: &mut pb::TxnResponse, act: &mut dyn FnMut(&mut pb::ResponseHeader)) {
     use pb::response_op::Response;
     txn.header.iter_mut().for_each(&mut *act);

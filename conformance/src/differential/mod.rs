@@ -78,8 +78,9 @@ pub struct RunOptions<'a> {
     pub count: usize,
     /// Name of the test, for the command that repeats the run.
     pub test: &'static str,
-    /// With authentication: the credentials of users that have a certificate, and of
-    /// [`users::ANONYMOUS`]. The run's own connection then authenticates as root.
+    /// Set for runs with authentication. Contains the credentials of [`users::ANONYMOUS`] and of
+    /// each user that has a certificate. In such runs, the initial connection authenticates as
+    /// root.
     pub users: Option<&'a BTreeMap<String, Credentials>>,
 }
 

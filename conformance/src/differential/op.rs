@@ -6,7 +6,8 @@ use bytes::Bytes;
 use sternpost_proto::etcdserverpb as pb;
 use sternpost_proto::mvccpb::Event;
 
-/// One RPC of each streaming kind, to test a check that runs before the method's handler.
+/// One RPC of each kind (unary or streaming). These RPCs test a check that runs before the method's
+/// handler.
 #[derive(Clone, Copy, Debug)]
 pub enum RpcKind {
     /// Unary.
@@ -36,7 +37,7 @@ pub enum Op {
     Compact(pb::CompactionRequest),
     /// A call with a `client-api-version` that is not UTF-8.
     BadClientVersion(RpcKind, pb::RangeRequest),
-    /// KV.Range with the metadata that makes it fail without a leader.
+    /// KV.Range with the metadata that makes the call fail if the member has no leader.
     RequireLeader(pb::RangeRequest),
     /// Lease.LeaseGrant with an id that the client chooses.
     Grant(pb::LeaseGrantRequest),
@@ -79,8 +80,8 @@ pub enum Op {
     WatchCancel(usize, i64),
     /// Requests progress on a long-lived stream.
     WatchProgress(usize),
-    /// Creates watches on a separate stream, each with the expected number of responses other than
-    /// events.
+    /// Creates watches on a separate stream. Each request is paired with the number of responses to
+    /// expect for it, not counting events.
     WatchOnce(Vec<(pb::WatchCreateRequest, usize)>),
     /// Puts keys one by one and deletes all of them at once, with a watcher on a separate stream.
     /// The revision of the delete is larger than a gRPC message.
@@ -93,7 +94,7 @@ pub enum Op {
         fragment: bool,
     },
     /// Waits until every watcher has received all events up to the current revision, and compares
-    /// them.
+    /// these events between the servers.
     Settle,
 }
 
@@ -215,7 +216,7 @@ impl Reply {
             Self::Compact(reply) => reply.header.as_ref(),
             Self::Grant(reply) => reply.header.as_ref(),
             Self::Revoke(reply) => reply.header.as_ref(),
-            // A large revision is only visible in its events.
+            // For `Op::LargeRevision`, the new revision appears only in the events.
             Self::Watch(replies) => {
                 return replies
                     .iter()

@@ -19,7 +19,7 @@ use tonic::{Request, Response, Status};
 /// server's timeout error is the one that gets compared.
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// The connections and watches of a run to one server.
+/// The connections and watches that a run has open on one server.
 pub struct Session {
     /// The client of the current caller.
     client: Client,

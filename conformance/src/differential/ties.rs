@@ -10,8 +10,9 @@ use pb::range_request::SortTarget;
 use pb::request_op::Request;
 use pb::response_op::Response;
 
-/// Sorts pairs with equal sort values by key. If the limit cuts through such a group, the pairs of
-/// the group are blanked, because each server may return a different subset of the group.
+/// Orders each group of pairs with equal sort values by key. If the request's limit cuts through
+/// such a group, the pairs of the group are blanked, because each server may return a different
+/// subset of the group.
 pub fn normalize(op: &Op, reply: &mut Reply) {
     match (op, reply) {
         (Op::Range(request) | Op::RequireLeader(request), Reply::Range(reply)) => {

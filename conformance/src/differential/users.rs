@@ -37,7 +37,8 @@ pub struct CallerClients {
 }
 
 impl CallerClients {
-    /// Keeps the run's client, and connects with each of the other credentials.
+    /// Stores the client of the run's initial connection, and opens another connection for each set
+    /// of credentials.
     pub async fn connect(
         own: Client,
         endpoint: &str,

@@ -1,8 +1,8 @@
 //! The long-lived watch streams to one server.
 //!
-//! One watcher receives all events. The events that every other watcher must have received are
-//! computed from its history, so that missing, repeated, reordered and split events are found
-//! without waiting for a fixed time.
+//! One watcher receives all events. Its history determines which events each of the other watchers
+//! must receive. The test can therefore find missing, repeated, reordered and split events without
+//! waiting for a fixed time.
 
 use super::inbox::WatchStream;
 use super::op::Delivery;

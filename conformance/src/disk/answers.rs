@@ -11,15 +11,15 @@ use pb::watch_request::RequestUnion;
 
 /// The error that clients get for damaged data.
 const DAMAGED: &str = "etcdserver: stored data can't be read, see this member's log";
-/// Time limit for receiving a few thousand watch events. They take much less time, even on a busy
+/// Time limit for receiving a few thousand watch events. The limit is generous even for a busy
 /// machine.
 const WATCH_LIMIT: Duration = Duration::from_secs(60);
 
 /// Responses by request, formatted so that equal data gives equal text.
 pub type Answers = BTreeMap<String, Result<String, Status>>;
 
-/// Reads the newest keys, the keys at each of these revisions, the history of events, hashes and
-/// leases.
+/// Reads the keys, both at the newest revision and at each of `revisions`. Also reads the event
+/// history, the hashes and the leases.
 pub async fn read_all(client: &mut Client, revisions: &[i64], last: i64) -> Answers {
     let mut answers = Answers::new();
     for revision in revisions.iter().copied().chain([0]) {

@@ -1,8 +1,10 @@
-//! A data directory that has every kind of file and record, and copies of it to damage.
+//! Builds a data directory that has every kind of file and record, and makes copies of it that
+//! tests can damage.
 //!
-//! [`Dataset::create`] starts and stops a server several times, with writes in between, and records
-//! its responses to a fixed set of reads. Tests damage a copy of the directory ([`Dataset::copy`])
-//! and compare the responses of a server that runs on it with the recorded ones.
+//! [`Dataset::create`] runs a server several times, writes data in each run, and records the
+//! server's responses to a fixed set of reads. A test damages a copy of the directory
+//! ([`Dataset::copy`]) and starts a server on it. It then compares that server's responses with the
+//! recorded responses.
 
 use super::answers::{Answers, read_all};
 use crate::client::Client;
@@ -17,8 +19,8 @@ use sternpost_proto::etcdserverpb as pb;
 use tempfile::TempDir;
 
 const SEED: u64 = 8;
-/// Number of large values: enough for a second segment of the log. They are deleted and compacted,
-/// so that at the end only the log contains them.
+/// Number of large values, enough to make the raft log start a second segment. The values are later
+/// deleted and compacted away, so that in the end only the log contains them.
 const BIG_PUTS: usize = 66;
 const BIG: usize = 1 << 20;
 /// Number of server runs, each ended by a clean stop.
@@ -28,7 +30,8 @@ const WRITES: u32 = 300;
 const LEASES: i64 = 5;
 const LEASE_TTL: i64 = 1_000_000;
 
-/// The data directory of a stopped server, and the responses that it must give.
+/// The data directory of a stopped server, and the responses that a server must give from this
+/// data.
 pub struct Dataset {
     dir: TempDir,
     /// Revisions to read, starting with the oldest one that is not compacted.
@@ -39,8 +42,8 @@ pub struct Dataset {
 }
 
 impl Dataset {
-    /// Creates a dataset in several sessions. Each ends with a clean stop, which makes the server
-    /// write files.
+    /// Creates a dataset in several server runs. Each run ends with a clean stop, which makes the
+    /// server write files.
     ///
     /// # Panics
     /// When a request fails, or the server does not restart.
@@ -109,9 +112,9 @@ impl Dataset {
         files
     }
 
-    /// Files as they were before the last session: the log segment that was the newest at that
-    /// time, and the store's `MANIFEST` and `CURRENT`. Putting them back simulates files that are
-    /// out of date.
+    /// Returns some files as they were before the last server run: the store's `MANIFEST` and
+    /// `CURRENT`, and the log segment that was the newest at that time. Putting them back simulates
+    /// files that are out of date.
     ///
     /// # Panics
     /// When the files can't be read.
@@ -136,7 +139,7 @@ impl Dataset {
         &self.right
     }
 
-    /// The newest keys with their values.
+    /// The keys and their values at the newest revision.
     #[must_use]
     pub fn newest(&self) -> &[(Bytes, Bytes)] {
         &self.newest
@@ -174,8 +177,8 @@ impl Dataset {
         fs::read(self.data().join(file)).expect("the file is there")
     }
 
-    /// Creates a copy that tests can damage. Files that a server never modifies are hard links
-    /// until [`DataDirCopy::replace`] replaces them.
+    /// Creates a copy that tests can damage. Files that a server never modifies are hard-linked
+    /// instead of copied. [`DataDirCopy::replace`] breaks such a link.
     ///
     /// # Panics
     /// When the temporary directory can't be written.
@@ -244,8 +247,8 @@ impl DataDirCopy {
 }
 
 fn plan(data_dir: &Path) -> Plan {
-    // Creating and reading a dataset takes seconds without fsync, and no test of a dataset crashes
-    // the server.
+    // Run without fsync, so that creating and reading a dataset takes only seconds. This is safe,
+    // because no dataset test crashes the server.
     Plan::new(Kind::Sternpost)
         .data_dir(data_dir)
         .without_fsync()
@@ -298,7 +301,7 @@ async fn begin(client: &mut Client, rng: &mut StdRng) {
     client.kv.delete_range(request).await.expect("a deletion");
 }
 
-/// Sends the writes of a session. Returns the last revision.
+/// Sends the writes of one server run. Returns the last revision.
 async fn write(client: &mut Client, rng: &mut StdRng, session: u32) -> i64 {
     let mut last = 0;
     for number in 0..WRITES {

@@ -50,8 +50,8 @@ impl Verdict {
     }
 }
 
-/// Starts a server on a copy, reads all data, writes every key, rewrites all files by a
-/// defragmentation, and reads again.
+/// Starts a server on a copy and reads all data. Then overwrites every key, defragments the store
+/// (which rewrites all files), and reads all data again.
 ///
 /// # Errors
 /// With the first wrong response.
@@ -111,8 +111,8 @@ fn faulty(status: &Status, errors: usize, target: &mut Target) -> Verdict {
     Verdict::Errors(errors, explanation)
 }
 
-/// Overwrites every key, compares the previous values, and defragments the store, which rewrites
-/// all files.
+/// Overwrites every key and checks the previous value that each put returns. Then defragments the
+/// store, which rewrites all files.
 async fn work(dataset: &Dataset, target: &Target) -> Result<Result<(), Status>, String> {
     let mut client = target.client().await;
     for (key, value) in dataset.newest() {

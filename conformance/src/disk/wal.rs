@@ -20,7 +20,7 @@ pub struct Record {
     pub kind: u8,
 }
 
-/// All records up to the first position without a valid one.
+/// Returns the records of a segment, stopping at the first position that holds no valid record.
 #[must_use]
 pub fn records(segment: &[u8]) -> Vec<Record> {
     let mut all = Vec::new();

@@ -1,5 +1,5 @@
-//! Background clients that generate interfering load during a suite. They must not affect the
-//! clients of the suite.
+//! Background clients that generate disruptive load during a suite. The server must not let this
+//! load affect the suite's own clients.
 
 use super::{Condition, Environment};
 use crate::client::Client;
@@ -119,7 +119,7 @@ struct ClientConfig {
     credentials: Credentials,
 }
 
-/// Requests all keys and a watch of all keys, and never reads a response.
+/// Repeatedly requests all keys while also watching all keys, and never reads a response.
 async fn never_reads(config: ClientConfig) {
     loop {
         let connected = ordered_watch::small_window_wire(&config.endpoint, &config.credentials);
@@ -158,8 +158,8 @@ async fn leave_unread(wire: Wire) -> Result<(), Status> {
     }
 }
 
-/// Sends a Range request as if it were a streaming call, so that the response can begin without
-/// being read.
+/// Sends a Range request as if it were a streaming call. The call then returns when the response
+/// headers arrive, and leaves the body unread.
 async fn begin_range(wire: Wire) -> Result<Streaming<pb::RangeResponse>, Status> {
     let mut grpc = tonic::client::Grpc::new(wire);
     let ready = grpc.ready().await;
@@ -231,7 +231,7 @@ fn has_goaway(mut frames: &[u8]) -> bool {
             return true;
         }
         let length = u32::from_be_bytes([0, *one, *two, *three]) as usize;
-        // The rest of the frame header, flags and stream ID, precedes the payload.
+        // Skip the flags and the stream ID, which end the frame header, and then the payload.
         frames = rest.get(5 + length..).unwrap_or_default();
     }
     false

@@ -1,4 +1,4 @@
-//! A mounted volume for the raft log of one server, as operators use it.
+//! A separate mounted volume for the raft log of one server, as is common in production.
 
 use super::{Condition, Environment};
 use crate::binaries::Kind;
@@ -19,8 +19,8 @@ pub struct LogVolume {
 }
 
 impl LogVolume {
-    /// Mounts a volume for a server with its other files in `dir`. Returns `None` if the
-    /// environment does not require it, or if the flags already set `--wal-dir`.
+    /// Mounts a volume for a server whose other files are in `dir`. Returns `None` if the
+    /// environment does not require a volume, or if the flags already set `--wal-dir`.
     ///
     /// # Panics
     /// When the volume can't be mounted.

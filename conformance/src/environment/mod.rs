@@ -1,11 +1,11 @@
-//! The environment of the servers under test: production conditions that a test on an idle machine
-//! would otherwise miss, such as a mounted log volume, a low descriptor limit, or clients that
-//! don't read.
+//! The environment of the servers under test is a set of production conditions that a test on an
+//! idle machine would otherwise miss. Examples are a mounted log volume, a low descriptor limit,
+//! and clients that don't read their responses.
 //!
 //! [`Environment::of_run`] draws several conditions from the seed of a run and prints them.
-//! [`crate::target`] and [`crate::cluster`] apply them when they start servers, so a suite only
-//! passes the environment on. `STERNPOST_ENVIRONMENT` selects conditions by name, so that a run can
-//! be repeated:
+//! [`crate::target`] and [`crate::cluster`] apply the conditions when they start servers, so a
+//! suite only has to pass the environment to these modules. `STERNPOST_ENVIRONMENT` selects
+//! conditions by name, so that a run can be repeated:
 //!
 //! ```text
 //! seed 1: STERNPOST_ENVIRONMENT=LogVolume,OnlyIpv6
@@ -15,7 +15,7 @@
 //! * [`own_backups`]: the servers take backups;
 //! * [`background`]: background clients that generate interfering load;
 //! * [`security`]: certificates, users and tokens;
-//! * [`values`]: values of any length, and their short form in records.
+//! * [`values`]: values of any length, and the short forms that suites record for them.
 
 pub mod background;
 pub mod log_volume;
@@ -53,7 +53,7 @@ pub enum Condition {
     ListsAll,
     /// Each member has a thousand idle connections, and the usual limit of 1024 descriptors.
     IdleConnections,
-    /// A member is added and removed five seconds after a start.
+    /// A member is added and then removed, five seconds after the cluster has started.
     EarlyChanges,
     /// Clients and members use mutual TLS, and clients must authenticate.
     Secured,
@@ -95,7 +95,8 @@ const USUAL_DESCRIPTORS: u64 = 1024;
 /// The limit of [`Condition::FewDescriptors`]. etcd reserves 150 descriptors for itself, so a limit
 /// of 150 would leave none for clients.
 const FEW_DESCRIPTORS: u64 = 256;
-/// The limit that the test process needs for its idle connections and everything else.
+/// The descriptor limit that the test process needs, including the descriptors of its idle
+/// connections.
 const DESCRIPTORS: u64 = 16_384;
 
 /// A set of conditions for the servers of a run.
@@ -142,7 +143,7 @@ impl Environment {
         environment.has(condition).then_some(environment)
     }
 
-    /// Draws conditions from the seed alone. All are equally frequent.
+    /// Draws conditions using only the seed. Each condition is drawn equally often.
     fn draw(seed: u64) -> Self {
         let groups = ALL.len().div_ceil(CONDITIONS_MAX);
         let group = usize::try_from(seed % groups as u64).expect("there are few groups");
@@ -269,7 +270,8 @@ impl Condition {
         }
     }
 
-    /// The environment variable that makes the condition mandatory if its value is `required`.
+    /// The name of the environment variable that makes this condition mandatory when it is set to
+    /// `required`.
     fn required_by(self) -> Option<&'static str> {
         match self {
             Self::LogVolume => Some("STERNPOST_POWER"),

@@ -26,7 +26,7 @@ pub struct Security {
     pub credentials: Credentials,
     has_users: bool,
     secures_members: bool,
-    // Keeps the files that the flags name.
+    // Keeps the files that the flags refer to from being deleted.
     _files: Option<Arc<Pki>>,
 }
 
@@ -55,8 +55,8 @@ impl Security {
         }
     }
 
-    /// Uses `https` for peer URLs although `flags` don't enable TLS, for suites that enable it with
-    /// environment variables.
+    /// Uses `https` for peer URLs even though `flags` don't enable TLS. This is for suites that
+    /// enable TLS with environment variables.
     #[must_use]
     pub fn with_secured_members(mut self) -> Self {
         self.secures_members = true;
@@ -86,7 +86,8 @@ impl Security {
         let files = Arc::new(Pki::new());
         let mut flags = files.mutual(hosts);
         flags.push(files.tokens(TOKEN_TTL));
-        // The certificate names no user, so that a request without a token has no permissions.
+        // The certificate's common name is not a user name, so a request without a token has no
+        // permissions.
         let credentials = files.client("conformance");
         Self::by(&files, flags, credentials).with_users()
     }

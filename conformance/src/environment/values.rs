@@ -1,8 +1,10 @@
-//! Values of any length, and the short text that represents each in records.
+//! Values of any length, and their short forms: the texts that suites record in place of the
+//! values.
 //!
-//! Suites record every value that is written or read, to compare them. For a long value they record
-//! only its name and length, such as `3f~1400000`. The bytes of the value are computed from the
-//! name and the length, so [`short`] returns this text only if every byte is correct.
+//! Suites record every value that is written or read, in order to compare writes with reads. For a
+//! long value they record only a unique name and the length, such as `3f~1400000`. The bytes of the
+//! value are computed from the name and the length. [`short`] returns this short form only if every
+//! byte is correct.
 
 use bytes::Bytes;
 use rand::rngs::StdRng;
@@ -13,10 +15,11 @@ use sternpost_proto::mvccpb::Event;
 
 /// The separator between name and length. In the full value, it also follows the length.
 const MARK: char = '~';
-/// Maximum length of name, length and separators.
+/// Maximum number of bytes that the name, the length and the separators take at the start of a
+/// value.
 const HEAD_MAX: usize = 64;
-/// The maximum length, 1.4 MiB. With its key and in a transaction, a value stays below the request
-/// limit.
+/// The maximum length of a value, 1.4 MiB. A transaction that puts such a value still stays below
+/// the request limit.
 const LENGTH_MAX: usize = 1_468_006;
 /// One value in this many is long.
 const LONG_RATIO: u32 = 16;
@@ -32,7 +35,7 @@ static NOISE: LazyLock<Vec<u8>> = LazyLock::new(|| {
     noise
 });
 
-/// Draws the values of a run. Each is unique.
+/// Draws the values of a run. Each value is unique.
 #[derive(Default)]
 pub struct Values {
     any_length: AtomicBool,
@@ -40,12 +43,13 @@ pub struct Values {
 }
 
 impl Values {
-    /// Sets whether values have any length, from one byte to 1.4 MiB.
+    /// Sets whether the lengths of values vary from one byte to 1.4 MiB.
     pub fn set_any_length(&self, any_length: bool) {
         self.any_length.store(any_length, Ordering::Relaxed);
     }
 
-    /// Draws a value in its short form: `usual`, or one of another length.
+    /// Draws a value and returns its short form. The result is `usual` unless a value of another
+    /// length is drawn.
     pub fn draw(&self, rng: &mut StdRng, usual: String) -> String {
         if !self.any_length.load(Ordering::Relaxed) {
             return usual;
@@ -97,7 +101,8 @@ pub fn long(text: &str) -> Bytes {
     value.into()
 }
 
-/// The short form of a value. A corrupt long value gets a text that no written value has.
+/// Returns the short form of a value. For a corrupt long value, returns a text that differs from
+/// the short form of every written value.
 #[must_use]
 pub fn short(value: &[u8]) -> String {
     let head = String::from_utf8_lossy(&value[..value.len().min(HEAD_MAX)]);

@@ -14,8 +14,8 @@
 //! | `@ ended m4` | waits until the member exits, and compares the exit status |
 //!
 //! `m1.id`, `m1.peer` and `m1.client` are placeholders for a member's id and URLs. A command that
-//! ends with `eventually` is repeated until it succeeds. `=> m4.id` at the end of a command assigns
-//! the id in its output to a new member.
+//! ends with `eventually` is repeated until it succeeds. If a command ends with `=> m4.id`, the
+//! first id in its output becomes the id of the new member `m4`.
 
 use super::mask::{self, Identity};
 use super::run::{self, Output};
@@ -137,7 +137,7 @@ impl<'a> Side<'a> {
         in_order(masked)
     }
 
-    /// Replaces members' names in a word by this cluster's ids and URLs.
+    /// Replaces placeholders such as `m1.id` in a word by this cluster's ids and URLs.
     fn named(&self, word: &str) -> String {
         let mut word = word.to_owned();
         for (name, id) in &self.ids {
@@ -169,8 +169,8 @@ impl<'a> Side<'a> {
         Identity::known(names)
     }
 
-    /// URLs and addresses with their placeholders, including those of members that the script may
-    /// add. URLs come first, because they contain the address.
+    /// Returns each URL and address with its placeholder, including those of members that the
+    /// script may add. URLs come first, because each URL contains an address.
     fn addresses(&self) -> Vec<(String, String)> {
         let mut names = Vec::new();
         for nth in 0..self.cluster.size() + 3 {
@@ -215,8 +215,8 @@ impl<'a> Side<'a> {
         Output::default()
     }
 
-    /// The status of a member once it reports its storage version. etcd updates that version every
-    /// few seconds.
+    /// Waits until a member reports its storage version, and returns the member's status. etcd
+    /// updates that version only every few seconds.
     async fn settled(&self, nth: usize) -> pb::StatusResponse {
         wait::until_async("a member's storage version", START_LIMIT, || async {
             let status = self.cluster.status(nth).await?;
@@ -252,7 +252,7 @@ fn in_order(mut output: Output) -> Output {
     }
     // etcdctl prints no empty line between the header and the first member, so insert one.
     text = text.replacen("\"ID\" : ", "\n\"ID\" : ", 1);
-    // Output in the `fields` format has a block for each member with an empty line after it. Other
+    // The `fields` format has a block for each member, and an empty line follows each block. Other
     // formats have a line for each member.
     let separator = if text.contains("\n\n") { "\n\n" } else { "\n" };
     let mut parts: Vec<&str> = text.split_terminator(separator).collect();

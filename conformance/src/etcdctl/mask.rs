@@ -4,7 +4,7 @@
 use super::run::{self, Output};
 use std::collections::BTreeMap;
 
-/// A permitted difference: the number or quoted text after one of these strings.
+/// A permitted difference: the number or quoted text that follows any of the strings in `after`.
 pub struct Mask {
     /// The text before the value, in each output format.
     pub after: &'static [&'static str],
@@ -139,8 +139,8 @@ pub fn apply(identity: &Identity, bound: &BTreeMap<String, String>, mut output: 
     output
 }
 
-/// Turns a failed `check perf` into a passed one, because its result depends on the machine's load.
-/// Two of the tool's three failure messages lack the `FAIL:` prefix.
+/// Rewrites the output of a failed `check perf` as a pass, because the result depends on the
+/// machine's load. Two of the tool's three failure messages lack the `FAIL:` prefix.
 fn ignore_load_result(output: &mut Output) {
     for (verdict, neutral) in [
         ("FAIL", "PASS"),
@@ -195,8 +195,8 @@ fn masked_line(line: &str) -> String {
     line
 }
 
-/// Masks columns of a status row, which is recognized by its number of columns, and durations in
-/// other tables.
+/// Masks durations in any table row, and `STATUS_COLUMNS` in a row of `endpoint status`. Such a row
+/// is recognized by its number of columns.
 fn mask_cells(cells: &[&str]) -> Vec<String> {
     let is_head = cells.contains(&"ENDPOINT") && cells.contains(&"VERSION");
     let masked = |(column, cell): (usize, &&str)| {

@@ -1,5 +1,5 @@
-//! Runs scripts of etcdctl commands against two servers and compares the output, except for
-//! [`mask::MASKS`].
+//! Runs scripts of etcdctl commands against two servers and compares the output. Only the
+//! differences in [`mask::MASKS`] are permitted.
 //!
 //! Each line of a script contains the arguments of an etcdctl command:
 //!
@@ -10,7 +10,8 @@
 //! watch key until 3 lines
 //! ```
 //!
-//! * `=> NAME` stores the first id in the output, and replaces `NAME` by it in later commands.
+//! * `=> NAME` stores the first id in the command's output. In later commands, `NAME` stands for
+//!   that id.
 //! * `-w *` runs the command once for each output format.
 //! * `until N lines` stops etcdctl after that many lines of output.
 //! * Indented lines after a command are its standard input.

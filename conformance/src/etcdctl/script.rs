@@ -11,7 +11,7 @@ pub struct Step {
     pub words: Vec<String>,
     /// Standard input.
     pub stdin: String,
-    /// The name for the first id in the output.
+    /// The name under which the first id in the output is stored.
     pub bind: Option<String>,
     /// Stop the command after this many lines of output.
     pub until_lines: Option<usize>,

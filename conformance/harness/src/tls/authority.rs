@@ -63,8 +63,8 @@ pub struct Subject {
 }
 
 impl Subject {
-    /// A certificate for a server on these hosts (names or addresses). It is also valid for
-    /// clients, because members connect to each other.
+    /// A certificate for a server on these hosts (names or addresses). It is also valid as a client
+    /// certificate, because members connect to each other.
     #[must_use]
     pub fn member(common_name: &str, hosts: &[String]) -> Self {
         Self {
@@ -208,7 +208,7 @@ impl Authority {
         }
     }
 
-    /// A certificate revocation list with these certificates, in DER format.
+    /// Returns a certificate revocation list (DER) that revokes these certificates.
     ///
     /// # Panics
     /// Never: all fields are valid.

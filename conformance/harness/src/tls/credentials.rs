@@ -1,5 +1,6 @@
-//! Credentials of a client, and connections that use them: trusted authorities, a client
-//! certificate and an authentication token. The default has none of these and connects without TLS.
+//! Client credentials, and connections that use them. Credentials consist of trusted authorities, a
+//! client certificate and an authentication token. The default credentials have none of these and
+//! connect without TLS.
 
 use super::authority::Issued;
 use super::careless::AcceptAnyServer;
@@ -73,8 +74,8 @@ impl Credentials {
         Self::with(config, own)
     }
 
-    /// Accepts every server certificate, and sends any certificate chain with any key, even if they
-    /// don't match.
+    /// Accepts every server certificate. The client presents the certificate chain and uses the key
+    /// in `client_key`, even if the key doesn't match the chain.
     #[must_use]
     pub fn with_any_chain(client_key: CertifiedKey) -> Self {
         let config = builder().dangerous();

@@ -11,8 +11,8 @@ use std::process::Command;
 use std::sync::LazyLock;
 use tempfile::TempDir;
 
-/// The key that signs authentication tokens. It is shared by all tests, because an RSA key takes
-/// long to generate.
+/// The key that signs authentication tokens. It is shared by all tests, because generating an RSA
+/// key is slow.
 static TOKEN_KEY: LazyLock<KeyPair> = LazyLock::new(|| Key::Rsa.generate());
 /// Names and addresses of loopback connections.
 const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
@@ -57,7 +57,7 @@ impl Pki {
         self.dir.path().join(name)
     }
 
-    /// Writes or replaces a file atomically, so that a server never reads a part of it.
+    /// Writes or replaces a file atomically, so that a server never reads a partly written file.
     ///
     /// # Panics
     /// When the directory can't be written.
@@ -73,7 +73,8 @@ impl Pki {
         self.write(&format!("{name}.crt"), &issued.certificate);
     }
 
-    /// Writes the key of `name` to the file `to` in the older format that preceded PKCS#8.
+    /// Converts the key in `name.key` to the format that preceded PKCS#8, and writes the result to
+    /// the file `to`.
     ///
     /// # Panics
     /// When openssl is not installed, or fails.

@@ -1,8 +1,9 @@
 //! Checks that servers never log secrets.
 //!
 //! Tests register each private key and token here. After a Sternpost server has ended, its log is
-//! searched for all registered secrets, as text and in the encodings in which programs print bytes.
-//! The duration of the search depends only on the length of the log.
+//! searched for all registered secrets, both as text and in common encodings such as hex and
+//! base64. The duration of the search depends on the length of the log, not on the number of
+//! secrets.
 
 use crate::process;
 use base64::Engine as _;
@@ -11,15 +12,16 @@ use std::collections::HashMap;
 use std::io::BufRead;
 use std::sync::{LazyLock, RwLock};
 
-/// Length of the prefix by which the hash table of secrets is indexed.
+/// Number of leading bytes of an encoded secret that serve as its key in the hash table.
 const START: usize = 8;
-/// Minimum length of a searched part of a secret. Shorter parts could match by chance.
+/// Secrets are split into parts, and logs are searched for each part. Parts shorter than this are
+/// skipped, because they could match by chance.
 const PIECE_MIN: usize = 12;
 /// Parts are truncated to this length, because a parser's error message may quote only the
 /// beginning of a line.
 const PIECE_MAX: usize = 24;
 
-/// All encodings of all parts, by their first bytes.
+/// Every encoding of every part, indexed by its first `START` bytes.
 type Forms = HashMap<[u8; START], Vec<String>>;
 
 static SECRETS: LazyLock<RwLock<Forms>> = LazyLock::new(|| {
@@ -74,7 +76,8 @@ fn forms(piece: &str) -> [String; 5] {
     ]
 }
 
-/// Returns the first line that contains a secret, up to the secret.
+/// Finds the first line that contains a secret, and returns the text that precedes the secret in
+/// that line.
 fn first_in(log: &mut dyn BufRead, noted: &Forms) -> Option<String> {
     let mut line = Vec::new();
     while log
@@ -118,7 +121,7 @@ mod tests {
             let whole = format!("{:?}", secret.as_bytes());
             for shown in [secret, &whole, &whole.replace(',', "")] {
                 let log = format!("all is well\nerror: {shown}\n");
-                // The first line of the key starts a new line in the log.
+                // A key has several lines, so the match may be at the start of a log line.
                 let is_expected = |before: String| before.is_empty() || before.starts_with("error");
                 assert!(found(&log).is_some_and(is_expected), "{log}");
             }

@@ -1,7 +1,8 @@
 //! Makes file operations of a server fail or slow down.
 //!
 //! The library `faults/faults.c` is loaded into the server by `LD_PRELOAD` and replaces system
-//! calls. A shared page of memory contains the current rule and counts the affected calls.
+//! calls. The test and the server share a page of memory, the control page. It contains the rule
+//! that describes the active fault, and a count of the affected calls.
 
 use crate::{preload, wait};
 use std::ffi::c_int;
@@ -29,11 +30,11 @@ pub enum Fault {
     Read(c_int),
     /// Writes and allocations fail with this errno.
     Write(c_int),
-    /// Writes are short, and finally fail with this errno.
+    /// Each write stores only half of its data. Writes of fewer than 16 bytes fail with this errno.
     Short(c_int),
     /// Sync calls take this long.
     Slow(Duration),
-    /// Limits the write rate of all files together, in bytes a second.
+    /// Limits the combined write rate of all files, in bytes per second.
     Rate(u64),
 }
 
@@ -56,8 +57,8 @@ impl Faults {
     }
 
     /// Like `new`, but the server reads the path of the control file from this environment
-    /// variable. With different variables, one server can load several instances, each with its own
-    /// active rule.
+    /// variable. By using different variables, a test can load several copies of the library into
+    /// one server, each with a different active fault.
     ///
     /// # Panics
     /// When there is no C compiler.
@@ -78,8 +79,8 @@ impl Faults {
             .expect("the temporary directory is writable");
         file.set_len(CONTROL_BYTES as u64)
             .expect("the control file can be resized");
-        // SAFETY: this is a new mapping of a file of that size. It doesn't need the descriptor, and
-        // `drop` removes it.
+        // SAFETY: this is a new mapping of a file of that size. The mapping stays valid after the
+        // file is closed, until `drop` removes it.
         let control = unsafe {
             libc::mmap(
                 std::ptr::null_mut(),

@@ -3,8 +3,8 @@
 //! It is an ext4 file system in a file on a loop device. A power failure is simulated by ext4's
 //! emergency shutdown (`FS_IOC_SHUTDOWN` without a flush of the journal): from then on, nothing is
 //! written to the file. The next mount replays the journal and finds only data that was synced. The
-//! commit interval is longer than any run, so that nothing becomes durable without an explicit
-//! sync.
+//! journal's commit interval is longer than any test run, so that nothing becomes durable without
+//! an explicit sync.
 
 use std::fs::{self, File};
 use std::os::fd::AsRawFd;
@@ -57,8 +57,9 @@ impl Disk {
         self.dir.path().join("disk")
     }
 
-    /// Limits write requests to a single page until the next mount. Linux' loop device reports a
-    /// longer write as successful even if the backing file had space for only the first part of it.
+    /// Limits each write request to a single page until the next mount. Without this limit, the
+    /// Linux loop device reports a longer write as successful even if only its first part fit into
+    /// the backing file.
     ///
     /// # Panics
     /// When the device can't be found.
@@ -124,7 +125,7 @@ pub(crate) fn text(path: &Path) -> String {
     path.display().to_string()
 }
 
-/// Runs a system program. The error is its standard error.
+/// Runs a system program. If the program fails, returns its standard error output as the error.
 pub(crate) fn run(program: &str, arguments: &[&str]) -> Result<(), String> {
     let output = Command::new(program)
         .args(arguments)

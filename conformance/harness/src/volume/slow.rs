@@ -70,7 +70,7 @@ mod tests {
     fn writes_are_limited_to_the_configured_rate() {
         let disk = SlowDisk::of(8 << 20);
         assert!(write(&disk, 4) >= Duration::from_millis(500));
-        // This exceeds the cache, so that the write itself is delayed.
+        // This write is larger than the cache, so the write call itself is delayed.
         assert!(write(&disk, 12) >= Duration::from_millis(1500));
         let calls = disk.faults.hits();
         disk.set_fast();

@@ -41,7 +41,7 @@ impl Space {
         self.dir.path()
     }
 
-    /// Fills the remaining space until [`Self::release`].
+    /// Fills the remaining space with a file. The file stays until [`Self::release`] is called.
     ///
     /// # Panics
     /// When the file can't be created.

@@ -1,4 +1,5 @@
-//! The console's routes give no more access than the flags and the caller's permissions.
+//! Tests that the console's routes allow only what the server's flags and the caller's permissions
+//! allow.
 
 use super::{etcdctl, json, put_all, server};
 use std::sync::Arc;
@@ -84,7 +85,7 @@ async fn a_certificate_has_the_permissions_of_its_user() {
         .expect("users are added");
     let call = |user, method, body| call(&files.client(user), target.endpoint(), method, body);
     assert_eq!(json(&call("reader", "Session", "").body)["user"], "reader");
-    // `ay8=` is `k/`, and `aw==` is `k`.
+    // In base64, `ay8=` is `k/`, and `aw==` is `k`.
     for (method, body, statuses) in [
         ("Browse", r#"{"prefix":"ay8="}"#, [200, 200, 403]),
         ("Browse", r#"{"prefix":"aw=="}"#, [200, 403, 403]),

@@ -1,5 +1,5 @@
-//! Injects problems into a cluster. `sternpost doctor` must report each problem, and nothing while
-//! the cluster is healthy.
+//! Injects problems into a cluster. `sternpost doctor` must report each problem, and must report
+//! nothing while the cluster is healthy.
 
 use super::{LIMIT, etcdctl, finds, put_all, server, sternpost};
 use std::{fs, time::Duration};
@@ -24,7 +24,7 @@ async fn a_healthy_cluster_falls_apart() {
         .flag("--strict-reconfig-check=false")
         .start();
     let at = at(&cluster);
-    // Other suites can make this machine slow for a moment.
+    // Retry, because other suites can slow the host down briefly and cause a finding.
     wait::until("there are no findings", LIMIT, || {
         etcdctl(cluster.endpoint(0), "put a 1");
         let output = sternpost(&format!("doctor {at}"));

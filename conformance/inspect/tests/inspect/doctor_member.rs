@@ -18,7 +18,7 @@ fn at(target: &Target) -> String {
     format!("--endpoints {}", target.endpoint())
 }
 
-/// Asserts that the doctor reports `check` after `cause` has run, but not before.
+/// Asserts that the doctor reports the finding `check` after `cause` has run, but not before.
 async fn provoke(target: &Target, check: &str, cause: impl Future<Output = impl Sized>) {
     let before = sternpost(&format!("doctor {}", at(target)));
     assert!(

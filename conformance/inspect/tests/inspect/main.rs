@@ -62,7 +62,7 @@ fn finds(check: &str, arguments: &str) {
     });
 }
 
-/// Puts keys with values of these lengths, many in each transaction.
+/// Puts each key with a value of the given length. Each transaction contains many puts.
 async fn put_all(client: &Client, keys: impl IntoIterator<Item = (impl Into<Vec<u8>>, usize)>) {
     let puts = keys.into_iter().map(|(key, bytes)| pb::PutRequest {
         key: key.into().into(),

@@ -1,9 +1,9 @@
 //! Measures what a differential run has exercised.
 //!
-//! Each module registers classes of values for every field of a message (`limit: 0`, `limit:
-//! negative`), combinations of comparison target and result, sort orders, and error messages.
-//! [`Coverage::count`] counts how often each class occurs, and [`Coverage::missing`] returns the
-//! classes that a run has not reached.
+//! Each module registers the classes that a run should reach. Most classes are kinds of values of a
+//! message field, such as `limit: 0` or `limit: negative`. Others are sort orders, error messages,
+//! or combinations of a comparison's target and result. [`Coverage::count`] counts how often each
+//! class occurs, and [`Coverage::missing`] returns the classes that a run has not reached.
 
 mod answers;
 mod errors;

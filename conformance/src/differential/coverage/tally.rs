@@ -12,7 +12,8 @@ pub struct StoreState {
     pub compacted: i64,
 }
 
-/// A class of values of a message: a label that begins with the field name, and a predicate.
+/// A class of messages. It consists of a label, which begins with a field name, and a predicate
+/// that tests whether a message belongs to the class.
 pub type Class<T> = (&'static str, fn(&T, StoreState) -> bool);
 
 /// Counts by message and class.
@@ -27,7 +28,7 @@ impl Tally {
         self.list_names(message, classes.iter().map(|(name, _)| (*name).to_owned()));
     }
 
-    /// Registers names without a predicate, which [`Tally::hit`] counts by index.
+    /// Registers classes that have a name but no predicate. [`Tally::hit`] counts them by index.
     pub fn list_names(&mut self, message: &'static str, names: impl Iterator<Item = String>) {
         let before = self
             .messages
@@ -50,7 +51,7 @@ impl Tally {
         }
     }
 
-    /// Counts a name by its index.
+    /// Counts one occurrence of the class at this index.
     pub fn hit(&mut self, message: &'static str, index: usize) {
         let listed = self.messages.get_mut(message);
         listed.expect("the message was registered")[index].1 += 1;
@@ -65,7 +66,7 @@ impl Tally {
         }
     }
 
-    /// All classes as message, class and count.
+    /// Returns the message name, the label and the count of every class.
     pub fn items(&self) -> impl Iterator<Item = (&'static str, &str, u64)> {
         self.messages.iter().flat_map(|(message, classes)| {
             classes

@@ -1,4 +1,4 @@
-//! Classes of requests about users and roles, and of the callers of all requests.
+//! Classes of requests about users and roles. The caller of every request is classified here, too.
 
 use super::tally::{Class, StoreState, Tally};
 use crate::differential::op::{Op, Reply};

@@ -75,7 +75,7 @@ const CANCEL: &[Class<i64>] = &[
     }),
 ];
 
-/// Requests on a watch stream other than create and cancel, and kinds of streams.
+/// Classes for progress requests and for the different ways in which a run uses watch streams.
 const STREAM: [&str; 4] = [
     "progress_request: set",
     "several watches on one stream",

@@ -7,8 +7,8 @@ use sternpost_proto::authpb::Permission;
 /// The known users and permissions.
 #[derive(Default)]
 pub struct AuthState {
-    /// Whether some users authenticate with certificates. The run's own connection then uses root's
-    /// certificate.
+    /// Whether some users authenticate with certificates. If so, the run's initial connection uses
+    /// root's certificate.
     pub certified: bool,
     /// Whether authentication is on.
     pub enabled: bool,

@@ -11,7 +11,8 @@ use sternpost_proto::etcdserverpb as pb;
 const TOO_LARGE: usize = 1_600_000;
 /// A value size above the limit of gRPC.
 const MUCH_TOO_LARGE: usize = 2_100_000;
-/// Number of keys, and bytes of each value, that make one revision larger than a gRPC message.
+/// A number of keys and a value size in bytes. A revision that changes this many keys with such
+/// values is larger than a gRPC message.
 const LARGE_REVISION: (usize, usize) = (26, 100_000);
 
 impl Generator {
@@ -92,7 +93,7 @@ impl Generator {
         }
     }
 
-    /// Like [`Self::range`], usually without the options that RangeStream rejects.
+    /// Like [`Self::range`], but usually omits the options that RangeStream rejects.
     pub(super) fn range_stream(&mut self) -> Op {
         let mut request = self.range_request();
         if !self.one_in(10) {
@@ -106,8 +107,8 @@ impl Generator {
             request.max_create_revision = 0;
         }
         // With a sort target but no sort order, the reference sorts and truncates each chunk
-        // separately, so that it omits or repeats keys. Only a range that fits into the first chunk
-        // has a correct result to compare.
+        // separately, and therefore omits or repeats keys. Its result is correct only if the range
+        // fits into the first chunk, so use a small range.
         if request.sort_order == 0 && (1..5).contains(&request.sort_target) {
             request.key = Bytes::from_static(b"a0");
             request.range_end = Bytes::from_static(b"a:");
@@ -133,8 +134,8 @@ impl Generator {
         }
     }
 
-    /// Waits for all watch events before a compaction. Otherwise timing would decide whether a
-    /// pending event still has its previous value.
+    /// Generates a compaction, preceded by a wait for all watch events. Without the wait, timing
+    /// would decide whether a pending event still has its previous value.
     pub(super) fn compact(&mut self) -> Op {
         let oldest = self.compacted.max(1);
         let revision = match self.rng.random_range(0..100) {
@@ -161,7 +162,7 @@ impl Generator {
         Op::Settle
     }
 
-    /// Queues a compaction after all watchers have caught up.
+    /// Queues a wait until all watchers have caught up, and then a compaction.
     ///
     /// etcd synchronizes lagging watchers ten times a second, and a compaction cancels a watcher
     /// that still lags and starts below the compacted revision. A progress response on each stream
@@ -227,7 +228,7 @@ impl Generator {
                 lease: 1,
                 ..request
             },
-            // Several errors in one request: the response shows the order of validation.
+            // This request has several errors, so the response shows which check runs first.
             2 => pb::PutRequest {
                 key: if self.one_in(3) {
                     Bytes::new()

@@ -1,5 +1,5 @@
-//! Generates lease requests. No response depends on a clock: TTLs either exceed the length of a
-//! run, or the next operation revokes the lease.
+//! Generates lease requests. No response depends on a clock: either a lease's TTL exceeds the
+//! length of the run, or the next operation revokes the lease.
 
 use super::Generator;
 use crate::differential::op::Op;
@@ -13,7 +13,7 @@ const SHORT: [i64; 5] = [0, -1, 1, 2, i64::MIN];
 impl Generator {
     pub(super) fn lease(&mut self) -> Op {
         let id = self.lease_id();
-        // Lease id 0 is invalid, except that LeaseGrant chooses an id for it.
+        // Lease id 0 is invalid, except in LeaseGrant, where it asks the server to choose an id.
         let any_id = if self.one_in(15) { 0 } else { id };
         let ttl = LONG[self.rng.random_range(0..LONG.len())];
         match self.rng.random_range(0..100) {

@@ -121,8 +121,9 @@ impl Generator {
         self.queue.pop_front()
     }
 
-    /// The last operations of the sequence. Call this once [`Generator::next_queued`] returns
-    /// `None`, because the revisions to hash depend on all earlier compactions.
+    /// Generates the last operations of the sequence. Call this only after
+    /// [`Generator::next_queued`] has returned `None`, because the choice of revisions to hash
+    /// depends on all earlier compactions.
     pub fn finish(&mut self) -> Vec<Op> {
         self.hashes();
         self.queue.push_back(Op::Settle);
@@ -212,8 +213,8 @@ impl Generator {
         Bytes::from(value)
     }
 
-    /// Start and end of a range: a single key, a prefix, an interval, all keys from a start on, all
-    /// keys, or an empty range.
+    /// Draws the start and end of a range. The range covers a single key, a prefix, an interval,
+    /// all keys from a given key onward, all keys, or nothing.
     fn span(&mut self) -> (Bytes, Bytes) {
         let key = self.key();
         match self.rng.random_range(0..100) {
@@ -234,8 +235,8 @@ impl Generator {
         }
     }
 
-    /// A revision to read at: usually 0 (the newest), otherwise a past one, one at a boundary, or
-    /// an invalid one.
+    /// Draws a revision to read at. It is usually 0 (the newest), and otherwise a past revision, a
+    /// boundary value or an invalid revision.
     fn read_revision(&mut self) -> i64 {
         let oldest = self.compacted.max(1);
         match self.rng.random_range(0..100) {

@@ -1,4 +1,4 @@
-//! Generates transactions with all kinds of comparisons, nested transactions, and invalid ones.
+//! Generates transactions. They use all kinds of comparisons, and some are nested or invalid.
 
 use super::{Generator, deletes_to_the_end};
 use crate::differential::op::Op;
@@ -39,8 +39,8 @@ impl Generator {
         [0, 0, 1, 1, 1, 2, 2, 3, 4][self.rng.random_range(0..9)]
     }
 
-    /// Generates an operation. `used` has the keys written so far, to avoid duplicate keys in most
-    /// transactions.
+    /// Generates an operation of a transaction. `used` lists the keys written so far, so that most
+    /// transactions can avoid duplicate keys.
     fn op(&mut self, depth: usize, used: &mut Vec<Bytes>) -> pb::RequestOp {
         let request = match self.rng.random_range(0..100) {
             0..45 => {
@@ -107,8 +107,9 @@ impl Generator {
         }
     }
 
-    /// Transactions at and above the limit of operations, with duplicate or empty keys, and with
-    /// empty operations, at any depth.
+    /// Generates a transaction that reaches or exceeds the limit on operations, or that contains
+    /// duplicate keys or empty keys. The problem can be at the top level or in a nested
+    /// transaction.
     pub(super) fn invalid_txn(&mut self) -> Op {
         let put = |key: &'static [u8]| {
             Request::RequestPut(pb::PutRequest {

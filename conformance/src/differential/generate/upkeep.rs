@@ -8,8 +8,9 @@ use sternpost_proto::etcdserverpb as pb;
 
 use pb::alarm_request::AlarmAction;
 
-/// Member ids for alarms. An alarm for an unknown member has the same effect as an alarm for the
-/// server itself. Unlike the servers' own ids, these ids are the same on both servers.
+/// Member ids for alarms. These ids belong to no member, but an alarm for such an id has the same
+/// effect as an alarm for the server itself. The real member ids can't be used, because they differ
+/// between the two servers.
 const MEMBER_IDS: [u64; 3] = [7, 0, u64::MAX];
 /// Target versions for a downgrade from 3.7. Only the first two are valid.
 const VERSIONS: [&str; 6] = ["3.6", "3.6.0", "3.5.0", "x.y", "", "3.7.0"];
@@ -58,7 +59,7 @@ impl Generator {
         self.queue.extend(revisions.into_iter().map(Op::HashKv));
     }
 
-    /// Activates an alarm, sends requests that it may block, and deactivates it.
+    /// Activates an alarm, sends requests that the alarm may block, and deactivates the alarm.
     pub(super) fn alarms(&mut self) -> Op {
         let alarm = 1 + i32::from(self.one_in(3));
         let member_id = MEMBER_IDS[self.rng.random_range(0..MEMBER_IDS.len())];
@@ -120,7 +121,7 @@ impl Generator {
         ["", "root", "nobody"][self.rng.random_range(0..3)].to_owned()
     }
 
-    /// A request that never starts a downgrade.
+    /// Generates a Downgrade request that never actually starts a downgrade.
     fn downgrade_request(&mut self) -> pb::DowngradeRequest {
         let action = [0, 0, 1, 2, 9][self.rng.random_range(0..5)];
         let harmless = if action == 1 { 2 } else { 0 };

@@ -2,8 +2,8 @@
 //! request.
 //!
 //! Requests that must succeed for the run to continue are sent as root. If root has a certificate,
-//! authentication is sometimes disabled and enabled again. Runs without certificates skip this,
-//! because it would invalidate root's token.
+//! the run sometimes disables authentication and enables it again. Runs without certificates never
+//! do so, because disabling authentication would invalidate root's token.
 
 use super::Generator;
 use super::auth_state::AuthState;
@@ -15,21 +15,22 @@ use sternpost_proto::etcdserverpb::{self as pb, request_op::Request};
 
 /// The user and role with all permissions.
 const ROOT: &str = "root";
-/// The other users. Users with certificates are among them.
+/// The users other than root. Some of them may have certificates.
 pub const USERS: [&str; 4] = ["u0", "u1", "u2", "u3"];
 const ROLES: [&str; 4] = ["r0", "r1", "r2", "r3"];
 const PASSWORDS: [&str; 3] = ["one", "two", ""];
 /// Number of operations after which disabled authentication is enabled again.
 const AUTH_OFF_OPS: usize = 60;
-/// Limit of permissions for each role. Go's sort is stable only up to this number of elements. The
-/// order of permissions with equal keys matters, because a later grant changes the first of them.
+/// Maximum number of permissions of a role. etcd sorts permissions by key, and Go's sort is stable
+/// only up to this number of elements. The order of permissions with equal keys matters, because a
+/// later grant changes the first of them.
 const PERMISSIONS_MAX: usize = 12;
 /// One in this many operations is about users.
 const AUTH_RATIO: u32 = 4;
 
 impl Generator {
     /// Creates a generator for this seed that also tests authentication. If `certified` is set,
-    /// some users have certificates, and the run's own connection uses root's.
+    /// some users have certificates, and the run's initial connection uses root's certificate.
     #[must_use]
     pub fn with_users(seed: u64, certified: bool) -> Self {
         let mut generator = Self::new(seed);
@@ -65,7 +66,7 @@ impl Generator {
         let Some(users) = &self.users else {
             return CallerIdentity::InitialConnection;
         };
-        // A large revision takes several requests, and hangs if one of them is denied.
+        // `Op::LargeRevision` consists of several requests, and hangs if one of them is denied.
         let is_large = matches!(op, Op::LargeRevision { .. });
         if !users.enabled || self.queued || is_large || goes_backward(op) {
             return CallerIdentity::InitialConnection;
@@ -190,8 +191,8 @@ impl Generator {
         })
     }
 
-    /// A `hashedPassword`, which clients shouldn't set: usually empty, otherwise valid base64 that
-    /// is not a hash, or invalid base64.
+    /// Draws a value for `hashedPassword`, a field that clients shouldn't set. The value is usually
+    /// empty. Otherwise it is either invalid base64, or valid base64 that doesn't encode a hash.
     fn hash(&mut self) -> String {
         match self.rng.random_range(0..10) {
             0 => "AAAA".to_owned(),

@@ -1,5 +1,5 @@
-//! Generates watch requests: on long-lived streams, whose events are compared, and on separate
-//! streams, where only the response to the request matters.
+//! Generates watch requests. On long-lived streams, the run compares the events. On separate,
+//! short-lived streams, only the response to the request matters.
 
 use super::{Generator, NO_WATCH};
 use crate::differential::op::Op;
@@ -64,8 +64,8 @@ impl Generator {
         }
     }
 
-    /// Waits for all events before a cancel. Otherwise timing would decide whether a pending event
-    /// is still delivered.
+    /// Generates a cancel request, preceded by a wait for all events. Without the wait, timing
+    /// would decide whether a pending event is still delivered.
     pub(super) fn watch_cancel(&mut self) -> Op {
         let nth = self.rng.random_range(0..=self.watches.len());
         let (stream, id) = self
@@ -78,16 +78,16 @@ impl Generator {
         Op::Settle
     }
 
-    /// Waits for all events before a progress request, because the server sends a progress response
-    /// only after all the events that it covers.
+    /// Generates a progress request, preceded by a wait for all events. The server sends a progress
+    /// response only after all the events that the response covers.
     pub(super) fn watch_progress(&mut self) -> Op {
         let stream = self.rng.random_range(0..FUTURE_STREAM);
         self.queue.push_back(Op::WatchProgress(stream));
         Op::Settle
     }
 
-    /// Queues a short watch of all keys from a revision that was just compacted. The watch still
-    /// receives the changes of that revision, including deletes.
+    /// Queues a short-lived watch of all keys that starts at the compaction revision. The watch
+    /// still receives the changes of that revision, including deletes.
     pub(super) fn watch_from(&mut self, start_revision: i64) {
         let request = pb::WatchCreateRequest {
             key: bytes::Bytes::from_static(b"\0"),
@@ -111,7 +111,7 @@ impl Generator {
                 let before_all = -self.rng.random_range(1..5);
                 let mut request = self.watch_request(before_all);
                 if self.one_in(4) {
-                    // Two errors in one request: the response shows the order of validation.
+                    // This request has two errors, so the response shows which check runs first.
                     request.key = bytes::Bytes::from_static(b"m");
                     request.range_end = bytes::Bytes::from_static(b"c");
                 }
