@@ -31,7 +31,7 @@ pub const CONTINUATION: u8 = 9;
 
 /// Flag of the last frame of a request.
 pub const END_STREAM: u8 = 1;
-/// Flag of the last frame with headers.
+/// Flag of the last frame of a header block.
 pub const END_HEADERS: u8 = 4;
 
 /// Identifier of `SETTINGS_INITIAL_WINDOW_SIZE`: the bytes that a peer may send on a new stream
@@ -82,7 +82,7 @@ pub fn call(path: &str) -> Vec<u8> {
     block
 }
 
-/// Adds the gRPC prefix to a message: no compression, and the length.
+/// Adds the gRPC prefix to a message. The prefix marks it as uncompressed and gives its length.
 #[must_use]
 pub fn message(bytes: &[u8]) -> Vec<u8> {
     let length = u32::try_from(bytes.len()).expect("a short message");
@@ -121,7 +121,7 @@ impl Http2Connection {
     /// Sends raw bytes.
     ///
     /// # Errors
-    /// When the server has closed the connection, or accepts nothing until the timeout.
+    /// When the server has closed the connection, or accepts no data within the timeout.
     pub fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.socket.write_all(bytes)
     }
@@ -179,7 +179,7 @@ impl Http2Connection {
     /// Reads the next frame.
     ///
     /// # Errors
-    /// When the connection ends, or nothing arrives until the timeout.
+    /// When the connection ends, or nothing arrives within the timeout.
     pub fn read(&mut self) -> io::Result<Frame> {
         let mut head = [0; 9];
         self.socket.read_exact(&mut head)?;

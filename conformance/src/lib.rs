@@ -13,7 +13,7 @@
 //!
 //! Servers and clients:
 //!
-//! * [`target`]: a single server under test: Sternpost, the reference etcd or a given endpoint;
+//! * [`target`]: a single server under test (Sternpost, the reference etcd or a given endpoint);
 //! * [`cluster`]: several members of either implementation;
 //! * [`client`] and [`http`]: gRPC and HTTP clients;
 //! * [`http2`]: a raw HTTP/2 client that can violate the protocol;
@@ -23,11 +23,11 @@
 //! Comparison with etcd:
 //!
 //! * [`differential`]: the same random operations against both servers;
-//! * [`etcdctl`]: the unmodified etcdctl against both, with its output compared;
+//! * [`etcdctl`]: runs the unmodified etcdctl against both and compares its output;
 //! * [`gateway`]: JSON over HTTP and WebSockets against both;
 //! * [`methods`]: every RPC by name, called over gRPC, compressed gRPC and JSON;
 //! * [`auth`]: users with roles, and a request for each method;
-//! * [`starts`]: command lines, variables and config files, and whether a server starts with them;
+//! * [`starts`]: whether a server starts with a given command line, environment or config file;
 //! * [`metrics`]: names, types and labels of Prometheus metrics;
 //! * [`snapshots`]: snapshots that one server writes and the other restores;
 //! * [`kubernetes`]: the real API server, and the static pod that kubeadm writes;
@@ -38,7 +38,7 @@
 //! * [`ledger`]: load with a record of all acknowledged writes, checked after a crash;
 //! * [`robustness`]: concurrent traffic during faults, checked for linearizability;
 //! * [`history`]: recorded watch events, which `ledger` and `robustness` check;
-//! * [`environment`]: conditions that a run's servers have to work in, drawn from its seed;
+//! * [`environment`]: the operating conditions of the servers, drawn from the seed of the run;
 //! * [`network`]: hosts in network namespaces whose links can be cut, slow or lossy;
 //! * [`volume`]: file systems that are full, slow or lose unsynced writes;
 //! * [`disk`]: failed system calls, and damaged copies of a data directory;

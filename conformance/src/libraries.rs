@@ -15,7 +15,7 @@ use std::process::Command;
 use std::sync::Arc;
 use tempfile::TempDir;
 
-/// The user and password with all permissions on a server with authentication.
+/// The name and password of the user who has all permissions when authentication is enabled.
 const USER: &str = "root:conformance";
 
 /// A running server, and the environment variables that etcdctl and the test programs use to
@@ -28,7 +28,7 @@ pub struct LibraryServer {
 }
 
 impl LibraryServer {
-    /// Starts a server without TLS and authentication.
+    /// Starts a server without TLS or authentication.
     #[must_use]
     pub fn plaintext(kind: Kind) -> Self {
         let target = Target::fresh(kind);
@@ -63,7 +63,8 @@ impl LibraryServer {
     pub fn with_tls(kind: Kind) -> Self {
         let files = Arc::new(Pki::new());
         // The JSON gateway rejects clients whose certificate has a common name, and Java rejects a
-        // certificate without any name. This one has only a subject alternative name.
+        // certificate without any name. This certificate therefore has only a subject alternative
+        // name.
         let subject = Subject::client("").named("conformance");
         let client = files.issue("client", &subject);
         let credentials = Credentials::secured(&[files.authority().certificate()], Some(&client));

@@ -3,7 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// etcd metric families that Sternpost does not have to export, as name prefix and description.
+/// etcd metric families that Sternpost does not have to export. Each entry holds a name prefix and
+/// a description.
 const NOT_EXPORTED: [(&str, &str); 3] = [
     ("go_", "of the Go runtime"),
     (

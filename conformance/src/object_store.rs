@@ -16,13 +16,13 @@ const START_LIMIT: Duration = Duration::from_secs(20);
 /// Number of attempts to start. SeaweedFS 4.18 sometimes never answers if the first request comes
 /// early.
 const START_TRIES: usize = 6;
-/// Time limit for an answer during the start.
+/// Time limit for a response to a readiness check during startup.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval between two readiness checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Each service with the first port of its range. Instances need different ports even on different
-/// addresses: SeaweedFS names its Unix sockets in `/tmp` after the ports, and would otherwise
-/// connect to the sockets of another instance.
+/// SeaweedFS's services, each with the first port of its port range. Instances need different ports
+/// even on different addresses: SeaweedFS names its Unix sockets in `/tmp` after the ports, and
+/// would otherwise connect to the sockets of another instance.
 const SERVICES: [(&str, u16); 4] = [
     ("master", 20_000),
     ("volume", 21_000),
@@ -32,7 +32,7 @@ const SERVICES: [(&str, u16); 4] = [
 /// SeaweedFS's file service, which stores each bucket as a directory.
 const FILER: &str = "filer";
 const S3: &str = "s3";
-/// The number of ports of each service.
+/// The size of each service's port range.
 const PORTS: u16 = 1000;
 /// The secret key of the only user.
 pub const SECRET: &str = "conformance-s3-secret";
@@ -52,7 +52,8 @@ impl ObjectStore {
     /// returns `None`.
     ///
     /// # Panics
-    /// When it does not start, or is missing although `STERNPOST_SEAWEEDFS` is `required`.
+    /// When SeaweedFS does not start, or is not installed although `STERNPOST_SEAWEEDFS` is
+    /// `required`.
     #[must_use]
     pub fn start(bucket: &str) -> Option<Self> {
         let Some(program) = binaries::seaweedfs() else {
@@ -81,7 +82,8 @@ impl ObjectStore {
         panic!("SeaweedFS did not start in {START_TRIES} attempts");
     }
 
-    /// Starts the process and waits until it answers. Returns its log if it does not.
+    /// Starts the process and waits until it answers. If it never answers, returns its log as the
+    /// error.
     fn try_start(program: &Path) -> Result<Self, String> {
         let dir = tempfile::tempdir().expect("the temporary directory is writable");
         let (users, log) = (dir.path().join("s3.json"), dir.path().join("log"));

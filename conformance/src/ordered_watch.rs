@@ -1,4 +1,5 @@
-//! A watch stream that checks the order of events: every revision exactly once, ascending.
+//! A watch stream that checks the order of events. Every revision must arrive exactly once, in
+//! ascending order.
 
 use crate::tls::credentials::Credentials;
 use crate::wire::Wire;
@@ -23,7 +24,7 @@ pub struct OrderedWatch {
 
 impl OrderedWatch {
     /// Watches a range from the next revision on. All writes to the server must be to this range,
-    /// one key in each revision.
+    /// and each revision must change exactly one key.
     ///
     /// # Panics
     /// When the watch is not created.
@@ -90,11 +91,11 @@ impl OrderedWatch {
 /// When the connection fails.
 pub async fn small_window_client(endpoint: &str) -> WatchClient<Wire> {
     let wire = small_window_wire(endpoint, &Credentials::default()).await;
-    // Events that the watcher missed can arrive in a response of any size.
+    // When the watcher catches up, the events that it missed can arrive in a response of any size.
     WatchClient::new(wire.expect("the server listens")).max_decoding_message_size(1 << 30)
 }
 
-/// Opens a connection with small flow-control windows for any client.
+/// Opens a connection with small flow-control windows. Any kind of client can use it.
 ///
 /// # Errors
 /// When the connection fails.

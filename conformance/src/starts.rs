@@ -1,9 +1,9 @@
-//! Starts a server with a command line, environment variables and a config file, and determines the
-//! outcome: the addresses that it listens on, or its exit code.
+//! Starts a server with a command line, environment variables and a config file. The outcome is
+//! either the addresses that the server listens on or its exit code.
 //!
-//! Each start has its own network namespace, so that every server can use the default ports, and
-//! its own working directory. The umask is 0, so that the server has to set the permissions of its
-//! files explicitly.
+//! Each start has its own working directory. It also has its own network namespace, so that every
+//! server can use the default ports. The umask is 0, so that the server has to set the permissions
+//! of its files explicitly.
 
 use crate::modes::readable_by_others;
 use crate::network;
@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 /// Time limit for a started server to become ready, allowing for a busy machine.
 const LIMIT: Duration = Duration::from_secs(30);
-/// Interval of checks whether the process has ended.
+/// How often to check whether the process has ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Name of the config file in the working directory.
 const FILE: &str = "file.yaml";
@@ -182,8 +182,7 @@ fn watch(child: &mut Child, notified: &UnixDatagram) -> Outcome {
     Outcome::Waits
 }
 
-/// The TCP addresses and socket files on which any process in this process's network namespace
-/// listens.
+/// The TCP addresses and socket files that have a listener in the network namespace of `process`.
 fn listening(process: u32) -> BTreeSet<String> {
     let table = |name: &str| {
         let path = format!("/proc/{process}/net/{name}");
@@ -203,8 +202,8 @@ fn listening(process: u32) -> BTreeSet<String> {
     tcp.chain(files).collect()
 }
 
-/// Parses an address of `/proc/net/tcp`: `0100007F:094B` is 127.0.0.1:2379, in 32-bit words of the
-/// machine's byte order.
+/// Parses an address from `/proc/net/tcp`, which writes IP addresses as 32-bit words in native byte
+/// order. For example, `0100007F:094B` is 127.0.0.1:2379.
 fn address(text: &str) -> Option<String> {
     let (host, port) = text.split_once(':')?;
     let port = u16::from_str_radix(port, 16).ok()?;

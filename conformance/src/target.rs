@@ -1,7 +1,7 @@
 //! A single server under test: Sternpost, the reference etcd, or an endpoint that is already
 //! running.
 //!
-//! [`Plan`] describes how to start a server, [`Target`] is the running one:
+//! [`Plan`] describes how to start a server, and [`Target`] is the running server:
 //!
 //! ```text
 //! let mut target = Plan::new(Kind::Sternpost).flag("--quota-backend-bytes=1000000").start();
@@ -29,8 +29,8 @@ use tempfile::TempDir;
 
 /// Time limit from exec to the first response, allowing for a busy machine.
 const START_LIMIT: Duration = Duration::from_secs(30);
-/// Number of attempts to start: another process may take a port between the choice of the port and
-/// the server's bind.
+/// Number of attempts to start the server. An attempt can fail if another process takes the chosen
+/// port before the server binds it.
 const START_TRIES: usize = 5;
 
 /// The settings to start a server with.
@@ -108,7 +108,8 @@ impl Plan {
         self
     }
 
-    /// Runs the server in this test environment, with its background clients.
+    /// Runs the server in this test environment, together with the environment's background
+    /// clients.
     #[must_use]
     pub fn inside(mut self, test_env: &Environment) -> Self {
         self.test_env = test_env.clone();
@@ -399,7 +400,7 @@ impl Target {
         &self.own().data_dir
     }
 
-    /// Replaces the environment variables that are set from the next start on.
+    /// Replaces the server's environment variables. The change takes effect at the next start.
     ///
     /// # Panics
     /// When this target is a given endpoint.

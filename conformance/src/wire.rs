@@ -18,7 +18,7 @@ pub struct Wire {
 }
 
 impl Wire {
-    /// The address of `host:port`, which the caller can configure before connecting.
+    /// Builds an `Endpoint` for `host:port`. The caller can configure it before connecting.
     ///
     /// # Panics
     /// When `endpoint` does not form a valid URL.
@@ -48,7 +48,7 @@ impl Wire {
         }
     }
 
-    /// Returns a handle on the same connection that sends another token.
+    /// Returns a handle that shares this connection but sends a different token.
     #[must_use]
     pub fn with_token(&self, token: &str) -> Self {
         Self {

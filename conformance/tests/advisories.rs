@@ -345,7 +345,7 @@ async fn write_until(client: Client, stop: Arc<AtomicBool>, newest: Arc<AtomicI6
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn etcd_issue_14571_members_agree_about_users() {
     let plan = cluster::Plan::new(Kind::Sternpost, 3).without_fsync();
-    // A short log, so that the stopped member receives a snapshot.
+    // Keep the log short, so that the stopped member receives a snapshot.
     let flags = [
         "--bcrypt-cost=4",
         "--snapshot-count=20",

@@ -1,6 +1,6 @@
-//! Compares the result of every method for every kind of caller with etcd: code and text, over gRPC
-//! and over JSON. The requests are in `auth/requests.txt`; a method without a request there fails
-//! the test.
+//! Calls every method as every kind of caller, over gRPC and over JSON. Compares the code and text
+//! of each result with etcd's. The requests are in `auth/requests.txt`; a method without a request
+//! there fails the test.
 
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -104,7 +104,8 @@ async fn certificate_callers_get_the_same_results_as_on_etcd() {
     .await;
 }
 
-/// Invalid tokens that name root as the user. The tokens with wrong claims have a valid signature.
+/// Invalid tokens that name root as the user. Those that are invalid because of their claims are
+/// correctly signed.
 fn forged(files: &Pki, token: &str) -> Vec<(&'static str, String)> {
     let good = jwt::claims(token);
     let with = |field: &str, value| {
@@ -204,8 +205,8 @@ async fn compare(
     );
 }
 
-/// The indexes of the requests to send: all for plain gRPC, and only the first request of each
-/// method for gzip and the gateway.
+/// The indexes of the requests to send. Plain gRPC gets all requests. Gzip and the gateway get only
+/// the first request of each method.
 fn rows(variant: CallVariant, table: &[Row]) -> Vec<usize> {
     let is_first = |nth: usize| {
         let mut before = table[..nth].iter();

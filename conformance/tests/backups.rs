@@ -1,4 +1,5 @@
-//! `sternpost backup` and `snapshot restore URL`: in a directory, and in a real object store.
+//! Tests `sternpost backup` and `snapshot restore URL` with backups in a directory and in a real
+//! object store.
 
 use std::os::unix::fs::PermissionsExt;
 use sternpost_conformance::backup_tool::{BackupTool, restore_with_etcdutl};

@@ -1,5 +1,6 @@
-//! Runs unmodified client libraries in many languages against both servers: without authentication,
-//! then with a certificate and a password. Each program is in a directory below `clients/`.
+//! Runs unmodified client libraries in many languages against both servers. Each library connects
+//! first without authentication, then with a certificate and a password. Each program is in a
+//! directory below `clients/`.
 
 use sternpost_conformance::libraries::LibraryServer;
 use sternpost_conformance::target::Kind;
@@ -51,7 +52,7 @@ fn the_calls_of_apisix_are_served() {
     serve("clients/apisix");
 }
 
-/// Runs the program against etcd first: a failure there is a fault of the program.
+/// Runs the program against etcd first. A failure there means that the test program is wrong.
 fn serve(library: &str) {
     for kind in [Kind::Etcd, Kind::Sternpost] {
         LibraryServer::plaintext(kind).try_library(library);

@@ -1,4 +1,4 @@
-//! Lease expiry doesn't depend on the wall clock: leases last as long as granted, although the
+//! Lease expiry doesn't depend on the wall clock: leases last as long as granted, even if the
 //! server's clock jumps by years.
 
 use std::fs;

@@ -1,5 +1,6 @@
-//! Clusters with missing members, compared with etcd: errors without a quorum, recovery, and the
-//! time to replace a dead leader. Also tests the simulated network that other suites use.
+//! Tests clusters with missing members. Compares with etcd how they fail without a quorum, how they
+//! recover, and how long they take to replace a dead leader. Also tests the simulated network that
+//! other suites use.
 
 use pb::watch_request::RequestUnion;
 use std::time::{Duration, Instant};
@@ -18,8 +19,8 @@ use tonic::{Request, Status, Streaming};
 
 /// Seed of the first test's environment. The following tests use the next seeds.
 const SEED: u64 = 21;
-/// The default number of leader kills, and the minimum number at which failover times are compared
-/// with etcd's.
+/// The default number of leader kills. Failover times are compared with etcd's only if there are at
+/// least `FAILOVERS_LONG` kills.
 const FAILOVERS: u64 = 3;
 const FAILOVERS_LONG: u64 = 20;
 /// How much slower than etcd a failover may be, to allow for scheduling noise.
@@ -36,7 +37,8 @@ const STEADY_AFTER: Duration = Duration::from_secs(5);
 const LEARNER_KEYS: u64 = 20_000;
 const VOTES_WITHIN: Duration = Duration::from_secs(300);
 
-/// Kills the leaders of both servers in turn, `STERNPOST_FAILOVERS` times each.
+/// Kills the leaders of an etcd cluster and a Sternpost cluster in turn, `STERNPOST_FAILOVERS`
+/// times each.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failover_is_as_fast_as_etcds() {
     let rounds = number("STERNPOST_FAILOVERS", FAILOVERS);
@@ -83,7 +85,7 @@ async fn responses_without_a_quorum_match_etcd() {
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
-/// Kills all members but one, and returns its response to each kind of request.
+/// Kills all members but one, and returns the survivor's response to each kind of request.
 async fn responses_without_quorum(cluster: &mut Cluster, leads: bool) -> Vec<String> {
     let leader = cluster.wait_leader().await;
     let left = if leads { leader } else { (leader + 1) % 3 };
@@ -221,7 +223,7 @@ async fn put(client: &Client, value: &str) -> Result<(), Status> {
 }
 
 /// A member whose data was lost has forgotten its votes, so it must not rejoin under its old ID. It
-/// exits with an error, and works again once it has been removed and added.
+/// exits with an error, and works again once it has been removed from the cluster and added back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_without_its_data_is_refused_until_it_is_added_again() {
     let environment = environment(2);
@@ -287,9 +289,9 @@ async fn a_wiped_volume_with_stray_files_counts_as_empty() {
 }
 
 /// One member is stopped while the two others acknowledge a write. Then one of those two is killed,
-/// and the other is wiped. The wiped member can start, because no peer is running that could report
-/// its earlier bootstrap. Together with the stopped member it would form a quorum that lacks the
-/// write, so the wiped member must not vote.
+/// and the other is wiped. The wiped member can start, because no peer is running to tell it that
+/// it was already bootstrapped. Together with the stopped member it would form a quorum that lacks
+/// the write, so the wiped member must not vote.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_voter_wiped_while_its_peers_are_down_does_not_vote() {
     let mut cluster = Plan::new(Kind::Sternpost, 3).start();
@@ -306,7 +308,7 @@ async fn a_voter_wiped_while_its_peers_are_down_does_not_vote() {
     cluster.kill(leader);
     wipe(&mut cluster, wiped);
     cluster.spawn(wiped);
-    // The log also contains the member's first start.
+    // The log also contains the member's first start, so wait for this message to appear twice.
     let opened = || {
         cluster
             .member(wiped)
@@ -340,7 +342,8 @@ fn timed<T>(message: T) -> Request<T> {
 }
 
 /// A learner is promoted automatically once it has caught up. The store has
-/// `STERNPOST_LEARNER_KEYS` keys of 1 KiB, by default 20,000, which is more than the log keeps.
+/// `STERNPOST_LEARNER_KEYS` keys of 1 KiB, by default 20,000, which is more writes than the raft
+/// log retains.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_learner_is_promoted_automatically() {
     let keys = number("STERNPOST_LEARNER_KEYS", LEARNER_KEYS);
@@ -389,8 +392,8 @@ async fn a_learner_is_promoted_automatically() {
 
 /// etcd accepts a membership change once all members have been connected for five seconds. Scripts
 /// therefore wait that long and don't retry. The change must succeed after a cluster start and
-/// after the restart of a member. If the leader relied on its regular probes, which are up to two
-/// seconds old, it would refuse the change.
+/// after the restart of a member. The results of the leader's regular probes can be two seconds
+/// old, so a leader that relied on them would refuse the change.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_change_five_seconds_after_a_start() {
     for kind in [Kind::Sternpost, Kind::Etcd] {

@@ -64,8 +64,8 @@ async fn all_lose_power() {
     drop(cluster);
 }
 
-/// Kills `count` random members in each round. The seeds of the tests are consecutive, so that
-/// their environments include every condition.
+/// Kills `count` random members in each round. The tests use consecutive seeds, so that every
+/// environment condition occurs in at least one test.
 async fn some_are_killed(size: usize, count: usize, test: u64) {
     let seed = number("STERNPOST_SEED", SEED) + test;
     let mut cluster = plan(size, seed).start();
@@ -131,7 +131,7 @@ async fn verify(run: &mut Rounds, cluster: &Cluster, round: u64, what: &str) {
     check::report(&format!("round {round}, {what}"), checked);
 }
 
-/// A short log, so that the load causes snapshots and purges.
+/// Keeps the log short, so that the load causes snapshots and purges.
 fn plan(size: usize, seed: u64) -> Plan {
     let plan = Plan::new(Kind::Sternpost, size).flag("--snapshot-count=500");
     plan.inside(&Environment::of_run(seed))

@@ -1,5 +1,5 @@
-//! Generates random JSON requests from the protobuf descriptors: ordinary, unusual but valid, and
-//! invalid.
+//! Generates random JSON requests from the protobuf descriptors. A request may be ordinary, unusual
+//! but valid, or invalid.
 
 use prost::Message as _;
 use prost_types::field_descriptor_proto::{Label, Type};
@@ -11,7 +11,8 @@ use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _}
 use std::collections::HashMap;
 use sternpost_proto::{DESCRIPTORS, ROUTES};
 
-/// Methods whose responses depend only on earlier requests. Two thirds of the requests use `OFTEN`.
+/// Methods whose responses depend only on earlier requests. Two thirds of the requests call a
+/// method in `OFTEN`, and the rest call one in `RARELY`.
 ///
 /// The lists omit methods that wait for other clients, change members, grant leases implicitly or
 /// crash etcd (docs/compat.md). `tests/gateway.rs` tests every path.
@@ -50,16 +51,16 @@ const RARELY: [&str; 25] = [
     "Auth/RoleList",
     "Auth/RoleGrantPermission",
     "Auth/RoleRevokePermission",
-    // Listed twice to keep roles small: with more than twelve permissions, their order in etcd is
-    // undefined.
+    // This method is listed twice to keep roles small. If a role has more than twelve permissions,
+    // etcd returns them in an undefined order.
     "Auth/RoleDelete",
     "Auth/RoleDelete",
 ];
-/// Fields that most requests need to have any effect.
+/// Most requests have no effect without these fields.
 const KEYS: [&str; 8] = [
     "key", "compare", "success", "TTL", "name", "user", "role", "perm",
 ];
-/// Limit of nested transactions.
+/// The depth limit for nested transactions.
 const DEPTH_MAX: u32 = 5;
 
 /// A few keys and values, so that requests refer to the same keys.

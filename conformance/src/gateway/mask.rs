@@ -18,7 +18,8 @@ const SERVER_SPECIFIC: [&str; 13] = [
     "peerURLs",
     "clientURLs",
 ];
-/// The remaining TTL, which decreases between the two requests.
+/// The remaining TTL, which decreases between the request to one server and the request to the
+/// other.
 const TIME_LEFT: &str = "TTL";
 /// The largest id that tests choose. Larger ids were chosen by a server.
 const CHOSEN_MAX: i128 = 1000;
@@ -36,7 +37,8 @@ pub fn mask(value: Value) -> Value {
             Value::Object(fields.collect())
         }
         Value::Array(items) => Value::Array(items.into_iter().map(mask).collect()),
-        // Go's protobuf library uses one of two kinds of spaces, which varies from build to build.
+        // Go's protobuf library writes either a regular or a non-breaking space, depending on the
+        // build.
         Value::String(text) => Value::String(text.replace('\u{a0}', " ")),
         other => other,
     }

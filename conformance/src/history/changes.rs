@@ -20,14 +20,15 @@ pub type Changes = Vec<Event>;
 #[derive(Clone, Default)]
 pub struct History {
     recorded: Arc<Mutex<BTreeMap<i64, (Changes, Instant)>>>,
-    /// Gaps and differences that no call of `follow` has returned yet, because its watch failed.
+    /// Gaps and differences that `follow` has not returned yet. If a watch fails, they stay here
+    /// for a later call.
     violations: Arc<Mutex<Vec<String>>>,
 }
 
 /// The reason why a watch ended early.
 #[derive(Debug)]
 pub enum WatchEnd {
-    /// The start revision was compacted. This is the first revision that remains.
+    /// The start revision was compacted. The value is the oldest revision that remains.
     Compacted(i64),
     /// The stream failed.
     Broken(Status),
@@ -64,9 +65,9 @@ impl History {
         *recorded = recorded.split_off(&oldest);
     }
 
-    /// Watches all keys from `start` until `end` has been received, or indefinitely without `end`.
-    /// Records new revisions and compares known ones. Returns a description of each difference or
-    /// gap.
+    /// Watches all keys from revision `start` through revision `end`, or indefinitely if `end` is
+    /// `None`. Records new revisions and compares known revisions with the record. Returns a
+    /// description of each difference or gap.
     ///
     /// # Errors
     /// When the watch ends before `end`.
@@ -120,7 +121,8 @@ impl History {
         }
     }
 
-    /// Records or compares the changes of a revision. Returns the revision that must come next.
+    /// Records the changes of a new revision, or compares those of a known revision with the
+    /// record. Returns the revision that must come next.
     fn add(&self, changes: &[Event], expected: i64, violations: &mut Vec<String>) -> i64 {
         let at = revision(&changes[0]);
         if at != expected {

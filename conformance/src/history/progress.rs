@@ -1,4 +1,4 @@
-//! Tracks the revision up to which several watchers have together received all events.
+//! Tracks the revision up to which every event has reached at least one of several watchers.
 
 use crate::history::event::revision;
 use std::collections::BTreeSet;

@@ -25,8 +25,8 @@ pub struct Pod {
 }
 
 impl Pod {
-    /// Starts the pod with this server, these [`certificates`], and `data` as the node's data
-    /// directory. The directory may contain the data of an earlier pod.
+    /// Starts the pod with a server of the given kind. `files` holds the [`certificates`], and
+    /// `data` is the node's data directory. The directory may contain the data of an earlier pod.
     ///
     /// # Panics
     /// When the server does not become ready.
@@ -74,8 +74,8 @@ impl Pod {
     }
 }
 
-/// The certificates that `kubeadm init` creates: RSA keys in PKCS#1, and member certificates that
-/// are also valid for clients.
+/// The certificates that `kubeadm init` creates. Their keys are RSA keys in PKCS#1 format, and the
+/// member certificates are also valid as client certificates.
 #[must_use]
 pub fn certificates() -> Pki {
     let files = Pki::new();

@@ -1,4 +1,5 @@
-//! The writes of the load, and the exact changes that each makes to a known state of the store.
+//! The writes that the load sends. Given the state of the store, this module computes exactly which
+//! changes a write makes.
 
 use crate::environment::values;
 use std::collections::BTreeMap;
@@ -8,7 +9,7 @@ use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request;
 use pb::response_op::Response;
 
-/// A change of a key: the key and, unless it was deleted, its value and lease.
+/// A change to a key. It holds the key and, for a put, the new value and lease.
 pub type Change = (String, Option<(String, i64)>);
 
 /// The state of a key.
@@ -153,7 +154,7 @@ fn request(op: &Op) -> Request {
     }
 }
 
-/// A put as a request.
+/// Converts a put to a request.
 ///
 /// # Panics
 /// When `op` is not a put.
@@ -170,7 +171,7 @@ pub fn put(op: &Op) -> pb::PutRequest {
     }
 }
 
-/// A delete as a request.
+/// Converts a delete to a request.
 ///
 /// # Panics
 /// When `op` is not a delete.

@@ -16,7 +16,8 @@ use tonic::{Code, Status};
 const WATCH_LIMIT: Duration = Duration::from_secs(30);
 /// Limit of reported violations.
 const REPORTS_MAX: usize = 20;
-/// Number of hashes to compare, newest first. Most of the older ones are compacted.
+/// Number of hashes to compare, newest first. Most older hashes belong to revisions that have been
+/// compacted.
 const HASHES: usize = 60;
 
 /// Statistics of a check.
@@ -125,8 +126,8 @@ async fn everything(client: &mut Client) -> Result<(i64, Vec<KeyValue>), Status>
     Ok((reply.header.map_or(0, |header| header.revision), reply.kvs))
 }
 
-/// Watches from the oldest remaining revision. The history compares the events with those received
-/// before the crash.
+/// Watches from the oldest remaining revision. `history` compares the events with those that it
+/// recorded before the crash.
 async fn read_back(
     client: &mut Client,
     history: &History,
@@ -198,7 +199,8 @@ fn newest_state(kvs: &[KeyValue], model: &Model, violations: &mut Vec<String>) {
     }
 }
 
-/// Compares the leases, with their TTL and keys. Returns the ids of the existing ones.
+/// Compares the server's leases with the model, including their TTLs and keys. Returns the ids of
+/// the leases that exist on the server.
 async fn leases(
     client: &mut Client,
     model: &Model,
@@ -242,9 +244,9 @@ async fn leases(
     Ok(existing)
 }
 
-/// Compares hashes with those recorded earlier, if the compacted revision is still the same. The
-/// reference returns the hash of a compacted revision from a cache, so those revisions are left
-/// out.
+/// Compares each recorded hash with the server's hash of that revision, unless the store has been
+/// compacted since. Skips revisions at which the store was compacted, because the reference returns
+/// their hashes from a cache.
 async fn hashes(
     client: &mut Client,
     ledger: &Ledger,

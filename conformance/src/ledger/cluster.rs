@@ -1,4 +1,5 @@
-//! Crash rounds on a cluster: load on all members, a fault on some of them, and the check.
+//! Crash rounds on a cluster. Each round puts load on all members, applies a fault to some of them,
+//! and then checks the cluster.
 
 use super::check::CheckStats;
 use super::load::{self, CLIENTS};
@@ -28,8 +29,8 @@ pub struct MemberFault<'a, F> {
 }
 
 impl Rounds {
-    /// Puts load on all members, applies the fault, and returns when the load has continued without
-    /// the affected members, or has ended.
+    /// Puts load on all members and applies the fault. If a quorum remains, waits until it has
+    /// acknowledged more writes. Then stops the load.
     ///
     /// # Panics
     /// When too few writes are acknowledged.
@@ -73,11 +74,11 @@ impl Rounds {
     /// With all violations found.
     ///
     /// # Panics
-    /// When a member accepts no writes, or the members do not become equal.
+    /// When a member accepts no writes, or the members do not converge.
     pub async fn check_cluster(&mut self, cluster: &Cluster) -> Result<CheckStats, Vec<String>> {
         let ledger = self.ledger();
-        // Writes once through each member. Requests that a member received earlier have been
-        // applied by then, or never will be.
+        // Writes once through each member. After that write, any request that the member received
+        // earlier has either been applied or never will be.
         for nth in cluster.running() {
             let value = format!("{}-part-{nth}", self.number());
             let mut tries = 0;

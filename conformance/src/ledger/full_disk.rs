@@ -1,4 +1,4 @@
-//! Recovery of a server after its full disk has free space again.
+//! Recovery of a server after space has been freed on its full disk.
 
 use super::{Ledger, load};
 use crate::target::Target;

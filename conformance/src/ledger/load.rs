@@ -1,5 +1,6 @@
-//! The load of a crash round: puts, transactions, conditional writes, deletes, leases that are
-//! renewed and leases that expire, compactions, hashes and defragmentations.
+//! The load of a crash round. Clients send puts, transactions, conditional writes, deletes,
+//! compactions, hash requests and defragmentations. They also grant leases, renew some of them and
+//! let others expire.
 
 use super::action::{Op, Shape, Write};
 use super::model::LONG_TTL;
@@ -74,7 +75,7 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// The client with this number in a round.
+    /// Creates the client with the given number for one round.
     #[must_use]
     pub fn new(
         client: Client,
@@ -206,7 +207,8 @@ impl Worker {
         Op::Put(key, self.ledger.values.draw(&mut self.rng, usual), lease)
     }
 
-    /// Puts to `count` different keys, because a transaction must not write a key twice.
+    /// Builds a write with `count` puts. Their keys differ, because a transaction must not write a
+    /// key twice.
     fn puts(&mut self, count: u32) -> Action {
         let first = self.rng.random_range(0..KEYS);
         let puts = (0..count).map(|nth| {

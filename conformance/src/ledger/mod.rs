@@ -1,8 +1,9 @@
-//! A durability check: load with crashes, and a ledger of all operations and their responses.
+//! A durability check. A server crashes under load, while a ledger records all operations and their
+//! responses.
 //!
 //! Clients record each operation before they send it, and its outcome when the response arrives. An
-//! acknowledged write must survive every crash, a rejected one must have no effect, and one without
-//! a response may have happened or not.
+//! acknowledged write must survive every crash, and a rejected write must have no effect. A write
+//! without a response may or may not have been applied.
 //!
 //! After a restart, [`check`] replays the watch events revision by revision and finds the operation
 //! behind each revision. The resulting keys, versions, leases and attachments are compared with the
@@ -58,7 +59,7 @@ pub enum Action {
 /// The outcome of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// There was no definite response: the operation may have been applied or not.
+    /// There was no definite response: the operation may or may not have been applied.
     Unknown,
     /// The server acknowledged the operation.
     Acked(Ack),
@@ -196,7 +197,8 @@ impl Ledger {
         self.state().broken.clone()
     }
 
-    /// The last `count` hashes, without those of revisions at which the store was compacted.
+    /// The last `count` hashes. A hash is skipped if the store was compacted at exactly its
+    /// revision.
     #[must_use]
     pub fn hashes(&self, count: usize) -> Vec<HashSample> {
         let state = self.state();

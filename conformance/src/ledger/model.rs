@@ -1,5 +1,5 @@
-//! The expected state of the store, computed from the watch events, and the assignment of revisions
-//! to operations.
+//! Computes the expected state of the store from the watch events, and finds the operation that
+//! created each revision.
 
 use super::action::{Change, Row, Rows};
 use super::{Ack, Action, Entry, Outcome};
@@ -43,7 +43,7 @@ pub struct ReplayStats {
     pub acked: usize,
     /// Operations without a response that were applied.
     pub unknown_done: usize,
-    /// Leases that expired and deleted keys.
+    /// Leases whose expiry deleted keys.
     pub expired: usize,
 }
 
@@ -218,8 +218,8 @@ impl Model {
             .collect()
     }
 
-    /// Returns the lease whose end would explain these changes: they delete exactly the lease's
-    /// keys, in key order.
+    /// Returns the lease whose expiry or revocation would explain these changes. The changes must
+    /// delete exactly the lease's keys, in key order.
     fn ended_lease(&self, made: &[Change]) -> Option<i64> {
         let lease = self.rows.get(&made.first()?.0)?.lease;
         let its_keys = self.keys_of(lease).into_iter().map(|key| (key, None));
@@ -347,8 +347,8 @@ impl Model {
     }
 }
 
-/// Assigns an operation without a response to each remaining revision, starting with revisions that
-/// have only one candidate.
+/// Matches each remaining revision with an operation that got no response. Starts with the
+/// revisions that have only one candidate.
 fn assign(mut orphans: Vec<Orphan<'_>>, found: &mut ReplayStats, violations: &mut Vec<String>) {
     for choices in [1, usize::MAX] {
         while let Some(at) = orphans

@@ -1,4 +1,5 @@
-//! Crash rounds on a single server: load, a crash at a random moment, a restart and the check.
+//! Crash rounds on a single server. Each round puts load on the server, crashes it at a random
+//! moment, restarts it and checks it.
 
 use super::Ledger;
 use super::check::{self, CheckStats};
@@ -72,8 +73,8 @@ impl Rounds {
         self
     }
 
-    /// Puts load on the server. Calls `crash` after a random number of acknowledgements, while
-    /// another operation may be running, and returns when all clients have noticed the crash.
+    /// Puts load on the server. Calls `crash` after a random number of acknowledgements, possibly
+    /// during a defragmentation or compaction. Returns when all clients have noticed the crash.
     ///
     /// # Panics
     /// When too few operations are acknowledged.
@@ -125,7 +126,7 @@ impl Rounds {
         let _ = follow.await;
     }
 
-    /// Configures the values of the load for this test environment.
+    /// Configures the values that the load writes to suit this test environment.
     pub(super) fn configure_values(&self, test_env: &Environment) {
         let any_length = test_env.has(Condition::AnyLength);
         self.ledger.values.set_any_length(any_length);
@@ -185,7 +186,7 @@ impl Rounds {
         Arc::clone(&self.ledger)
     }
 
-    /// Starts the server up to two times and kills it before it is ready.
+    /// Starts the server up to two times and kills it each time before it is ready.
     pub fn kill_starts(&mut self, target: &mut Target) {
         for _ in 0..self.rng.random_range(0..3) {
             let after = self.random_delay(STARTUP_TIME);

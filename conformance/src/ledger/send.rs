@@ -22,8 +22,8 @@ pub async fn send(client: &mut Client, action: &Action) -> Result<Ack, Status> {
         }
         Action::KeepAlive(id) => keep_alive(client, *id).await,
         Action::Compact(revision) => {
-            // For even revisions, the response waits until the compacted revisions have been
-            // removed.
+            // If the revision is even, ask the server to respond only after it has removed the
+            // compacted revisions.
             let request = pb::CompactionRequest {
                 revision: *revision,
                 physical: revision % 2 == 0,

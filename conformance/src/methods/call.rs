@@ -15,8 +15,8 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Request, Status};
 
-/// Time to wait for the first response. An accepted call may have none yet, for example a `Lock`
-/// that waits; the result is then a timeout.
+/// Time to wait for the first response. Even an accepted call may not respond in this time, for
+/// example a `Lock` that is waiting. The result is then a timeout.
 const LIMIT: Duration = Duration::from_secs(4);
 
 /// How a method is called.
@@ -121,8 +121,8 @@ impl Caller {
     }
 }
 
-/// Formats a successful response. A rejected watch gets a response with a reason instead of an
-/// error.
+/// Formats a successful response. This includes a rejected watch, for which the server sends a
+/// response with the reason rather than an error.
 fn format_response(method: &Method, answer: &Bytes) -> String {
     if method.name == "Watch" {
         let answer = pb::WatchResponse::decode(answer.clone()).expect("an answer to a watch");

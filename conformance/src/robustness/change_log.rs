@@ -13,8 +13,8 @@ pub struct ChangeLog {
 }
 
 impl ChangeLog {
-    /// Adds the events of a watcher of all keys. Returns a description of each revision that
-    /// differs from what other watchers received.
+    /// Adds the events from a watcher that watches all keys. Returns a description of each revision
+    /// that differs from what other watchers received.
     pub fn merge(&mut self, who: &str, events: &[Event]) -> Vec<String> {
         let mut wrong = Vec::new();
         for changes in events.chunk_by(|one, other| revision(one) == revision(other)) {
@@ -49,8 +49,9 @@ impl ChangeLog {
         range.into_iter().flatten().flat_map(|(_, events)| events)
     }
 
-    /// The revision of the first write that is not from the workers. Later changes, for example by
-    /// delayed requests, are invisible to all operations that the linearizability checker gets.
+    /// The revision of the first write that is not from the workers. Delayed requests may still
+    /// change keys after that revision, but none of the operations passed to the linearizability
+    /// checker can see those changes.
     #[must_use]
     pub fn traffic_end(&self) -> i64 {
         let is_foreign = |event: &Event| !key(event).starts_with(PREFIX.as_bytes());
@@ -74,8 +75,8 @@ impl ChangeLog {
         .collect()
     }
 
-    /// The revisions that only delete, each with the lease whose revocation or expiry may have
-    /// caused it.
+    /// The revisions that contain only deletions. Each comes with the lease whose revocation or
+    /// expiry may have caused it.
     #[must_use]
     pub fn deletions(&self) -> Vec<Deletion> {
         let mut keys = Keys::new();
@@ -100,7 +101,8 @@ impl ChangeLog {
         found
     }
 
-    /// The keys at each revision in order, from the empty store on.
+    /// Iterates over the revisions in order, starting from the empty store, and yields the keys at
+    /// each one.
     pub fn states(&self) -> impl Iterator<Item = (i64, Keys)> {
         let mut keys = Keys::new();
         let changed = self.revisions.iter().map(move |(at, events)| {

@@ -1,5 +1,5 @@
-//! A client that compacts the store: mostly at new revisions, sometimes at compacted or future
-//! ones, which must be rejected.
+//! A client that compacts the store. Most of its requests name a new revision. Some name a
+//! compacted or future revision, and must be rejected.
 
 use super::operation::{Compaction, Outcome, Refusal};
 use super::record::Record;
@@ -19,13 +19,13 @@ const PAUSE_MS: std::ops::Range<u64> = 100..200;
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(600);
 /// A request for an already compacted revision goes at most this far below the last compaction.
 const LOOKBACK_MAX: i64 = 20;
-/// How far beyond the current revision a compaction of a future revision points. No run gets that
-/// far, so even a delayed request is rejected. Otherwise it could compact revisions before any
+/// A request to compact a future revision goes this far beyond the current revision. No run gets
+/// that far, so even a delayed request is rejected. Otherwise it could compact revisions before any
 /// watcher has received them.
 const FUTURE: i64 = 1_000_000;
 /// Time limit for the last compaction, allowing for a very busy machine.
 const LAST_LIMIT: Duration = Duration::from_secs(60);
-/// Interval between two checks whether the watchers have received enough for the last compaction.
+/// How often to check whether the watchers have received enough revisions for the last compaction.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The compactor's client number, which is mixed into its random seed. Workers have smaller
 /// numbers, so no worker gets the same seed.
@@ -82,8 +82,8 @@ impl Compactor {
         }
         let received = self.record.received_through();
         let revision = self.rng.random_range(highest + 1..=received);
-        // If a request without a response was executed, the next one is rejected as already
-        // compacted.
+        // If a request without a response was executed, the retry is rejected as already compacted.
+        // That also counts as success.
         let mut outcome = Outcome::Open;
         while !matches!(
             outcome,

@@ -1,5 +1,6 @@
-//! Final requests to every member after the traffic. By then the correct responses are known: the
-//! newest revision, the events and revisions that remain, and errors for compacted ones.
+//! Final requests to every member after the traffic. By then the correct responses are known. Each
+//! member must report the newest revision, serve the remaining events and revisions, and reject
+//! requests for compacted revisions.
 
 use super::operation::{OpRequest, OpResult, Refusal};
 use super::record::Record;
@@ -152,7 +153,8 @@ async fn check_compacted(
     wrong
 }
 
-/// A watch that starts at a compacted revision must be cancelled with the compact revision.
+/// A watch that starts at a compacted revision must be cancelled, and the cancellation must name
+/// the compact revision.
 async fn behind(cluster: &Cluster, nth: usize, compacted: i64, record: &Record) -> Option<String> {
     let who = format!(
         "watch of {} from a compacted revision",

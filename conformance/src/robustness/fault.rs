@@ -83,7 +83,8 @@ const LINKS: [Fault; 11] = [
     Fault::Delay,
     Fault::Slow,
 ];
-/// The kinds of faults that are possible with or without a test network.
+/// The kinds of faults that a run can inject. Link faults are included only if `network` says that
+/// there is a test network.
 #[must_use]
 pub fn kinds(network: bool) -> Vec<Fault> {
     let links = LINKS.iter().filter(|_| network);

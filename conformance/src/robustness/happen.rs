@@ -89,9 +89,9 @@ async fn move_leader(cluster: &Cluster, duration: Duration) {
     }
 }
 
-/// Deletes a follower's data and replaces the member. First restarts the empty member with its old
-/// flags and checks that it exits, because it has lost its votes and the entries that it
-/// acknowledged.
+/// Deletes a follower's data and replaces the member. Before the replacement, restarts the empty
+/// member with its old flags and checks that it exits. It must exit because it has lost its votes
+/// and the entries that it acknowledged.
 async fn replace(cluster: &mut Cluster, nth: usize) {
     let id = cluster.id(nth).await;
     cluster.kill(nth);

@@ -12,13 +12,14 @@
 //! The read began after the put was acknowledged, but doesn't return its value. So the history is
 //! not linearizable, and the run fails.
 //!
-//! * [`run`]: one run: starts a cluster, generates traffic, injects faults, waits for recovery,
-//!   checks;
+//! * [`run`]: starts a cluster, generates traffic, injects faults, waits for recovery and checks
+//!   the record;
 //! * [`traffic`], [`watching`] and [`compactor`]: the clients, which read, write, watch and
 //!   compact;
 //! * [`operation`] and [`watch`]: the requests and responses that are recorded;
 //! * [`record`]: the record that all clients write to;
-//! * [`ending`]: requests to every member after the traffic, whose responses are known in advance;
+//! * [`ending`]: final requests to every member after the traffic, when the correct responses are
+//!   known;
 //! * [`fault`]: the kinds of faults; [`happen`] injects them, and calls [`stuck`] for faults of the
 //!   leader's disk;
 //! * [`change_log`]: all changes by revision, merged from the events that the watchers received;

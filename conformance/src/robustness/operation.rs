@@ -162,7 +162,7 @@ pub struct Recorded<'a> {
     pub operations: Vec<&'a Operation>,
     /// Every value that was written, with its revision.
     pub persisted: BTreeMap<&'a str, i64>,
-    /// The revisions that only delete, in order.
+    /// The revisions that contain only deletions, in order.
     pub deletions: Vec<Deletion>,
 }
 

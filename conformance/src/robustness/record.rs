@@ -24,7 +24,7 @@ pub struct Record {
     pub watches: Mutex<Vec<Watch>>,
     /// All compaction requests.
     pub compactions: Mutex<Vec<Compaction>>,
-    /// The revision up to which the watches of all keys have together received everything.
+    /// The revision up to which every event has reached at least one watch that covers all keys.
     together: Mutex<CombinedProgress>,
     /// Set at the end of a run. The clients then stop.
     pub stop: AtomicBool,
@@ -79,7 +79,7 @@ impl Record {
         self.newest.load(Ordering::Relaxed)
     }
 
-    /// The revision up to which the watches of all keys have together received every event.
+    /// The revision up to which every event has reached at least one watch that covers all keys.
     /// Compacting up to it leaves no gap in the merged history.
     ///
     /// # Panics

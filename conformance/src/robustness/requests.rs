@@ -14,9 +14,9 @@ use pb::response_op::Response as Reply;
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 const FUTURE: &str = "etcdserver: mvcc: required revision is a future revision";
 
-/// Whether an error proves that the request had no effect and needs no check, for example because
-/// its lease no longer exists. `InvalidArgument` and `NotFound` are wrong for a read of a past
-/// revision, so these responses are recorded and checked.
+/// Whether an error proves that the request had no effect, for example because its lease no longer
+/// exists. Such a response needs no check. A read of a past revision is an exception: it must not
+/// fail with `InvalidArgument` or `NotFound`, so those errors are recorded and checked.
 pub fn had_no_effect(ask: &OpRequest, status: &Status) -> bool {
     let is_read = matches!(ask, OpRequest::Past(_));
     let code = status.code();
@@ -85,8 +85,8 @@ pub fn delete(key: &str) -> pb::DeleteRangeRequest {
     }
 }
 
-/// Builds a transaction for a write that is conditional, changes several keys, or reads all keys
-/// with `prefix` at a past revision first.
+/// Builds a transaction. A write needs one if it is conditional, if it changes several keys, or if
+/// it first reads all keys with `prefix` at a past revision.
 pub fn transaction(change: &Change, prefix: &str) -> pb::TxnRequest {
     let wrapped = |request| pb::RequestOp {
         request: Some(request),

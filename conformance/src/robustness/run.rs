@@ -1,5 +1,5 @@
-//! One run: starts a new cluster with clients and watchers on all members, injects one fault after
-//! another, stops the traffic, and checks everything that was recorded.
+//! A run starts a new cluster with clients and watchers on all members, and injects one fault after
+//! another. It then stops the traffic and checks everything that was recorded.
 
 use super::change_log::ChangeLog;
 use super::checks::History;
@@ -194,7 +194,7 @@ fn judge(
     Err(wrong)
 }
 
-/// Writes everything that was recorded to `record.txt`, one line each, for debugging.
+/// Writes everything that was recorded to `record.txt`, one item per line, for debugging.
 fn dump_history(history: &History<'_>, dir: &Path) {
     let compactions = history.compactions.iter().map(|one| format!("{one:?}"));
     let operations = history.operations.iter().map(|one| format!("{one:?}"));
@@ -237,8 +237,8 @@ fn seen(history: &History<'_>) -> RunStats {
     }
 }
 
-/// Draws the raft settings: short logs, so that members that fall behind need a snapshot, and
-/// different election timeouts.
+/// Draws the raft settings, including the election timeout. The logs are kept short, so that a
+/// member that falls behind needs a snapshot.
 fn plan(settings: &RunSettings<'_>, rng: &mut StdRng) -> Plan {
     let times = [(100, 1000), (50, 500), (30, 300)];
     let (heartbeat, election) = times[rng.random_range(0..times.len())];
@@ -258,9 +258,9 @@ fn plan(settings: &RunSettings<'_>, rng: &mut StdRng) -> Plan {
         .flag(&format!("--strict-reconfig-check={strict}"))
 }
 
-/// Starts four watchers on each member. The first gets all events since revision 1, the second new
-/// events of one key, and the third only deletions. The fourth repeatedly watches all keys from a
-/// recent revision.
+/// Starts four watchers on each member. The first gets all events since revision 1, the second gets
+/// new events of one key, and the third gets only deletions. The fourth repeatedly watches all keys
+/// from a recent revision.
 fn watchers(cluster: &Cluster, seed: u64, record: &Arc<Record>) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     for nth in 0..cluster.size() {

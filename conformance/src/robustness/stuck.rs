@@ -5,7 +5,7 @@ use crate::cluster::Cluster;
 use crate::disk::faults::{self, Faults};
 use std::time::Duration;
 
-/// Injects the fault for the duration `duration`, then waits until the member has recovered.
+/// Injects the fault for `duration`, then waits until the member has recovered.
 ///
 /// # Panics
 /// When the member does not recover.

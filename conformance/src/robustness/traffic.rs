@@ -12,7 +12,7 @@ use std::time::Duration;
 use sternpost_proto::etcdserverpb as pb;
 use tonic::Status;
 
-/// Number of keys: few, so that clients conflict.
+/// Number of keys. It is small, so that clients conflict.
 const KEYS: u32 = 8;
 /// Time limit of an operation. After that, its outcome stays unknown.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(600);
@@ -76,8 +76,8 @@ impl Worker {
         self.ask(ask, local).await;
     }
 
-    /// Executes and records an operation. Returns the response, or an empty one after the time
-    /// limit.
+    /// Executes and records an operation. Returns the response, or an empty response if the request
+    /// times out.
     ///
     /// # Panics
     /// Never.
@@ -108,7 +108,7 @@ impl Worker {
         };
         if !operation.told.known {
             // An operation without a response may still be executed later. A client's operations
-            // must not overlap, so the next one gets a new client number.
+            // must not overlap, so the worker continues under a new client number.
             self.number = self.record.new_client();
         }
         let mut operations = self.record.operations.lock().expect("no holder panics");

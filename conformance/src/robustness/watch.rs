@@ -132,9 +132,9 @@ impl Watch {
         }
     }
 
-    /// The start revision with which a client resumes the watch: after the last event, or at the
-    /// compact revision if a compaction cancelled it. If a watch for new events was never created,
-    /// this is 0.
+    /// The start revision with which a client resumes the watch. It is the revision after the last
+    /// event, or the compact revision if a compaction cancelled the watch. It is 0 if the watch
+    /// asked only for new events and was never created.
     #[must_use]
     pub fn next(&self) -> i64 {
         match self.behind {
@@ -145,7 +145,7 @@ impl Watch {
     }
 }
 
-/// The first key with a prefix, and the end of the range of all keys with it.
+/// The `key` and `range_end` that select all keys with this prefix.
 #[must_use]
 pub fn range(prefix: &str) -> (Vec<u8>, Vec<u8>) {
     let mut end = prefix.as_bytes().to_vec();

@@ -1,4 +1,5 @@
-//! The watchers: some follow new events, others watch from a recent revision repeatedly.
+//! The watchers. Some follow new events, and others repeatedly start a watch from a recent
+//! revision.
 
 use super::record::Record;
 use super::watch::{Watch, WatchOptions, range};
@@ -29,8 +30,7 @@ const LOOKBACK_MAX: i64 = 100;
 /// Capacity of the request queue of a stream.
 const REQUESTS: usize = 4;
 
-/// Watches a member until the task is aborted. After a broken stream, it resumes after the last
-/// event.
+/// Watches a member until the task is aborted. If the stream breaks, resumes after the last event.
 pub async fn follow(client: Client, who: String, mut options: WatchOptions, record: Arc<Record>) {
     loop {
         let number = watch(client.clone(), &who, &options, &record, |_| false).await;

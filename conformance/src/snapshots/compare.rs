@@ -1,4 +1,4 @@
-//! Compares the data of two servers: keys, hashes and events, and leases and alarms.
+//! Compares the data of two servers: keys, hashes, events, leases and alarms.
 
 use crate::client::Client;
 use crate::history::changes::History;
@@ -14,8 +14,8 @@ const PAGE: i64 = 10_000;
 const MANY: i64 = 100_000;
 
 /// Compares keys, hashes and events from the last compaction up to the newest revision of `copy`,
-/// and returns that revision. `one` may have newer revisions, but must have the same compacted
-/// revision.
+/// and returns that revision. The server `one` may have newer revisions, but must have the same
+/// compacted revision.
 ///
 /// # Panics
 /// When the servers differ.

@@ -87,8 +87,8 @@ pub fn save(endpoint: &str, file: &Path) {
     assert_eq!(output.code, 0, "{}", output.errors);
 }
 
-/// Restores a snapshot into the data directories of members that have not been started. Uses the
-/// offline tool of the cluster's kind.
+/// Restores a snapshot into the data directories of members that have not been started. Uses
+/// `sternpost` for a Sternpost cluster and `etcdutl` for an etcd cluster.
 ///
 /// # Panics
 /// When a restore fails.

@@ -40,7 +40,7 @@ pub async fn fill(cluster: &Cluster, leader: usize, count: u64, keys: u64) {
     }
 }
 
-/// Puts of random values to this many keys.
+/// Returns a generator of puts that write random values to `keys` different keys.
 #[must_use]
 pub fn writes(keys: u64) -> Make {
     let content = Content {

@@ -1,6 +1,6 @@
-//! Clients that request large amounts of data: a long response that is never read, and a
-//! transaction with as many operations as possible. The module also has the small requests of other
-//! clients, which the large requests must not slow down.
+//! Greedy clients. One requests a long response and never reads it, and another sends a transaction
+//! with as many operations as possible. The module also provides the small requests of ordinary
+//! clients. The greedy clients must not slow those requests down.
 
 use super::raw::RawGrpcClient;
 use crate::target::Target;

@@ -98,7 +98,7 @@ fn grpc_status(headers: &http::HeaderMap) -> Option<String> {
     Some(String::from_utf8_lossy(value.as_bytes()).into_owned())
 }
 
-/// Encodes a message with the gRPC prefix: no compression, and the length.
+/// Encodes a message with the gRPC prefix, which marks it as uncompressed and gives its length.
 ///
 /// # Panics
 /// When the message is larger than 4 GiB.

@@ -1,4 +1,5 @@
-//! Thousands of watches, each of a different key, on one stream or on a stream each.
+//! Thousands of watches, each on a different key. They either share one stream or use one stream
+//! per watch.
 
 use crate::client::Client;
 use crate::target::Target;

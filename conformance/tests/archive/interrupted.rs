@@ -62,7 +62,7 @@ async fn during_upload(event: impl AsyncFnOnce(&mut Cluster, usize, &Path)) {
     assert_eq!(names(), [""; 0], "the upload is still in progress");
     event(&mut cluster, uploading, dir.path()).await;
     // A leader finishes its upload, then leaves future backups to a follower. That follower must
-    // not repeat the backup.
+    // not repeat the backup that the leader finished.
     let archived = wait::until_async("a follower has the backup", LIMIT, || async {
         let leader = cluster.leader().await?;
         let active = cluster_status(&cluster).into_iter().find(Status::archives);

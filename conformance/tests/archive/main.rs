@@ -1,4 +1,5 @@
-//! The server's own backups: full ones and the continuous archive, restored to any moment.
+//! Tests the server's built-in full backups and continuous archive, including restores to any point
+//! in time.
 //!
 //! - `STERNPOST_ARCHIVE_MOMENTS` (default 8): how many revisions and times are restored.
 //! - `STERNPOST_ARCHIVE_ROUNDS` (default 1): how often a whole cluster is lost.
@@ -29,7 +30,8 @@ const INTERVAL_FLAG: &str = "--sternpost-backup-archive-interval=1s";
 /// The schedule for tests that count backups. The default schedule would add a backup at noon and
 /// at midnight.
 const YEARLY_FLAG: &str = "--sternpost-backup-schedule=@yearly";
-/// Writes that were acknowledged this long before a disaster must be archived, with default flags.
+/// With default flags, a write must be in the archive if it was acknowledged at least this long
+/// before a disaster.
 const LOST_MAX: Duration = Duration::from_secs(10);
 const URL: &str = "s3://backups/etcd";
 
@@ -212,8 +214,8 @@ async fn another_member_takes_over_backups_after_a_crash() {
     cluster.kill(first.nth);
     let second = wait::until("another member takes backups", LIMIT, || active(&cluster));
     assert_ne!(first.nth, second.nth);
-    // The second member keeps taking the backups after a leader change, unless it becomes the
-    // leader itself.
+    // The member that took over keeps taking the backups after a leader change, unless it becomes
+    // the leader.
     cluster.start(first.nth);
     let load = load.stop().await;
     wait::until("everything is archived", LIMIT, || {

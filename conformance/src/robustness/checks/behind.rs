@@ -13,8 +13,8 @@ pub fn check(watch: &Watch, compactions: &Compactions<'_>) -> Vec<String> {
     };
     let mut wrong = Vec::new();
     let (who, due) = (&watch.who, watch.due());
-    // Progress notifications don't count: a member that installs a snapshot forgets how far watches
-    // without events had progressed, as in etcd.
+    // `due` ignores progress notifications. As in etcd, a member that installs a snapshot forgets
+    // how far a watch had progressed without receiving events.
     if behind.compacted <= due {
         wrong.push(format!(
             "{who}: cancelled, but all events from {due} on remain: {behind:?}"

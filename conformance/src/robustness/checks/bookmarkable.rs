@@ -1,5 +1,5 @@
-//! Bookmarkable: a progress notification with a revision means that all events up to that revision
-//! have been delivered.
+//! Bookmarkable: a progress notification means that all events up to its revision have been
+//! delivered.
 
 use super::super::change_log::ChangeLog;
 use super::super::watch::Watch;

@@ -1,5 +1,6 @@
-//! A compaction succeeds only above all earlier compactions, and not above the newest revision. Any
-//! other request must fail with the matching etcd error.
+//! A compaction succeeds only if its revision is higher than that of every earlier compaction and
+//! no higher than the newest revision. Any other compaction request must fail with the matching
+//! etcd error.
 
 use super::super::change_log::ChangeLog;
 use super::super::operation::Refusal;

@@ -1,4 +1,4 @@
-//! Filtered: a watch receives only what its options request.
+//! Filtered: a watch receives only the events and fields that its options ask for.
 
 use super::super::watch::Watch;
 

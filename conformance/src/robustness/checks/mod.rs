@@ -27,7 +27,7 @@ use super::watch::Watch;
 use acknowledged::Acknowledged;
 use compactions::Compactions;
 
-/// Maximum number of reported violations of each check. More of them add no information.
+/// Maximum number of violations that each check reports. Further reports would add no information.
 const REPORTS_MAX: usize = 5;
 
 /// The recorded history of a run.

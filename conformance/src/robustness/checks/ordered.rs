@@ -3,7 +3,7 @@
 use super::super::watch::Watch;
 use crate::history::event::revision;
 
-/// Finds events that follow one with a newer revision.
+/// Finds events that arrive after an event with a newer revision.
 #[must_use]
 pub fn check(watch: &Watch) -> Vec<String> {
     let revisions: Vec<i64> = watch.events().map(revision).collect();

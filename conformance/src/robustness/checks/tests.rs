@@ -12,7 +12,8 @@ use sternpost_proto::mvccpb::{Event, KeyValue, event::EventType};
 /// The time at which every watch response in these tests arrives.
 const SENT: u64 = 50;
 
-/// The history: k1=a; k2=b; k1=c and the deletion of k2 in one revision; k1=d.
+/// The example history. Revision 2 puts k1=a, and revision 3 puts k2=b. Revision 4 puts k1=c and
+/// deletes k2. Revision 5 puts k1=d.
 fn happened() -> Vec<Event> {
     vec![
         put("k1", "a", 2, None),

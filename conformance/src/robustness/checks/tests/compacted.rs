@@ -1,5 +1,5 @@
-//! Tests on histories with compactions: which responses a compaction explains, and which are still
-//! violations.
+//! Tests on histories with compactions. A compaction justifies some responses, while others are
+//! still violations.
 
 use super::super::super::operation::Outcome;
 use super::super::super::operation::Refusal;
