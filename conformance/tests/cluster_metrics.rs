@@ -1,6 +1,6 @@
 //! Compares the metrics of cluster members with etcd's. Network metrics are compared after a member
 //! was down and has received a snapshot. Request metrics are compared on the member that serves the
-//! client, and on a second member.
+//! client, and on another member.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,10 +15,11 @@ use sternpost_proto::etcdserverpb::{
     request_op::Request::{self, RequestDeleteRange, RequestPut, RequestRange},
 };
 
-/// More entries than the log keeps for a stopped member. With 5,000 entries missing, etcd retries
-/// publishing its attributes without a pause and may need more than a minute to catch up.
+/// The number of keys to write. This is more than the number of entries that the log keeps for a
+/// stopped member. It stays below 5,000, because an etcd member that is 5,000 entries behind
+/// retries publishing its attributes without a pause, and may need more than a minute to catch up.
 const KEYS: u64 = 4000;
-/// Time limit for applying these entries on a busy machine.
+/// Time limit for applying `KEYS` entries on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Prefix of the metrics about other members.
 const PEER_PREFIX: &str = "etcd_network_";
@@ -95,7 +96,7 @@ async fn counted(kind: Kind) -> [BTreeMap<String, f64>; 2] {
         for (series, count) in after.iter_mut() {
             *count -= before.get(series).copied().unwrap_or_default();
         }
-        // Ignore requests by which members publish their attributes.
+        // Ignore the requests that members send to publish their attributes.
         after.retain(|series, count| *count != 0.0 && !series.contains("\"Cluster"));
     }
     if kind == Kind::Etcd {

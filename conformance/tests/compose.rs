@@ -1,5 +1,5 @@
-//! Checks that `docker-compose.yml` and the files that it mounts are consistent, and starts its
-//! members as `make cluster` does.
+//! Checks that `docker-compose.yml` is consistent with the files that it mounts. Also starts the
+//! members that it defines, as `make cluster` does.
 
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -48,7 +48,8 @@ fn make_cluster_starts_the_members_of_the_file() {
     assert_dashboard_metrics_exist(&endpoint(&members[0]));
 }
 
-/// A member exposes every metric that the dashboard uses. Some appear only after their first event.
+/// A member exposes every metric that the dashboard uses. Some metrics appear only after the first
+/// event that they record.
 fn assert_dashboard_metrics_exist(endpoint: &str) {
     let mut missing = named_metrics();
     missing.remove("up");

@@ -1,8 +1,10 @@
-//! Kills and restarts a member repeatedly: SIGTERM and SIGKILL under load, also during starts,
-//! defragmentations and compactions. Everything that was acknowledged must survive.
+//! Stops a member repeatedly with SIGTERM or SIGKILL, and restarts it. The signals arrive under
+//! load, and also during startup, defragmentation and compaction. Every acknowledged write must
+//! survive.
 //!
-//! `STERNPOST_ROUNDS` (default 8) is the number of rounds on one data directory,
-//! `STERNPOST_RESTART_MS` (default 20000) the time limit for a restart, from exec to healthy.
+//! `STERNPOST_ROUNDS` (default 8) is the number of rounds on one data directory.
+//! `STERNPOST_RESTART_MS` (default 20000) is the time limit for a restart, measured from the start
+//! of the process until the member is healthy.
 
 use sternpost_conformance::environment::Environment;
 use sternpost_conformance::ledger::check;
@@ -17,7 +19,7 @@ async fn kill_9_loses_nothing() {
     let rounds = number("STERNPOST_ROUNDS", 8);
     let seed = number("STERNPOST_SEED", SEED);
     let mut run = Rounds::new(seed);
-    // A short log, so that crashes also hit snapshots, flushes and purges.
+    // Keep the log short, so that some crashes happen during snapshots, flushes and log purges.
     let plan = Plan::new(Kind::Sternpost).flag("--snapshot-count=200");
     let mut target = plan.inside(&Environment::of_run(seed)).start();
     let mut restarts = Restarts::default();

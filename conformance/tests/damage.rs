@@ -1,8 +1,8 @@
-//! Damaged, missing, swapped and outdated files. The server must refuse them with a clear message,
-//! repair them, or be unaffected. It must never serve wrong data.
+//! Tests the server with damaged, missing, swapped and outdated files. The server must refuse them
+//! with a clear message, repair them, or be unaffected. It must never serve wrong data.
 //!
-//! `STERNPOST_FLIPS` (default 6) is the number of bits to flip in each of log, store and manifest,
-//! one at a time.
+//! `STERNPOST_FLIPS` (default 6) is the number of bits to flip in each of these: the log, the store
+//! and the manifest. Only one bit is flipped at a time.
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -86,7 +86,7 @@ async fn a_flipped_bit_is_never_served() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// Runs `check` on a copy.
+/// Runs the offline command `check` on a copy of the data directory.
 fn check(copy: &DataDirCopy) -> ToolOutput {
     tool(Kind::Sternpost, &["check", &name(&copy.data_dir())])
 }
@@ -121,7 +121,7 @@ async fn a_flipped_bit_in_a_snapshot_is_never_restored() {
     assert_eq!(tool(Kind::Sternpost, &["check", &data]).code, 0);
 }
 
-/// The offline tools accept sound data, and refuse the data of a running member.
+/// The offline tools accept an intact data directory, and refuse the directory of a running member.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stopped_member_is_checked_and_defragmented() {
     let dataset = Dataset::create().await;
@@ -143,7 +143,7 @@ async fn a_stopped_member_is_checked_and_defragmented() {
     }
 }
 
-/// The background check logs damage that no request has read yet.
+/// The background check finds and logs damage in data that no request has read yet.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_scrub_finds_damage_before_a_client_reads_it() {
     let dataset = Dataset::create().await;

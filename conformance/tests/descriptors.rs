@@ -1,5 +1,5 @@
-//! A server that runs out of file descriptors: more idle connections than descriptors, and a limit
-//! that is lowered while the server runs.
+//! Tests a server that runs out of file descriptors. Either there are more idle connections than
+//! descriptors, or the limit is lowered while the server runs.
 
 use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
@@ -24,7 +24,8 @@ struct LimitedServer {
 
 impl LimitedServer {
     fn start(soft: u64, hard: u64) -> Self {
-        // The test process holds the other ends of the connections, so it needs the maximum.
+        // The test process holds the client ends of the connections, so raise its limit to the
+        // maximum.
         set_limit(0, u64::MAX);
         let free = TcpListener::bind("127.0.0.1:0").and_then(|socket| socket.local_addr());
         let metrics = free.expect("loopback has a free port").to_string();
@@ -56,7 +57,7 @@ impl LimitedServer {
 /// RocksDB treats that as a failed disk, and the process ends.
 #[tokio::test]
 async fn idle_connections_above_the_limit_do_not_block_writes() {
-    // A low limit, and the default limit of most systems.
+    // Test with a low limit, and with the default limit of most systems.
     for limit in [256, 1024] {
         let server = LimitedServer::start(limit, limit);
         let mut client = server.target.client().await;
@@ -89,7 +90,8 @@ async fn client_connections_are_closed_to_free_descriptors_for_files() {
     wait::until("all are accepted", TIMEOUT, || {
         (server.metric("process_open_fds ") > 400).then_some(())
     });
-    // All descriptors are now above the limit, so a flush can't open its files.
+    // After this call, every unused descriptor number is above the limit, so a flush can't open its
+    // files.
     set_limit(server.target.pid(), 200);
     put(&mut client, PUTS).await;
     wait::until("closed connections to free descriptors", TIMEOUT, || {
@@ -128,7 +130,7 @@ fn set_limit(process: u32, soft: u64) {
         rlim_cur: 0,
         rlim_max: 0,
     };
-    // SAFETY: both calls get pointers to a structure of ours, or none.
+    // SAFETY: each pointer passed to the two calls is null or points to the local variable `limit`.
     unsafe {
         let nothing = std::ptr::null_mut();
         libc::prlimit(

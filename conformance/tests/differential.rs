@@ -1,7 +1,7 @@
 //! Sends the same random operations to Sternpost and to etcd, and compares the results.
 //!
-//! `STERNPOST_SEEDS` (`7` or `1-100`, default `1-20`) selects the seeds, `STERNPOST_OPS` (default
-//! 5000) is the number of operations for each. The test with authentication uses fewer seeds and
+//! `STERNPOST_SEEDS` (`7` or `1-100`, default `1-20`) selects the seeds. `STERNPOST_OPS` (default
+//! 5000) is the number of operations per seed. The test with authentication uses fewer seeds and
 //! operations by default.
 
 use std::collections::BTreeMap;
@@ -18,7 +18,8 @@ use sternpost_conformance::tls::pki::Pki;
 /// Number of seeds that run concurrently. Concurrency helps because many operations only wait for a
 /// timer in a server.
 const WORKERS: usize = 2;
-/// In a run with at least this many operations, every case in the coverage list must occur once.
+/// In a run with at least this many operations, every case in the coverage list must occur at least
+/// once.
 const ONCE_FROM: u64 = 100_000;
 /// In a run with at least this many operations, every case must occur `OFTEN` times.
 const OFTEN_FROM: u64 = 1_000_000;
@@ -102,8 +103,8 @@ fn coverage(comparison: &Comparison) -> Coverage {
     }
 }
 
-/// Runs one seed after the other. Each lane is a thread, because a server ends with the thread that
-/// started it.
+/// Runs one seed after another. Each worker is a dedicated thread, because a server process is
+/// killed when the thread that started it exits.
 fn worker(comparison: &Comparison, next: &Mutex<RangeInclusive<u64>>) -> (Coverage, Vec<String>) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -1,5 +1,6 @@
-//! Members discover each other by SRV records of a domain, or by registering with another cluster.
-//! Sternpost behaves like etcd, and each server works as the registry for the other.
+//! Members discover each other through the SRV records of a domain, or by registering with another
+//! cluster (the registry). Sternpost behaves like etcd. Sternpost can be the registry for etcd
+//! members, and etcd for Sternpost members.
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
@@ -16,7 +17,8 @@ use sternpost_conformance::tls::authority::Subject;
 use sternpost_conformance::tls::pki::Pki;
 use sternpost_conformance::wait;
 
-/// Time from the first process to a serving cluster, on a very busy machine.
+/// Time limit from the start of the first process until the cluster serves requests. It allows for
+/// a very busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
 const DOMAIN: &str = "cluster.test";
 const HOSTS: [&str; 3] = ["m1.cluster.test", "m2.cluster.test", "m3.cluster.test"];
@@ -201,7 +203,7 @@ fn members_register_with_an_etcd_that_has_users() {
         let flags = ["--discovery-user=root".to_owned(), password];
         let members = registered(Kind::Sternpost, "t", registry.endpoint(), &flags);
         members.form_cluster(ADDRESSES);
-        // A fourth member is rejected, and so is one with an unknown token.
+        // A fourth member is rejected, and so is a member with an unknown token.
         for (token, why) in [("t", "cluster is full"), ("u", "size key not found")] {
             for kind in [Kind::Etcd, Kind::Sternpost] {
                 let members = registered(kind, token, registry.endpoint(), &flags);

@@ -1,5 +1,5 @@
-//! Disks that fail, are full or are slow, under load. A ledger records everything that was
-//! acknowledged.
+//! Tests a server under load whose disk fails, is full or is slow. A ledger records every
+//! acknowledged write.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -29,7 +29,7 @@ struct Fixture {
 impl Fixture {
     fn new() -> Self {
         let faults = Faults::new();
-        // A short log, so that the store is flushed often.
+        // Keep the log short, so that the store is flushed often.
         let target = Plan::new(Kind::Sternpost)
             .environment(faults.environment())
             .flag("--snapshot-count=200")
@@ -177,7 +177,7 @@ async fn a_full_disk_under_the_log_only_delays() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_read_error_at_startup_names_the_file() {
     let mut scene = Fixture::new();
-    // After a clean stop everything is in files.
+    // Stop the server cleanly, so that all its data is flushed to files.
     let stop = async |target: &mut Target| {
         target.stop();
     };
@@ -285,7 +285,7 @@ async fn resumes(target: &mut Target, ledger: &Arc<Ledger>) {
     }
 }
 
-/// Linearizable and serializable reads are served.
+/// Checks that linearizable and serializable reads are served.
 async fn reads(target: &Target) {
     let mut client = target.client().await;
     for serializable in [true, false] {

@@ -7,7 +7,8 @@ use sternpost_conformance::target::{Kind, Plan};
 use sternpost_conformance::wait;
 use sternpost_proto::etcdserverpb as pb;
 
-/// Time limit for a new version. etcd's leader checks versions every four seconds.
+/// Time limit for a version change to take effect. etcd's leader checks versions every four
+/// seconds.
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// Sends a series of downgrade requests. Returns their responses, and the downgrade status at two
@@ -40,8 +41,8 @@ async fn transcript(clients: &[Client]) -> Vec<String> {
     responses
 }
 
-/// The response to one request. The requests go to different members, because any member accepts
-/// them.
+/// Sends one downgrade request and returns the response. Any member accepts these requests, so they
+/// are spread over the members.
 async fn send_downgrade(clients: &[Client], action: i32, version: &str) -> String {
     let member = version.len() % clients.len();
     let request = pb::DowngradeRequest {
@@ -65,7 +66,8 @@ async fn status(client: &Client) -> pb::StatusResponse {
     answer.expect("it has a status").into_inner()
 }
 
-/// Waits until the storage version has followed the cluster version.
+/// Waits until the storage version of every member is `version`. The storage version follows the
+/// cluster version.
 async fn wait_versions(clients: &[Client], version: &str) {
     for client in clients {
         let what = format!("version {version}");

@@ -1,4 +1,4 @@
-//! The unmodified etcdctl 3.7.4 prints the same for Sternpost as for etcd.
+//! The unmodified etcdctl 3.7.4 prints the same output for Sternpost as for etcd.
 
 use sternpost_conformance::etcdctl;
 use sternpost_conformance::target::{Kind, Plan, Target};
@@ -38,7 +38,8 @@ fn alarms() {
     );
 }
 
-/// A minute of light load, as etcdctl defines it. It needs an empty server.
+/// Runs `etcdctl check perf` with its small load, which takes a minute. The command needs an empty
+/// server.
 #[test]
 fn check_perf() {
     same("check perf --load=s\n");

@@ -1,4 +1,5 @@
-//! The unmodified etcdctl 3.7.4 prints the same for a cluster of Sternpost as for one of etcd.
+//! The unmodified etcdctl 3.7.4 prints the same output for a Sternpost cluster as for an etcd
+//! cluster.
 
 use sternpost_conformance::cluster::Plan;
 use sternpost_conformance::etcdctl::cluster::differences;

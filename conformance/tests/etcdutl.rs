@@ -1,5 +1,6 @@
-//! Under the name `etcdutl`, Sternpost behaves like the offline tool of etcd 3.7.4: the same
-//! command lines, exit codes, output, and the messages on stderr that scripts wait for.
+//! When it is invoked as `etcdutl`, Sternpost behaves like the offline tool of etcd 3.7.4. It
+//! accepts the same command lines, and has the same exit codes and output. It also prints the
+//! messages on stderr that scripts wait for.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::symlink;
@@ -9,8 +10,8 @@ use sternpost_conformance::snapshots::{ToolOutput, compare, run, save, work::wor
 use sternpost_conformance::target::{Kind, Plan};
 use tempfile::TempDir;
 
-/// Command lines with the same results from both tools. `FILE` stands for a snapshot, `DIR` for a
-/// directory that doesn't exist yet.
+/// Command lines for which both tools give the same results. `FILE` stands for a snapshot, `DIR`
+/// for a directory that doesn't exist yet.
 const SAME: &str = "
 --write-out json snapshot status FILE
 --write-out=table snapshot status FILE
@@ -193,7 +194,7 @@ fn shells_complete_commands() {
     assert_eq!(output.answer.trim(), "restore", "{}", output.errors);
 }
 
-/// Messages that scripts and etcd's own tests wait for.
+/// The tool logs the messages that scripts and etcd's own tests wait for.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_log_has_etcd_s_closing_lines() {
     let tools = Tools::new();

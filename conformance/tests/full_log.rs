@@ -1,8 +1,8 @@
-//! The volume of the raft log is full: the log must reuse its existing segments, both before and
-//! after a restart.
+//! When the volume that holds the raft log is full, the log must reuse its existing segments, both
+//! before and after a restart.
 //!
-//! Needs root for mounts. Without it the tests print a message and pass, unless
-//! `STERNPOST_POWER=required`.
+//! The tests need root to mount volumes. Without root they print a message and pass, unless
+//! `STERNPOST_POWER=required` is set.
 
 use std::time::{Duration, Instant};
 use sternpost_conformance::client::Client;
@@ -38,7 +38,7 @@ async fn a_cluster_goes_on_while_all_log_volumes_are_full() {
     volumes.iter().for_each(Space::fill);
     puts.put(cluster.client(leader), WHILE_FULL).await;
 
-    // The next leader is elected while the volumes are full, and the old one restarts.
+    // Force an election while the volumes are full, and restart the old leader.
     cluster.kill(leader);
     let next = cluster.wait_leader().await;
     puts.put(cluster.client(next), WHILE_FULL).await;

@@ -1,6 +1,6 @@
-//! The JSON gateway returns the same responses as etcd: every path with valid, invalid and random
-//! bodies, streams, and WebSockets. Locks exclude each other, whether they are taken over JSON,
-//! gRPC or by etcdctl.
+//! The JSON gateway returns the same responses as etcd. The tests send valid, invalid and random
+//! bodies to every path, and also compare streams and WebSockets. They check that a lock has only
+//! one holder at a time, whether its clients use JSON, gRPC or etcdctl.
 //!
 //! `STERNPOST_GATEWAY_SEED` (default 1) and `STERNPOST_GATEWAY_REQUESTS` (default 3000) control the
 //! random requests.
@@ -48,7 +48,7 @@ const BAD: [&str; 14] = [
     "{\"a\":[1}",
 ];
 
-/// Paths with bodies. The order matters, because requests depend on earlier ones.
+/// Request paths, each with a body. The order matters, because requests depend on earlier ones.
 const GOOD: &[(&str, &str)] = &[
     ("/v3/kv/put", r#"{"key":"Zm9v","value":"YmFy"}"#),
     (
@@ -348,7 +348,7 @@ impl Locking {
     }
 }
 
-/// The keys that wait for the lock, oldest first.
+/// The keys of the clients that hold the lock or wait for it, oldest first.
 fn queue(target: &Target) -> Vec<String> {
     let range =
         r#"{"key":"am9icy8=","range_end":"am9iczA=","sort_target":"CREATE","sort_order":"ASCEND"}"#;

@@ -1,8 +1,8 @@
-//! etcd and Sternpost serve a data directory in turn. Writes that either of them acknowledged are
-//! present when the other one takes over.
+//! etcd and Sternpost take turns running on one data directory. When one server takes over, it must
+//! have every write that the other acknowledged.
 //!
-//! `STERNPOST_HANDOVERS` (default 2) is how often a cluster of three switches to etcd and back
-//! under load.
+//! `STERNPOST_HANDOVERS` (default 2) is the number of times that a three-member cluster switches to
+//! etcd and back under load.
 
 use std::fs;
 use std::path::Path;
@@ -87,7 +87,7 @@ fn writes_by_etcd_after_a_trial_are_taken_over() {
             );
             ctl(ours, "put ours 1");
         });
-        // etcd has written nothing since, so Sternpost continues with its own data.
+        // This time etcd has not run in between, so Sternpost continues with its own data.
         serve(&mut cluster, Kind::Sternpost, |ours| {
             assert_eq!(
                 (value(ours, "ours"), value(ours, "a")),
@@ -97,8 +97,8 @@ fn writes_by_etcd_after_a_trial_are_taken_over() {
     }
 }
 
-/// If both servers have written, Sternpost refuses to start. The operator can keep either side's
-/// data by removing the files of the other.
+/// If both servers have written, Sternpost refuses to start. The operator chooses which server's
+/// data to keep by removing the other server's files.
 #[test]
 fn writes_on_both_sides_are_left_to_the_operator() {
     for (lease_only, has_note) in [(false, true), (true, true), (false, false)] {
@@ -161,8 +161,8 @@ fn remove(dir: &Path, extension: &str) {
     }
 }
 
-/// If etcd runs on the directory without any writes, perhaps by mistake, Sternpost keeps its own
-/// data.
+/// If etcd is started on the directory, perhaps by mistake, and receives no writes, Sternpost keeps
+/// its own data.
 #[test]
 fn an_etcd_without_clients_changes_nothing() {
     let mut cluster = created_by_etcd(&[]);
@@ -179,8 +179,9 @@ fn an_etcd_without_clients_changes_nothing() {
     }
 }
 
-/// Without its own files, etcd starts a new cluster and deletes the log directory, including
-/// Sternpost's log. Sternpost must not replace its remaining data with the new cluster's.
+/// If etcd finds none of its files in the directory, it starts a new cluster and deletes the log
+/// directory, including Sternpost's log. Sternpost must not replace its remaining data with the new
+/// cluster's.
 #[test]
 fn a_new_etcd_on_the_same_directory_replaces_nothing() {
     let mut cluster = created_by_etcd(&[]);

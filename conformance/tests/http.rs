@@ -1,5 +1,5 @@
-//! The HTTP pages of the client URL and the metrics URL are the same as etcd's: health, version,
-//! metrics, variables.
+//! The client URL and the metrics URL serve the same HTTP pages as in etcd: health, version,
+//! metrics and variables.
 
 use serde_json::Value;
 use std::net::TcpListener;
@@ -128,7 +128,8 @@ fn paths_are_normalized_as_in_etcd() {
                 .iter()
                 .for_each(|path| compare(method, path, listeners));
         }
-        // Not valid paths. HEAD is left out because etcd answers these HEAD requests with a body.
+        // These paths are invalid. HEAD is left out, because etcd's response to a HEAD request for
+        // such a path has a body.
         compare("GET", "/%zz", listeners);
         compare("POST", "/%4", listeners);
     }
@@ -298,7 +299,7 @@ async fn warm(target: &Target) {
     }
 }
 
-/// Status, compared headers, and body.
+/// Sends a request. Returns the response's status, its values for `HEADERS`, and its body.
 fn fetch(target: &Target, method: &str, page: &str) -> (u16, Vec<Option<String>>, String) {
     fetch_at(target.endpoint(), method, page)
 }

@@ -1,5 +1,6 @@
-//! Runs the real Kubernetes API server on etcd and on Sternpost: compares what users of the cluster
-//! see, and measures the CPU time of the store. `scripts/kubernetes.sh` builds the API server.
+//! Runs the real Kubernetes API server on etcd and on Sternpost. The tests compare the results that
+//! Kubernetes users see, and measure the CPU time of the store. `scripts/kubernetes.sh` builds the
+//! API server.
 //!
 //! `STERNPOST_KUBERNETES_OBJECTS` (default 5000) is the number of objects to create.
 
@@ -13,7 +14,7 @@ use sternpost_conformance::{binaries, usage};
 #[test]
 fn the_api_server_works_with_kubeadms_etcd_pod() {
     for kind in [Kind::Etcd, Kind::Sternpost] {
-        // A network namespace belongs to a thread.
+        // Use a new thread, because network namespaces are set per thread.
         let run = std::thread::spawn(move || network::isolate_thread().map(|()| serve_pod(kind)));
         if let Err(why) = run.join().expect("the API server works") {
             return Network::missing(&why);

@@ -1,4 +1,4 @@
-//! Leases live at least as long as the client was told, even if the leader changes.
+//! A lease lives at least for the TTL that was returned to the client, even if the leader changes.
 
 use pb::LeaseKeepAliveRequest;
 use std::io::Read as _;
@@ -69,8 +69,9 @@ impl RenewedLeases {
         Self { clients, ids }
     }
 
-    /// Renews all leases for `time`, through these members in turn. Returns, for each lease, when
-    /// its last successful renewal was sent. The lease must live for its TTL from then on.
+    /// Renews all leases for the duration `time`, sending the renewals to each of `members` in
+    /// turn. For each lease, returns the time at which its last successful renewal was sent. The
+    /// lease must live for its TTL from then on.
     async fn renew_by(&self, members: &[usize], time: Duration) -> Vec<Option<Instant>> {
         let until = Instant::now() + time;
         let renewals = self.ids.iter().map(|&id| async move {
@@ -106,8 +107,8 @@ impl RenewedLeases {
     }
 }
 
-/// Injects a fault into the leader right after renewals. Returns the shortest lifetime of a lease
-/// since its last successful renewal.
+/// Injects a fault into the leader right after renewals. Measures how long each lease lives after
+/// its last successful renewal, and returns the shortest of these times.
 async fn shortest_lifetime(cluster: &mut Cluster, fault: LeaderFault, first: i64) -> Duration {
     let leader = cluster.wait_leader().await;
     let kept = RenewedLeases::grant(cluster, first, TTL).await;
@@ -181,11 +182,11 @@ fn a_new_leader_honours_renewals_by_the_old_one() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deposed_leader_returns_no_stale_lease_state() {
     const LONG: Duration = Duration::from_secs(600);
-    /// Time until the requests have reached the member's sockets.
+    /// The time allowed for the requests to reach the paused member's sockets.
     const SENT_WITHIN: Duration = Duration::from_millis(200);
     let mut cluster = Plan::new(Kind::Sternpost, SIZE).without_fsync().start();
-    // A leader that trusts its outdated state is detected in only about one of three rounds,
-    // because a message from the new leader may arrive first.
+    // If a leader wrongly trusts its outdated state, only about one round in three detects the bug.
+    // In the other rounds, a message from the new leader arrives before the renewals are answered.
     for round in 0..number("STERNPOST_AWAY", 1) {
         let leader = cluster.wait_leader().await;
         let kept = RenewedLeases::grant(&cluster, 1 + round as i64 * LEASES, LONG).await;
@@ -252,11 +253,12 @@ impl GoKeepAlive {
     }
 }
 
-/// The official Go client keeps `STERNPOST_LEASES` (120) leases alive while leaders are killed and
-/// paused for at least `STERNPOST_LEASES_SECS` (12). A pause lasts for `STERNPOST_PAUSE_MS` (5000).
-/// The client renews a lease after a third of its TTL of ten seconds, and must get a response
-/// before the TTL is over. The client would lose a lease if a deposed leader ended the stream with
-/// an error, or if a follower kept waiting for a paused leader.
+/// The official Go client keeps `STERNPOST_LEASES` (default 120) leases alive while the test
+/// repeatedly kills or pauses the leader. This goes on for at least `STERNPOST_LEASES_SECS`
+/// (default 12). Each pause lasts for `STERNPOST_PAUSE_MS` (default 5000). The client renews a
+/// lease after a third of its TTL of ten seconds, and must get a response before the TTL is over.
+/// The client would lose a lease if a deposed leader ended the stream with an error, or if a
+/// follower kept waiting for a paused leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_go_client_loses_no_lease_with_its_leader() {
     const PAUSE: Duration = Duration::from_secs(2);

@@ -1,5 +1,5 @@
-//! Clients that violate HTTP/2 or exploit its limits. They must not slow down other clients, and
-//! the memory that each of them can occupy is limited.
+//! Tests clients that violate HTTP/2 or exploit its limits. Such a client must not slow down other
+//! clients, and may only occupy a limited amount of memory.
 
 use futures_util::future::join_all;
 use rand::rngs::StdRng;
@@ -17,14 +17,16 @@ use sternpost_conformance::usage::{Sampler, rss_mib};
 use sternpost_conformance::wait::until_async;
 use sternpost_proto::etcdserverpb as pb;
 
-/// Time limit for requests of other clients on a very busy machine. The floods last until these
-/// requests are answered, so a connection that never yields would block them for good.
+/// Time limit for the requests of well-behaved clients on a very busy machine. A flood lasts until
+/// these requests are answered. If the task of the flooding connection never yielded, it would
+/// therefore block them forever.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
-/// Connections of other clients: enough that some share a thread with the attacker.
+/// The number of connections of well-behaved clients. It is large enough that some of them share a
+/// server thread with the attacker.
 const OTHERS: usize = 8;
 /// Duration of each flood in milliseconds.
 const FLOOD_MS: u64 = 400;
-/// Limit for the memory that a flood may leave behind.
+/// Limit for how much more memory the server may use after a flood than before it.
 const GROWTH_MAX_MIB: f64 = 64.0;
 /// Frames in one write.
 const FRAMES_PER_WRITE: usize = 200;
@@ -128,7 +130,7 @@ type MemoryAttack = fn(&mut Http2Connection) -> std::io::Result<()>;
 
 const MEMORY_ATTACKS: [(&str, MemoryAttack); 4] = [
     ("unread responses to puts", |client| {
-        // The fields key, prev_kv and ignore_value.
+        // An encoded `PutRequest` that sets the fields `key`, `prev_kv` and `ignore_value`.
         let put = [&b"\x0a\x05large"[..], b"\x20\x01\x28\x01"].concat();
         client.ask("/etcdserverpb.KV/Put", &put).map(drop)
     }),
@@ -205,7 +207,7 @@ async fn memory_held_for_clients_is_bounded() {
     assert!(cut_off > 0, "the server closed no connection");
 }
 
-/// Several large reads at the same time.
+/// Sends several large reads concurrently.
 async fn read_large_values(client: &Client) -> Option<()> {
     let large = pb::RangeRequest {
         key: "large".into(),

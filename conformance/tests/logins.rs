@@ -5,8 +5,8 @@ use sternpost_conformance::cluster::{Cluster, Plan};
 use sternpost_conformance::target::Kind;
 use sternpost_proto::etcdserverpb as pb;
 
-/// Logins through each member. A follower usually applies an entry after the leader, but not
-/// always.
+/// The number of logins through each member. The test needs several, because a follower usually
+/// applies an entry later than the leader does, but not always.
 const LOGINS: usize = 20;
 
 async fn log_in(cluster: &Cluster, nth: usize) -> String {

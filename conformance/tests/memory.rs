@@ -23,13 +23,13 @@ async fn an_idle_server_is_small() {
     assert!(own < OWN_MAX_MIB, "{own:.1} MiB of private memory");
 }
 
-/// On busy cores, a put waits for the processor at each thread switch. If flushes had the priority
-/// of requests, each of these waits could take milliseconds.
+/// On busy cores, a put waits for the CPU each time it is handed to another thread. If flushes had
+/// the same priority as requests, each of these waits could take milliseconds.
 #[test]
 fn flushes_and_compactions_have_lower_priority_than_requests() {
     // An operator may have set a niceness, for example with `Nice=` in a systemd unit.
-    // SAFETY: it takes and returns numbers; 0 means this thread, whose priority the server
-    // inherits.
+    // SAFETY: `setpriority` takes no pointers. The ID 0 means this thread, whose priority the
+    // server inherits.
     assert_eq!(unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, 3) }, 0);
     let target = Plan::new(Kind::Sternpost).without_fsync().start();
     let tasks = fs::read_dir(format!("/proc/{}/task", target.pid())).expect("it runs");
@@ -39,8 +39,8 @@ fn flushes_and_compactions_have_lower_priority_than_requests() {
         // A thread may have ended meanwhile.
         let stat = fs::read_to_string(stat).unwrap_or_default();
         if let Some((_, fields)) = stat.split_once("(rocksdb:") {
-            // `high) S 1 ...`: the niceness is field 19 of the file, and the fields here start with
-            // the third.
+            // `fields` looks like `high) S 1 ...`: it starts with the end of field 2, the thread's
+            // name. The niceness is field 19 of the file.
             found.push(fields.split_whitespace().nth(17).map(str::to_owned));
         }
     }

@@ -1,5 +1,5 @@
-//! Live migration with `sternpost migrate`: nothing is missing in the copy, and writes are only
-//! interrupted during the switch. The source is etcd or another Sternpost.
+//! Tests live migration with `sternpost migrate`. The copy must be complete, and writes may only be
+//! interrupted during the switch to the copy. The source is etcd or another Sternpost.
 
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
@@ -40,7 +40,7 @@ const LARGE_VALUES: u8 = 70;
 /// Number of large values to write while the migration is paused. They exceed the buffers between
 /// the source and the migration.
 const UNREAD: u8 = 250;
-/// The message after which writers may be stopped.
+/// The message with which `migrate` announces that the writers may be stopped.
 const READY: &str = "ready to switch";
 
 /// A running `sternpost migrate`. Dropping it kills it.
@@ -162,8 +162,8 @@ fn source(kind: Kind, size: usize) -> Plan {
     }
 }
 
-/// Changes data that watches don't report: leases without keys, users, passwords. The test creates
-/// some before the copy starts, and replaces them before it ends.
+/// Changes data that watches don't report: users, passwords, and leases without keys. The test
+/// creates such data before the copy starts, and replaces that data before the copy ends.
 async fn change_unwatched_data(source: &Cluster, leases: [i64; 2], lines: [&str; 3]) {
     let mut client = source.client(0);
     let all = client.lease.lease_leases(pb::LeaseLeasesRequest {}).await;
@@ -249,8 +249,8 @@ async fn a_live_sternpost_is_migrated() {
     migrate_from(Kind::Sternpost).await;
 }
 
-/// Failures during a migration: the process is killed and restarted, the member that it reads from
-/// dies, and a client continues to write after the switch was requested.
+/// Tests three failures during a migration. The migration process is killed and restarted. The
+/// member that it reads from dies. A client continues to write after the switch was requested.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failures_during_a_migration_lose_no_data() {
     let mut source = source(Kind::Etcd, 3).start();

@@ -1,6 +1,6 @@
-//! Checks the planted bugs in `mutants/`: every patch applies to the current sources, and its
-//! header names what it breaks and which tests must fail. `make planted` runs them. Also
-//! checks the list of accepted survivors of `make mutants`.
+//! Checks the planted bugs in `mutants/`. Every patch must apply to the current sources, and its
+//! header must say what the patch breaks and which tests must fail. `make planted` runs those
+//! tests. This file also checks the list of mutants that are allowed to survive `make mutants`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -8,14 +8,16 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use sternpost_conformance::binaries::{conformance_dir, root};
 
-/// The patch that adds the function `mutant`, with which the other patches switch their bug on.
+/// The patch that adds the function `mutant`. Each of the other patches calls this function to
+/// decide whether its bug is switched on.
 const SWITCH: &str = "0000-switch.patch";
 /// One planted bug.
 struct Mutant {
     file: String,
     name: String,
     breaks: String,
-    /// Kind of test and command.
+    /// The tests that must catch the bug. Each entry is the kind of test and the command that runs
+    /// it.
     caught_by: Vec<(String, String)>,
     diff: String,
 }

@@ -1,4 +1,5 @@
-//! The space quota: errors when it is exceeded, requests that are still served, and the recovery.
+//! Tests the space quota: which errors are returned once it is exceeded, which requests are still
+//! served, and how the server recovers.
 
 use bytes::Bytes;
 use rand::rngs::StdRng;
@@ -12,11 +13,12 @@ use sternpost_proto::etcdserverpb as pb;
 use tonic::{Code, Status};
 
 const QUOTA: i64 = 64 << 20;
-/// Values are random, so that compression saves no space.
+/// The size of each value. Values are random, so that compression saves no space.
 const VALUE: usize = 512 << 10;
 /// Number of keys. They are overwritten, so that a compaction has revisions to remove.
 const KEYS: u64 = 8;
-/// Time limit until `dbSize` shrinks: a defragmentation works in the background.
+/// Time limit for `dbSize` to shrink. The test has to wait, because defragmentation runs in the
+/// background.
 const SHRINK_LIMIT: Duration = Duration::from_secs(60);
 
 #[tokio::test]
@@ -54,7 +56,7 @@ async fn recovers_from_nospace(kind: Kind) {
         .defragment(pb::DefragmentRequest {})
         .await
         .expect("so does defragment");
-    // No more writes from here on.
+    // The size must shrink without any further writes.
     wait::until_async("dbSize falls below half", SHRINK_LIMIT, || {
         let mut client = client.clone();
         async move { (db_size(&mut client).await < full / 2).then_some(()) }
@@ -67,8 +69,9 @@ async fn recovers_from_nospace(kind: Kind) {
     assert_eq!(target.get("/health").status, 200);
 }
 
-/// Recovery without an operator. Only the usual jobs run: a client compacts, like the API server of
-/// Kubernetes, and a cron job defragments members above 80 % of the quota. Neither clears alarms.
+/// The server recovers without an operator's help. Only the usual jobs run: a client compacts, like
+/// the API server of Kubernetes, and a cron job defragments members above 80 % of the quota.
+/// Neither clears alarms.
 #[tokio::test]
 async fn sternpost_recovers_with_only_compaction_and_a_defrag_cron_job() {
     let target = Plan::new(Kind::Sternpost)

@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 
 /// Time limit on a very busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Writes between two steps.
+/// The number of writes between two steps of a test.
 const WRITES: u64 = 100;
 /// Maximum CPU usage of an idle member, as a share of a core.
 const IDLE_CORES: f64 = 0.25;
@@ -142,7 +142,7 @@ async fn a_member_on_an_older_copy_exits_until_it_is_added_again() {
     cluster.restore_data(&copied);
     assert_refuses_to_start(&mut cluster, nth, id);
     writer.wait_for_writes().await;
-    // The member has recorded the problem, so it exits without asking the others.
+    // The member has recorded that it lost entries, so it exits without asking the other members.
     assert_refuses_to_start(&mut cluster, nth, id);
     writer.check(&cluster, leader).await;
     are_idle(&cluster).await;
@@ -152,8 +152,8 @@ async fn a_member_on_an_older_copy_exits_until_it_is_added_again() {
     cluster.wait_equal().await;
 }
 
-/// The leader restarts from an older copy of its data. The copy lacks entries that it committed in
-/// its own term.
+/// The leader restarts from an older copy of its data. The copy lacks entries that the leader
+/// committed in its current term.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_on_an_older_copy_of_its_term_exits() {
     let mut cluster = Plan::new(Kind::Sternpost, 3).start();
@@ -170,8 +170,8 @@ async fn a_leader_on_an_older_copy_of_its_term_exits() {
     writer.check(&cluster, (leader + 1) % 3).await;
 }
 
-/// After a restart no member remembers the progress of the others. Their logs are enough to recover
-/// every acknowledged write.
+/// After all members have restarted, none of them remembers how far the others had replicated. The
+/// members' logs are still enough to recover every acknowledged write.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_lost_if_all_start_and_one_of_them_on_an_older_copy() {
     let mut cluster = Plan::new(Kind::Sternpost, 3).start();
@@ -180,7 +180,7 @@ async fn nothing_is_lost_if_all_start_and_one_of_them_on_an_older_copy() {
     let writer = Writer::start(all(&cluster));
     writer.wait_for_writes().await;
     let copied = cluster.copy_data(older);
-    // Only the leader and the member that will lose its data have the following writes.
+    // The next writes reach only the leader and `older`, which will be reset to its older copy.
     cluster.kill(behind);
     writer.wait_for_writes().await;
     cluster.kill_all();

@@ -1,5 +1,5 @@
-//! The shipped packages. The Debian package has the same files as etcd-server, and its unit starts
-//! a server; the archive runs on older systems.
+//! Tests the packages that we ship. The Debian package has the same files as the `etcd-server`
+//! package, and its systemd unit starts a server. The binaries in the archive run on older systems.
 
 use std::fs;
 use std::path::Path;
@@ -52,7 +52,8 @@ fn the_debian_package_takes_the_place_of_etcd_server() {
     assert!(text.contains("/var/lib/etcd/default"), "{text}");
 }
 
-/// The newest version of glibc on which `make dist` can build.
+/// The newest glibc version that the build machine may have for `make dist`. Binaries built with a
+/// newer glibc don't run on older systems.
 const LIBRARY_MAX: (u32, u32) = (2, 36);
 
 #[test]

@@ -1,6 +1,6 @@
-//! Members that communicate over Unix domain sockets, with and without TLS. They elect a leader,
-//! send a snapshot to a member that was away, and restart although a killed process has left its
-//! socket file.
+//! Tests members that communicate over Unix domain sockets, with and without TLS. They must elect a
+//! leader, and the leader must send a snapshot to a member that was down. A killed member must be
+//! able to restart, although it has left its socket file behind.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -20,8 +20,8 @@ use tokio::task::JoinSet;
 const MEMBERS: usize = 3;
 /// Time limit on a very busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
-/// Number of writes, and how many are sent concurrently. The writes exceed what the log retains for
-/// a member that is down.
+/// The total number of writes, and the number of writes that are sent concurrently. The total
+/// exceeds what the log retains for a member that is down.
 const WRITES: usize = 4000;
 const CONCURRENCY: usize = 64;
 /// The message that a member logs after it has received a snapshot.

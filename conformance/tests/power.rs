@@ -1,8 +1,8 @@
 //! Power loss under mixed load: everything that was acknowledged must have been synced.
 //!
-//! Needs root for a loop device. Without it the tests print a message and pass, unless
-//! `STERNPOST_POWER=required`. `STERNPOST_POWER_ROUNDS` (default 3) is the number of rounds on one
-//! disk.
+//! The tests need root to set up a loop device. Without root they print a message and pass, unless
+//! `STERNPOST_POWER=required` is set. `STERNPOST_POWER_ROUNDS` (default 3) is the number of rounds
+//! on one disk.
 
 use sternpost_conformance::ledger::restarts::{Restarts, number};
 use sternpost_conformance::ledger::round::Rounds;
@@ -27,7 +27,8 @@ async fn power_loss_loses_nothing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_that_does_not_sync_is_detected() {
     let Some(disk) = disk() else { return };
-    // Sync the empty store, so that only acknowledged writes can be lost.
+    // Create the empty store with syncs enabled, so that the power loss can only affect the writes
+    // that follow.
     plan(&disk).start().stop();
     let mut target = plan(&disk).without_fsync().start();
     let found = lose_power(&disk, &mut target, DETECTION_ROUNDS).await;
@@ -59,7 +60,7 @@ async fn lose_power(disk: &Disk, target: &mut Target, rounds: u64) -> Result<(),
 }
 
 fn plan(disk: &Disk) -> Plan {
-    // A short log, so that power loss also hits flushes and purges.
+    // Keep the log short, so that some power losses happen during flushes and log purges.
     Plan::new(Kind::Sternpost)
         .data_dir(&disk.mount_point().join("data"))
         .flag("--snapshot-count=100")

@@ -16,7 +16,8 @@ use pb::watch_request::RequestUnion;
 /// Larger than `--max-request-bytes` plus gRPC's overhead, so the message is rejected before
 /// decoding.
 const OVER_GRPC: usize = 3 << 20;
-/// An event whose value and previous value both have this size fills a fragment.
+/// If an event's value and its previous value both have this size, the event fills one fragment of
+/// a watch response.
 const HALF_FRAGMENT: usize = 480 << 10;
 const KINDS: [Kind; 2] = [Kind::Sternpost, Kind::Etcd];
 

@@ -25,14 +25,14 @@ async fn a_long_list_that_is_not_read_delays_no_short_one() {
     }
 }
 
-/// Transactions are validated on an RPC thread, which other clients share. Deeply nested ones could
-/// keep it busy for seconds.
+/// Transactions are validated on an RPC thread that also serves other clients. A deeply nested
+/// transaction could keep that thread busy for seconds.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_huge_transaction_delays_no_read() {
     let target = Plan::new(Kind::Sternpost).without_fsync().start();
     let mut client = target.client().await;
     let huge = tokio::spawn(async move { client.kv.txn(huge_txn()).await });
-    // Enough connections that some share a thread with the transaction.
+    // Open enough connections that some of them share an RPC thread with the transaction.
     let mut others = Vec::new();
     for _ in 0..8 {
         others.push(target.client().await.kv);

@@ -21,8 +21,8 @@ use sternpost_conformance::robustness::linearizable;
 use sternpost_conformance::robustness::run::{self, MEMBERS, RunSettings, RunStats};
 use sternpost_conformance::target::Kind;
 
-/// The checker has to guess the order of requests without a response. A wrong guess could call a
-/// correct history illegal, or hide a lost write.
+/// The checker has to guess the order of the requests that got no response. With a wrong guess, it
+/// could reject a correct history or miss a lost write.
 #[test]
 fn the_linearizability_checker_passes_its_own_tests() {
     linearizable::test();
@@ -100,7 +100,8 @@ impl Wanted {
         }
     }
 
-    /// The faults of a run. All runs share one sequence, so that all kinds are equally frequent.
+    /// Returns the faults for one run. Each run takes the next part of one shared random sequence,
+    /// so that all kinds of fault are equally frequent.
     fn faults(&self, kinds: &[Fault], first: u64, seed: u64) -> Vec<Fault> {
         let count = match self {
             Self::Count(count) => *count,

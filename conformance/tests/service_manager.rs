@@ -1,5 +1,6 @@
-//! systemd's notify protocol, which etcd's packages use (`Type=notify`): during a long start the
-//! server asks for more time, then it reports readiness. A takeover that was killed is resumed.
+//! Tests systemd's notify protocol, which etcd's packages use (`Type=notify`). During a long
+//! startup, the server asks for more time, and at the end it reports readiness. If the server is
+//! killed while it takes over etcd's data, it resumes the takeover on the next start.
 
 use std::fs;
 use std::os::linux::net::SocketAddrExt as _;
@@ -14,8 +15,8 @@ use sternpost_proto::etcdserverpb as pb;
 
 /// Time limit on a very busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
-/// Number of large values: more than the storage engine keeps in memory, so that the takeover
-/// flushes before it ends.
+/// The number of large values. Together they exceed what the storage engine keeps in memory, so the
+/// engine flushes during the takeover.
 const VALUES: u32 = 120;
 const VALUE_BYTES: usize = 1 << 20;
 

@@ -1,8 +1,9 @@
-//! A follower whose disk is slower than the write load. The log of the other members stays small,
-//! no acknowledged write is lost, and the follower catches up once its disk is fast.
+//! Tests a follower whose disk can't keep up with the write load. The other members' logs stay
+//! small, no acknowledged write is lost, and the follower catches up once its disk is fast.
 //!
-//! By default the test writes large values, until a log without purging would exceed `LOG_MAX`.
-//! With `STERNPOST_SLOW_SECS=300` it writes 400 values of 9 KB per second for five minutes instead.
+//! By default the test writes so many large values that the log would exceed `LOG_MAX` if it were
+//! never purged. With `STERNPOST_SLOW_SECS=300` it writes 400 values of 9 KB per second for five
+//! minutes instead.
 
 use bytes::Bytes;
 use rand::rngs::StdRng;
@@ -29,7 +30,7 @@ const LOG_MAX: u64 = 128 << 20;
 const DISK_RATE: u64 = 1_800_000;
 /// Maximum number of concurrent puts.
 const IN_FLIGHT_MAX: usize = 256;
-/// Time limit for the short load on a busy machine.
+/// Time limit for the default, short load on a busy machine.
 const LOAD_LIMIT: Duration = Duration::from_secs(120);
 /// Time limit until the follower has applied everything.
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(180);
@@ -39,7 +40,7 @@ const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(180);
 struct Load {
     value_bytes: usize,
     per_sec: u32,
-    /// Minimum duration and minimum amount of data.
+    /// The load runs for at least `secs` seconds, and until it has written at least `bytes` bytes.
     secs: u64,
     bytes: u64,
 }
@@ -107,7 +108,7 @@ async fn a_slow_follower_does_not_make_the_log_grow() {
     cluster.wait_equal().await;
 }
 
-/// Waits for the end of the load, and returns the largest size of any of these members' logs.
+/// Waits for the load to end. Returns the largest log size that was seen on any of `members`.
 async fn watch(cluster: &Cluster, members: &[usize], puts: &Puts, load: Load) -> u64 {
     let began = Instant::now();
     let mut largest = 0;

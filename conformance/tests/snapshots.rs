@@ -1,5 +1,5 @@
-//! Migration by snapshots in both directions, with the unmodified etcdctl and etcdutl: an etcd
-//! restored from Sternpost's snapshot has the same data, and vice versa.
+//! Tests migration by snapshot in both directions, with the unmodified etcdctl and etcdutl. An etcd
+//! that is restored from Sternpost's snapshot has the same data as that Sternpost, and vice versa.
 
 use std::path::Path;
 use std::time::Duration;
@@ -34,7 +34,8 @@ fn start(kind: Kind) -> Cluster {
     Plan::new(kind, 1).without_fsync().start()
 }
 
-/// A member restored from a snapshot with its own tool.
+/// Restores a snapshot with the tool that belongs to the server `kind`, and returns the restored
+/// member.
 fn restored(kind: Kind, file: &Path, flags: &[&str]) -> Cluster {
     let mut cluster = Plan::new(kind, 1).without_fsync().prepare();
     restore(&cluster, 0..1, file, flags);
@@ -98,7 +99,7 @@ async fn ours_becomes_an_etcd() {
     assert_eq!(users(&etcd), users(&ours));
 }
 
-/// From etcd to Sternpost, and back to etcd.
+/// Migrates the data by snapshot from etcd to Sternpost, and then back to etcd.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_etcd_becomes_ours_and_an_etcd_again() {
     let mut etcd = start(Kind::Etcd);
@@ -197,9 +198,10 @@ async fn newest(client: &mut Client) -> pb::HashKvResponse {
     hash.await.expect("a hash").into_inner()
 }
 
-/// `data/make.sh` created the snapshots with etcd 3.4.23, 3.5.21 and 3.6.4, each of which had been
-/// killed with SIGKILL before. They contain 18 revisions, compacted at 8, a lease, a user and a
-/// role. The hashes are the responses of these servers.
+/// `data/make.sh` created the snapshots with etcd 3.4.23, 3.5.21 and 3.6.4. Each server was killed
+/// with SIGKILL and restarted before its snapshot was taken. Each snapshot contains a lease, a
+/// user, a role and 18 revisions, and is compacted at revision 8. The expected hashes are the
+/// HashKV responses of those servers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn snapshots_of_old_etcd_versions_are_restored() {
     for (version, hash) in OLD {
@@ -243,8 +245,8 @@ fn documented(cluster: &Cluster, nth: usize, file: &Path) -> Vec<String> {
     words.map(str::to_owned).collect()
 }
 
-/// Three members are restored from one snapshot with the commands of the guide. A watch from before
-/// the disaster gets a compaction error, because it has missed revisions.
+/// Three members are restored from one snapshot with the commands in docs/operating.md. A watch
+/// that resumes from before the restore gets a compaction error, because it has missed revisions.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_members_from_one_snapshot() {
     let dir = dir();
@@ -349,7 +351,7 @@ async fn aborted_snapshots_leave_nothing_behind() {
         assert_eq!(first.version, "3.7.0");
         streams.push((client, stream));
     }
-    // These clients don't read, but others are served.
+    // These clients don't read their snapshots, but other clients must still be served.
     work(&mut client, 5, 100).await;
     assert_eq!(files(), before);
     drop(streams);

@@ -1,8 +1,8 @@
-//! Real file systems that are full or lose writes: no acknowledged write is lost, reads are served,
-//! and writes resume once there is space.
+//! Tests the server on real file systems that are full or lose writes. No acknowledged write may be
+//! lost, reads must be served, and writes must resume once space is available.
 //!
-//! Needs root for mounts. Without it the tests print a message and pass, unless
-//! `STERNPOST_POWER=required`.
+//! The tests need root to mount volumes. Without root they print a message and pass, unless
+//! `STERNPOST_POWER=required` is set.
 
 use std::time::Instant;
 use sternpost_conformance::client::Client;

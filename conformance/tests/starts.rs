@@ -1,5 +1,5 @@
-//! Sternpost starts, listens and exits like etcd for the same command lines, variables and config
-//! files, which are in `starts/table.txt`.
+//! Given the same command line, environment variables and config file, Sternpost starts, listens
+//! and exits like etcd. The cases are in `starts/table.txt`.
 
 use std::process::Command;
 use std::sync::Mutex;
@@ -49,7 +49,7 @@ fn startup_outcomes_match_etcd() {
     assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
 }
 
-/// The message that Sternpost should have logged, if it is missing.
+/// Returns the message that Sternpost should have logged, if `log` doesn't contain it.
 fn missing_message(start: &Start, log: &str) -> Option<String> {
     // The log contains the message as a JSON string.
     let unescaped = log.replace("\\\"", "\"");
@@ -133,9 +133,9 @@ fn compare(start: &Start, etcd: &Outcome, ours: &Outcome) -> Option<String> {
     }
 }
 
-/// Data on a Kubernetes volume with an `fsGroup` belongs to another user, and the group has full
-/// access. The server uses it and logs a warning. Once the server owns the files, it makes them
-/// private.
+/// On a Kubernetes volume with an `fsGroup`, the data belongs to another user, and the group has
+/// full access. The server uses such data and logs a warning. Once the server owns the files, it
+/// makes them private.
 #[test]
 fn data_of_another_owner_is_used_as_it_is() {
     let dir = TempDir::new().expect("the temporary directory is writable");

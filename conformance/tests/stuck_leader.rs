@@ -1,10 +1,11 @@
-//! A leader whose disk is full or hangs: another member becomes leader quickly, no acknowledged
-//! write is lost, and the member recovers automatically once its disk does.
+//! Tests a leader whose disk is full or hangs. Another member must become leader quickly, and no
+//! acknowledged write may be lost. The old leader must recover automatically once its disk works
+//! again.
 //!
 //! `STERNPOST_STUCK_ROUNDS` (default 1) is the number of rounds of each kind. With 2 or more
 //! rounds, the stricter time limit for an idle machine applies. A sync hangs for
-//! `STERNPOST_HANG_SECS` (default 8). Full disks need root for mounts: without it these tests print
-//! a message and pass, unless `STERNPOST_POWER=required`.
+//! `STERNPOST_HANG_SECS` (default 8). The tests with a full disk need root to mount volumes.
+//! Without root they print a message and pass, unless `STERNPOST_POWER=required` is set.
 
 use std::os::unix::fs::symlink;
 use std::time::{Duration, Instant};
@@ -30,9 +31,9 @@ const GAP_MAX: Duration = Duration::from_secs(3);
 const GAP_MAX_BUSY: Duration = Duration::from_secs(10);
 /// With at least this many rounds, the test assumes an idle machine and applies `GAP_MAX`.
 const ROUNDS_LONG: u64 = 2;
-/// Time limit until the full disk blocks the leader and another member has taken over.
+/// Time limit for the full disk to block the leader, and for another member to take over.
 const REPLACED_WITHIN: Duration = Duration::from_secs(60);
-/// Time limit until a member takes part again after its disk has recovered.
+/// Time limit for a member to rejoin the cluster after its disk has recovered.
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The cluster counts as working once each of the other members has acknowledged this many more
 /// writes.
@@ -89,8 +90,8 @@ async fn a_leader_whose_log_is_full_is_replaced() {
     rejoins(&cluster, load, Instant::now(), leader).await;
 }
 
-/// The leader can't flush its store. Without a transfer of leadership it would accept commands of
-/// all members and apply none.
+/// The leader can't flush its store. Unless it transferred leadership, it would keep accepting
+/// commands from all members without applying any of them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_state_is_full_is_replaced() {
     let (Some(spaces), Some(logs)) = (spaces(STATE_SPACE), spaces(STATE_SPACE)) else {
@@ -237,8 +238,9 @@ fn assert_reports_reason(cluster: &Cluster, nth: usize) {
     });
 }
 
-/// Waits until the member takes part again, and checks that all members are equal and no
-/// acknowledged write is lost. Returns the longest write outage on the other members.
+/// Waits until the member has rejoined the cluster. Then checks that all members have the same
+/// data, and that no acknowledged write is lost. Returns the longest write outage on the other
+/// members.
 async fn rejoins(cluster: &Cluster, load: SteadyLoad, from: Instant, nth: usize) -> Duration {
     let gap = load.longest_gap(from, nth);
     wait::until_async("an answer through the member", REJOIN_TIMEOUT, || async {

@@ -1,7 +1,8 @@
-//! Sternpost takes over the data directory of an etcd that was stopped or killed at any moment,
-//! with the same command line. No acknowledged write is lost, and etcd's files stay unchanged.
+//! Sternpost is started with etcd's command line and takes over etcd's data directory, no matter
+//! when etcd was stopped or killed. No acknowledged write is lost, and etcd's files stay unchanged.
 //!
-//! `STERNPOST_TAKEOVERS` (default 2) is the number of three-member clusters under load.
+//! `STERNPOST_TAKEOVERS` (default 2) is the number of three-member clusters that are taken over
+//! under load.
 
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -196,7 +197,8 @@ async fn a_restored_directory_is_taken_over() {
     }
 }
 
-/// A takeover that is killed starts from the beginning.
+/// If the server is killed during a takeover, the next start repeats the takeover from the
+/// beginning.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_takeover_that_was_cut_off_starts_over() {
     let mut etcd = Plan::new(Kind::Etcd, 1).without_fsync().start();
@@ -222,8 +224,9 @@ async fn a_takeover_that_was_cut_off_starts_over() {
     compare::check_history(&mut etcd.client(0), &mut ours.client().await).await;
 }
 
-/// Data directories of etcd 3.4.23, 3.5.21 and 3.6.4, which were killed. `tests/data/old.sh`
-/// creates them. The hashes are the responses of these servers.
+/// The data directories of killed etcd servers of versions 3.4.23, 3.5.21 and 3.6.4.
+/// `tests/data/old.sh` creates the directories. The expected hashes are the HashKV responses of
+/// those servers.
 const OLD: [(&str, u32, i64); 3] = [
     ("3.4", 4_089_384_149, 13),
     ("3.5", 1_660_469_596, 13),

@@ -22,9 +22,9 @@ use tonic::Status;
 const SEED: u64 = 53;
 /// Time limit on a very busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
-/// Users who write, and the prefix of their keys. The password is the name.
+/// The users that write, each with the prefix of its keys. A user's password equals its name.
 const WRITERS: [(&str, &str); 3] = [("writer", "k/"), ("owner", "k/"), ("other", "x/")];
-/// Number of users that root adds. Each change invalidates the tokens of the others.
+/// Number of users that root adds. Each of these changes invalidates the other users' tokens.
 const NEW_USERS: usize = 8;
 /// Errors for a token that has become invalid.
 const LOGGED_OUT: [&str; 2] = ["invalid auth token", "revision of auth store is old"];

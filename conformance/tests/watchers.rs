@@ -1,5 +1,6 @@
-//! Many watchers, and one that stops reading: every event arrives once and in order, and unread
-//! events don't stay in memory. The benchmark measures the speed.
+//! Tests a server with many watchers, and a server with a watcher that stops reading. Every event
+//! must arrive once and in order, and unread events must not stay in memory. Speed is measured by
+//! the benchmark, not here.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,7 +18,7 @@ use tokio_stream::wrappers::ReceiverStream;
 const WATCHES: u64 = 3000;
 /// Watch requests sent while the server is paused.
 const REQUESTS: u64 = 60_000;
-/// Time limit until the sockets accept no more requests, on a busy machine.
+/// Time limit, on a busy machine, for the socket buffers to fill up with requests.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Size of all missed events: far more than the server may buffer for a client that doesn't read.
 const MISSED_MIB: u64 = 128;
@@ -51,7 +52,7 @@ async fn unread_events_are_not_kept_in_memory() {
     let mut slow = OrderedWatch::open(watch, b"event-", b"event.").await;
     let puts = MISSED_MIB * (1 << 20) / VALUE_BYTES;
     let sampler = Sampler::start(target.pid());
-    // First read all events, to measure how much memory the puts need.
+    // In the first pass, read all events, to measure how much memory the puts alone need.
     let all = put(client.clone(), puts);
     let (_, ()) = tokio::join!(read_to(&mut slow, puts), all);
     let read = sampler.take_peak_mib();
@@ -66,9 +67,9 @@ async fn unread_events_are_not_kept_in_memory() {
     assert_eq!(slow.events, 2 * puts);
 }
 
-/// A server that was paused receives many small messages at once. By default, h2 closes a
-/// connection that has so many unread frames. Sternpost must keep it open, because HTTP/2 flow
-/// control already limits their total size.
+/// When a paused server resumes, it receives many small messages at once. By default, h2 closes a
+/// connection that has that many unread frames. Sternpost must keep the connection open, because
+/// HTTP/2 flow control already limits the total size of the frames.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_burst_of_small_requests_does_not_close_the_connection() {
     let target = Plan::new(Kind::Sternpost).without_fsync().start();

@@ -14,7 +14,8 @@ use tonic::Status;
 
 const SEED: u64 = 9;
 const SIZE: usize = 3;
-/// Entries to write while a member is away: more than the log retains, plus one purge batch.
+/// The number of entries to write while a member is down. It exceeds what the log retains plus one
+/// purge batch.
 const BEHIND: usize = 1_400;
 
 /// Which member reaches a failpoint under load.
@@ -36,7 +37,7 @@ const TRAFFIC_POINTS: [(&str, AffectedMember); 5] = [
     ("raftBeforeSaveVote", AffectedMember::Candidate),
     ("raftAfterSaveVote", AffectedMember::Candidate),
 ];
-/// Failpoints of a member that receives a snapshot, in order.
+/// The failpoints that a member reaches while it receives a snapshot, in order.
 const RECEIVE: [&str; 7] = [
     "snapBeforeReceive",
     "snapBeforeVerify",
@@ -48,7 +49,7 @@ const RECEIVE: [&str; 7] = [
 ];
 /// Index of the first failpoint in `RECEIVE` after which the new snapshot is in use.
 const FIRST_IN_USE: usize = 4;
-/// Failpoint of the leader that sends a snapshot.
+/// The failpoint that the leader reaches before it sends a snapshot.
 const SEND: &str = "snapBeforeSend";
 
 /// The names of all failpoints in this module.
@@ -57,7 +58,7 @@ pub fn points() -> impl Iterator<Item = &'static str> {
     traffic.chain(RECEIVE).chain([SEND])
 }
 
-/// Failpoint after a membership change was applied.
+/// The failpoint that a member reaches after it has applied a membership change.
 const CHANGED: &str = "afterApplyOneConfChange";
 /// Pause before a rejected membership change is repeated.
 const RETRY_EVERY: Duration = Duration::from_millis(100);
@@ -71,7 +72,7 @@ struct Fixture {
 
 /// Starts a cluster with failpoints.
 pub fn members(flags: &[&str]) -> (Cluster, Vec<Failpoints>) {
-    // A short log, so that a member which was away needs a snapshot.
+    // Keep the log short, so that a member that was down needs a snapshot to catch up.
     let plan = Plan::new(Kind::Sternpost, SIZE)
         .flag("--snapshot-count=100")
         .flag("--snapshot-catchup-entries=10");
@@ -130,14 +131,14 @@ impl Fixture {
         self.verify(point).await;
     }
 
-    /// Checks everything that was acknowledged on all members.
+    /// Checks that every member has all acknowledged writes.
     async fn verify(&mut self, after: &str) {
         self.cluster.wait_healthy_all();
         let checked = self.run.check_cluster(&self.cluster).await;
         check::report(&format!("after {after}"), checked);
     }
 
-    /// Kills a follower and writes until it needs a snapshot.
+    /// Kills a follower, and writes so many entries that the follower will need a snapshot.
     async fn leave_behind(&mut self, nth: usize) {
         let fault = MemberFault {
             members: &[nth],
@@ -286,7 +287,8 @@ async fn a_change_that_its_leader_did_not_survive_is_not_refused() {
         if !is_refused || scene.cluster.member(leader).has_ended() {
             break result;
         }
-        // etcd's rule for membership changes: the members must have been connected for a while.
+        // As in etcd, a membership change is rejected until the members have been connected for a
+        // while.
         tokio::time::sleep(RETRY_EVERY).await;
     };
     assert_ended_at(CHANGED, scene.cluster.wait_end(leader));

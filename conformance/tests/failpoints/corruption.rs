@@ -1,4 +1,4 @@
-//! A member whose data differs from that of the others is detected.
+//! The cluster detects a member whose data differs from the other members' data.
 
 use std::time::{Duration, Instant};
 use sternpost_conformance::client::Client;
@@ -12,7 +12,8 @@ use tonic::{Code, Status};
 /// At this failpoint one member rejects a put that the others apply.
 pub const POINT: &str = "applyPutRefused";
 
-/// Time limit for the detection. It takes seconds on an idle machine; the test prints how many.
+/// Time limit for detecting the corrupt member. Detection takes seconds on an idle machine, and the
+/// test prints the actual time.
 const DETECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Makes one member diverge by having it skip a put that the others apply.
@@ -99,7 +100,7 @@ async fn a_diverged_follower_raises_the_alarm_and_writes_are_refused() {
     assert_eq!(command(&cluster, &["alarm", "list"]), "[0]");
 }
 
-/// Under the alarm CORRUPT, requests succeed and fail as in etcd.
+/// Checks that the same requests succeed and fail as in etcd while the CORRUPT alarm is active.
 async fn refused(cluster: &Cluster, client: &mut Client) {
     let status = put(client, "k").await.expect_err("writes are refused");
     assert_eq!(

@@ -1,4 +1,4 @@
-//! Crashes, delays and errors at every failpoint. Nothing that was acknowledged may be lost, and
+//! Injects crashes, delays and errors at every failpoint. No acknowledged write may be lost, and
 //! the members must continue to serve.
 
 mod build;

@@ -72,7 +72,7 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        // A short log, so that the store is flushed and the log is purged often.
+        // Keep the log short, so that the server often flushes the store and purges the log.
         let (target, points) =
             build::server(&["--snapshot-count=200", "--snapshot-catchup-entries=10"]);
         Self {

@@ -1,9 +1,9 @@
 //! Counts the instructions that a server executes for an operation, with callgrind.
 //!
 //! On a shared machine, times vary too much for a test. The number of instructions for 500
-//! sequential puts varies by less than one percent, however busy the machine is. It covers the
-//! whole process: HTTP/2, gRPC, consensus, log, RocksDB and watches. Timer ticks are counted too,
-//! and a slow machine sees more of them per operation. The server therefore runs with a long
+//! sequential puts varies by less than one percent, however busy the machine is. The count covers
+//! the whole process: HTTP/2, gRPC, consensus, log, RocksDB and watches. Timer ticks are counted
+//! too, and a slow machine sees more of them per operation. The server therefore runs with a long
 //! heartbeat interval.
 
 use std::fs;
@@ -33,7 +33,7 @@ pub fn available() -> bool {
 }
 
 impl Counter {
-    /// Starts a new server. Instructions of the start are not counted.
+    /// Starts a new server. The instructions that it executes during startup are not counted.
     ///
     /// # Panics
     /// When the server does not start.

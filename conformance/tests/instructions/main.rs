@@ -1,7 +1,9 @@
-//! Guards against performance regressions independently of the machine: counts the instructions
-//! that the server executes for a put, a get, a range of 500 keys, an event for 50 watchers, a
-//! transaction and a keep-alive, and compares them with `instructions.tsv`. The file has rows for
-//! each build: `debug`, which `make test` runs, and `release`, which `make conformance` checks too.
+//! Detects performance regressions in a way that doesn't depend on the machine's speed. The test
+//! counts the instructions that the server executes for each operation, and compares the counts
+//! with `instructions.tsv`. The operations are a put, a get, a range of 500 keys, an event for 50
+//! watchers, a transaction and a keep-alive. The file has rows for the `debug` and `release`
+//! builds. `make test` checks the debug build, and `make conformance` also checks the release
+//! build.
 //!
 //! The test fails if an operation needs too many instructions. If it needs far fewer, the test asks
 //! you to update the file with `make instructions`. Use the same command to accept an intended
@@ -212,7 +214,8 @@ async fn updates(mut client: Client, n: usize) {
     }
 }
 
-/// Renews one lease on one stream, each time after the previous answer.
+/// Renews one lease repeatedly on one stream. Each renewal waits for the response to the previous
+/// one.
 async fn keep_alives(mut client: Client, n: usize) {
     let grant = pb::LeaseGrantRequest { ttl: 3600, id: 0 };
     let granted = client.lease.lease_grant(grant).await.expect("a lease");
@@ -302,7 +305,7 @@ fn baseline() -> BTreeMap<(String, String), f64> {
     rows.collect()
 }
 
-/// Replaces the rows of this build.
+/// Replaces the rows for the build under test in `instructions.tsv`.
 fn write(counted: BTreeMap<String, f64>) {
     let mut rows = baseline();
     rows.extend(counted.into_iter().map(|(name, it)| ((build(), name), it)));

@@ -1,5 +1,5 @@
-//! The expressions in alerts and dashboards: etcd's official ones, read from its sources, and
-//! Sternpost's.
+//! Collects the expressions that alerts and dashboards use. They come from Sternpost's alerts and
+//! dashboard, and from the official ones in etcd's sources.
 
 use super::server::JOB;
 use serde_json::Value;
@@ -43,8 +43,8 @@ fn official_dir() -> PathBuf {
     Path::new(&dir).join("contrib/mixin")
 }
 
-/// Finds expressions in Jsonnet: blocks between `|||`, and strings with a placeholder for a
-/// selector.
+/// Finds the expressions in a Jsonnet file. An expression is either a block between `|||`
+/// delimiters, or a string that contains a placeholder for a selector.
 fn templates(text: &str) -> Vec<String> {
     let blocks = text.split("expr: |||").skip(1);
     let blocks = blocks.filter_map(|rest| rest.split("|||").next());
@@ -52,7 +52,7 @@ fn templates(text: &str) -> Vec<String> {
     let quoted = text.lines().filter_map(|line| {
         let (before, _) = line.split_once("' % ")?;
         let (_, expression) = before.split_once('\'')?;
-        // Skip legends and the queries for variables.
+        // Skip legends, and the queries that fill dashboard variables.
         let is_query = !expression.contains("{{") && !expression.starts_with("label_values");
         let is_expression = expression.contains("{%") && is_query;
         is_expression.then(|| expression.to_owned())

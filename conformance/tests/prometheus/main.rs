@@ -1,5 +1,5 @@
 //! Checks that the alerts and dashboards of etcd and of Sternpost find data. A real Prometheus
-//! scrapes three members under load, and while members fail.
+//! scrapes three members, first under load and then while members fail.
 //!
 //! Without Prometheus the test prints a message and passes, unless `STERNPOST_PROMETHEUS=required`.
 
@@ -44,7 +44,7 @@ async fn alert_and_dashboard_queries_return_data() {
     everything_has_data(&prometheus);
     load.stop().await;
     an_alarm_is_seen(&cluster, &prometheus).await;
-    // Kill a member, then another one, so that the quorum and the leader are lost.
+    // Kill one member and then a second, so that the cluster loses its quorum and its leader.
     cluster.kill(0);
     let missed = "sum without (instance) (rate(etcd_network_peer_sent_failures_total[2m])) > 0.01";
     wait::until("the others report failed messages", TIMEOUT, || {
@@ -111,7 +111,7 @@ async fn an_alarm_is_seen(cluster: &Cluster, prometheus: &Prometheus) {
     });
 }
 
-/// Requests of every kind that a dashboard shows, on each member.
+/// A load that sends each member every kind of request that a dashboard shows.
 struct Load {
     stopping: Arc<AtomicBool>,
     clients: Vec<tokio::task::JoinHandle<()>>,
@@ -172,8 +172,8 @@ async fn run_client(mut client: Client, nth: usize, stopping: Arc<AtomicBool>) {
     }
 }
 
-/// `promtool` may report only problems that it also reports for etcd's metrics, whose names
-/// Sternpost can't change.
+/// Every problem that `promtool` reports for our metrics must also be reported for etcd's. Those
+/// problems are tolerated, because Sternpost can't change etcd's metric names.
 #[test]
 fn promtool_finds_no_problems_beyond_etcds() {
     let Some(promtool) = binaries::prometheus("promtool") else {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use sternpost_conformance::{binaries, http, wait};
 use tempfile::TempDir;
 
-/// Time limit for the start with an empty data directory.
+/// Time limit for Prometheus to start with an empty data directory.
 const START_LIMIT: Duration = Duration::from_secs(60);
 /// The job name in deployment files, rules and dashboards.
 pub const JOB: &str = "etcd";

@@ -1,6 +1,7 @@
-//! Project rules that the compiler does not check: dependencies of each crate, determinism of the
-//! state machine, length of files and functions, leftovers such as `todo!`, wording, and the size
-//! of tracked files. The checks read the source text and expect the layout of rustfmt.
+//! Checks project rules that the compiler does not check. The rules cover each crate's
+//! dependencies, the determinism of the state machine, the length of files and functions, leftovers
+//! such as `todo!`, wording, and the size of tracked files. The checks read the source text and
+//! assume that rustfmt has formatted it.
 
 mod tracked;
 mod words;
@@ -49,7 +50,7 @@ const NOT_IN_STORAGE: [&str; 10] = [
     "SystemTime",
     "Instant",
 ];
-/// Files with more lines are listed by the test, as candidates for a split.
+/// The test lists files with more lines than this as candidates for a split.
 const FILE_LINES_WARN: usize = 500;
 /// Maximum number of lines in a file.
 const FILE_LINES_MAX: usize = 700;
@@ -177,7 +178,7 @@ fn no_file_contains_a_machine_specific_path() {
             continue;
         };
         for (number, line) in text.lines().enumerate() {
-            // The directory must be at the start of a word: `docs/work/x` is allowed.
+            // Match the directory only at the start of a word, so that `docs/work/x` is allowed.
             let mut words = line.split([' ', '"', '\'', '`', '=', '(', ':']);
             if words.any(|word| roots.iter().any(|dir| word.starts_with(dir))) {
                 found.push(format!("{}:{}: {line}", path.display(), number + 1));
@@ -188,7 +189,7 @@ fn no_file_contains_a_machine_specific_path() {
 }
 
 /// All clones of the repository can share compiled tests, so a test must find the sources at run
-/// time. A path from compile time can belong to another clone.
+/// time. A path that was embedded at compile time may point into another clone.
 #[test]
 fn no_source_embeds_the_build_directory() {
     let place = concat!("env!(\"CARGO_", "MANIFEST_DIR");

@@ -27,7 +27,7 @@ fn tracked_files_are_small() {
         "git lists the files of another repository"
     );
     let sizes = names.into_iter().filter_map(|name| {
-        // A deleted file has no size, and is listed until the deletion is committed.
+        // Skip a deleted file: it has no size, but git lists it until the deletion is committed.
         let bytes = fs::symlink_metadata(root.join(name)).ok()?.len();
         (bytes > TRACKED_BYTES_MAX).then(|| format!("{name}: {bytes} bytes"))
     });

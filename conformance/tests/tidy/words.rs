@@ -1,8 +1,9 @@
-//! Limits words that usually paraphrase a technical term, in comments and docs.
+//! Limits how often comments and docs use words that usually stand in for a proper technical term.
 
 use super::{files, read, root, sources};
 
-/// The words and phrases. They are not forbidden, because some sentences need one.
+/// The words and phrases to count, called markers. They are not forbidden, because some sentences
+/// need them.
 const MARKERS: [&str; 10] = [
     "whoever",
     "nobody",
@@ -15,7 +16,7 @@ const MARKERS: [&str; 10] = [
     "of its own",
     "by itself",
 ];
-/// Maximum number of these words in 1,000 words.
+/// The maximum number of markers per 1,000 words.
 const PER_THOUSAND: usize = 1;
 
 /// Counts markers and all words in lines of prose. "What" at the start of a sentence is a marker,

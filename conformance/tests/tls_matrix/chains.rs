@@ -1,5 +1,5 @@
-//! Certificate chains are accepted or rejected as by etcd: from clients, from members that connect
-//! to the peer port, and from members that the server connects to.
+//! Sternpost accepts and rejects the same certificate chains as etcd. The chains are presented by
+//! clients, by members that connect to the peer port, and by members that the server connects to.
 
 use crate::openssl::{CertificateFactory, CreatedCertificate};
 use rustls::crypto::aws_lc_rs;
@@ -150,7 +150,7 @@ fn accepted_outgoing(chains: &Chains, kind: Kind, presented: &[(&str, CertifiedK
     })
 }
 
-/// Whether the first caller completes the TLS handshake.
+/// Whether the first peer that connects to `listener` completes the TLS handshake.
 fn is_accepted(listener: &TcpListener, presented: &CertifiedKey) -> bool {
     listener.set_nonblocking(true).expect("it is a socket");
     let mut stream = wait::until("a call", LIMIT, || listener.accept().ok()).0;
@@ -173,8 +173,8 @@ fn is_accepted(listener: &TcpListener, presented: &CertifiedKey) -> bool {
     true
 }
 
-/// The differences between the servers. The test is only useful if the outcomes vary, so no outcome
-/// may cover nearly all chains.
+/// Returns the differences between the servers. The test is only useful if the outcomes vary, so it
+/// fails if nearly all chains have the same outcome.
 fn compare<T: Copy + Debug + Ord>(what: &str, found: &[(&str, [T; 2])]) -> String {
     let mut counts = BTreeMap::new();
     for (_, [etcd, _]) in found {

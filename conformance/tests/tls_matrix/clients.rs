@@ -1,5 +1,5 @@
-//! Every combination of TLS settings of the client port and of a client is accepted or rejected as
-//! by etcd.
+//! Combines each TLS configuration of the client port with each TLS configuration of a client.
+//! Sternpost must accept and reject the same combinations as etcd.
 
 use crate::files::{Files, run_words};
 use std::collections::BTreeSet;
@@ -143,7 +143,8 @@ const CLIENTS: [(&str, &str); 32] = [
     ("openssl", "-tls1_2 -servername [::1]"),
     ("openssl", "-tls1_3 -servername a..b"),
     ("openssl", "-tls1_2 -servername x-"),
-    // The server requests another key exchange group, so the client sends the name twice.
+    // The server asks for another key exchange group, so the client repeats its ClientHello and
+    // thus sends the server name twice.
     ("openssl", "-tls1_3 -groups X448:X25519 -servername a..b"),
     ("openssl", "-tls1_3 -groups X448:P-521 -servername x-"),
     (
@@ -228,7 +229,7 @@ fn is_accepted(files: &Files, target: &Target, program: &str, words: &str) -> bo
     let all = match program {
         "curl" => format!("--silent --fail --max-time 20 --output $none {words}"),
         // With TLS 1.3, openssl may exit before the server rejects its certificate. To keep the
-        // result stable, it presents a certificate that every server accepts.
+        // result stable, openssl presents a certificate that every server accepts.
         "openssl" => format!(
             "s_client -verify_return_error -connect {endpoint} -CAfile $ca.crt -cert $here.crt -key $here.key {words}"
         ),
@@ -236,7 +237,8 @@ fn is_accepted(files: &Files, target: &Target, program: &str, words: &str) -> bo
             "--endpoints=https://{endpoint} --dial-timeout=2s --command-timeout=2s {words} get k"
         ),
     };
-    // Replace the host of URLs, but not the `@` of cipher lists.
+    // Replace the placeholder `@` where it is the host of a URL. Leave the `@` in cipher lists
+    // alone.
     let all = all.replace("//@", &format!("//{endpoint}"));
     run_words(program, &files.words(&all))
 }

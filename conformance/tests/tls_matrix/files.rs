@@ -1,4 +1,4 @@
-//! Certificates and keys of every kind as files, and functions to run programs with them.
+//! Writes certificates and keys of every kind to files, and runs programs that use those files.
 
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -16,7 +16,8 @@ const ELSEWHERE: &str = "10.255.255.1";
 pub struct Files {
     /// The directory with the files.
     pub pki: Arc<Pki>,
-    /// Credentials that every server accepts. They don't verify the server.
+    /// Credentials that every server accepts. A client that uses them doesn't verify the server's
+    /// certificate.
     pub accepted_client: Credentials,
 }
 
@@ -57,7 +58,7 @@ impl Files {
         }
     }
 
-    /// Splits arguments, in which `$name` stands for the path of a file.
+    /// Splits `text` into arguments, and replaces each `$name` with the path of that file.
     pub fn words(&self, text: &str) -> Vec<String> {
         let word = |word: &str| match word.split_once('$') {
             Some((before, name)) => format!("{before}{}", self.pki.path(name).display()),
@@ -67,7 +68,7 @@ impl Files {
     }
 }
 
-/// Another CA, and a certificate that it has signed.
+/// Writes the files of an untrusted CA, and a certificate that this CA has signed.
 fn write_untrusted_files(pki: &Pki, good: &Issued) {
     let other = Authority::new("somebody else");
     pki.write("strange-ca.crt", other.certificate());

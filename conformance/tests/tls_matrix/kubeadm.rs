@@ -1,6 +1,7 @@
-//! The static pod that kubeadm generates for etcd works when only the program is replaced, also on
-//! existing data of etcd. Its probes succeed. The server accepts the certificates of the API server
-//! and of the health checks, and rejects clients without one.
+//! The static pod that kubeadm generates for etcd works if the program is replaced with Sternpost
+//! and nothing else is changed. It also works on data that etcd has written. The pod's probes
+//! succeed. The server accepts the certificates of the API server and of the health checks, and
+//! rejects clients without a certificate.
 
 use crate::files::run;
 use std::path::Path;
@@ -22,7 +23,7 @@ fn kubeadms_static_pod_starts_and_is_healthy() {
         (Kind::Sternpost, &etcd, 4),
     ];
     for (kind, data, known) in pods {
-        // A network namespace belongs to a thread.
+        // Use a new thread, because network namespaces are set per thread.
         let run = std::thread::scope(|scope| {
             let pod =
                 || network::isolate_thread().map(|()| start_pod(kind, &files, data.path(), known));
@@ -35,7 +36,8 @@ fn kubeadms_static_pod_starts_and_is_healthy() {
     }
 }
 
-/// Starts a pod and makes four writes. The revisions of `known` earlier writes must still exist.
+/// Starts a pod and makes four writes. `known` is the number of writes that earlier pods made to
+/// the same data. Their revisions must still exist.
 fn start_pod(kind: Kind, files: &Pki, data: &Path, known: usize) {
     let mut pod = Pod::start(kind, files, data);
     pod.wait_healthy();

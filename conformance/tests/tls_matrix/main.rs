@@ -1,5 +1,6 @@
-//! TLS as operators use it, compared with etcd: which clients and members are accepted, replacing
-//! certificates under load, stalled handshakes, and kubeadm's static pod.
+//! Tests TLS as operators use it, and compares the results with etcd's. The tests cover the
+//! acceptance of clients and members, certificate rotation under load, stalled handshakes, and
+//! kubeadm's static pod.
 
 mod chains;
 mod clients;

@@ -1,4 +1,5 @@
-//! TLS between members: which clients the peer port accepts, and clusters with certificates.
+//! Tests TLS between members: which clients the peer port accepts, and whether members that use
+//! certificates form a cluster.
 
 use crate::files::{Files, run_words};
 use std::path::PathBuf;
@@ -65,8 +66,8 @@ fn peers_are_accepted_as_in_etcd() {
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
-/// Whether the peer port completes the TLS handshake. The response and the protocol between members
-/// don't matter.
+/// Whether the peer port completes the TLS handshake. The check ignores the response, and doesn't
+/// depend on the protocol that members speak.
 fn is_accepted(files: &Files, target: &Target, certificate_args: &str) -> bool {
     let address = target.peer_endpoint();
     ["--http1.1", "--http2"].iter().any(|protocol| {

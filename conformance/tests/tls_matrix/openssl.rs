@@ -2,7 +2,8 @@
 //!
 //! A description is a list of words separated by `|`, or `.` for a default certificate:
 //!
-//! - `name=value` sets an extension, `name=` omits a default one, and `bare` omits all.
+//! - `name=value` sets an extension, `name=` omits a default extension, and `bare` omits all
+//!   default extensions.
 //! - `-flag=value` is a flag of `openssl x509`.
 //! - `key=` and `subject=` choose a key and a name.
 //! - `by=` is the position of the issuer in the chain, by default the previous certificate.
@@ -40,7 +41,7 @@ impl CertificateFactory {
         Self { dir }
     }
 
-    /// Creates the chain of these descriptions, from the root to the leaf.
+    /// Creates a chain with one certificate for each description, from the root to the leaf.
     pub fn chain(&self, name: &str, descriptions: &[&str]) -> Vec<CreatedCertificate> {
         let mut made: Vec<CreatedCertificate> = Vec::new();
         for (depth, description) in descriptions.iter().enumerate() {
@@ -124,7 +125,8 @@ impl CertificateFactory {
         }
     }
 
-    /// The path of a key, which is created if necessary. The name determines its algorithm.
+    /// Returns the path of a key, and creates the key if necessary. `name` determines the key's
+    /// algorithm.
     fn key(&self, name: &str) -> PathBuf {
         let path = self.dir.join(format!("{name}.key"));
         if path.exists() {

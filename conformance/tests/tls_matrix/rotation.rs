@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 const ROTATIONS: u64 = 50;
 /// Clients that open a new connection for each request.
 const CLIENTS: usize = 4;
-/// Requests between two steps, so that every step is tested under load.
+/// The number of requests between two steps of a rotation, so that every step is tested under load.
 const REQUESTS_PER_STEP: u64 = 4;
 const LIMIT: Duration = Duration::from_secs(30);
 
@@ -127,7 +127,8 @@ async fn ca_rotation_fails_no_request() {
     println!("{} requests", load.answered.load(Ordering::Relaxed));
 }
 
-/// Replaces the CA as operators do: trust both, replace the certificates, then remove the old CA.
+/// Replaces the CA as operators do: trusts both the old and the new CA, replaces the certificates,
+/// and then removes the old CA.
 async fn replace(files: &Pki, load: &Load, now: &Generation, next: &Generation) {
     let both = [now.authority.certificate(), next.authority.certificate()];
     files.write("trusted.crt", both.concat());

@@ -1,5 +1,6 @@
-//! Servers are started with damaged keys and with misplaced passwords. When a server has ended, its
-//! log is searched for the keys and the passwords.
+//! Checks that secrets never appear in the log. The tests start servers with damaged keys and with
+//! misplaced passwords. After a server has exited, they search its log for those keys and
+//! passwords.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -49,7 +50,7 @@ fn no_log_contains_a_key_or_a_password() {
         let mut process = Process::start(&sternpost(), &words, &[], &log);
         assert!(!process.wait_end(LIMIT).success(), "{line}");
         assert!(!process.last_line().is_empty(), "{line}");
-        // A usage error would stop the program before it reads the secret.
+        // Rule out a usage error, which would stop the program before it reads the secret.
         assert!(!process.last_line().contains("--help"), "{line}");
     }
 

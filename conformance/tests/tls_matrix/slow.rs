@@ -22,7 +22,7 @@ const BEGINNINGS: [&[u8]; 4] = [
 /// a stalled handshake, these clients would need seconds.
 const CLIENTS: usize = 50;
 const LATENCY_MAX: Duration = Duration::from_secs(1);
-/// Time limit until the server has closed all stalled connections.
+/// Time limit for the server to close all stalled connections.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[test]

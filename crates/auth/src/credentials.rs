@@ -1,9 +1,9 @@
 //! Credentials of a client: a token, or the common name of a verified certificate.
 //!
-//! Admission stores the credentials of a call in its `Actor`. The user is
-//! resolved only when the request checks permissions, for two reasons: etcd validates a request
-//! before it authenticates the caller, and a follower may apply the login that issued the token
-//! while the request is waiting.
+//! The server's admission layer stores the credentials of a call in the call's `Actor`. The
+//! credentials are resolved to a user only when the request checks permissions, for two reasons.
+//! First, etcd validates a request before it authenticates the caller. Second, a follower may not
+//! have applied the token's login yet, and may apply it while the request is waiting.
 
 use crate::error::AuthError;
 use std::{
@@ -23,8 +23,8 @@ pub struct AuthenticatedUser {
 
 /// Resolves tokens to users.
 pub trait TokenVerifier: Send + Sync {
-    /// Returns the token's user, or an error if the token is not valid in `auth`. The call counts
-    /// as a use of the token and extends its lifetime.
+    /// Returns the token's user, or an error if the token is not valid in `auth`. Calling this
+    /// method counts as a use of the token, and extends the token's lifetime.
     fn login(&self, token: &str, auth: &AuthStore) -> Result<AuthenticatedUser, AuthError>;
 }
 
@@ -67,8 +67,8 @@ impl Credentials {
         Ok(login)
     }
 
-    /// Like [`Credentials::authenticate`], for an operation that has started already: the user
-    /// resolved earlier stays valid, even if the token has expired since.
+    /// Like [`Credentials::authenticate`], but for an operation that has already started. A user
+    /// that was resolved earlier stays valid, even if the token has expired since.
     pub fn authenticate_ongoing(&self, auth: &AuthStore) -> Result<AuthenticatedUser, AuthError> {
         match self.known.get() {
             None => self.authenticate(auth),

@@ -12,8 +12,8 @@ const GATEWAY: HeaderName = HeaderName::from_static("grpcgateway-accept");
 const TOKEN_BYTES_MAX: usize = 16 << 10;
 
 /// Returns the token. Without a token, returns the common name of the client's certificate if
-/// `client_cert_auth` (`--client-cert-auth`) is set. A call through a JSON gateway never uses the
-/// certificate, which identifies the gateway, not the caller.
+/// `client_cert_auth` (`--client-cert-auth`) is set. For a call through a JSON gateway, the
+/// certificate is ignored, because it identifies the gateway and not the caller.
 pub fn extract_credential(
     headers: &HeaderMap,
     certificate_name: Option<&Arc<str>>,
@@ -41,7 +41,8 @@ mod tests {
     use super::*;
     use http::HeaderValue;
 
-    /// The credential found in these headers on a connection with the certificate `ops`.
+    /// Returns the credential that is extracted from `headers` when the client's certificate has
+    /// the common name `ops`.
     fn extracted(headers: &[(&'static str, &str)], via_gateway: bool) -> Option<String> {
         let headers = headers.iter().map(|(name, value)| {
             (
@@ -74,7 +75,8 @@ mod tests {
         assert_eq!(token(&[("token", &long)]), "token ");
     }
 
-    /// CVE-2018-16886: the certificate of the gateway authenticated the gateway's callers.
+    /// In CVE-2018-16886, etcd authenticated all callers of the gateway with the gateway's own
+    /// certificate.
     #[test]
     fn cve_2018_16886_gateway_calls_ignore_the_certificate() {
         assert_eq!(extracted(&[], false).unwrap(), "certificate ops");

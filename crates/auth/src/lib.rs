@@ -2,8 +2,8 @@
 //!
 //! Authorization is decided by `sternpost_storage::Rights`, which each view of the state machine
 //! provides. Nothing in this crate is persistent. Tokens are not revoked individually. Instead, a
-//! simple token is invalid if it is older than its user's last password change or than the entry
-//! that enabled authentication. The auth store holds the log indexes of both.
+//! simple token is invalid if its user's password was changed after the login, or if authentication
+//! was enabled again after the login. The auth store holds the log indexes of both changes.
 //!
 //! There are two kinds of tokens, selected by `--auth-token`:
 //!
@@ -59,9 +59,9 @@ impl Tokens {
         }
     }
 
-    /// Whether the token may come from a newer state than this member has applied, so that the
-    /// member must catch up before it can verify the token. `applied` is the number of applied
-    /// entries.
+    /// Whether this member must catch up before it can verify the token. That is the case if the
+    /// token may have been issued at a state that this member has not applied yet. `applied` is the
+    /// number of applied entries.
     pub fn needs_catch_up(
         &self,
         token: &str,
@@ -97,8 +97,8 @@ impl TokenVerifier for Tokens {
 mod tests {
     use super::*;
 
-    /// The client gets a token when one member has applied the login; other members wait until
-    /// they have applied it too.
+    /// The client gets its token as soon as one member has applied the login. Before another member
+    /// verifies the token, it must wait until it has applied the login too.
     #[test]
     fn token_needs_catch_up_until_its_login_is_applied() {
         let tokens = Tokens::load(&Config::default()).unwrap();

@@ -1,6 +1,7 @@
 //! Hashes and verifies passwords with bcrypt.
 //!
-//! A hash deliberately takes as long as thousands of requests, so dedicated threads compute it.
+//! By design, computing a hash takes as long as serving thousands of requests, so it runs on
+//! dedicated threads.
 
 use crate::error::AuthError;
 use aws_lc_rs::rand;
@@ -20,7 +21,8 @@ use tokio::sync::oneshot;
 
 /// bcrypt ignores the bytes of a password after this length.
 const PASSWORD_BYTES_MAX: usize = 72;
-/// Maximum number of queued logins. At the default cost, the last one would wait for minutes.
+/// Maximum number of queued logins. At the default bcrypt cost, the last login in a full queue
+/// would wait for minutes.
 const QUEUE_MAX: usize = 4096;
 
 type Job = Box<dyn FnOnce() + Send>;
@@ -93,7 +95,7 @@ fn hash(password: &str, cost: u32) -> Bytes {
 
 fn salted(password: &str, cost: u32, salt: [u8; 16]) -> Bytes {
     let hash = bcrypt::hash_with_salt(password, cost, salt).expect("the bcrypt cost is valid");
-    // The `$2a$` prefix that etcd writes, so that etcd's own tools can read the hash.
+    // Use the `$2a$` prefix, as etcd does, so that etcd's own tools can read the hash.
     hash.format_for_version(Version::TwoA).into()
 }
 

@@ -20,8 +20,9 @@ const LETTERS_COUNT: usize = 16;
 
 /// The lifetime of an unused token if `--auth-token-ttl` is 0, as in etcd.
 const TTL_DEFAULT: Duration = Duration::from_secs(300);
-/// Maximum number of tokens per user. Above it, the least recently used one is evicted. A script
-/// that logs in every second has 300 tokens at the default lifetime, a third of the limit.
+/// The maximum number of tokens per user. If a user exceeds it, that user's least recently used
+/// token is evicted. At the default lifetime, a script that logs in every second has 300 tokens,
+/// about a third of the limit.
 const USER_TOKENS_MAX: usize = 1000;
 /// Maximum number of tokens across all users. A full table takes a few megabytes.
 const TOKENS_MAX: usize = 64 << 10;
@@ -106,14 +107,16 @@ impl SimpleTokens {
             None => login.user.as_str().into(),
         };
         known.by_user.entry(user.clone()).or_default().insert(index);
-        // Copied, because the entry's bytes keep a larger buffer alive.
+        // Copy the digest, because a reference to the entry's bytes would keep a larger buffer
+        // alive.
         let digest = Bytes::copy_from_slice(&login.token_digest);
         let used = now;
         known.tokens.insert(index, Token { user, digest, used });
     }
 
-    /// The user of a token. The token is invalid if it has expired, if the user's password has
-    /// changed or the user was deleted since the login, or if authentication was re-enabled.
+    /// Returns the user of a token, or `None` if the token is invalid. A token becomes invalid when
+    /// it expires, when its user is deleted, when the user's password changes, or when
+    /// authentication is re-enabled.
     pub fn user(&self, token: &str, auth: &AuthStore) -> Option<Arc<str>> {
         self.user_at(token, auth, Instant::now())
     }

@@ -1,4 +1,5 @@
-//! A process without data, which waits until it is added to the cluster or may bootstrap one.
+//! A candidate is a process without data. It waits until it is added to the cluster, or until it is
+//! allowed to bootstrap a new cluster.
 
 use crate::{
     election::Election,
@@ -20,7 +21,7 @@ const REPORT_EVERY: Duration = Duration::from_secs(5);
 
 /// A process that is not a member yet.
 pub struct Candidate {
-    /// Must be served on the peer listeners during [`Candidate::wait`].
+    /// The caller must serve this service on the peer listeners while [`Candidate::wait`] runs.
     pub service: Arc<JoinService>,
     surveyor: Surveyor,
     size: SizeSource,
@@ -63,7 +64,8 @@ impl Candidate {
         }
     }
 
-    /// Runs one survey. The error says why the process must keep waiting.
+    /// Queries the other processes once (a survey), and decides whether to join or to bootstrap.
+    /// The error says why the process must keep waiting.
     async fn attempt(&mut self, log: &StepLog) -> Result<Bootstrap, String> {
         let own = self.service.status();
         let identity = |cluster_id| Identity {

@@ -8,8 +8,8 @@ use sternpost_config::{Config, Url};
 
 const HOST_NAME: &str = "/proc/sys/kernel/hostname";
 
-/// Fills in `--name` and the advertised URLs if they are left at their defaults. `host` is the
-/// address of the default route.
+/// Fills in `--name` and the advertised URLs if they are left at their defaults. `host` is this
+/// host's IP address on the default route.
 pub fn complete(config: &mut Config, host: Option<IpAddr>) -> Result<(), String> {
     let defaults = Config::default();
     if config.name == defaults.name || config.name.is_empty() {
@@ -32,7 +32,8 @@ pub fn complete(config: &mut Config, host: Option<IpAddr>) -> Result<(), String>
     Ok(())
 }
 
-/// The URL of a listener with an IP address, preferably not on loopback.
+/// Returns a URL at which other processes can reach one of the listeners. Only listeners with an IP
+/// address are considered, and non-loopback addresses are preferred.
 fn reachable(listeners: &[Url], host: Option<IpAddr>) -> Option<Url> {
     let urls = listeners.iter().filter_map(|url| {
         let bound: IpAddr = url.host().parse().ok()?;

@@ -1,8 +1,8 @@
 //! Automatic membership (`--sternpost-join`): processes with the same command line form a cluster,
 //! scale it, and replace members that have lost their data.
 //!
-//! Every process repeatedly polls all others for their status (`survey`, `service`). Nothing else
-//! is exchanged:
+//! Every process repeatedly polls all others for their status (`survey`, `service`). The processes
+//! exchange nothing else. The main parts are:
 //!
 //! - A process without data is a [`Candidate`] with a new random ID. It waits until that ID is in
 //!   the member list, or until all others elect it to bootstrap the cluster (`election`).
@@ -11,7 +11,8 @@
 //! - [`PeerRoutes`] let members reach each other at new addresses before there is a leader.
 //! - [`Recovery`] lets an operator recover from a lost quorum.
 //!
-//! A process without data never takes the ID of an earlier member, because that member may have voted.
+//! A process without data never takes the ID of an earlier member, because that member may have
+//! cast a vote that the new process knows nothing about.
 
 mod candidate;
 mod defaults;

@@ -135,8 +135,8 @@ mod tests {
     use super::*;
     use sternpost_proto::internal::{ClusterMember, LogId};
 
-    /// Runs `choose` for a cluster of five. `ends` has the last term and index of each member that
-    /// responds; term 0 stands for an empty volume.
+    /// Runs `choose` for a cluster of five. For each member that responds, `ends` has the term and
+    /// index of its last log entry. Term 0 stands for an empty volume.
     fn chosen(ends: &[(u64, u64)], missing_are_lost: bool) -> Result<u64, String> {
         let voters = (1..=5).map(|id| ClusterMember {
             node: Some(Node {

@@ -1,7 +1,8 @@
 //! Controls whether raft may contact the other members, and at which addresses.
 //!
-//! If all members restart with new addresses, publishing them needs a leader, but electing a leader
-//! needs the addresses. So connections follow redirects until the member list is updated.
+//! If all members restart with new addresses, they need a leader to publish the addresses, but they
+//! need the addresses to elect a leader. To break this cycle, connections are redirected to the
+//! addresses that surveys have found, until the member list is updated.
 
 use crate::survey::Survey;
 use parking_lot::RwLock;
@@ -9,7 +10,7 @@ use std::collections::BTreeMap;
 use sternpost_raft::roster::{ListedMember, parked_url};
 use tokio::sync::SetOnce;
 
-/// Shared by the supervisor and the connections to other members.
+/// The routes to the other members. The supervisor updates them, and peer connections follow them.
 #[derive(Debug, Default)]
 pub struct PeerRoutes {
     /// Maps outdated URLs in the member list to current ones.
@@ -23,8 +24,8 @@ impl PeerRoutes {
         self.redirects.read().get(listed).cloned()
     }
 
-    /// Whether raft may talk to other members. A sole voter is isolated until `sole_voter` has
-    /// checked its data.
+    /// Whether raft may talk to other members. A sole voter is isolated until the module
+    /// `sole_voter` has confirmed that its data is not stale.
     pub fn are_open(&self) -> bool {
         self.open.initialized()
     }

@@ -1,4 +1,4 @@
-//! The gRPC service `Join`, and the status of this process that it reports.
+//! The gRPC service `Join`, which reports the status of this process to other processes.
 
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -15,7 +15,8 @@ use tokio::{
 };
 use tonic::{Request, Response, Status};
 
-/// A caller's URL is included in surveys for this long, even if `--sternpost-join` doesn't list it.
+/// After another process has called this service, surveys include its URL for this long, even if
+/// `--sternpost-join` doesn't list the URL.
 const CALLER_TTL: Duration = Duration::from_secs(10);
 /// The maximum number of URLs to track; far above the size of any cluster.
 pub const URLS_MAX: usize = 64;
@@ -33,7 +34,7 @@ pub enum Restart {
 
 /// Serves status and recovery requests from other processes.
 pub struct JoinService {
-    /// The parts of the status that don't come from the node.
+    /// The parts of the status that don't come from the raft node.
     pub(crate) own: Mutex<PeerStatus>,
     /// Wakes the supervisor when a process is waiting to join or to leave.
     pub(crate) called: Notify,

@@ -1,4 +1,5 @@
-//! The intended size of the cluster: a flag, or the replicas of a Kubernetes StatefulSet.
+//! The intended size of the cluster. It comes from a flag, or from the replica count of a
+//! Kubernetes StatefulSet.
 //!
 //! A pod gets the same signal for a restart and for a scale-down. Only the StatefulSet's replica
 //! count distinguishes the two cases.
@@ -19,7 +20,7 @@ const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 pub enum Size {
     /// This many members, regardless of their names.
     Members(u64),
-    /// The pods with an ordinal below this number.
+    /// The members are the pods whose ordinal is below this number.
     Replicas(u64),
 }
 

@@ -15,7 +15,8 @@ pub enum Verdict {
     OlderCopy,
 }
 
-/// `own` must have applied its whole log. `is_removed` must read that applied state.
+/// Decides from one survey whether this member's data is stale. The member must have applied its
+/// whole log before `own` is read, and `is_removed` must read that applied state.
 pub fn check(
     own: &PeerStatus,
     survey: &Survey,
@@ -26,8 +27,8 @@ pub fn check(
         .statuses()
         .filter(|it| it.member_id != own.member_id && !is_removed(it.member_id));
     let voters = |peer: &PeerStatus| peer.members.iter().filter(|it| !it.is_learner).count();
-    // A peer that lists two voters doesn't prove that our data is stale: a learner can receive its
-    // promotion before the leader has written that entry to its own log.
+    // A peer that lists two voters doesn't prove that our data is stale. The peer may be a learner
+    // that received its promotion entry before we, as the leader, wrote that entry to our own log.
     let is_ahead = |it: &PeerStatus| it.leads || it.revision > own.revision || voters(it) > 2;
     let mut voting = others.filter(|it| {
         it.members.iter().any(|member| {

@@ -85,7 +85,8 @@ impl Supervisor {
                 {
                     continue;
                 }
-                // A member that has just stopped answering may come back at another address.
+                // Keep surveying often if a member has only just stopped answering, because it may
+                // come back at another address.
                 let is_expected = |id| silent_since.contains_key(id) && !roster.gone.contains(id);
                 let mut members = roster.members.iter();
                 step.is_some()
@@ -116,8 +117,9 @@ impl Supervisor {
             .expect("the service holds the sender")
     }
 
-    /// Waits until this member, which has applied its log, may serve clients. A new cluster must
-    /// not accept its first writes while it has only one voter.
+    /// Waits until this member may serve clients. The member must already have applied its log. A
+    /// new cluster must not accept its first writes while it has only one voter, unless its
+    /// intended size is one.
     pub async fn may_serve(&self) {
         self.routes.opened().await;
         while is_sole_voter(&self.node)
@@ -132,8 +134,8 @@ impl Supervisor {
         }
     }
 
-    /// Leaves the cluster before a shutdown, if the intended size doesn't need this member. Returns
-    /// whether it has left.
+    /// Leaves the cluster before a shutdown, if this member is surplus to the intended cluster
+    /// size. Returns whether the member has left.
     pub async fn leave(&self) -> bool {
         let leaving = async {
             loop {

@@ -1,5 +1,6 @@
-//! Asks all known processes for their status: every address of the `--sternpost-join` URLs, and the
-//! URLs learned from callers and earlier responses.
+//! A survey asks all known processes for their status. It queries every address that the
+//! `--sternpost-join` URLs resolve to. It also queries the URLs of recent callers, and the URLs
+//! learned from earlier responses.
 
 use crate::service::{JoinService, MESSAGE_BYTES_MAX, URLS_MAX};
 use futures_util::future::{BoxFuture, join_all};
@@ -141,7 +142,8 @@ impl Surveyor {
                 .map(|address| self.ask(url, *address, request)),
         )
         .await;
-        // Members with IPv4 and IPv6 addresses may listen on only one of them.
+        // A member that has both an IPv4 and an IPv6 address may listen on only one of them. If
+        // only one address family answers, ignore the errors from the other.
         let families: Vec<bool> = results
             .iter()
             .flatten()

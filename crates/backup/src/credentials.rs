@@ -1,7 +1,8 @@
 //! Checks that credentials for an object store are set.
 //!
 //! Without credentials, `object_store` would ask the cloud's instance metadata service for the
-//! machine's role: an unexpected request to an address outside the cluster.
+//! credentials of the machine's role. The operator would not expect such a request to an address
+//! outside the cluster.
 
 /// The kinds of object stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

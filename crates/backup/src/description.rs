@@ -23,7 +23,8 @@ pub struct Description {
     pub hash: u32,
     /// The size of the snapshot.
     pub bytes: u64,
-    /// The history ID of the increments that follow this backup; only set if a server took it.
+    /// The ID that all increments following this backup share. It is only set if a server took the
+    /// backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history_id: Option<u64>,
 }

@@ -62,7 +62,8 @@ impl Recipients {
     }
 }
 
-// `age-keygen` creates classic keys unless it is told otherwise.
+// Accept classic X25519 keys as well as post-quantum keys, because `age-keygen` creates classic
+// keys by default.
 #[allow(deprecated, reason = "the keys of most users")]
 fn recipient(key: &str) -> Option<Box<dyn Recipient + Send>> {
     let classic = key.parse::<x25519::Recipient>();

@@ -1,6 +1,7 @@
 //! Formats errors from object stores.
 
-/// Formats an error, stripping the query strings of URLs: in signed URLs they contain credentials.
+/// Formats an error without the query strings of its URLs, because the query string of a signed URL
+/// contains credentials.
 pub fn text(error: object_store::Error) -> String {
     without_queries(&error.to_string())
 }

@@ -7,10 +7,10 @@ use sternpost_proto::internal::{ArchivedRow, Increment};
 
 /// The version of the format.
 pub const FORMAT: u32 = 1;
-/// The zstd level: fast, and still halves the size of most values.
+/// The zstd compression level. This level is fast, and still halves the size of most values.
 const LEVEL: i32 = 1;
-/// The maximum size of an uncompressed increment. Increments are normally much smaller, unless a
-/// single revision is larger.
+/// The maximum size of an uncompressed increment. Increments are normally much smaller than this.
+/// They only get large if a single revision is large.
 const BYTES_MAX: u64 = 1 << 30;
 
 /// The checksum of an increment's rows.
@@ -21,7 +21,8 @@ pub fn checksum(rows: &[ArchivedRow]) -> u32 {
     })
 }
 
-/// Encrypts the changes. The fields left in plaintext suffice to continue the archive.
+/// Encrypts the changes in an increment. The fields that stay in plaintext are enough to continue
+/// the archive without the secret key.
 pub fn seal(increment: Increment, recipients: &Recipients) -> io::Result<Increment> {
     let Increment {
         times,
@@ -86,7 +87,7 @@ fn decompress(file: &[u8]) -> Result<Vec<u8>, String> {
     Ok(content)
 }
 
-/// Reads an increment, and verifies its checksum, unless it is encrypted.
+/// Reads an increment. If the increment is not encrypted, also verifies its checksum.
 pub fn decode(file: &[u8]) -> Result<Increment, String> {
     let content = decompress(file)?;
     let increment = Increment::decode(bytes::Bytes::from(content));

@@ -4,8 +4,9 @@
 use parking_lot::Mutex;
 use std::{collections::HashMap, mem, sync::Arc};
 
-/// Tokens per generation. When the new generation is full, it becomes the old generation. Tokens
-/// that weren't used since the previous rotation are evicted.
+/// The maximum number of tokens in each of the cache's two generations. When the new generation is
+/// full, it replaces the old generation. This evicts the tokens that haven't been used since the
+/// previous replacement.
 const TOKENS_MAX: usize = 2 << 10;
 /// Longer tokens are not cached.
 const TOKEN_BYTES_MAX: usize = 2 << 10;

@@ -8,8 +8,9 @@ use super::{
 use base64::Engine as _;
 use std::{sync::LazyLock, time::Duration};
 
-/// If the first byte is even, the rest is a token that must be rejected. If it is odd, the rest is
-/// signed as a token's header and claims, because an attacker may have an old key.
+/// If the first byte is even, the remaining bytes are used as a token, which must be rejected. If
+/// it is odd, they are used as the header and claims of a correctly signed token. That case matters
+/// because an attacker may have an old key.
 pub fn fuzz_token(data: &[u8]) {
     static JWT: LazyLock<Jwt> = LazyLock::new(|| {
         let method = Method::find("HS256").expect("a method");

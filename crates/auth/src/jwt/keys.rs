@@ -1,4 +1,5 @@
-//! Signing and verification keys for JWTs: etcd's methods, implemented with aws-lc-rs.
+//! Signing and verification keys for JWTs. The signing methods are those that etcd supports,
+//! implemented with aws-lc-rs.
 
 use aws_lc_rs::{
     hmac,
@@ -71,7 +72,8 @@ pub(super) struct Keys {
 }
 
 impl Keys {
-    /// Parses the contents of the key files. If both are given, they must be a pair.
+    /// Parses the contents of the key files. If both a private and a public key are given, they
+    /// must form a pair.
     pub(super) fn new(
         method: Method,
         private: Option<&[u8]>,
@@ -200,8 +202,8 @@ fn parsed(method: Method, key: &[u8]) -> Option<ParsedPublicKey> {
     key.ok()
 }
 
-/// The blocks of a PEM file. Their labels are ignored: as in Go, any block that parses as the key
-/// is accepted.
+/// The blocks of a PEM file. Their labels are ignored. As in Go, a block is accepted if it parses
+/// as the expected kind of key.
 fn blocks(file: &[u8]) -> impl Iterator<Item = Vec<u8>> + '_ {
     let blocks = Pem::iter_from_buffer(file);
     blocks.map_while(Result::ok).map(|block| block.contents)

@@ -1,5 +1,5 @@
-//! JSON Web Tokens (JWT) in etcd's format: any member with the key verifies them without shared
-//! state.
+//! JSON Web Tokens (JWT) in etcd's format. Any member that has the key can verify a token without
+//! shared state.
 
 mod cache;
 #[cfg(feature = "testing")]
@@ -38,7 +38,7 @@ pub struct Claims {
     pub user: Arc<str>,
     /// The auth revision at which the token was issued.
     pub revision: u64,
-    /// The token is valid before this Unix time in seconds; `None`: it never expires.
+    /// The token is valid before this Unix time, in seconds. `None` means that it never expires.
     expires: Option<i64>,
     /// The token is valid from this Unix time on.
     not_before: Option<i64>,

@@ -169,7 +169,7 @@ fn certificate_is_accepted_as_public_key() {
     assert!(reader.check(&token.unwrap()).is_some());
 }
 
-/// A token with this header and these claims and a valid signature.
+/// Returns a correctly signed token with the given header and claims.
 fn token(jwt: &Jwt, header: Value, claims: Value) -> String {
     let signed = [header, claims]
         .map(|part| BASE64.encode(part.to_string()))
@@ -193,7 +193,7 @@ fn the_token_does_not_choose_its_method() {
     // A token without a signature.
     let [none, unsigned] = [header("none"), claims()].map(|part| BASE64.encode(part.to_string()));
     assert_eq!(reader.check(&format!("{none}.{unsigned}.")), None);
-    // The public key, which is no secret, used as an HMAC secret.
+    // Forge a token by using the public key, which is not secret, as an HMAC secret.
     let secret = load("HS256", &public, &self::none()).unwrap();
     for alg in ["HS256", "RS256"] {
         assert_eq!(
@@ -202,7 +202,7 @@ fn the_token_does_not_choose_its_method() {
             "{alg}"
         );
     }
-    // A valid signature with another method in the header.
+    // The signature is valid, but the header names a different method.
     for alg in ["RS512", "rs256", ""] {
         assert_eq!(
             reader.check(&token(&reader, header(alg), claims())),
@@ -305,7 +305,7 @@ fn time_claims_are_compared_with_unix_time() {
     assert!(!accepts_time_claim("nbf", in_2286));
 }
 
-/// Both results also hold if the next second begins during the test.
+/// Both assertions still hold if the clock advances to the next second during the test.
 #[test]
 fn validity_period_includes_nbf_and_excludes_exp() {
     assert!(accepts_time_claim("nbf", now_secs()));

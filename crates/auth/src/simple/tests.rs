@@ -8,8 +8,8 @@ use sternpost_storage::{Entry, EntryPayload, LogMark, StateMachine};
 
 const TTL: Duration = Duration::from_secs(300);
 
-/// A store in which authentication is enabled by entry 4; entry 1 adds `root`, entry 2 adds
-/// `ann`.
+/// An auth store in which entry 1 adds `root`, entry 2 adds `ann`, and entry 4 enables
+/// authentication.
 struct Users {
     machine: StateMachine,
     index: u64,
