@@ -9,8 +9,8 @@
 //! <url>/2c1f9a0b7e6d5c43/Incr-00004712-00004800-1766571310
 //! ```
 //!
-//! The directory is the cluster ID, so clusters may share a location. The metadata file is written
-//! last: a snapshot without one is an interrupted upload.
+//! Each cluster has a directory named after its ID, so clusters may share a location. The metadata
+//! file is written last, so a snapshot without a metadata file is an unfinished upload.
 //!
 //! * [`Location`]: a URL with the credentials from the environment;
 //! * [`Name`]: the name of a backup, with its revision and time;

@@ -1,4 +1,4 @@
-//! Where backups are: a directory, or a folder in an object store.
+//! The location of backups: a local directory, or a folder in an object store.
 
 use crate::{
     credentials::{self, Provider, variable},
@@ -107,8 +107,9 @@ impl Location {
         (!last.is_empty()).then_some((parent, last))
     }
 
-    /// Returns the opened store and the folder's path in it. `create` creates a missing directory.
-    /// Credentials and endpoints come from each provider's environment variables.
+    /// Opens the store, and returns it with the path of the backup folder. If `create` is set, a
+    /// missing directory is created. Credentials and endpoints come from each provider's
+    /// environment variables.
     pub(crate) fn open(&self, create: bool) -> Result<(Store, Path), String> {
         let text = |error: object_store::Error| error.to_string();
         match self {

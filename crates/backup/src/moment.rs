@@ -32,12 +32,13 @@ impl Moment {
         match self {
             Self::Latest => true,
             Self::Revision(revision) => backup.name.revision <= revision,
-            // The name's time is rounded down, so a backup from the same second may be newer.
+            // The time in the name is rounded down to seconds, so a backup from the same second may
+            // have been taken after `time`.
             Self::Time(time) => backup.name.unix_secs < time.timestamp(),
         }
     }
 
-    /// The newest revision of an increment at or before this point in time, if any.
+    /// Returns the newest revision in `increment` that is not after this point in time, if any.
     #[must_use]
     pub fn last_in(self, increment: &Increment) -> Option<i64> {
         let last = match self {

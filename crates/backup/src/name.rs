@@ -3,8 +3,8 @@
 use std::{fmt, str::FromStr};
 
 /// The name of a full backup, such as `Full-00000000-00004711-1766571300`, or of an increment, such
-/// as `Incr-00004712-00004800-1766571310`: the first and the last revision, and the time in seconds
-/// since 1970. Any other file name fails to parse.
+/// as `Incr-00004712-00004800-1766571310`. The three numbers are the first revision, the last
+/// revision and the Unix time in seconds. Any other file name fails to parse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Name {
     /// The first revision of an increment; 0 for a full backup.

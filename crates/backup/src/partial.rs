@@ -1,5 +1,5 @@
-//! Partial files of interrupted uploads to a directory. They have the name of the backup, followed
-//! by `#` and a number, and don't appear in the store's listings.
+//! Partial files that interrupted uploads leave in a local directory. Each is named after its
+//! backup, followed by `#` and a number. The store's listings don't show these files.
 
 use crate::name::Name;
 use std::{fs, io, path::Path, time::SystemTime};

@@ -56,7 +56,8 @@ impl UploadTarget {
     }
 
     async fn delete_record(&self) {
-        // Some buckets forbid deletions. A leftover record is deleted with its backup.
+        // Ignore a failure, because some buckets forbid deletions. A leftover record is removed
+        // later, when its backup is deleted.
         let _ = self.bucket.delete(&self.record).await;
     }
 }
@@ -90,7 +91,7 @@ impl MultipartUpload for RecordedUpload {
         })
     }
 
-    /// Requires that all parts have finished uploading.
+    /// Completes the upload. All parts must have finished uploading before this call.
     async fn complete(&mut self) -> Result<PutResult> {
         let parts = self.parts.lock().values().cloned().collect();
         let UploadTarget { bucket, file, .. } = &self.target;

@@ -22,7 +22,8 @@ pub struct Position {
     /// The history that the full backup belongs to, if it is known.
     history: Option<u64>,
     is_reached: bool,
-    /// Whether the history continues after a missing increment.
+    /// Whether an increment is missing: a later increment of this history was seen, but it did not
+    /// start at the next revision.
     has_gap: bool,
 }
 
@@ -74,7 +75,8 @@ impl Position {
         Some(part)
     }
 
-    /// Fails if the archive has a gap, or ends before a requested revision. Returns the revision.
+    /// Returns the revision that was reached. Fails if the archive has a gap, or if it ends before
+    /// the requested revision.
     pub fn end(&self) -> Result<i64, String> {
         match self.moment {
             Moment::Revision(revision) if revision > self.revision => Err(format!(
@@ -106,7 +108,7 @@ impl RevisionRange {
 #[derive(Debug, Default)]
 pub struct Replay {
     leases: BTreeSet<i64>,
-    /// Leases that have ended. They are removed at the end, unless they still have keys.
+    /// Leases that have ended. `finish` removes them from the store, unless they still have keys.
     ended: BTreeSet<i64>,
 }
 

@@ -90,7 +90,7 @@ impl Repository {
         };
         let mut objects = self.store.list(Some(&folder).filter(|it| !it.is_root()));
         let mut found = Listing::default();
-        // The size of the snapshot, and whether its metadata file exists.
+        // For each full backup, collect the snapshot's size and whether its metadata file exists.
         let mut fulls: BTreeMap<(i64, String, Name), (Option<u64>, bool)> = BTreeMap::new();
         while let Some(object) = objects.next().await {
             let object = object.map_err(text)?;
@@ -214,7 +214,8 @@ impl Repository {
         self.put(&self.path(cluster, &name.to_string()), file).await
     }
 
-    /// Downloads increments, several at a time. Without a secret key, encrypted ones stay sealed.
+    /// Downloads increments, several at a time. Without a secret key, encrypted increments are
+    /// returned still encrypted.
     pub fn increments(
         &self,
         names: Vec<Backup>,
@@ -271,7 +272,7 @@ impl Repository {
         encryption::decrypt_file(to, self.keys.identities.as_ref())
     }
 
-    /// Downloads a snapshot, and compares its SHA-256 with that of the upload.
+    /// Downloads a snapshot, and compares its SHA-256 with `sent`, the digest of the uploaded data.
     pub async fn check(&self, backup: &Backup, sent: &Digest) -> Result<(), String> {
         let path = self.path(&backup.cluster, &backup.name.to_string());
         let mut parts = self.store.get(&path).await.map_err(text)?.into_stream();
@@ -285,9 +286,10 @@ impl Repository {
         }
     }
 
-    /// Deletes all but the newest `keep` backups (at least one) of `cluster`, or of each cluster,
-    /// and returns the deleted ones. Also deletes increments that no backup needs, and leftovers of
-    /// interrupted uploads that are more than a day older than `now`.
+    /// Deletes all but the newest `keep` backups of `cluster`, or of each cluster if it is `None`.
+    /// At least one backup per cluster is kept. Also deletes increments that no backup needs, and
+    /// leftovers of interrupted uploads that are more than a day older than `now`. Returns the
+    /// deleted backups.
     pub async fn prune(
         &self,
         cluster: Option<&str>,
@@ -337,7 +339,7 @@ impl Repository {
         self.folder.clone().join(cluster).join(name)
     }
 
-    /// The cluster, the name and the suffix of a backup's object.
+    /// Parses the path of a backup's object into the cluster ID, the backup's name and the suffix.
     fn parse(&self, path: &Path) -> Option<(String, Name, &'static str)> {
         let parts: Vec<_> = path.prefix_match(&self.folder)?.collect();
         let [cluster, name] = &parts[..] else {

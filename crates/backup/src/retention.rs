@@ -18,7 +18,8 @@ pub struct Incomplete {
     pub name: Name,
 }
 
-/// The backups to delete so that each cluster keeps its newest `keep`. At least one is kept.
+/// Returns the backups to delete so that each cluster is left with its `keep` newest backups. Each
+/// cluster keeps at least one.
 #[must_use]
 pub fn expired(backups: &[Backup], keep: usize) -> Vec<Backup> {
     let mut expired = Vec::new();
@@ -30,7 +31,8 @@ pub fn expired(backups: &[Backup], keep: usize) -> Vec<Backup> {
     expired
 }
 
-/// The increments that are older than all backups of their cluster in `kept`. No backup needs them.
+/// Returns the increments that are no longer needed, because they are older than every backup of
+/// their cluster in `kept`.
 #[must_use]
 pub fn unneeded(increments: &[Backup], kept: &[Backup]) -> Vec<Backup> {
     let oldest: BTreeMap<&str, i64> = by_cluster(kept)

@@ -48,7 +48,8 @@ pub fn open(bucket: &str, options: &S3Options) -> Result<AmazonS3, String> {
     builder.build().map_err(|error| error.to_string())
 }
 
-/// The keys of the selected profile. There are none without a credentials file.
+/// Reads the selected profile from the credentials file. The result is empty if there is no such
+/// file.
 fn read_profile() -> Result<BTreeMap<String, String>, String> {
     let usual = || variable("HOME").map(|home| format!("{home}/.aws/credentials"));
     let Some(path) = variable("AWS_SHARED_CREDENTIALS_FILE").or_else(usual) else {

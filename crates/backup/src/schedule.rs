@@ -48,7 +48,7 @@ mod tests {
         assert!(!due("00:00:01", "11:59:59"));
         assert!(due("00:00:01", "12:00:00"));
         assert!(!due("12:00:00", "12:00:00"));
-        // The backup of a missed slot is taken late.
+        // If a scheduled time was missed, the backup is still due afterwards.
         assert!(due("11:00:00", "15:00:00"));
         // The last backup may have been taken by a member whose clock is ahead.
         assert!(!due("12:00:03", "12:00:01"));

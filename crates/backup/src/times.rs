@@ -4,7 +4,7 @@ use parking_lot::Mutex;
 use std::time::SystemTime;
 use sternpost_proto::internal::RevisionTime;
 
-/// If this many timestamps are waiting to be uploaded, every second one is dropped.
+/// When this many timestamps are waiting to be uploaded, every other timestamp is dropped.
 const TIMES_MAX: usize = 50_000;
 
 /// The times of the revisions that are not archived yet.
@@ -12,7 +12,7 @@ const TIMES_MAX: usize = 50_000;
 pub struct Times(Mutex<Vec<RevisionTime>>);
 
 impl Times {
-    /// Records that a revision exists now.
+    /// Records the current time as the time at which `revision` was seen.
     pub fn observe(&self, revision: i64) {
         self.add(revision, now_millis());
     }
@@ -41,8 +41,8 @@ impl Times {
         });
     }
 
-    /// The times of the revisions from `first` to `last`. If `last` has no recorded time, it gets
-    /// the time of the next recorded revision.
+    /// Returns the recorded times of the revisions from `first` to `last`. If `last` has no
+    /// recorded time, it gets the time of the next recorded revision, or else the current time.
     pub fn between(&self, first: i64, last: i64) -> Vec<RevisionTime> {
         let times = self.0.lock();
         let end = times.partition_point(|time| time.revision <= last);
@@ -86,7 +86,7 @@ mod tests {
             times.add(revision, at);
         }
         assert_eq!(pairs(&times.between(1, 8)), [(5, 100), (8, 500)]);
-        // Revision 7 was made between 300 and 500.
+        // Revision 7 was created between the times 300 and 500.
         assert_eq!(pairs(&times.between(6, 7)), [(7, 500)]);
         times.forget(8);
         assert_eq!(pairs(&times.between(1, 9)), [(9, 700)]);

@@ -5,7 +5,8 @@ use aws_lc_rs::digest::{self, Context, Digest};
 use bytes::Bytes;
 use object_store::{MultipartUpload, WriteMultipart};
 
-/// The size of an uploaded part. S3 accepts at most 10,000 parts, which is 80 GiB.
+/// The size of an uploaded part. S3 accepts at most 10,000 parts, which limits a file to about 80
+/// GiB.
 pub const PART_BYTES: usize = 8 << 20;
 /// The number of parts uploaded concurrently.
 const CONCURRENT_PARTS: usize = 2;
@@ -19,7 +20,7 @@ pub struct Upload {
 }
 
 impl Upload {
-    /// Starts with an empty file, which is encrypted if there is a cipher.
+    /// Starts an upload with no data yet. If `cipher` is set, the data is encrypted.
     pub(crate) fn new(upload: Box<dyn MultipartUpload>, cipher: Option<Cipher>) -> Self {
         Self {
             writer: WriteMultipart::new_with_chunk_size(upload, PART_BYTES),
@@ -58,7 +59,7 @@ impl Upload {
         Ok(self.digest.finish())
     }
 
-    /// Deletes the parts.
+    /// Aborts the upload, and deletes the parts that were already sent.
     pub async fn abort(self) {
         // Ignore errors: the store may be unreachable, and the caller already has an error.
         let _ = self.writer.abort().await;

@@ -20,7 +20,7 @@ pub enum ClusterCommand {
     Recover(Recover),
 }
 
-/// Restarts a cluster that has lost its quorum, from the member with the newest data
+/// Restarts a cluster that has lost its quorum, using the member with the newest data
 ///
 /// Shows each member's state and the plan, then asks for confirmation. The flags default to the
 /// server's environment variables ETCD_STERNPOST_JOIN and ETCD_PEER_*, so no flags are needed

@@ -16,7 +16,8 @@ use sternpost_raft::Stores;
 /// The copy is written in chunks of this size.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// The path of etcd's database in `data_dir`, unless Sternpost has taken the directory over.
+/// Returns the path of etcd's database in `data_dir`. Returns `None` if there is no such file, or
+/// if Sternpost has taken the directory over.
 pub fn of_etcd(data_dir: &Path) -> io::Result<Option<PathBuf>> {
     let member = data_dir.join("member");
     let database = member.join("snap").join("db");
@@ -67,7 +68,7 @@ fn write(rows: &File, copy: &Path) -> Result<(), String> {
     file.sync_all().map_err(at)
 }
 
-/// Passes all rows to a writer, and the bytes that it produces to `out`.
+/// Feeds all rows to `writer`, and passes the writer's output to `out`.
 fn pass(
     rows: &File,
     mut writer: Writer,

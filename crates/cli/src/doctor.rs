@@ -1,4 +1,5 @@
-//! `doctor`: collects the findings of running members, or checks a stopped one.
+//! `doctor`: collects the problems that running members report (findings), or checks the data of a
+//! stopped member.
 
 use crate::{
     backup::runtime, check, failure::Failure, print, progress::waiting, source::ClusterFlags,
@@ -136,7 +137,8 @@ impl Doctor {
                 .report(request)
                 .await
         };
-        // All members have the same keys, so only the first one that answers counts them.
+        // All members have the same keys, so only the first member that answers is asked to count
+        // the keys.
         let mut urls = urls.iter();
         while diagnosis.reports.is_empty()
             && let Some(url) = urls.next()

@@ -1,7 +1,8 @@
 //! Decides whether the process is a server or the offline tool, and runs the offline tool.
 //!
-//! etcdutl's commands, and a few that Sternpost adds, work on the files of a member that is not
-//! running. `line` parses them; each command has a file with its flags and implementation.
+//! The offline tool has etcdutl's commands and a few that Sternpost adds. They work on the files of
+//! a member that is not running. The module `line` parses the command line, and each command has a
+//! file with its flags and implementation.
 
 mod backup;
 mod check;

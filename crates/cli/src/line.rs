@@ -1,5 +1,5 @@
-//! The command line of the offline tool: its commands, the flags that all of them accept, and Go's
-//! rules for writing flags, which etcdutl follows.
+//! The command line of the offline tool: its commands and its global flags. As in etcdutl, flags
+//! follow Go's syntax rules.
 //!
 //! clap parses the command line and writes the help texts. [`definition`] adds Go's rules: a
 //! boolean flag accepts `=false`, a value may begin with a dash, and the last value of a repeated
@@ -50,7 +50,8 @@ pub enum Command {
     Usage(Usage),
     Doctor(Doctor),
     Hashkv(snapshot::HashKv),
-    // etcdutl accepts `d` for `defrag`; without the alias, `doctor` would make it ambiguous.
+    // etcdutl accepts `d` for `defrag`. Without this alias, `d` would be ambiguous, because
+    // `doctor` also starts with it.
     #[command(alias = "d")]
     Defrag(Defrag),
     Check(Check),
@@ -60,8 +61,8 @@ pub enum Command {
 }
 
 impl CommandLine {
-    /// Parses the arguments after the program's name. clap returns a requested help text as an
-    /// error, too.
+    /// Parses the arguments after the program's name. If the arguments ask for help, clap returns
+    /// the help text as an error.
     pub fn parse(program: &'static str, arguments: Vec<OsString>) -> Result<Self, clap::Error> {
         let matches = definition(program).try_get_matches_from(arguments)?;
         Self::from_arg_matches(&matches)
@@ -78,7 +79,7 @@ pub fn definition(program: &'static str) -> clap::Command {
         .args_override_self(true)
 }
 
-/// Whether the first argument of `sternpost` belongs to the offline tool.
+/// Whether the first argument of `sternpost` selects the offline tool instead of the server.
 pub fn selects_tool(first: &str) -> bool {
     let is_flag = |flag: &str| first == flag || first.starts_with(&format!("{flag}="));
     let is_command = |command: &clap::Command| command.get_name() == first;

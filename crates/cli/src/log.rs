@@ -1,5 +1,5 @@
-//! The log of the commands that change files. It goes to stderr, in the same columns as etcdutl's.
-//! Scripts wait for some of its lines, such as `finished defragmenting directory`.
+//! Logging for the commands that change files. The log goes to stderr and has the same columns as
+//! etcdutl's log. Scripts wait for some of its lines, such as `finished defragmenting directory`.
 
 use super::failure::Failure;
 use sternpost_config::{Config, LogFormat};

@@ -1,6 +1,6 @@
 //! `migrate --from`: copies a running cluster into a new member.
 //!
-//! Without `--from` it is etcdutl's command of the same name, which changes the format of etcd's
+//! Without `--from`, the command acts as `etcdutl migrate`, which changes the format of etcd's
 //! files. Sternpost's files need no such change.
 
 use super::{
@@ -215,8 +215,8 @@ fn options(line: &Migrate, from: &str) -> Result<MigrateOptions, String> {
     })
 }
 
-/// etcdutl's `migrate`. Sternpost's data has one format for all versions of etcd, so nothing
-/// changes.
+/// Implements `etcdutl migrate`. The data stays unchanged, because Sternpost uses one format for
+/// all versions of etcd.
 fn change_format(line: &Migrate) -> Result<String, Failure> {
     let (Some(dir), Some(version)) = (&line.member.data_dir, &line.target_version) else {
         let given = [
@@ -272,7 +272,7 @@ mod tests {
     use super::*;
     use clap::FromArgMatches as _;
 
-    /// The flags of `migrate`, as the tool parses them.
+    /// Parses `words` as the flags of `migrate`, using the tool's parser.
     fn parse(words: &[&str]) -> Migrate {
         let command = Migrate::augment_args(clap::Command::new("migrate").no_binary_name(true));
         Migrate::from_arg_matches(&command.get_matches_from(words)).unwrap()

@@ -9,8 +9,8 @@ use std::{
 /// The user ID of root.
 const ROOT: u32 = 0;
 
-/// Changes the owner of root-owned files in `dir` to the owner of `dir`. The member runs as that
-/// user and could not read them otherwise.
+/// Gives the root-owned files in `dir` to the user who owns `dir`. The member runs as that user,
+/// and could not read the files otherwise.
 pub fn restore_owner(dir: &Path) -> io::Result<()> {
     let owner = fs::metadata(dir)?;
     if owner.uid() == ROOT {

@@ -6,7 +6,7 @@ use serde_json::Value;
 /// The formats that a result can have.
 const FORMATS: [&str; 4] = ["simple", "table", "fields", "json"];
 
-/// A value of a result, with its names in each format.
+/// One value in a command's result, with the name that it has in each output format.
 pub struct Field {
     /// The column heading in the format `table`.
     pub column: &'static str,

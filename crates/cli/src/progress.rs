@@ -7,7 +7,8 @@ use sternpost_process::progress::Progress;
 /// The interval of progress messages.
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Prints the progress of `what` over `total` bytes on stderr; 0 means an unknown total.
+/// Prints the progress of the task `what` on stderr. `total` is the task's size in bytes, or 0 if
+/// the size is unknown.
 pub fn progress(what: &'static str, total: u64) -> Progress<impl Fn(u64, u64)> {
     let report = move |done, total| match total {
         0 => eprintln!("{what}: {}", length(done)),

@@ -31,7 +31,7 @@ pub fn explain(program: &str, error: &clap::Error) -> Result<String, Failure> {
     Err(Failure::Work(reason(program, error) + &hint))
 }
 
-/// The program and its command, taken from the usage text in clap's error.
+/// Extracts the names of the program and the command from the usage text in clap's error.
 fn command(error: &clap::Error) -> String {
     let usage = error.get(ContextKind::Usage).map(ToString::to_string);
     let usage = usage.unwrap_or_default();

@@ -101,7 +101,7 @@ pub struct HashKv {
     /// Snapshot file
     #[arg(value_hint = clap::ValueHint::FilePath)]
     file: PathBuf,
-    /// Newest revision to hash; 0: the newest in the file
+    /// Newest revision to hash; 0 means the newest revision in the file
     #[arg(long, value_name = "REVISION", default_value_t = 0)]
     rev: i64,
 }

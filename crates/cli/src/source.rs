@@ -77,8 +77,8 @@ impl ClusterFlags {
     }
 }
 
-/// The value of a flag, or of an environment variable if the flag isn't set; `None` if the value is
-/// empty.
+/// Returns the flag's value or, if the flag isn't set, the environment variable's value. Returns
+/// `None` if the chosen value is empty.
 pub fn given<T: Clone + From<String> + AsRef<OsStr>>(
     flag: &Option<T>,
     variable: &str,
@@ -111,7 +111,7 @@ fn urls(flag: &str, endpoints: &str, is_tls: bool) -> Result<Vec<String>, String
     urls.collect()
 }
 
-/// Removes user and password from an endpoint, because errors quote endpoints.
+/// Removes the user name and password from an endpoint, because error messages quote endpoints.
 fn without_user(endpoint: &str) -> String {
     match endpoint.rsplit_once('@') {
         Some((before, host)) => match before.split_once("://") {

@@ -1,4 +1,4 @@
-//! `usage`: space and traffic by prefix and by client.
+//! `usage`: shows the space and traffic of each prefix, and the traffic of each client.
 
 use crate::{
     backup::runtime,
@@ -13,7 +13,7 @@ use sternpost_datadir::migrate::Inspector;
 use sternpost_inspect::{escape, parent};
 use sternpost_proto::sternpostpb::{PrefixUsage, UsageRequest, UsageResponse};
 
-/// Shows which prefixes take up space in a running cluster, and which clients use it
+/// Shows which prefixes take up space in a running cluster, and which clients use the cluster
 ///
 /// SIZE counts current keys and values; HELD also counts uncompacted revisions. Request rates and
 /// the client list require --sternpost-usage on the server. The read rates and the client list
@@ -80,7 +80,7 @@ impl Usage {
         usage.map_err(|error| format!("{}: {error}", options.urls.join(",")))
     }
 
-    /// A prefix and its descendants, each with its level.
+    /// Lists a prefix and its descendants, each with its level in the tree.
     fn tree<'a>(
         &self,
         usage: &'a UsageResponse,

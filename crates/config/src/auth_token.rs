@@ -15,7 +15,7 @@ pub enum AuthToken {
     Jwt(JwtOptions),
 }
 
-/// How JWTs are signed. The key files have not been read yet.
+/// The options for signing JWTs. Keys are given as file paths, and parsing doesn't read the files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JwtOptions {
     /// The JWT name of the algorithm, such as `RS256`.

@@ -8,8 +8,9 @@ const HOST_SYMBOLS: &[u8] = b"-_.~!$&'()*+,;=:[]<>\"";
 /// Punctuation that a user name or password may contain unescaped.
 const USER_SYMBOLS: &[u8] = b"-_.~!$&'()*+,;=:%@";
 
-/// Splits an authority into the user information, unchanged, and the decoded `host:port`. The port
-/// may be missing. In an `http` URL, the port begins at the first colon outside an IPv6 address.
+/// Splits an authority into two parts: the user information and `host:port`. Escapes are decoded
+/// only in the second part. The port may be missing. In an `http` URL, the port begins at the first
+/// colon outside an IPv6 address.
 pub fn parse(authority: &str, is_http: bool) -> Result<(Option<&str>, String), String> {
     let (user, address) = match authority.rsplit_once('@') {
         Some((user, address)) => (Some(user), address),
@@ -73,8 +74,8 @@ fn is_plain(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || HOST_SYMBOLS.contains(&byte)
 }
 
-/// Decodes a part of a host. Go accepts few escapes there: an ASCII character that is invalid in a
-/// host is also invalid when escaped.
+/// Decodes the escapes in a part of a host. Go accepts few escapes in a host: an ASCII character
+/// that is invalid there stays invalid even if it is escaped.
 fn decode_host(host: &str, may_escape: impl Fn(u8) -> bool) -> Result<String, String> {
     if let Some(bad) = host
         .bytes()

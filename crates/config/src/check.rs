@@ -8,11 +8,11 @@ use super::{
 };
 use std::{collections::BTreeSet, time::Duration};
 
-/// Larger storage quotas are logged as a warning.
+/// A storage quota above this size causes a warning.
 const QUOTA_SUGGESTED_MAX: i64 = 8 << 30;
-/// Larger request limits are logged as a warning.
+/// A request size limit above this size causes a warning.
 const REQUEST_SUGGESTED_MAX: usize = 10 << 20;
-/// The maximum election timeout. A longer one is most likely in the wrong unit.
+/// The maximum election timeout. A longer timeout was most likely given in the wrong unit.
 const ELECTION_MAX: Duration = Duration::from_millis(50_000);
 
 /// Runs all checks that need neither disk nor network, and adds warnings to `notices`.
@@ -99,7 +99,7 @@ fn logging(config: &Config) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether a log output is a stream or journald, not a file.
+/// Whether a log output names a stream or journald rather than a file.
 pub fn is_stream(output: &str) -> bool {
     ["default", "stderr", "stdout", "systemd/journal"].contains(&output)
 }

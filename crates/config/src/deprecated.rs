@@ -9,8 +9,8 @@ pub enum DeprecatedFlag {
     Gate(&'static str),
     /// It has no effect.
     Ignored,
-    /// It is ignored if it has the value given here. Any other value is a startup error, because
-    /// ignoring that value would make the member join or create the wrong cluster.
+    /// The flag is ignored if it has the value in this variant. Any other value is a startup error,
+    /// because ignoring it would make the member join or create the wrong cluster.
     Refused(&'static str),
 }
 
@@ -127,7 +127,7 @@ const BOOLEANS: [&str; 9] = [
     "v",
 ];
 
-/// How the deprecated flag `name` is treated; `None` if it isn't one.
+/// Returns how the flag `name` is treated if it is deprecated, and otherwise `None`.
 pub fn find(name: &str) -> Option<DeprecatedFlag> {
     let in_table = |table: &[(&'static str, &'static str)]| {
         table

@@ -12,7 +12,7 @@ pub enum Stage {
 }
 
 impl Stage {
-    /// The value of the label `stage` in the metric.
+    /// The value of the `stage` label in the metric that reports feature gates.
     pub fn label(self) -> &'static str {
         match self {
             Self::Alpha => "ALPHA",
@@ -31,7 +31,7 @@ pub struct Gate {
     pub default: bool,
 }
 
-/// Gates without an effect, because the part of etcd that they control doesn't exist here.
+/// Gates that have no effect, because Sternpost lacks the part of etcd that they control.
 const WITHOUT_EFFECT: [&str; 4] = [
     "FastLeaseKeepAlive",
     "PriorityRequest",
@@ -51,7 +51,7 @@ const fn gate(name: &'static str, stage: Stage, default: bool) -> Gate {
 /// causes a compiler cycle error in a clean build.
 const GATES_COUNT: usize = 9;
 
-/// All gates. LeaseCheckpoint is on by default, unlike etcd's (docs/compat.md).
+/// All gates. Unlike in etcd, LeaseCheckpoint is on by default (see docs/compat.md).
 pub const GATES: [Gate; GATES_COUNT] = [
     gate("CompactHashCheck", Stage::Alpha, false),
     gate("FastLeaseKeepAlive", Stage::Beta, true),
@@ -77,7 +77,7 @@ impl Features {
             .any(|(gate, on)| gate.name == name && on)
     }
 
-    /// The gates that the operator has changed although they have no effect.
+    /// The gates that have no effect in Sternpost, but that the operator has changed.
     pub fn without_effect(&self) -> impl Iterator<Item = &'static str> {
         let switched = self.all().filter(|(gate, on)| *on != gate.default);
         let names = switched.map(|(gate, _)| gate.name);
@@ -100,8 +100,9 @@ impl Format for Features {
 }
 
 impl Features {
-    /// A copy with the changes in `text`, such as `LeaseCheckpoint=false`. `AllAlpha` and `AllBeta`
-    /// set all gates of a stage that `text` doesn't name.
+    /// Returns a copy with the changes in `text` applied, such as `LeaseCheckpoint=false`.
+    /// `AllAlpha` and `AllBeta` set every gate of their stage, except for gates that `text` sets by
+    /// name.
     pub fn with(self, text: &str) -> Result<Self, String> {
         let mut on = self.0;
         let mut given = [false; GATES_COUNT];

@@ -1,7 +1,8 @@
 //! The config file: YAML or JSON, with a key for each flag.
 //!
-//! Keys are case-insensitive. Unknown keys have no effect and are logged with the most similar
-//! known key; keys of etcd 3.5 are treated like the deprecated flags.
+//! Keys are case-insensitive. An unknown key has no effect, and causes a warning that suggests the
+//! most similar known key. Keys that etcd 3.5 had and 3.7 lacks are treated like the corresponding
+//! deprecated flags.
 
 use super::{
     authority::redact,
@@ -80,7 +81,7 @@ impl Reader {
     }
 }
 
-/// How a config file writes the value of a deprecated flag.
+/// The format of a deprecated flag's value in a config file.
 fn in_file(deprecated_flag: &DeprecatedFlag) -> FileFormat {
     let flag = |name: &str| FLAGS.iter().find(|flag| flag.name == name);
     match deprecated_flag {
@@ -127,7 +128,7 @@ fn kind_of(key: &str) -> Kind {
     })
 }
 
-/// A warning about an unknown key, which etcd ignores silently.
+/// Builds the warning for an unknown key. etcd ignores such keys silently.
 fn unknown(path: &str, key: &str) -> ConfigMessage {
     let keys = FLAGS.iter().filter_map(|flag| flag.yaml.as_deref());
     let hint = suggest::closest(key, keys).map_or_else(String::new, |near| format!(" ({near}?)"));
@@ -154,8 +155,8 @@ fn entry<'a>(tree: &'a Map<String, Value>, key: &str) -> Option<&'a Value> {
     found.max_by_key(|(name, _)| *name).map(|(_, value)| value)
 }
 
-/// A value of the config file, converted to its form on the command line; `None` for null and for
-/// an empty list.
+/// Converts a value from the config file to its form on the command line. Returns `None` for null
+/// and for an empty list.
 fn to_flag_text(in_file: FileFormat, value: &Value) -> Option<String> {
     match (value, in_file) {
         (Value::Null, _) => None,
@@ -169,7 +170,8 @@ fn to_flag_text(in_file: FileFormat, value: &Value) -> Option<String> {
         (Value::Number(number), FileFormat::Number) => Some(format_integer(number)),
         (Value::Number(number), FileFormat::Nanoseconds) => {
             let number = format_integer(number);
-            // Nanoseconds must be an integer. A fraction gets no unit, so that parsing rejects it.
+            // Nanoseconds must be an integer. Add no unit to a fractional number, so that the
+            // duration parser rejects it.
             let unit = if number.contains('.') { "" } else { "ns" };
             Some(number + unit)
         }
@@ -189,7 +191,8 @@ fn switch(text: &str) -> &str {
 /// Formats a whole number without an exponent. Templates often write large numbers with an
 /// exponent, such as `1e+06`.
 fn format_integer(number: &Number) -> String {
-    // Go prints larger numbers with an exponent, and then refuses them.
+    // Go formats numbers from this size on with an exponent, and then fails to parse them as
+    // integers.
     const DIGITS_MAX: f64 = 1e21;
     match number.as_f64() {
         Some(float) if number.is_f64() && float.fract() == 0.0 && float.abs() < DIGITS_MAX => {

@@ -9,9 +9,10 @@
 //!
 //! This row defines the field [`Config::max_txn_ops`], the flag `--max-txn-ops`, the variable
 //! `ETCD_MAX_TXN_OPS` and the config key `max-txn-ops`. `Size` is the [`Format`] that parses the
-//! value. The doc comment is the text of `--help`, so it must be a single line. `at "a.b"` after
-//! the status overrides the config key; `at ""` means the flag has no config key. Names of flags
-//! that etcd lacks begin with `sternpost_`.
+//! value. The doc comment is the text of `--help`, so it must be a single line. `Built` is the
+//! flag's `Status`. If the status is followed by `at "a.b"`, the config key is `a.b` instead, and
+//! `at ""` means that the flag has no config key. Names of flags that etcd lacks begin with
+//! `sternpost_`.
 
 use super::{
     auth_token::AuthToken,
@@ -88,7 +89,7 @@ pub struct Flag {
     pub help: &'static str,
     /// The placeholder for the value in `--help`.
     pub placeholder: &'static str,
-    /// How a config file writes the value.
+    /// The format of the value in a config file.
     pub in_file: FileFormat,
     /// The section of `--help`.
     pub group: Group,
@@ -113,12 +114,12 @@ impl Flag {
 pub struct BadValue {
     /// The reason, in etcd's words.
     pub why: String,
-    /// Whether etcd finds the error only after it has parsed all flags, which changes the exit
-    /// code.
+    /// Whether etcd detects this error only after it has parsed all flags. Such errors have a
+    /// different exit code.
     pub late: bool,
 }
 
-/// Adds the expected form to Go's bare "parse error".
+/// Go's message "parse error" gives no details, so this adds the expected form of the value.
 fn explained(why: String, placeholder: &str) -> String {
     let form = match placeholder {
         _ if why != PARSE_ERROR => return why,

@@ -4,9 +4,9 @@ use super::{Config, Url, load};
 use std::fs;
 use tempfile::TempDir;
 
-/// Parses arbitrary bytes. The first byte selects the source: command line, variables, config file
-/// or URL. Parsing must never panic, and an accepted URL must survive being printed and parsed
-/// again.
+/// Parses arbitrary bytes. The first byte selects whether the rest is a command line, environment
+/// variables, a config file or a URL. Parsing must never panic, and an accepted URL must survive
+/// being printed and parsed again.
 pub fn fuzz_config(data: &[u8]) {
     thread_local! {
         static TEMP_DIR: TempDir = TempDir::new().expect("a temporary directory");

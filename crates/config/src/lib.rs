@@ -1,8 +1,8 @@
 //! The server's configuration: etcd's flags, `ETCD_*` variables and config file.
 //!
-//! [`load`] parses and checks them once at startup; the offline commands use it, too. The rest of
-//! the server reads [`Config`]. Every setting is one row of the table in `flags.rs`, from which the
-//! parsers, the defaults and `--help` are derived.
+//! [`load`] parses and checks these sources once at startup. The offline commands also call it. The
+//! rest of the server reads [`Config`]. Every setting is one row of the table in `flags.rs`. The
+//! parsers, the defaults and `--help` are derived from that table.
 //!
 //! Loading reads the config file, but never opens a socket or a file of the data directory.
 
@@ -49,7 +49,7 @@ use std::{
 
 /// The storage quota if `--quota-backend-bytes` is 0, as in etcd.
 const QUOTA_DEFAULT_BYTES: u64 = 2 << 30;
-/// How many bytes a gRPC message may exceed `--max-request-bytes`.
+/// The number of bytes by which a gRPC message may exceed `--max-request-bytes`.
 pub const GRPC_OVERHEAD_BYTES: usize = 512 << 10;
 /// The minimum interval of progress notifications.
 const PROGRESS_NOTIFY_MIN: Duration = Duration::from_millis(100);
@@ -60,9 +60,9 @@ const SLOW_REQUEST: Duration = Duration::from_millis(300);
 /// The history that automatic compaction keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AutoCompaction {
-    /// All revisions of this period.
+    /// Keep all revisions that are newer than this duration.
     Periodic(Duration),
-    /// This number of revisions.
+    /// Keep this number of revisions.
     Revision(i64),
 }
 
@@ -86,8 +86,8 @@ impl Config {
         }
     }
 
-    /// Makes this member the only one of `--initial-cluster`. With an empty `--name` the entry is
-    /// called `default`, so the member doesn't find itself in the list, as in etcd.
+    /// Sets `--initial-cluster` to this member alone. If `--name` is empty, the entry is called
+    /// `default`. The member then doesn't find its own name in the list, just as in etcd.
     fn set_single_member(&mut self) {
         let name = match self.name.as_str() {
             "" => "default",
@@ -179,7 +179,8 @@ impl Config {
             (Revision, Retention::Count(count)) => Some(AutoCompaction::Revision(
                 i64::try_from(count).unwrap_or(i64::MAX),
             )),
-            // As in etcd, the nanoseconds of a duration are taken as the number of revisions.
+            // As in etcd, a duration is converted to nanoseconds, and that number is used as the
+            // number of revisions.
             (Revision, Retention::Time(time)) => Some(AutoCompaction::Revision(
                 i64::try_from(time.as_nanos()).unwrap_or(i64::MAX),
             )),
@@ -210,8 +211,8 @@ impl Config {
         }
     }
 
-    /// The maximum time that a request waits for its commit, whatever the client's deadline: 5 s
-    /// plus two election timeouts, as in etcd.
+    /// The maximum time that a request waits to be committed, regardless of the client's deadline.
+    /// As in etcd, it is 5 s plus two election timeouts.
     pub fn request_timeout(&self) -> Duration {
         Duration::from_secs(5) + 2 * self.election_timeout
     }

@@ -15,7 +15,8 @@ impl Config {
     pub fn lease_ttl_min_secs(&self) -> i64 {
         let heartbeat_ms = self.heartbeat_interval.as_millis().max(1);
         let election_ms = self.election_timeout.as_millis();
-        // etcd counts in heartbeat ticks and rounds twice.
+        // Match etcd, which computes 1.5 election timeouts in heartbeat ticks and rounds down
+        // twice.
         let ttl_min_ms = (3 * (election_ms / heartbeat_ms) / 2) * heartbeat_ms;
         i64::try_from(ttl_min_ms.div_ceil(1000)).unwrap_or(LEASE_TTL_MAX_SECS)
     }

@@ -5,7 +5,7 @@
 pub struct ConfigMessage {
     /// The message.
     pub text: String,
-    /// The name and value of the message's field, if it has one.
+    /// The name and value of a structured log field, if the message has one.
     pub field: Option<(&'static str, String)>,
 }
 

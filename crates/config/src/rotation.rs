@@ -9,7 +9,7 @@ const SIZE_DEFAULT: u64 = 100;
 /// The rules for log rotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rotation {
-    /// The maximum size of the log file: it is rotated before it would grow further.
+    /// The maximum size of the log file. The file is rotated before it would exceed this size.
     pub bytes_max: u64,
     /// The age at which a rotated file is deleted; `None`: never.
     pub age_max: Option<Duration>,
@@ -22,7 +22,7 @@ pub struct Rotation {
 }
 
 impl Rotation {
-    /// Parses the flag's value, a JSON object. Missing keys and 0 mean the default.
+    /// Parses the flag's value, a JSON object. A key that is missing or 0 gets its default.
     pub fn parse(text: &str) -> Result<Self, String> {
         let tree: Value = serde_json::from_str(text)
             .map_err(|error| format!("improperly formatted log rotation config: {error}"))?;

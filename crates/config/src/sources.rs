@@ -1,5 +1,5 @@
-//! Reads the settings from their sources: the command line and the environment, or a config file
-//! that replaces both.
+//! Reads the settings from the command line and the environment. If a config file is given, the
+//! settings come from that file instead.
 //!
 //! As in etcd, a setting that is given both as a flag and as a variable is an error.
 
@@ -109,8 +109,8 @@ pub(super) enum FlagError {
     Invalid(ConfigMessage),
 }
 
-/// Parses the command line by the rules of Go's flag package: `-name` or `--name`, followed by
-/// `=value` or the next word; booleans need no value.
+/// Parses the command line by the rules of Go's flag package. A flag is written as `-name` or
+/// `--name`. Its value follows after `=` or is the next argument. Boolean flags need no value.
 fn scan(arguments: &[String]) -> Result<BTreeMap<String, String>, EarlyExit> {
     let mut values: BTreeMap<String, String> = BTreeMap::new();
     let mut words = arguments.iter();
@@ -251,7 +251,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Sets a flag from any source. A deprecated flag sets its successor and adds a warning.
+    /// Sets a flag from any source. If the flag is deprecated, sets its successor and adds a
+    /// warning.
     pub(super) fn set(&mut self, name: &str, value: &str) -> Result<(), super::flags::BadValue> {
         match deprecated::find(name) {
             Some(DeprecatedFlag::Renamed(new)) => {
@@ -270,7 +271,8 @@ impl Reader {
                 self.gates.push(format!("{gate}={value}"));
                 return Ok(());
             }
-            // As in etcd, a refused flag that is set as a variable only causes a warning.
+            // As in etcd, a refused flag that is set as an environment variable causes a warning,
+            // not an error.
             Some(DeprecatedFlag::Ignored | DeprecatedFlag::Refused(_)) => {
                 self.notices.push(ConfigMessage::new(format!(
                     "--{name} is ignored: etcd 3.7 has no such flag"
@@ -305,8 +307,8 @@ impl Reader {
     }
 }
 
-/// The known variable most similar to `variable`. `None` if `variable` is itself known, which
-/// happens when the warning is about an empty value.
+/// Returns the known variable that is most similar to `variable`. Returns `None` if `variable` is
+/// itself known, which happens when the caller warns about a variable with an empty value.
 fn suggest_variable(variable: &str) -> Option<String> {
     let variables: Vec<String> = FLAGS.iter().map(Flag::variable).collect();
     let near = suggest::closest(variable, variables.iter().map(String::as_str));

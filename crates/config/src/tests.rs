@@ -19,7 +19,7 @@ fn config(line: &str) -> Config {
         .config
 }
 
-/// The exit code and the message of a refused start.
+/// Loads a configuration that must be refused, and returns the exit code and the message.
 fn refused(line: &str, variables: &[(&str, &str)]) -> (i32, String) {
     match given(line, variables) {
         Ok(_) => panic!("{line} was accepted"),
@@ -325,9 +325,9 @@ fn deprecated_flags_set_their_successors() {
     assert_eq!(loaded.notices.len(), 4, "{:?}", loaded.notices);
 }
 
-/// Most removed flags of etcd are ignored with a warning. But if `--discovery` were ignored, three
-/// members would bootstrap three separate clusters. If `--proxy=on` were ignored, a proxy would
-/// become a member.
+/// Most flags that etcd has removed are ignored with a warning. But if `--discovery` were ignored,
+/// three members would bootstrap three separate clusters. If `--proxy=on` were ignored, a proxy
+/// would become a member.
 #[test]
 fn removed_discovery_and_proxy_flags_are_refused() {
     let discovery = "discovery: did you mean --discovery-token?";
@@ -434,7 +434,7 @@ fn a_file_replaces_flags_and_variables() {
         Some(AutoCompaction::Periodic(Duration::from_secs(3600)))
     );
     let variable = [("ETCD_CONFIG_FILE", file.path().to_str().unwrap())];
-    // An empty flag names no file, so the variable applies.
+    // An empty `--config-file` names no file, so the environment variable applies.
     for line in ["", "--config-file="] {
         assert_eq!(given(line, &variable).unwrap().config.name, "from-file");
         assert_eq!(given(line, &[]).unwrap().config.name, "default");

@@ -1,5 +1,4 @@
-//! URLs as flags spell them: `http://127.0.0.1:2379`, `https://…`,
-//! `unix:///run/etcd.sock`.
+//! URLs in flag values, such as `http://127.0.0.1:2379`, `https://…` or `unix:///run/etcd.sock`.
 
 use super::authority;
 use std::{
@@ -50,7 +49,7 @@ pub struct Url {
     pub authority: String,
     /// The rest of a Unix socket's path; empty for other URLs.
     pub path: String,
-    /// `name:password` before the host, as it was given.
+    /// The `name:password` part before the host, exactly as it was given.
     user: Option<String>,
 }
 
@@ -144,7 +143,7 @@ impl Url {
     }
 
     /// The path of a Unix socket: everything after the scheme. As in etcd, `unix://localhost:0`
-    /// creates a file of that name.
+    /// creates a socket file named `localhost:0`.
     pub fn socket_path(&self) -> String {
         let path = authority::decode(&self.path, |_| true);
         self.authority.clone() + &path.expect("its escapes were checked when it was parsed")

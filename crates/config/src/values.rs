@@ -1,5 +1,6 @@
 //! The types of flag values. Each type implements [`Format`], which parses the text of a flag,
-//! variable or config key, by the rules of Go's flag package where etcd does.
+//! variable or config key. Where etcd uses Go's flag package, the parser follows that package's
+//! rules.
 
 use super::urls::Url;
 use std::{path::PathBuf, time::Duration};
@@ -10,16 +11,16 @@ pub trait Format {
     type Value;
     /// The placeholder for the value in `--help`.
     const PLACEHOLDER: &'static str;
-    /// How a config file writes the value.
+    /// The format of the value in a config file.
     const IN_FILE: FileFormat = FileFormat::Plain;
-    /// Whether etcd finds an invalid value only in its later checks (one log line, exit code 1) and
-    /// not while it parses the command line (usage text, exit code 2).
+    /// Whether etcd detects an invalid value only after parsing the command line. Such a value
+    /// causes one log line and exit code 1, instead of the usage text and exit code 2.
     const CHECKED_LATE: bool = false;
     /// Parses a value. The error is the reason why it is invalid.
     fn parse(text: &str) -> Result<Self::Value, String>;
 }
 
-/// How a config file writes a value.
+/// The format of a value in a config file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileFormat {
     /// The same text as on the command line.
@@ -165,8 +166,8 @@ impl Format for GoDuration {
     }
 }
 
-/// A duration above which a warning is logged. A negative one becomes 1 ns, so that everything is
-/// logged, as in etcd.
+/// A duration above which a warning is logged. A negative duration becomes 1 ns, so that everything
+/// is logged, as in etcd.
 pub struct Threshold;
 impl Format for Threshold {
     type Value = Duration;
@@ -183,8 +184,8 @@ impl Format for Threshold {
     }
 }
 
-/// Parses Go's duration syntax. A negative duration becomes zero, because wherever etcd accepts one
-/// it means "off" or "at once".
+/// Parses Go's duration syntax. A negative duration becomes zero, because in etcd it always means
+/// "off" or "at once".
 pub fn duration(text: &str) -> Result<Duration, String> {
     if let Some(positive) = text.strip_prefix('-') {
         let is_signed_twice = positive.starts_with(['+', '-']);

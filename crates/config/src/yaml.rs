@@ -1,6 +1,6 @@
-//! Parses the text of a config file into a tree, like etcd's YAML parser. UTF-8 and UTF-16 with a
-//! byte order mark are accepted, and only the first document is read. Merge keys are supported. If
-//! a key occurs twice, the last value wins.
+//! Parses the text of a config file into a tree, like etcd's YAML parser. The file may be UTF-8, or
+//! UTF-16 with a byte order mark. Only the first document is read. Merge keys are supported. If a
+//! key occurs twice, the last value wins.
 
 use serde::{
     Deserialize, Deserializer,
@@ -25,7 +25,8 @@ pub fn read(bytes: &[u8]) -> Result<Map<String, Value>, String> {
     }
 }
 
-/// Decodes UTF-8 and UTF-16. Editors on Windows save files as UTF-16 or with a byte order mark.
+/// Decodes UTF-8 or UTF-16. Editors on Windows may save a file as UTF-16, or as UTF-8 with a byte
+/// order mark.
 fn decode(bytes: &[u8]) -> Result<String, String> {
     let wide = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let (units, rest) = bytes.as_chunks::<2>();
@@ -109,7 +110,7 @@ impl<'de> Visitor<'de> for TreeVisitor {
             match (key == MERGE, value) {
                 (false, value) => drop(keys.insert(key, value)),
                 (true, Value::Array(tables)) => {
-                    // Earlier tables take precedence.
+                    // Merge in reverse order, so that earlier mappings take precedence.
                     for table in tables.into_iter().rev() {
                         keys.extend(merged(table)?);
                     }

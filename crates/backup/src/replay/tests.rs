@@ -9,7 +9,7 @@ use sternpost_storage::StorageOptions;
 
 const HISTORY: u64 = 9;
 
-/// A row of etcd's bucket `key`: a put with a value, or a deletion.
+/// Builds a row of etcd's `key` bucket: a put if `value` is set, otherwise a deletion.
 fn row(revision: i64, key: &str, value: Option<(&str, i64)>) -> ArchivedRow {
     let mut name = revision.to_be_bytes().to_vec();
     name.push(b'_');
@@ -71,7 +71,7 @@ fn restored(moment: Moment, increments: &[Increment]) -> (Vec<String>, Vec<(i64,
 
 #[test]
 fn a_lease_that_ended_meanwhile_keeps_its_keys_for_a_short_time() {
-    // Lease 7 was granted, and has ended before the increment was written. Lease 8 is alive.
+    // Lease 7 was granted and ended before the increment was written. Lease 8 is still alive.
     let mut short = increment(
         2,
         vec![
@@ -103,7 +103,8 @@ fn increments_may_overlap_and_belong_to_other_histories() {
     foreign.history_id = 5;
     let all = [
         increment(2, vec![put(2, "2"), put(3, "3")]),
-        // This increment overlaps the previous one, as when two members briefly both archive.
+        // This increment overlaps the previous one, which happens when two members briefly archive
+        // at the same time.
         increment(3, vec![put(3, "3"), put(4, "4")]),
         foreign,
         increment(5, vec![put(5, "5")]),

@@ -62,7 +62,7 @@ async fn unrelated_files_are_neither_listed_nor_deleted() {
     for path in &foreign {
         fs::write(path, "x").unwrap();
     }
-    // An interrupted upload, and an interrupted deletion.
+    // Simulate an interrupted upload and an interrupted deletion.
     fs::write(cluster.join(name(1000).to_string()), "x").unwrap();
     fs::write(cluster.join(format!("{}.json", name(2000))), "{}").unwrap();
     let url = format!("file://{}", dir.path().display());

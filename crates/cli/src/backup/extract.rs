@@ -18,7 +18,8 @@ use sternpost_proto::mvccpb::KeyValue;
 /// Recover the keys under a prefix from a backup, as of a point in time
 ///
 /// Prints the keys, writes them to files, or puts them into a running cluster. --into is a dry run
-/// unless you pass --dry-run=false. Keys that were created later are not deleted.
+/// unless you pass --dry-run=false. It does not delete keys that were created after the point in
+/// time.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -26,7 +27,7 @@ Examples:
   {bin} backup extract --url /backups/etcd --prefix /config/ --at-time 2026-12-24T10:15:00Z --to /tmp/config
   {bin} backup extract s3://backups/etcd --prefix /config/ --into 127.0.0.1:2379 --dry-run=false")]
 pub struct Extract {
-    /// Directory or URL of the backups; append the cluster ID if it holds several clusters
+    /// Directory or URL of the backups; append the cluster ID if several clusters share it
     #[arg(long, required_unless_present = "location")]
     url: Option<String>,
     /// Alternative to --url
@@ -130,7 +131,7 @@ fn apply(
         return Ok(());
     }
     match row.last() {
-        // A tombstone.
+        // The suffix `t` marks a tombstone.
         Some(b't') if row.len() == 18 => keys.remove(&changed.key[..]),
         _ => keys.insert(changed.key.to_vec(), changed),
     };
@@ -160,7 +161,8 @@ fn print(form: Form, keys: &[KeyValue], out: &mut dyn Write) -> io::Result<()> {
 
 const BASE64: base64::engine::GeneralPurpose = base64::engine::general_purpose::STANDARD;
 
-/// A shell command that puts a key. The value is piped in, because it may be long or binary.
+/// Returns a shell command that puts a key. The command passes the value through a pipe, because
+/// the value may be long or binary.
 fn command(kv: &KeyValue) -> String {
     format!(
         "printf %s {} | base64 -d | etcdctl put -- {}",

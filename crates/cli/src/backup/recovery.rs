@@ -69,7 +69,7 @@ impl IdentityFlag {
     }
 }
 
-/// A downloaded backup, and the increments that continue it.
+/// A downloaded full backup, and the increments that follow it.
 pub struct Recovery {
     /// The snapshot.
     pub file: File,
@@ -125,7 +125,8 @@ impl Recovery {
         })
     }
 
-    /// Calls `visit` on each increment, up to the target point in time. Returns the last revision.
+    /// Calls `visit` on each increment, up to the target point in time. Returns the last revision
+    /// that was reached.
     pub fn each_part(
         &mut self,
         visit: &mut dyn FnMut(&Increment, RevisionRange) -> Result<(), String>,

@@ -106,8 +106,9 @@ mod tests {
         }
     }
 
-    /// New volumes contain `lost+found` or `.snapshot`. If these counted as a log, a member that
-    /// has lost its data would vote again, and the cluster could lose an acknowledged write.
+    /// New volumes contain `lost+found` or `.snapshot`. If these entries counted as a raft log, a
+    /// member that has lost its data would vote again, and the cluster could lose an acknowledged
+    /// write.
     #[test]
     fn files_of_a_new_volume_do_not_count_as_data() {
         let dir = tempfile::tempdir().unwrap();
@@ -161,7 +162,7 @@ mod tests {
         let installed = first.member.join("state.2");
         fs::rename(&first.state, &installed).unwrap();
         fs::write(installed.join("CURRENT"), "").unwrap();
-        // With a store of ours in place, files in `snap` don't count as etcd's data.
+        // Once a Sternpost store exists, files in `snap` don't count as etcd's data.
         fs::create_dir_all(first.member.join("snap")).unwrap();
         fs::write(first.member.join("snap/db"), "bolt").unwrap();
         drop(first);

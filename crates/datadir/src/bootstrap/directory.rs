@@ -28,9 +28,9 @@ pub(super) fn path_error(path: &Path, error: &io::Error) -> String {
     format!("{}: {error}", path.display())
 }
 
-/// Creates a directory with mode 0700. An existing directory may be a volume or belong to the
-/// operator, so its mode is left unchanged, with a warning if it differs. Only the member's files
-/// in it are made private.
+/// Creates a directory with mode 0700. An existing directory keeps its mode, because it may be a
+/// volume or belong to the operator. If that mode is not 0700, a warning is logged. In either case,
+/// the member's files in the directory are made private.
 pub(super) fn make_dir(dir: &Path) -> Result<(), String> {
     DirBuilder::new()
         .recursive(true)
@@ -60,9 +60,9 @@ pub(super) fn make_dir(dir: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Removes group and other permissions from the files in `dir` that this member, or etcd before it,
-/// has created. The operator's files are left alone. If one file's mode can't be changed, the
-/// remaining files are still processed, and the first error is returned.
+/// Removes group and other permissions from the member's files in `dir`, including those that etcd
+/// created before a takeover. The operator's files are left alone. If one file's mode can't be
+/// changed, the remaining files are still processed, and the first error is returned.
 fn restrict_access(dir: &Path) -> io::Result<()> {
     let is_store = has_store(dir);
     let mut outcome = Ok(());
@@ -90,15 +90,15 @@ fn restrict_access(dir: &Path) -> io::Result<()> {
     outcome
 }
 
-/// Whether a file belongs to the raft log: a numbered segment or the spare one.
+/// Whether a file belongs to the raft log, as a numbered segment or as the spare segment.
 fn is_log_file(name: &str) -> bool {
     let stem = name.strip_suffix(".log");
     let is_number = |stem: &str| stem.len() == 16 && stem.bytes().all(|b| b.is_ascii_hexdigit());
     stem.is_some_and(|stem| stem == "spare" || is_number(stem))
 }
 
-/// Whether a file belongs to etcd: a segment of its log, a snapshot or its database. etcd creates
-/// snapshots with the mode that the umask allows.
+/// Whether a file is one of etcd's log segments, one of its snapshots, or its database. etcd
+/// creates snapshots with the mode that the umask allows, so other users may be able to read them.
 fn is_etcd_file(name: &str) -> bool {
     name == "db"
         || [".wal", ".snap", ".snap.db"]
@@ -106,8 +106,8 @@ fn is_etcd_file(name: &str) -> bool {
             .any(|end| name.ends_with(end))
 }
 
-/// Locks a member's directory for this process, and sets the umask so that all files that the
-/// process creates from now on are private.
+/// Locks a member's directory for this process. Also sets the umask, so that files created from now
+/// on are private.
 ///
 /// The umask is necessary because RocksDB has no option for file modes. Socket files and log files
 /// are created before this call, so they follow the operator's umask.

@@ -1,10 +1,10 @@
 //! Takes over the data directory of a stopped etcd.
 //!
-//! The takeover runs when a member starts, and never writes to etcd's files. If etcd has run on
-//! those files again afterwards, the next start compares etcd's data with Sternpost's. Newer etcd
-//! data is taken over again, provided that no client has written to Sternpost since the last
-//! takeover. If clients have written to both, one side's writes would be lost, so the start is
-//! refused and the operator decides.
+//! The takeover runs when a member starts, and never writes to etcd's files. If etcd runs on those
+//! files again later, Sternpost's next start compares the two sets of data. If etcd's data is
+//! newer, it is taken over again, provided that no client has written to Sternpost since the last
+//! takeover. If clients have written to both etcd and Sternpost, one side's writes would be lost.
+//! The member then refuses to start, and the operator decides which data to keep.
 
 use super::{
     directory::{has_store, path_error},
@@ -129,8 +129,9 @@ fn check_first(source: &Source, state: &Path, has_begun: bool) -> Result<(), Str
 }
 
 /// Checks whether etcd has written to its data since the takeover. If the data must be taken over
-/// again, returns the term, vote and end of our current log. The takeover needs these values to
-/// choose the vote and the first entry of the new log. Fails if another takeover would lose writes.
+/// again, returns the term, the vote and the end position of our current log. The takeover needs
+/// these values to choose the vote and the first entry of the new log. Fails if another takeover
+/// would lose writes.
 fn check_retakeover(
     source: &Source,
     state: &Path,
@@ -169,7 +170,8 @@ fn check_retakeover(
     if let Some(new) = new
         && let Err(error) = new.write(&note)
     {
-        // The note is only an optimisation: without it, the next start compares the logs again.
+        // The takeover note is only an optimisation: without it, the next start compares etcd's log
+        // with ours again.
         tracing::warn!(%error, file = %note.display(), "takeover: failed to write the takeover note; the next start compares the logs again");
     }
     Ok(None)

@@ -17,8 +17,9 @@ use sternpost_raft::{Bootstrap, Identity, peer::GrpcTransport};
 /// How long to wait for responses from members that are already running, as in etcd.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The options for a restart. The log contains the member's identity and the member list, so the
-/// flags are not checked; the identity returned here is not used.
+/// Returns the bootstrap options for a restart. The flags are not checked, because the log contains
+/// the member's identity and the member list. For the same reason, the identity in the result is
+/// never used.
 pub fn restart(config: &Config) -> Bootstrap {
     let (members, cluster_id) =
         ids::initial_members(&config.initial_cluster, &config.initial_cluster_token);
@@ -45,8 +46,8 @@ pub(super) fn initial_identity(config: &Config) -> Result<(Identity, Vec<Initial
     Ok((identity, members))
 }
 
-/// Checks the flags, and asks the other members whether this member has been started before. If it
-/// has, it must have lost its data, and the start is refused.
+/// Checks the flags, and asks the other members whether this member has been started before. If so,
+/// this member must have lost its data, and the start is refused.
 pub fn new_cluster(config: &Config, transport: &GrpcTransport) -> Result<Bootstrap, String> {
     let (identity, members) = initial_identity(config)?;
     let own = identity.member_id;
@@ -68,8 +69,8 @@ pub fn new_cluster(config: &Config, transport: &GrpcTransport) -> Result<Bootstr
     Ok(Bootstrap::New { identity, members })
 }
 
-/// The error for a member that has lost its data. It must not vote under its old ID, because it may
-/// have voted in the same term before.
+/// The error for a member that has lost its data. Such a member must not vote under its old ID,
+/// because it could vote twice in one term.
 pub(super) fn already_started(config: &Config, id: u64) -> String {
     format!(
         "member {id:x} has already been bootstrapped: the cluster contains it, but its data directory {} is empty. \
@@ -239,7 +240,8 @@ mod tests {
 
     #[test]
     fn initial_members_compute_the_same_member_list() {
-        // No member listens on these ports, so no answer contradicts the flags.
+        // Nothing listens on these ports, so no other member can report that this one has already
+        // started.
         let cluster = "a=http://127.0.0.1:1,b=http://127.0.0.1:2,c=http://127.0.0.1:3";
         let start = |name: &str, url: &str| {
             let mut config = config(name, cluster);

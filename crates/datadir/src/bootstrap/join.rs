@@ -1,8 +1,8 @@
 //! The first start of a member that was added to a running cluster
 //! (`--initial-cluster-state=existing`).
 //!
-//! The member fetches the member list from the members in `--initial-cluster`, and looks up its own
-//! ID in that list by its peer URLs.
+//! The member fetches the member list from the members in `--initial-cluster`. To learn its own ID,
+//! it looks for the entry that has its peer URLs.
 
 use super::{
     first::{already_started, check_duplicates, local, peer_urls_of_others},
@@ -18,7 +18,8 @@ use sternpost_raft::{Bootstrap, Identity, peer::GrpcTransport};
 /// How long to wait for a response from a member in `--initial-cluster`, as in etcd.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Fetches the member list from a listed member and compares `--initial-cluster` with it.
+/// Fetches the member list from one of the members in `--initial-cluster`, and checks that the list
+/// matches that flag.
 pub fn existing_cluster(config: &Config, members: &GrpcTransport) -> Result<Bootstrap, String> {
     let listed = listed(config)?;
     let others = peer_urls_of_others(config, &listed);
@@ -29,7 +30,7 @@ pub fn existing_cluster(config: &Config, members: &GrpcTransport) -> Result<Boot
     identify(config, &listed, &running)
 }
 
-/// The members in `--initial-cluster`, which must contain this one.
+/// Returns the members in `--initial-cluster`. Fails if this member is not among them.
 pub(super) fn listed(config: &Config) -> Result<Vec<InitialMember>, String> {
     let (listed, _) = ids::initial_members(&config.initial_cluster, &config.initial_cluster_token);
     local(config, &listed)?;
@@ -61,8 +62,8 @@ fn identify(
 }
 
 /// Finds this member among the running cluster's members. Every running member must appear in
-/// `--initial-cluster` with the same peer URLs. This member is the one whose URLs are listed there
-/// under its name.
+/// `--initial-cluster` with the same peer URLs. The result is the member whose peer URLs
+/// `--initial-cluster` lists under this member's `--name`.
 fn matching<'a>(
     config: &Config,
     listed: &[InitialMember],

@@ -52,8 +52,8 @@ pub fn check(config: &Config) -> Result<(), String> {
     }
 }
 
-/// Opens the node in a data directory. `observer` receives the node's events, and `members`
-/// connects to the other members. The error is one sentence.
+/// Opens the node in a data directory. `observer` receives the node's events, and `members` is the
+/// transport to the other members. On failure, returns a one-sentence message.
 pub fn open_node(
     config: &Config,
     dir: &DataDir,
@@ -68,7 +68,8 @@ pub fn open_node(
     open_node_as(bootstrap, config, dir, observer, members)
 }
 
-/// Like [`open_node`], with an identity that doesn't come from the flags.
+/// Like [`open_node`], but the caller supplies the member's identity instead of deriving it from
+/// the flags.
 pub fn open_node_as(
     bootstrap: Bootstrap,
     config: &Config,

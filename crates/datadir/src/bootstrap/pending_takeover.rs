@@ -1,10 +1,10 @@
 //! The steps of a takeover on disk: building a new store and a new log, and putting them in place.
 //!
-//! The store is built in `member/takeover`, and the log in `takeover` below the log directory,
-//! which may be on another volume. The file `built` marks both as complete and durable. Once that
-//! file exists, any start can finish the remaining steps: it moves the old log and the old store
-//! aside, then moves the new log and the new store into place. At any moment there is one usable
-//! pair of log and store; the old pair is removed last.
+//! The store is built in `member/takeover`. The log is built in the subdirectory `takeover` of the
+//! log directory, which may be on another volume. The file `built` marks both as complete and
+//! durable. Once that file exists, any start can finish the remaining steps: it moves the old log
+//! and the old store aside, then moves the new log and the new store into place. The old log and
+//! store are removed last, so a usable pair exists at every moment.
 
 use super::directory::{make_dir, path_error, remove};
 use crate::takeover::{EntryId, FileStamp, TakeoverNote};
@@ -20,13 +20,14 @@ use sternpost_raft::{
 
 /// The name of the directory in which a takeover is built.
 const NAME: &str = "takeover";
-/// The file that records the sizes and modification times of etcd's files when the takeover began.
+/// The file that records the sizes and modification times that etcd's files had when the takeover
+/// began.
 const BEGUN: &str = "begun";
 /// The file that marks store and log as complete.
 const BUILT: &str = "built";
-/// The directory for the old store or log.
+/// The directory into which the old store or log is moved while it is being replaced.
 const PREVIOUS: &str = "previous";
-/// The file that holds the note of the last completed takeover.
+/// The file that holds the `TakeoverNote` of the last completed takeover.
 const HANDOVER: &str = "handover";
 
 /// A takeover in progress.
@@ -43,7 +44,7 @@ impl<'a> PendingTakeover<'a> {
         Self { member, wal }
     }
 
-    /// The path of the last completed takeover's note.
+    /// The path of the file that holds the `TakeoverNote` of the last completed takeover.
     pub(super) fn record_path(&self) -> PathBuf {
         self.member.join(HANDOVER)
     }
@@ -67,8 +68,8 @@ impl<'a> PendingTakeover<'a> {
         self.dir().exists()
     }
 
-    /// Creates the directories. The store of an interrupted takeover is kept, and the takeover
-    /// resumed, if etcd's files haven't changed since.
+    /// Creates the directories. If an earlier takeover was interrupted and etcd's files haven't
+    /// changed since, its store is kept so that the takeover can resume.
     pub(super) fn begin(&self, files: &[FileStamp]) -> Result<(), String> {
         let (dir, begun) = (self.dir(), self.dir().join(BEGUN));
         make_dir(&dir)?;
@@ -92,8 +93,8 @@ impl<'a> PendingTakeover<'a> {
         remove_log(self.wal).map_err(|error| path_error(self.wal, &error))
     }
 
-    /// Marks store and log as complete. From then on [`Self::install`] can move them into place. If
-    /// the process is interrupted, the next start does so.
+    /// Marks the new store and log as complete, so that [`Self::install`] can move them into place.
+    /// If the process is interrupted after this call, the next start installs them.
     pub(super) fn finish(&self, note: &TakeoverNote) -> Result<(), String> {
         let dirs = [self.state(), self.log(), self.wal.to_owned(), self.dir()];
         let synced = dirs.iter().try_for_each(|dir| sync(dir));
@@ -180,7 +181,8 @@ mod tests {
             PendingTakeover::of(&self.member, &self.wal)
         }
 
-        /// A member with an old store and log in place, and a complete new pair.
+        /// Sets up a member that has an old store and log in place, and a new store and log that
+        /// are complete but not yet installed.
         fn make_dir(dir: &Path) -> Self {
             let fixture = Self {
                 member: dir.join("member"),

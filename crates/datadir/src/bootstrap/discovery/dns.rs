@@ -17,7 +17,8 @@ pub struct SrvTarget {
 
 /// The maximum size of a DNS response, even over TCP.
 const ANSWER_MAX: usize = 65_535;
-/// The maximum length of a name in bytes, and so the maximum number of its labels and pointers.
+/// The maximum length of a name in bytes. It also limits the number of labels and pointers in a
+/// name.
 const NAME_MAX: usize = 255;
 const CLASS_INTERNET: u16 = 1;
 const TYPE_SRV: u16 = 33;
@@ -34,8 +35,8 @@ unsafe extern "C" {
     ) -> libc::c_int;
 }
 
-/// The targets of the SRV records of `name`, such as `_etcd-server._tcp.example.com`. Blocks for as
-/// long as the system's resolver does.
+/// Returns the targets of the SRV records of `name`, such as `_etcd-server._tcp.example.com`.
+/// Blocks until the system's resolver returns.
 pub fn lookup_srv(name: &str) -> io::Result<Vec<SrvTarget>> {
     let text = CString::new(name).map_err(|_| io::ErrorKind::InvalidInput)?;
     let mut answer = vec![0; ANSWER_MAX];
@@ -91,8 +92,9 @@ fn number(answer: &[u8], at: usize) -> Option<u16> {
     Some(u16::from_be_bytes(*bytes))
 }
 
-/// Parses the name at `start`, and returns it with the position after it. The two highest bits of a
-/// length mark a pointer: the rest of the name is elsewhere in the response.
+/// Parses the name at `start`, and returns it with the position after it. If the two highest bits
+/// of a length byte are set, the byte starts a pointer to the rest of the name elsewhere in the
+/// response.
 fn name(answer: &[u8], start: usize) -> Option<(String, usize)> {
     let (mut text, mut at, mut end) = (String::new(), start, None);
     for _ in 0..NAME_MAX {
@@ -126,13 +128,13 @@ fn name(answer: &[u8], start: usize) -> Option<(String, usize)> {
 mod tests {
     use super::*;
 
-    /// A response with one question, and one record whose target ends with a pointer to the
-    /// question's domain.
+    /// Builds a response with one question and one SRV record. The record's target ends with a
+    /// pointer to the domain in the question.
     fn answer() -> Vec<u8> {
         let mut answer = vec![0, 1, 0x81, 0x80, 0, 1, 0, 1, 0, 0, 0, 0];
         answer.extend(b"\x05_etcd\x04_tcp\x01x\x00\x00\x21\x00\x01");
-        // Name (a pointer), SRV, IN, TTL of a minute, 10 bytes: priority 0, weight 0, port 2380,
-        // target a.x
+        // The record has a pointer as its name, type SRV, class IN and a TTL of one minute. Its 10
+        // bytes of data hold priority 0, weight 0, port 2380 and the target `a.x`.
         answer.extend(b"\xc0\x0c\x00\x21\x00\x01\x00\x00\x00\x3c\x00\x0a");
         answer.extend(b"\x00\x00\x00\x00\x09\x4c\x01a\xc0\x17");
         answer

@@ -1,7 +1,8 @@
 //! Discovery: finds the initial members of a new cluster if `--initial-cluster` doesn't list them.
 //!
-//! `srv` reads them from DNS SRV records (`--discovery-srv`). `registry` lets the members register
-//! in another etcd cluster, the discovery service (`--discovery-token`).
+//! The module `srv` reads the members from DNS SRV records (`--discovery-srv`). With the module
+//! `registry`, the members register in another etcd cluster, called the discovery service
+//! (`--discovery-token`).
 
 mod dns;
 mod registry;
@@ -11,8 +12,9 @@ mod srv;
 use super::DataDir;
 use sternpost_config::{ClusterState, Config};
 
-/// Sets the initial members in the configuration, if this is a first start with discovery. It may
-/// wait until the other members have registered. The error is one sentence.
+/// Sets the initial members in the configuration, if this is the member's first start and discovery
+/// is configured. May block until the other members have registered. On failure, returns a
+/// one-sentence message.
 pub fn discover(config: &mut Config, dir: &DataDir) -> Result<(), String> {
     if dir.initialized {
         return Ok(());

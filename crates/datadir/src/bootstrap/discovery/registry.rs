@@ -1,10 +1,11 @@
 //! `--discovery-token`: the initial members of a new cluster register in another etcd cluster, the
 //! discovery service.
 //!
-//! The operator stores the cluster size first: `/_etcd/registry/TOKEN/_config/size`. Each member
-//! writes a key below `/_etcd/registry/TOKEN/members/` and waits until that many members have
-//! registered. The members whose keys were created first form the cluster. Keys and values have
-//! etcd's format, so that etcd and Sternpost members can use the same service.
+//! The operator first stores the cluster size in the key `/_etcd/registry/TOKEN/_config/size`. Each
+//! member then writes a key below `/_etcd/registry/TOKEN/members/`, and waits until the number of
+//! registered members reaches that size. The members whose keys were created first form the
+//! cluster. Keys and values have etcd's format, so that etcd and Sternpost members can use the same
+//! service.
 
 use super::super::ids;
 use super::service::Service;
@@ -145,8 +146,8 @@ impl<'a> Registry<'a> {
         );
     }
 
-    /// Waits until a member registers. Also returns if the connection fails: the caller reads the
-    /// keys again and retries.
+    /// Waits until a member registers. Also returns if the connection fails, in which case the
+    /// caller reads the keys again and retries.
     async fn wait_for_change(&self, since: i64) {
         let [key, end] = self.members();
         let watch = self.service.watch(&key, &end, since + 1).await;

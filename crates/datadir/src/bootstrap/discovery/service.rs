@@ -32,8 +32,8 @@ pub struct Service {
 }
 
 impl Service {
-    /// Creates a client from the `--discovery-*` flags. Must be called in the runtime that makes
-    /// the calls.
+    /// Creates a client from the `--discovery-*` flags. Must be called in the Tokio runtime that
+    /// will run the client's requests.
     pub fn new(config: &Config) -> Result<Self, String> {
         let tls = Arc::new(TlsDialer::to_discovery(config)?);
         let endpoints: Arc<[String]> = config
@@ -119,7 +119,8 @@ impl Service {
         Ok(request)
     }
 
-    /// Adds an authentication token if there is a user. Calls are rare, so each gets a new token.
+    /// Builds a request, with an authentication token if a user is configured. Requests are rare,
+    /// so each one gets a new token.
     async fn request<T>(&self, message: T) -> Result<Request<T>, Status> {
         let mut request = Request::new(message);
         if let Some((name, password)) = &self.user {
@@ -149,7 +150,7 @@ fn user(user: &str, password: &str) -> Option<(String, String)> {
     (!name.is_empty()).then(|| (name.to_owned(), password.to_owned()))
 }
 
-/// Adds the scheme to an endpoint that has none: `https` if any TLS option is set.
+/// Adds a scheme to an endpoint that has none. The scheme is `https` if any TLS option is set.
 fn with_scheme(endpoint: &str, config: &Config) -> String {
     if endpoint.contains("://") {
         return endpoint.to_owned();

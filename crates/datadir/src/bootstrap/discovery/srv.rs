@@ -11,8 +11,9 @@ use sternpost_config::{Config, InitialPeer, Url, join_urls};
 /// Each peer URL scheme, with the SRV service name that lists the members using it.
 const SERVICES: [(&str, &str); 2] = [("https", "etcd-server-ssl"), ("http", "etcd-server")];
 
-/// Finds the members in the records of both services. This member recognises its own record by the
-/// address of its peer URLs. The names of the other members are not known yet.
+/// Finds the members in the SRV records of both service names. This member's record is the one that
+/// resolves to the address of one of its peer URLs. The names of the other members are not known
+/// yet.
 pub fn find_members(config: &Config) -> Result<Vec<InitialPeer>, String> {
     let own = own_addresses(config)?;
     let mut peers = Vec::new();
@@ -104,8 +105,8 @@ fn resolve_members(
         }
         let name = match is_own {
             Some(_) => config.name.clone(),
-            // A placeholder that can't be a member's name, because `=` ends the name in
-            // `--initial-cluster`.
+            // Use a placeholder name. It can't collide with a real name, because names in
+            // `--initial-cluster` can't contain `=`.
             None => format!("={}", known + peers.len()),
         };
         peers.push(InitialPeer { name, url });
