@@ -1,5 +1,6 @@
 //! Paginated listings of the key tree and of a key's history. Their cost doesn't depend on the
-//! number of keys: a folder is skipped with one seek, and counted from the count table.
+//! number of keys. A listing skips all keys of a folder with one seek, and gets their number from
+//! the store's count table.
 
 use crate::prefix::range_of;
 use bytes::Bytes;
@@ -8,10 +9,11 @@ use sternpost_storage::{ReadError, ReadView};
 
 const PAGE_ENTRIES: usize = 100;
 const PAGE_CHANGES: usize = 20;
-/// A page takes no more entries once their total size reaches this limit.
+/// A page ends once the total size of its entries reaches this limit.
 const PAGE_BYTES: usize = 1 << 20;
 
-/// The keys with a prefix, grouped at the next slash.
+/// Lists the keys under a prefix. Keys that have another slash after the prefix are grouped into
+/// folders.
 pub fn browse(
     view: &ReadView,
     request: &pb::BrowseRequest,

@@ -2,8 +2,8 @@
 //!
 //! A first pass over the history selects the largest prefixes. If that pass had to drop some
 //! prefixes, a second pass counts the selected prefixes exactly. The last pass counts the current
-//! keys. The result is exact if all steps get the same view. Using a new view for each step instead
-//! avoids pinning old data.
+//! keys. The result is exact if all steps get the same view. A caller can instead pass a new view
+//! to each step, which is less exact but avoids pinning old data.
 
 use crate::{frequent::FrequentPrefixes, prefix, unix_millis};
 use bytes::Bytes;
@@ -17,8 +17,9 @@ use sternpost_storage::{Fault, ReadError, ReadView, Revision};
 /// A step ends at one of these limits, after less than a millisecond.
 const STEP_ROWS: usize = 1000;
 const STEP_BYTES: usize = 512 << 10;
-/// How many of the largest keys to report, and the length to which their names are truncated.
+/// How many of the largest keys to report.
 const LARGEST: usize = 10;
+/// The names of the reported keys are truncated to this length.
 const NAME_BYTES_MAX: usize = 500;
 
 enum Pass {
@@ -27,7 +28,7 @@ enum Pass {
     Current(Bytes),
 }
 
-/// A count in progress.
+/// A census in progress.
 pub struct Census {
     pass: Pass,
     candidates: FrequentPrefixes,
@@ -36,7 +37,7 @@ pub struct Census {
 }
 
 impl Census {
-    /// Starts a count at the revision of `view`.
+    /// Starts a census at the revision of `view`.
     pub fn begin(view: &ReadView) -> Self {
         Self {
             pass: Pass::Select(Revision::new(0, 0)),
@@ -50,7 +51,7 @@ impl Census {
         }
     }
 
-    /// Runs one step. Returns the result after the last step, and `None` before.
+    /// Runs one step. Returns the result if this was the last step, and `None` otherwise.
     pub fn step(&mut self, view: &Arc<ReadView>) -> Result<Option<UsageResponse>, ReadError> {
         let (to, first_key) = (self.result.revision, Bytes::from_static(b"\0"));
         self.pass = match &self.pass {
@@ -146,7 +147,8 @@ impl Census {
     }
 }
 
-/// Calls `visit` with the key and size of each change in one step. Returns where to resume.
+/// Reads one step's worth of changes, and calls `visit` with the key and size of each. Returns the
+/// revision at which to resume.
 pub(crate) fn changes(
     view: &ReadView,
     from: Revision,

@@ -1,4 +1,5 @@
-//! Requests, bytes, watches and errors by user or address.
+//! Counts requests, bytes, watches and errors for each client. A client is identified by its user
+//! name or its address.
 
 use parking_lot::Mutex;
 use std::{
@@ -70,10 +71,11 @@ impl Clients {
     }
 }
 
-/// Returns the caller's user, once the call has authenticated it.
+/// Returns the caller's user name, once the call has been authenticated.
 pub type FindUser = Box<dyn Fn() -> Option<Arc<str>> + Send + Sync>;
 
-/// Counts one call. The client is identified at the first response, when its user is known.
+/// Counts the traffic of one call. The client is identified only at the first response, because its
+/// user name is known by then.
 pub struct ClientMeter {
     clients: Arc<Clients>,
     address: Option<IpAddr>,

@@ -1,8 +1,10 @@
-//! The console's files, which are part of the binary, and the methods that it may call.
+//! The console's files, which are embedded in the binary, and the gRPC methods that the console may
+//! call.
 
 use sternpost_config::ConsoleMode;
 
-/// The headers of every response. Trusted Types make the browser refuse any string as markup.
+/// The headers of every response. The Trusted Types policy makes the browser refuse to insert any
+/// string into the page as HTML.
 pub const HEADERS: [(&str, &str); 4] = [
     (
         "content-security-policy",

@@ -15,8 +15,8 @@ pub struct FrequentPrefixes {
 }
 
 impl FrequentPrefixes {
-    /// Counts a key for all its prefixes. A prefix is at least as heavy as its children, so it is
-    /// never dropped before them.
+    /// Counts a key towards all its prefixes. A prefix is at least as heavy as each of its
+    /// children, so a prefix is never dropped before its children.
     pub fn add(&mut self, key: &[u8], weight: u64) {
         for prefix in prefix::of(key) {
             match self.totals.get_mut(prefix) {

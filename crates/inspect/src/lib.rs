@@ -1,12 +1,12 @@
 //! Shows operators what is inside a member. The server's `Inspect` service calls this crate.
 //!
-//! - [`Census`] counts the space by prefix. [`Usage`] repeats that in the background, and counts the
-//!   traffic by prefix and by client.
+//! - [`Census`] measures the space that each prefix uses. [`Usage`] repeats the census in the
+//!   background, and counts the traffic by prefix and by client.
 //! - [`doctor`] turns a member's state into findings.
 //! - [`browse`] and [`history`] read keys for the [`console`].
 //!
-//! Memory is bounded whatever the keys and clients are. Keys are arbitrary user input: [`escape`]
-//! them before displaying them.
+//! Memory use is bounded, regardless of the number of keys and clients. Keys are arbitrary user
+//! input: [`escape`] them before displaying them.
 
 mod browse;
 mod census;

@@ -2,7 +2,8 @@
 
 use std::fmt::Write as _;
 
-/// Longer prefixes are counted only as part of their parents.
+/// The maximum number of slashes in a prefix. Deeper prefixes are counted only as part of their
+/// parents.
 const DEPTH_MAX: usize = 6;
 const BYTES_MAX: usize = 200;
 
@@ -50,8 +51,8 @@ pub(crate) fn resource(prefix: &[u8]) -> Option<String> {
     })
 }
 
-/// Whether a prefix is a group: a Kubernetes resource or, for other keys, the first path segment.
-/// Groups never overlap.
+/// Whether a prefix is a group. Under `/registry/`, each Kubernetes resource is a group. Elsewhere,
+/// each first path segment is a group. Groups never overlap.
 pub(crate) fn is_group(prefix: &[u8]) -> bool {
     match prefix.starts_with(b"/registry/") {
         true => resource(prefix).is_some(),
@@ -59,8 +60,8 @@ pub(crate) fn is_group(prefix: &[u8]) -> bool {
     }
 }
 
-/// Bytes as text that is safe for terminals: control characters, direction marks and invalid UTF-8
-/// become escapes.
+/// Converts bytes to text that is safe for terminals. Control characters, direction marks and
+/// invalid UTF-8 are replaced by escape sequences.
 pub fn escape(bytes: &[u8]) -> String {
     let mut text = String::new();
     for chunk in bytes.utf8_chunks() {

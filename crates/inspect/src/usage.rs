@@ -1,4 +1,5 @@
-//! Continuous counts (`--sternpost-usage`): a slow census, and the traffic by prefix and by client.
+//! Collects usage statistics continuously (`--sternpost-usage`). It runs a throttled census in the
+//! background, and counts the traffic by prefix and by client.
 
 use crate::{
     census::{Census, changes},
@@ -21,9 +22,9 @@ use sternpost_proto::{
 use sternpost_storage::{ReadError, ReadHandle, Revision};
 
 /// The pause after a census step, as a multiple of the step's duration. This limits the census to
-/// 0.5 % of a core. At 1 %, the requests delayed by a step would determine the p99 latency.
+/// 0.5 % of a core. At 1 %, steps would delay enough requests to raise the p99 latency.
 const PAUSE_FACTOR: u32 = 200;
-/// The pause between two counts.
+/// The pause between the end of one census and the start of the next.
 const CENSUS_PAUSE: Duration = Duration::from_secs(30);
 /// Rates are measured over this time.
 const WINDOW: Duration = Duration::from_secs(5);
@@ -109,7 +110,8 @@ impl Usage {
         census
     }
 
-    /// Counts on the calling thread until the member stops, or a read fails.
+    /// Runs censuses and counts writes on the calling thread, until the member stops or a read
+    /// fails.
     pub fn run(&self, store: &ReadHandle, stops: impl Fn() -> bool) -> Result<(), ReadError> {
         sternpost_process::priority::Background::Long.apply_to_this_thread();
         let (mut census, mut step_at) = (None, Instant::now());

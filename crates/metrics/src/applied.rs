@@ -27,7 +27,8 @@ use sternpost_proto::{
 use sternpost_storage::{Applied, Entry, EntryPayload, Rejection, Response};
 
 impl ApplyDurations {
-    /// Counts the commands of a batch by kind and duration, and their operations in `mvcc`.
+    /// Records the duration of each command of a batch under the command's kind. Also adds the
+    /// commands' key operations to the counters in `mvcc`.
     pub fn count(&self, mvcc: &Mvcc, entries: &[Entry], outcomes: &[Applied], took: Duration) {
         let (mut kinds, mut operations) = ([[0; 2]; KINDS.len()], Operations::default());
         let mut entries = entries.iter();
@@ -167,7 +168,8 @@ impl ApplyDurations {
         }))
     }
 
-    /// Records the duration `each` for every command. `kinds` has the counts by kind and outcome.
+    /// Records the same duration, `each`, for every command. `kinds` holds the number of commands
+    /// by kind and outcome.
     fn observe(&self, kinds: &[[u64; 2]; KINDS.len()], each: Duration) {
         let seconds = each.as_secs_f64();
         let at = self.0.bounds.partition_point(|bound| *bound < seconds);

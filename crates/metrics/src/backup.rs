@@ -43,7 +43,7 @@ impl Backup {
         self.failing_since.set(since);
     }
 
-    /// Resets the gauges that apply only while this member takes the backups.
+    /// Resets the gauges that are meaningful only while this member takes the cluster's backups.
     pub fn ended(&self) {
         for gauge in [&self.active, &self.failing_since, &self.archive_lag] {
             gauge.set(0);

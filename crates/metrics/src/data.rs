@@ -149,8 +149,8 @@ families! {
     }
 }
 
-/// Metrics of etcd components that don't exist here. They are present without observations, so that
-/// dashboards find them.
+/// Registers the metrics of etcd components that Sternpost doesn't have. These metrics stay empty,
+/// and exist only so that dashboards find them.
 pub(super) fn register_unsupported(add: &Builder<'_>) {
     let no_files = "Always empty: no snapshot files are written.";
     for (name, help) in [

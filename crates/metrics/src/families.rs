@@ -31,7 +31,7 @@ macro_rules! family {
     };
 }
 
-/// Declares a struct of metrics. Each row has the field, the method of `Builder` that creates the
+/// Declares a struct of metrics. Each row gives a field name, the `Builder` method that creates the
 /// metric, and the metric's name. A row's doc comment is also the help text, so it must be one
 /// line.
 macro_rules! families {

@@ -1,9 +1,9 @@
-//! All metrics, under etcd's names where etcd has them.
+//! All metrics. A metric that also exists in etcd has the same name as in etcd.
 //!
 //! Each part of the server updates the fields of [`Metrics`] directly. Series with fixed labels are
-//! looked up once at the start, because a lookup by label is too slow for every request. Values
-//! that the node already tracks (revisions, sizes, indexes) aren't updated continuously: `http`
-//! reads them at each scrape.
+//! looked up once at startup, because a lookup by label is too slow to repeat for every request.
+//! Values that the node already tracks (revisions, sizes, indexes) aren't updated continuously.
+//! Instead, the server's `http` module reads them at each scrape.
 
 mod applied;
 mod backup;
@@ -139,8 +139,8 @@ impl Metrics {
         Builder(&self.registry).collector(metric.clone());
     }
 
-    /// All metrics in text format. `mirror` first sets the gauges that mirror the node's state;
-    /// concurrent scrapes wait meanwhile.
+    /// Renders all metrics in text format. It first calls `mirror`, which copies the node's state
+    /// into gauges. Concurrent scrapes wait for their turn.
     pub fn text(&self, mirror: impl FnOnce()) -> String {
         self.scrapes_in_flight.inc();
         let _guard = self.scraping.lock();

@@ -1,4 +1,4 @@
-//! Metrics of this process: those of the `prometheus` crate, and a few that it lacks.
+//! Metrics of this process. Some come from the `prometheus` crate, and this module adds the rest.
 
 use super::build::Builder;
 use prometheus::{
@@ -9,8 +9,8 @@ use prometheus::{
 };
 use std::{fs, time::Duration};
 
-/// The collector of the `prometheus` crate with a more precise CPU time: the crate reports whole
-/// seconds, which dashboards show as steps.
+/// Wraps the `prometheus` crate's process collector to report a more precise CPU time. The crate
+/// reports whole seconds, which dashboards show as steps.
 struct Usage(ProcessCollector);
 
 impl Collector for Usage {

@@ -48,8 +48,8 @@ impl OutcomeDurations {
 /// `etcd_server_client_requests_total`: requests by the API version that the client sends.
 pub struct ClientRequests {
     family: IntCounterVec,
-    /// Versions in the order of their first request. Nearly all clients send the same version,
-    /// which is then the first element, so a linear search is fast.
+    /// The client versions, in the order in which they were first seen. Nearly all clients send the
+    /// same version, so a linear search usually ends at the first element.
     versions: [OnceLock<Version>; VERSIONS_MAX],
 }
 

@@ -38,7 +38,7 @@ pub struct Method {
     pub path: String,
     /// Whether the client or the server streams.
     pub streams: bool,
-    /// Whether a call can last until the client or the server ends it.
+    /// Whether a call can stay open indefinitely, until the client or the server ends it.
     pub is_endless: bool,
     /// Started calls.
     pub started: IntCounter,
@@ -133,7 +133,7 @@ impl Grpc {
     }
 }
 
-/// Methods that wait for other clients and so, like bidirectional streams, can last forever.
+/// Methods that wait for other clients. Like bidirectional streams, their calls can last forever.
 const BLOCKING_METHODS: [&str; 3] = [
     "/v3lockpb.Lock/Lock",
     "/v3electionpb.Election/Campaign",

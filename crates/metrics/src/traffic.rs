@@ -1,5 +1,5 @@
-//! Bytes sent to and received from the other members. Connections count them; a scrape adds them to
-//! the metrics of each member.
+//! Bytes sent to and received from the other members. Each connection counts its bytes, and each
+//! scrape adds the new counts to the per-member metrics.
 
 use parking_lot::Mutex;
 use std::{
@@ -11,7 +11,8 @@ use std::{
 };
 
 /// The maximum number of tracked remote ends. A cluster needs one per member and one per peer URL.
-/// The limit exists because a caller could invent member IDs; ends beyond it are not counted.
+/// The limit exists because a caller could invent member IDs. Once it is reached, the traffic of
+/// new remote ends is not counted.
 const ENDS_MAX: usize = 256;
 
 /// The bytes exchanged with a remote end.
@@ -23,7 +24,7 @@ pub struct Bytes {
     pub received: AtomicU64,
 }
 
-/// The remote end of a connection: the peer URL that this member called, or the member that called.
+/// The remote end of a connection between members.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RemoteEnd {
     /// An outgoing connection, by peer URL.

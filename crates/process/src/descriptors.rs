@@ -4,11 +4,11 @@
 //! probes. Clients get the rest. When the clients' share is used up, new clients wait, but members
 //! still replicate and probes are still answered.
 //!
-//! Descriptors must never run out for files: if RocksDB can't open one, it assumes a broken disk
-//! and rejects all further writes. So connections never get the last descriptors, and this module
-//! replaces libc's `open` with a version that retries while no descriptor is free.
+//! Opening a file must never fail for lack of descriptors. If RocksDB can't open a file, it assumes
+//! a broken disk and rejects all further writes. So connections never get the last descriptors, and
+//! this module replaces libc's `open` with a version that retries while no descriptor is free.
 //!
-//! The reserve alone is not enough, whatever its size. An operator can lower the limit below the
+//! A reserve alone is not enough, whatever its size. An operator can lower the limit below the
 //! number of open descriptors (`prlimit`), and other processes can use up the system's file table.
 //! Without retries, the next flush would then make the process exit, even though the server frees
 //! descriptors within a second by closing client connections.
@@ -23,8 +23,8 @@ use std::{
     time::Duration,
 };
 
-/// With a lower limit no descriptors would be left for clients. etcd also refuses to start with
-/// such a limit.
+/// The descriptor limit must be higher than this, or no descriptors would be left for clients. etcd
+/// also refuses to start with such a low limit.
 const LIMIT_MIN: u64 = 150;
 /// Reserved for log segments, for the tables of a flush or compaction, for snapshots in transfer,
 /// and for outgoing connections.
@@ -33,14 +33,14 @@ const RESERVED_FILES: u64 = 32;
 const RESERVED_PEERS: usize = 24;
 /// Reserved for health probes and scrapes on the metrics URLs.
 const RESERVED_PROBES: usize = 8;
-/// If fewer descriptors are free, client connections are closed.
+/// If fewer than this many descriptors are free, client connections are closed.
 const FREE_MIN: u64 = 8;
-/// The number of descriptors that must be free in addition to `FREE_MIN`. One is not enough: a
-/// thread that waits in `accept` occupies the lowest free descriptor, although no connection has
-/// arrived.
+/// The number of descriptors that must be free in addition to `FREE_MIN`. One is not enough,
+/// because a thread that waits in `accept` occupies the lowest free descriptor even before a
+/// connection arrives.
 const SPARES: usize = 4;
-/// Tables that RocksDB keeps open: `1 / TABLES_SHARE` of the limit, between `TABLES_MIN` and
-/// `TABLES_MAX`.
+/// RocksDB may keep `1 / TABLES_SHARE` of the descriptor limit open as tables. That number is
+/// clamped between `TABLES_MIN` and `TABLES_MAX`.
 const TABLES_SHARE: u64 = 8;
 const TABLES_MAX: u64 = 1000;
 const TABLES_MIN: u64 = 20;
@@ -49,8 +49,9 @@ const TABLES_MIN: u64 = 20;
 /// descriptors.
 const THREADS_SHARE: u64 = 16;
 
-/// Retries of `open` when no descriptor is free, and the pause between them: 30 s in total. Client
-/// connections are closed within a second.
+/// How many times `open` is retried while no descriptor is free. With the pauses between them, the
+/// retries take 30 s in total. That is ample, because the server closes client connections within a
+/// second.
 const OPEN_TRIES: u32 = 3000;
 const OPEN_RETRY_DELAY: Duration = Duration::from_millis(10);
 
@@ -66,7 +67,8 @@ pub enum ListenerClass {
 }
 
 impl ListenerClass {
-    /// Descriptors reserved for this class once clients have used up all others.
+    /// The number of descriptors that this class can still use after clients have used up their
+    /// share.
     fn reserved(self) -> usize {
         match self {
             Self::Clients => 0,
@@ -80,7 +82,8 @@ impl ListenerClass {
 #[derive(Debug)]
 pub struct ConnectionSlots {
     share: ListenerClass,
-    /// Each reserved slot in use holds a clone: the reference count is the number in use plus one.
+    /// Counts the reserved slots in use. Each such slot holds a clone, so their number is the
+    /// reference count minus one.
     taken: Arc<()>,
 }
 
@@ -131,16 +134,16 @@ impl ConnectionSlots {
         if leaves_free(descriptor, reserved, limit) {
             return Some(slot(None));
         }
-        // A high number can also mean that open files have used up their own reserve. So the
-        // reserve of this class is counted separately.
+        // A high descriptor number can also mean that open files have used up the file reserve. So
+        // don't rely on that number here: count the slots that this class has taken.
         let is_free = Arc::strong_count(&self.taken) <= self.share.reserved();
         let place = || slot(Some(self.taken.clone()));
         (is_free && leaves_free(descriptor, FREE_MIN, limit)).then(place)
     }
 }
 
-/// Whether descriptors are free for files, probes and members. Otherwise client connections must be
-/// closed. The check briefly duplicates `any`, which can be any open descriptor.
+/// Whether enough descriptors are free for files, probes and members. If not, client connections
+/// must be closed. The check briefly duplicates `any`, which can be any open descriptor.
 pub fn has_reserve(any: &impl AsFd) -> bool {
     let spares = (0..SPARES).map(|_| any.as_fd().try_clone_to_owned());
     let spares: io::Result<Vec<_>> = spares.collect();

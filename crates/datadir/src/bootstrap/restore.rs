@@ -19,7 +19,7 @@ use sternpost_process::descriptors;
 use sternpost_raft::InitialCluster;
 use sternpost_storage::{Importer, StorageOptions};
 
-/// The directory that a new ext4 volume contains.
+/// A new ext4 volume already contains this directory.
 const LOST_AND_FOUND: &str = "lost+found";
 
 /// The directory for temporary files.
@@ -37,7 +37,7 @@ pub fn restore(
     make_dir(&config.data_dir)?;
     let staging = config.data_dir.join(RESTORING);
     make_dir(&staging)?;
-    // After the rename, this lock file is the member's lock file.
+    // The rename moves this lock file too, so it becomes the member's lock file.
     let _lock = lock(&staging)?;
     let state = staging.join("state");
     let scratch = staging.join(SCRATCH);

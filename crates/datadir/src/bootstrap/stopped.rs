@@ -23,7 +23,8 @@ pub struct StoppedMember {
 
 impl StoppedMember {
     /// Locks the data in `data_dir`. `wal_dir` is the log directory, if the server uses
-    /// `--wal-dir`. Creates nothing but the lock. The error is one sentence.
+    /// `--wal-dir`. Creates nothing except the lock file. On failure, returns a one-sentence
+    /// message.
     pub fn open(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Self, String> {
         let member = data_dir.join("member");
         if data_dir.join(RESTORING).exists() {

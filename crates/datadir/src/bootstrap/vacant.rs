@@ -1,8 +1,9 @@
 //! Data directories without a usable member, for `--sternpost-join`.
 //!
-//! The file `member/retired` marks the data of a member that was removed, or a stale copy of a
-//! member's data. The data stays in place until the cluster has admitted the replacement member.
-//! Then it moves to `<data-dir>/retired`, where it replaces the data that was retired before.
+//! The file `member/retired` marks the data as retired: either the member was removed from the
+//! cluster, or the data is a stale copy. The data stays in place until the cluster has admitted the
+//! replacement member. Then the data moves to `<data-dir>/retired`, replacing any older retired
+//! data.
 
 use super::{
     DataDir,
@@ -29,15 +30,15 @@ pub fn retire(member: &Path) -> Result<(), String> {
 
 /// A locked data directory that is empty or has retired data.
 pub struct VacantDir {
-    /// Whether it has retired data.
+    /// Whether the directory holds retired data.
     pub is_retired: bool,
     member: PathBuf,
     _lock: File,
 }
 
 impl VacantDir {
-    /// Locks the directory; `None` if it has a member that can start. `--force-new-cluster` revives
-    /// retired data.
+    /// Locks the directory. Returns `None` if it holds a member that can start. With
+    /// `--force-new-cluster`, the `retired` marker is removed first, so the data is usable again.
     pub fn open(config: &Config) -> Result<Option<Self>, String> {
         let member = config.data_dir.join("member");
         let marker = member.join(RETIRED);

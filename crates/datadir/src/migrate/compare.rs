@@ -1,5 +1,5 @@
-//! Proves that the copy is equal to the source by comparing HashKV, or each key if the hashes can't
-//! be compared.
+//! Proves that the copy is equal to the source by comparing their HashKV values. If the hashes
+//! differ, the keys are compared one by one.
 
 use super::{errors::MigrateError, fetch, replica::Replica, source::ALL};
 use crate::snapshot;
@@ -12,9 +12,9 @@ use tonic::Code;
 /// writes while it hashes, for about two seconds per gigabyte, or ten seconds per gigabyte during a
 /// compaction. For a larger source, a new snapshot is downloaded and hashed locally.
 const REMOTE_HASH_BYTES_MAX: u64 = 64 << 20;
-/// Rows that are hashed in one step.
+/// The number of rows that are hashed in one step.
 const STEP_ROWS: usize = 64 << 10;
-/// Keys that are compared in one step.
+/// The number of keys that are compared in one step.
 const PAGE_KEYS: i64 = 1000;
 /// The maximum number of attempts; a concurrent compaction forces a retry.
 const ATTEMPTS: usize = 10;
@@ -34,7 +34,8 @@ pub fn compare(replica: &mut Replica<'_>, scratch: &Path) -> Result<Equal, Migra
     let revision = replica.revision();
     for _ in 0..ATTEMPTS {
         let view = replica.store.view(replica.compactions())?;
-        // Both hashes are computed in parallel, because writers may be blocked meanwhile.
+        // Compute both hashes in parallel, because writes on the source may be blocked until the
+        // comparison ends.
         let (ours, theirs) = std::thread::scope(|scope| {
             let ours = scope.spawn(|| hash(&view, revision));
             let theirs = source_hash(replica, revision, scratch);
@@ -62,9 +63,9 @@ pub fn compare(replica: &mut Replica<'_>, scratch: &Path) -> Result<Equal, Migra
             let hash = Some(ours.hash);
             return Ok(Equal { revision, hash });
         }
-        // The hashes differ, although the data may be equal. At the compact revision itself, etcd
-        // may return the hash from before the compaction, and versions before 3.4.34 and 3.5.16
-        // treat a deletion at that revision differently.
+        // The hashes differ, but the data may still be equal. When asked for the hash at the
+        // compact revision, etcd may return the hash from before the compaction. Also, versions
+        // before 3.4.34 and 3.5.16 treat a deletion at that revision differently.
         compare_keys(replica, &view, revision)?;
         return Ok(Equal {
             revision,

@@ -9,8 +9,8 @@ use tokio::time::sleep;
 /// The pause before a watch is reopened.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Writes all changes from revision `next` on to the journal, until a change is missed or a
-/// permanent error occurs.
+/// Writes all changes to the journal, starting at revision `next`. Stops when a change is missed or
+/// a permanent error occurs.
 pub async fn follow(source: Arc<Source>, next: i64, journal: Arc<Journal>) {
     let mut position = WatchPosition {
         next,

@@ -19,7 +19,7 @@ pub struct Replica<'a> {
     pub source: &'a Source,
     /// The runtime for requests to the source.
     pub runtime: &'a Runtime,
-    /// The size of the first snapshot.
+    /// The size in bytes of the snapshot from which the copy started.
     pub bytes: u64,
     /// The newest revision, and the sub-revision of its last change.
     at: (i64, i64),
@@ -30,8 +30,8 @@ pub struct Replica<'a> {
     compactions: Compactions,
     /// The granted TTL of each lease, in seconds.
     leases: BTreeMap<i64, i64>,
-    /// The result of [`Source::users`] from just before users and roles were last copied. It is
-    /// used to detect changes.
+    /// The result of [`Source::users`], fetched just before users and roles were last copied. A
+    /// different result means that they have changed since then.
     users: String,
 }
 
@@ -48,8 +48,8 @@ impl<'a> Replica<'a> {
         let leases = snapshot::leases(file)?;
         let leases = leases.iter().map(|lease| (lease.id.0, lease.ttl_secs));
         let compactions = Compactions::of(file)?;
-        // If all keys were deleted and then compacted, no row carries the newest revision, so the
-        // compact revision has to be considered as well.
+        // Consider the compact revision too. If all keys were deleted and then compacted, no row
+        // carries the newest revision.
         let newest = compactions.finished.max(compactions.scheduled);
         Ok(Self {
             at: (store.revision().max(newest), 0),
@@ -110,8 +110,8 @@ impl<'a> Replica<'a> {
     }
 
     /// Synchronizes the state that a watch doesn't report: leases, compactions, users and roles.
-    /// With `all`, known leases are requested again, too, because a lease may have been revoked and
-    /// its ID granted again.
+    /// If `all` is true, leases that the copy already has are looked up again, because a lease may
+    /// have been revoked and its ID reused.
     pub fn sync_metadata(&mut self, all: bool, scratch: &Path) -> Result<(), MigrateError> {
         self.sync_leases(all)?;
         self.sync_users(scratch)?;
@@ -146,8 +146,8 @@ impl<'a> Replica<'a> {
         let source_ids: BTreeSet<i64> = source_ids.into_iter().collect();
         let gone: Vec<i64> = self.leases.keys().copied().collect();
         for id in gone.into_iter().filter(|id| !source_ids.contains(id)) {
-            // While the lease still has keys in the copy, the events that delete them are still to
-            // come.
+            // If the lease still has keys in the copy, the watch has yet to deliver their
+            // deletions.
             if self.store.end_lease(LeaseId(id))? {
                 self.leases.remove(&id);
             }
@@ -173,8 +173,8 @@ impl<'a> Replica<'a> {
         Ok(())
     }
 
-    /// Synchronizes users and roles if they have changed. Only a snapshot contains the password
-    /// hashes.
+    /// Synchronizes users and roles if they have changed. This downloads a snapshot, because there
+    /// is no other way to get the password hashes.
     fn sync_users(&mut self, scratch: &Path) -> Result<(), MigrateError> {
         let users = self.runtime.block_on(self.source.users())?;
         if users != self.users {

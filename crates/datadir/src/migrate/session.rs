@@ -1,4 +1,4 @@
-//! Runs a migration from the first request to the source to the finished copy.
+//! Runs the steps of a migration, from its first request until the copy is finished.
 
 use super::{
     compare::{Equal, compare},
@@ -52,8 +52,8 @@ pub enum MigrateProgress {
     /// The copy has caught up. Writers may be stopped at any time, and a stop signal now finishes
     /// the migration.
     Ready,
-    /// A stop signal was received, but the source is still taking writes and has advanced by this
-    /// many revisions.
+    /// A stop signal was received, but the source is still receiving writes. It has advanced by
+    /// this many revisions.
     WritesContinue(i64),
     /// The source doesn't respond, and the request will be retried.
     Retrying(String),
@@ -70,8 +70,8 @@ pub struct Report {
     pub equal: Equal,
     /// The maximum number of revisions by which the copy was behind after it had caught up.
     pub lag_max: i64,
-    /// The time from the stop signal to the finished directory. If the migration blocked writes on
-    /// the source, the time is measured from just before they were blocked.
+    /// The time from the stop signal until the directory was finished. If the migration blocked
+    /// writes on the source, the time is measured from just before they were blocked.
     pub ending: Duration,
     /// The time since the first request.
     pub took: Duration,
@@ -80,7 +80,7 @@ pub struct Report {
     pub missed: Option<i64>,
 }
 
-/// The state of a migration. It outlives an attempt if the copy has to start again.
+/// The state of a migration. It is kept across attempts, when the copy has to start again.
 pub struct Session<'a> {
     source: Arc<Source>,
     runtime: &'a Runtime,
@@ -129,8 +129,8 @@ impl<'a> Session<'a> {
         Ok(self.runtime.block_on(self.write_block.release(send))?)
     }
 
-    /// Fills the store with all data of the source. Returns the last finished and the last
-    /// scheduled compaction.
+    /// Fills the store with all data of the source. Returns the revisions of the last finished and
+    /// the last scheduled compaction.
     pub fn fill(
         &mut self,
         store: &mut Importer,
@@ -167,8 +167,8 @@ impl<'a> Session<'a> {
         Ok(replica.compactions())
     }
 
-    /// Follows the source until the copy has passed a comparison and a stop signal has arrived, if
-    /// one is required.
+    /// Follows the source until the copy has passed a comparison. Unless `auto_finish` is set, it
+    /// also waits for a stop signal.
     fn follow(
         &mut self,
         replica: &mut Replica<'_>,
@@ -328,7 +328,8 @@ impl<'a> Session<'a> {
         Ok(replica.store.flush()?)
     }
 
-    /// The result, after the directory was moved to its final path.
+    /// Returns the result of the migration. Call it after the directory has been moved to its final
+    /// path.
     pub fn report(&self) -> Report {
         let ending = self.ending.elapsed();
         let now = self.runtime.block_on(self.source.revision());

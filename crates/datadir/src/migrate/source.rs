@@ -296,8 +296,8 @@ impl Source {
         }
     }
 
-    /// Whether authentication is on. This is inferred from the error that a login with an empty
-    /// name returns.
+    /// Whether authentication is on. This method tries to log in with an empty name, and infers the
+    /// answer from the error.
     async fn has_authentication(&self) -> Result<bool, MigrateError> {
         let empty_login = pb::AuthenticateRequest::default();
         let reply = self.send(RPC_TIMEOUT, empty_login, |channel, request| async move {
@@ -448,7 +448,7 @@ mod tests {
 
     const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
-    /// The service `Auth` of an etcd 3.4 without users. It doesn't support `AuthStatus`.
+    /// A mock of the `Auth` service of etcd 3.4. It has no users and doesn't support `AuthStatus`.
     #[derive(Clone)]
     struct OldAuthService {
         has_authentication: bool,

@@ -22,7 +22,7 @@ pub struct StopSignal(Arc<AtomicU32>);
 
 impl StopSignal {
     /// Counts signals from now on. `is_ready` returns whether the copy is ready to be finished.
-    /// While it is not, the first signal exits the process.
+    /// Until the copy is ready, the first signal makes the process exit.
     pub fn by_signals(is_ready: impl Fn() -> bool + Send + 'static) -> io::Result<Self> {
         let stop = Self::default();
         let runtime = Builder::new_current_thread().enable_all().build()?;

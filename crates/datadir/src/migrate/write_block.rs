@@ -64,7 +64,8 @@ mod tests {
     use super::*;
     use std::cell::Cell;
 
-    /// A source that loses its responses to activations.
+    /// A mock source that activates the alarm when asked, but whose response to that request is
+    /// lost.
     fn source(is_active: &Cell<bool>) -> impl SendAlarm {
         async move |request: pb::AlarmRequest| {
             match request.action() {

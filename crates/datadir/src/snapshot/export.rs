@@ -1,8 +1,8 @@
 //! Writes the content of one read view as a bbolt file with etcd's buckets, piece by piece.
 //!
-//! All rows are read twice: the first pass only computes the layout, because the first page of a
-//! bbolt file contains the file's length and the position of its root page. Only that layout is
-//! kept between the passes.
+//! All rows are read twice. The first pass only computes the layout, because a bbolt file begins
+//! with its total length and the position of its root page. The second pass writes the file. Only
+//! the layout is kept between the passes.
 
 use super::schema;
 use aws_lc_rs::digest;
@@ -14,8 +14,8 @@ use sternpost_storage::{Fault, HistoryRows, ReadView};
 /// A step ends after this many rows or bytes, which takes about a millisecond.
 const STEP_ROWS: usize = 1024;
 const STEP_BYTES: usize = 256 << 10;
-/// The maximum number of steps per call. The maximum is high enough to fill a piece if the values
-/// are large.
+/// The maximum number of steps in one call of `Export::next`. If the values are large, this many
+/// steps are enough to fill a piece.
 const STEPS_MAX: usize = 16;
 /// Minimum size of a piece, except for the last one.
 const PIECE_BYTES: usize = 1 << 20;
@@ -25,7 +25,7 @@ pub struct Export {
     view: Arc<ReadView>,
     pass: Pass,
     layout: Option<Layout>,
-    /// The SHA-256 of the bytes written so far; `None` after the end.
+    /// The SHA-256 of the bytes written so far; `None` once the digest has been returned.
     digest: Option<digest::Context>,
 }
 

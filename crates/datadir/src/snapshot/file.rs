@@ -4,8 +4,8 @@ use aws_lc_rs::digest;
 use std::{fs, io::Read as _, path::Path};
 use sternpost_bolt::{Reader, Value};
 
-/// The length of the SHA-256 at the end of a snapshot. The length of a database file without a
-/// digest is a multiple of the sector size.
+/// The length of the SHA-256 at the end of a snapshot. A database file without a digest can be
+/// recognized by its length, which is a multiple of the sector size.
 const DIGEST_BYTES: u64 = 32;
 const SECTOR_BYTES: u64 = 512;
 /// Size of the read buffer for verifying the digest.
@@ -20,7 +20,7 @@ pub struct File {
     reader: Reader,
 }
 
-/// Callback for the key and the value of a row.
+/// A callback that receives the key and the value of a row.
 type Visit<'v> = dyn FnMut(&[u8], &[u8]) -> Result<(), String> + 'v;
 
 impl File {

@@ -6,7 +6,7 @@ use sternpost_bolt::Writer;
 use sternpost_storage::{Importer, StorageOptions};
 use tempfile::TempDir;
 
-/// etcd's buckets, and an unknown one, which must be ignored.
+/// etcd's buckets, plus an unknown bucket that the readers must ignore.
 const BUCKETS: [&str; 8] = [
     "alarm",
     "auth",
@@ -18,9 +18,9 @@ const BUCKETS: [&str; 8] = [
     "other",
 ];
 
-/// Each row in the input consists of one byte each for the bucket, the key length and the value
-/// length, followed by the key and the value. Every such file must either be read to its end or be
-/// rejected.
+/// Builds a snapshot file from the input. Each row in the input begins with three bytes: the
+/// bucket, the key length and the value length. The key and the value follow. Every such file must
+/// either be read to its end or be rejected.
 pub fn fuzz_snapshot(data: &[u8]) {
     thread_local! {
         static TEMP_DIR: TempDir = TempDir::new().expect("a temporary directory");

@@ -10,7 +10,7 @@ use super::{
 use std::collections::{BTreeMap, BTreeSet};
 use sternpost_storage::Rejection;
 
-/// The result, which equals the member's own HashKV response.
+/// The hash of a snapshot file. It equals the HashKV response of the member that wrote the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HashKv {
     /// The CRC-32C, computed as in etcd.
@@ -21,10 +21,10 @@ pub struct HashKv {
     pub compact_revision: i64,
 }
 
-/// Selects the rows at or below the compact revision that are hashed.
+/// Decides which of the rows at or below the compact revision are included in the hash.
 #[derive(Default)]
 struct LiveKeys {
-    /// The newest row of each live key, up to the last row that was added.
+    /// The newest row of each live key, among the rows added so far.
     newest: BTreeMap<Vec<u8>, Revision>,
     /// The rows that were live at the compact revision.
     compacted: BTreeSet<Revision>,
@@ -49,9 +49,9 @@ impl LiveKeys {
         }
     }
 
-    /// The rows that are hashed even if they are at or below the compact revision. These are the
-    /// rows that are live at the hashed revision. If no row is live there, they are all rows that
-    /// the compaction keeps.
+    /// Returns the rows that are hashed even if they are at or below the compact revision. Normally
+    /// these are the rows that are live at the hashed revision. If no key is live at that revision,
+    /// the result is the rows that were live at the compact revision.
     fn counted(mut self) -> BTreeSet<Revision> {
         self.pass_compaction();
         match self.newest.is_empty() {

@@ -16,7 +16,7 @@ use sternpost_proto::{
 };
 use sternpost_storage::{Importer, LeaseInfo};
 
-/// The compactions recorded in a file; -1 for none.
+/// The compaction revisions recorded in a file. Each is -1 if there was no such compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Compactions {
     /// Obsolete revisions up to this one have been removed.

@@ -15,7 +15,7 @@ pub struct Row<'r> {
     pub main: i64,
     /// Whether the row is a tombstone.
     pub is_deletion: bool,
-    /// The user's key. It is empty for a row that only raises the revision.
+    /// The user's key. It is empty if the row exists only to raise the revision.
     pub key: &'r [u8],
 }
 

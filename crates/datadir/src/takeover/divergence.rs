@@ -25,7 +25,7 @@ pub enum WrittenEntries {
 }
 
 /// The state of the Sternpost log that a takeover replaces. The takeover needs this state to choose
-/// the vote and the first entry of the new log. The default means that no log is replaced.
+/// the vote and the first entry of the new log. The default value means that no log is replaced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReplacedLog {
     /// The newest term.
@@ -43,7 +43,8 @@ pub struct Divergence {
     pub etcd: WrittenEntries,
     /// The changes that Sternpost has written. Only valid if etcd has written something.
     pub ours: WrittenEntries,
-    /// The updated takeover note, to be written if the member continues with Sternpost's data.
+    /// The updated takeover note. The caller writes it if the member continues with Sternpost's
+    /// data.
     pub note: Option<TakeoverNote>,
     /// The state of our log, which is needed if a new takeover replaces the log.
     pub replaced: ReplacedLog,
@@ -64,8 +65,9 @@ impl Divergence {
     }
 }
 
-/// Compares etcd's files with our log, which is in the same directory, and with the store in
-/// `state`. `known` is the takeover note; older versions of Sternpost didn't write one.
+/// Compares etcd's files with our log and our store. Our log is in the same directory as etcd's
+/// log, and the store is in `state`. `known` is the takeover note; older versions of Sternpost
+/// didn't write one.
 pub fn find_divergence(
     source: &Source,
     state: &Path,
@@ -102,7 +104,7 @@ pub fn find_divergence(
     })
 }
 
-/// Both logs.
+/// etcd's log and ours.
 struct Logs {
     etcd: Traces,
     ours: Traces,
@@ -245,8 +247,8 @@ impl Traces {
 mod tests {
     use super::*;
 
-    /// Traces from pairs of term and request ID. Even IDs are writes, and ID 0 marks the blank
-    /// entry of a new leader.
+    /// Builds traces from pairs of a term and a request ID. ID 0 marks the blank entry of a new
+    /// leader, and other even IDs are writes.
     fn traces(first: u64, all: &[(u64, u64)]) -> Traces {
         let trace = |(term, id): &(u64, u64)| Trace {
             term: *term,

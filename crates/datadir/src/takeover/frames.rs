@@ -1,10 +1,11 @@
 //! Reads the records of etcd's raft log, file by file.
 //!
-//! A frame consists of a length (eight bytes), a record (`etcdlog::Record`) and zeros that pad it
-//! to a multiple of eight bytes. The highest byte of the length gives the number of padding bytes.
-//! Each record contains the CRC-32C of its own data and that of all earlier records, so the records
-//! form a checksum chain. Each file begins with a record that repeats the checksum from the end of
-//! the previous file. Zeros follow the last record of a file, because etcd preallocates its files.
+//! A frame consists of a length (eight bytes), a record (`etcdlog::Record`) and zeros that pad the
+//! frame to a multiple of eight bytes. The highest byte of the length gives the number of padding
+//! bytes. Each record contains a CRC-32C that covers its own data and the data of all earlier
+//! records, so the records form a checksum chain. Each file begins with a record that repeats the
+//! checksum from the end of the previous file. Zeros follow the last record of a file, because etcd
+//! preallocates its files.
 //!
 //! A crash can interrupt the last write. That write was never synced and so never acknowledged, and
 //! the reader drops it. Damage anywhere else is an error.
@@ -29,7 +30,7 @@ pub mod kind {
     pub const STATE: i64 = 3;
     /// The checksum so far, at the beginning of a file.
     pub const CHECKSUM: i64 = 4;
-    /// A snapshot. The log may begin after it.
+    /// Marks a snapshot. The log may omit the entries that the snapshot covers.
     pub const SNAPSHOT: i64 = 5;
 }
 
@@ -74,9 +75,9 @@ enum Frame {
     Record(Record, u64),
     /// The end of the log: zeros, or the end of the file.
     End,
-    /// A torn write: no valid record, and at least one of its sectors was never written.
+    /// A torn write: the record is invalid, and at least one of its sectors was never written.
     Torn,
-    /// No valid record, although all its sectors were written.
+    /// The record is invalid, although all its sectors were written.
     Damaged,
 }
 
@@ -84,7 +85,8 @@ enum Frame {
 enum Extent {
     /// No frame: zeros, or the end of the file.
     End,
-    /// The frame is inside the file: the length of its record, and the offset of the next frame.
+    /// The frame lies inside the file. The fields are the length of its record and the offset of
+    /// the next frame.
     Within(u64, u64),
     /// The frame would reach beyond the end of the file.
     Beyond,
@@ -191,8 +193,9 @@ impl Frames {
         Ok(record.is_some_and(|record| chained(self.crc, &record).is_some()))
     }
 
-    /// Whether the damaged record had been synced and acknowledged. This is proven if a later
-    /// record has a commit index beyond `entry`.
+    /// Whether the damaged record had been synced and acknowledged. `entry` is the index of the
+    /// last entry before the damage. If a later record has a higher commit index, the damaged
+    /// record must have been synced.
     fn was_synced(&mut self, entry: u64) -> io::Result<bool> {
         let mut at = self.offset;
         while let Some(word_at) = self.skip_zeros(at + LENGTH_BYTES)? {
@@ -220,7 +223,7 @@ impl Frames {
         Ok(false)
     }
 
-    /// The next offset, from `at` on, at which a frame can begin.
+    /// Skips zeros, starting at `at`, and returns the next offset at which a frame can begin.
     fn skip_zeros(&mut self, mut at: u64) -> io::Result<Option<u64>> {
         self.seek(at)?;
         let mut word = [0; LENGTH_BYTES as usize];
@@ -335,8 +338,8 @@ fn data_of(head: &[u8]) -> Option<(u64, u64)> {
 /// The checksum after a record, or `None` if the record doesn't continue the chain from `crc`.
 fn chained(crc: u32, record: &Record) -> Option<u32> {
     if record.r#type == kind::CHECKSUM {
-        // The first file that is read may lie in the middle of the log, where the checksum is not
-        // 0.
+        // Reading may start with a file in the middle of the log. The checksum so far is then
+        // unknown (`crc` is 0), so accept the one in the record.
         return (crc == 0 || crc == record.crc).then_some(record.crc);
     }
     let crc = crc32c::crc32c_append(crc, &record.data);

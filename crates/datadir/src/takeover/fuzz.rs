@@ -8,9 +8,10 @@ use std::fs;
 use sternpost_config::Config;
 use tempfile::TempDir;
 
-/// The first two bytes choose the position and the kind of the damage. Then each record has a byte
-/// for its type, a byte for its length, and its data. Every such log must either be read to its end
-/// or be rejected, and each entry that was read must be readable again.
+/// Builds a log from the input and damages it. The first two bytes choose the position and the kind
+/// of the damage. The records follow, each as a type byte, a length byte and the data. Every such
+/// log must either be read to its end or be rejected, and each entry that was read must be readable
+/// again.
 pub fn fuzz_etcd_log(data: &[u8]) {
     thread_local! {
         static TEMP_DIR: TempDir = TempDir::new().expect("a temporary directory");

@@ -17,7 +17,7 @@ use sternpost_storage::LogMark;
 /// An entry with a higher index is treated as damage. No real log gets this far.
 const LAST_INDEX: u64 = u64::MAX >> 1;
 
-/// etcd's raft log as it was when it was read.
+/// The state of etcd's raft log at the time of reading.
 pub struct EtcdLog {
     dir: PathBuf,
     files: Vec<(PathBuf, fs::File)>,
@@ -38,9 +38,9 @@ pub struct EtcdLog {
 }
 
 impl EtcdLog {
-    /// Reads the log in `dir`. It records the positions of the entries after `after`, and collects
-    /// the entries after `members_after` that may change the member list. `on_progress` is called
-    /// with the size of each file that was read.
+    /// Reads the log in `dir` and records the positions of the entries after index `after`. Also
+    /// collects the entries after index `members_after` if they may change the member list.
+    /// `on_progress` is called with the size of each file that was read.
     pub fn read(
         dir: &Path,
         after: u64,
@@ -146,8 +146,8 @@ struct Scan {
     members_after: u64,
     metadata: Option<Metadata>,
     state: HardState,
-    /// The newest snapshot record. It is kept here until its index is committed; then `receive`
-    /// handles it.
+    /// The newest snapshot record. It is kept here until its index is committed. Then the method
+    /// `receive` handles it.
     snapshot: Option<LogMark>,
     received: Option<LogMark>,
     positions: Positions,
@@ -177,8 +177,8 @@ impl Scan {
             kind::STATE => {
                 self.state = decode("the raft hard state", data)?;
                 self.receive();
-                // The checksum doesn't cover a record's type, so this record may be a damaged
-                // entry.
+                // The checksum doesn't cover a record's type, so this record may really be an entry
+                // whose type was damaged.
                 let entry = Entry::decode(data).map_or(true, |entry| !entry.data.is_empty());
                 match self.state.term > 0 && !entry {
                     true => Ok(()),
@@ -236,9 +236,9 @@ impl Scan {
         Ok(())
     }
 
-    /// Handles a snapshot that was received from another member. Such a snapshot is recognized
-    /// because it doesn't match the log's own entries. It takes effect once its index is committed;
-    /// until then, etcd had not switched to it.
+    /// Handles a snapshot that was received from another member. Such a snapshot can be recognized
+    /// by its last entry, which this log doesn't contain. The snapshot takes effect only once its
+    /// index is committed, because etcd doesn't switch to it earlier.
     fn receive(&mut self) {
         let Some(snapshot) = self.snapshot.filter(|s| s.index <= self.state.commit) else {
             return;

@@ -35,7 +35,7 @@ struct Member {
     name: String,
     #[serde(rename = "clientURLs", deserialize_with = "list")]
     client_urls: Vec<String>,
-    /// In a membership change: promote an existing learner to a voting member.
+    /// Whether a membership change promotes this member from a learner to a voting member.
     #[serde(rename = "isPromote")]
     is_promoted: bool,
 }
@@ -104,8 +104,8 @@ impl Members {
         Ok(members)
     }
 
-    /// Applies an entry for which [`affects_members`] is true. Returns false if the entry changes nothing,
-    /// by the same rules as in etcd.
+    /// Applies an entry for which [`affects_members`] is true. Returns false if, by etcd's rules,
+    /// the entry changes nothing.
     pub fn apply(&mut self, entry: &Entry, learners_max: u64) -> Result<bool, String> {
         match entry.r#type() {
             EntryType::EntryNormal => {
@@ -209,7 +209,7 @@ impl Members {
     }
 
     /// The membership for an entry of our log. It leaves out names and client URLs, so that all
-    /// members create the same entry, no matter how many entries each has applied.
+    /// members create the same entry, even if some have applied more entries than others.
     pub fn membership(&self) -> Membership {
         let voters = self.known.iter().filter(|(_, member)| !member.is_learner);
         let ids: Vec<u64> = voters.map(|(id, _)| *id).collect();

@@ -6,18 +6,19 @@
 //! to Sternpost and started again: raft then commits or discards the entries that were still
 //! uncommitted. etcd's own files are never changed.
 //!
-//! For example, etcd stopped with a database that ends with entry 1,000 and a raft log that ends
-//! with entry 1,010. The new store contains entries 1 to 1,000. The new raft log contains 1,001 to
-//! 1,010, and some earlier entries so that lagging members can catch up.
+//! For example, suppose that etcd's database ends with entry 1,000 and its raft log ends with entry
+//! 1,010. The new store then contains entries 1 to 1,000. The new raft log contains 1,001 to 1,010,
+//! and some earlier entries so that lagging members can catch up.
 //!
-//! - `frames`, `positions`, `log`: reading etcd's raft log.
-//! - `database`: etcd's database and its snapshot files.
-//! - `members`: the member list. `request`: translates etcd's requests into our commands.
-//! - `progress`: progress messages.
-//! - `source`: the location of etcd's files, with their sizes and modification times.
-//! - `note`: the note in which a takeover records where it ended.
-//! - `divergence`: finds entries that etcd or Sternpost has written since the takeover. `trace`:
-//!   the part of an entry that this comparison needs.
+//! - `frames`, `positions` and `log` read etcd's raft log.
+//! - `database` reads etcd's database and its snapshot files.
+//! - `members` reconstructs the member list.
+//! - `request` translates etcd's requests into our commands.
+//! - `progress` reports the progress.
+//! - `source` locates etcd's files, and reads their sizes and modification times.
+//! - `note` records where a takeover ended.
+//! - `divergence` finds entries that etcd or Sternpost has written since the takeover.
+//! - `trace` extracts the part of an entry that `divergence` needs.
 
 mod database;
 mod divergence;
@@ -61,8 +62,8 @@ const BATCH_BYTES_MAX: usize = 4 << 20;
 
 /// The paths of the new store and raft log.
 pub struct Target<'a> {
-    /// The store's directory. If it contains a store that an interrupted takeover has built from
-    /// the same files, the takeover resumes it.
+    /// The store's directory. If an interrupted takeover of the same etcd files has left a store
+    /// here, this takeover continues with that store.
     pub state: &'a Path,
     /// The directory of the new raft log. It must not contain a Sternpost log.
     pub wal: &'a Path,
@@ -71,8 +72,8 @@ pub struct Target<'a> {
 }
 
 /// Builds the store and the raft log of the member whose data is in `source`, and returns the last
-/// entry of etcd's log. The error is one sentence. After an error, the partly built files must not
-/// be used.
+/// entry of etcd's log. On failure, it returns a one-sentence message, and the partly built files
+/// must not be used.
 pub fn take_over(config: &Config, source: &Source, target: &Target<'_>) -> Result<EntryId, String> {
     let found = EtcdData::read(config, source)?;
     found.check()?;
@@ -117,8 +118,7 @@ impl EtcdData {
         if let Some(received) = log.received
             && received.index > database.index
         {
-            // etcd stopped after it had received a snapshot from the leader and before it switched
-            // to it.
+            // etcd had received a snapshot from the leader, but stopped before switching to it.
             let name = format!("{:016x}.snap.db", received.index);
             database = Database::open(&source.snap.join(name))?;
             (log, v2) = Self::read_log(config, source, &database)?;
@@ -192,7 +192,8 @@ impl EtcdData {
         Ok(())
     }
 
-    /// Writes our raft log: the entries that the store lacks, or that other members may lack.
+    /// Writes our raft log. It holds the entries that the store lacks, and those that other members
+    /// may lack.
     fn write_log(&self, config: &Config, target: &Target<'_>) -> Result<(), String> {
         let text = |error: sternpost_raft::OpenError| error.to_string();
         let (translator, mut members) = (Translator::of(config), self.members.clone());
@@ -233,15 +234,15 @@ impl EtcdData {
             .map_err(text)
     }
 
-    /// The entry directly before the first entry of our log. The log must continue from the store's
-    /// last applied entry, and begins a little earlier if possible, because other members may be
-    /// behind. It never begins before the last membership change, because the member list before
-    /// that change is unknown.
+    /// Chooses where our log begins, and returns the entry directly before that point. The log must
+    /// contain all entries after the store's last applied entry. If possible, it begins a little
+    /// earlier, because other members may be behind. It never begins before the last membership
+    /// change, because the member list before that change is unknown.
     ///
     /// Nor does the log begin before `replaced`, the end of the Sternpost log that is being
-    /// replaced. A member that has been down in the meantime may still have that old log. Its
-    /// entries can differ from the new ones although they have the same terms and indexes. Such a
-    /// member must receive a snapshot.
+    /// replaced. A member that has been down in the meantime may still have that old log. The old
+    /// entries can differ from the new ones even where their terms and indexes match. Starting the
+    /// log after them forces the leader to send such a member a snapshot.
     fn first_kept(&self, replaced: u64) -> LogMark {
         let positions = &self.log.positions;
         let changes = self.log.member_entries.iter().rev();
@@ -276,8 +277,8 @@ impl EtcdData {
             .positions
             .term_at(last)
             .unwrap_or(self.applied.term);
-        // If no vote is recorded for this term, record that the member voted for itself. This is
-        // safe, because the member won't campaign before the next term.
+        // If no vote is recorded for this term, record that the member voted for itself. This vote
+        // can't make the member leader, because it will only campaign in a later term.
         match state.term >= last_term && state.vote != 0 {
             true => (state.term, state.vote),
             false => (state.term.max(last_term), own),

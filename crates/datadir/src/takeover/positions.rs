@@ -1,4 +1,4 @@
-//! The file positions of the entries in etcd's log that have not been superseded.
+//! Records where each entry of etcd's log is stored. Superseded entries are left out.
 
 use sternpost_storage::LogMark;
 
@@ -67,7 +67,7 @@ impl Positions {
         self.at(index).map(|position| position.term)
     }
 
-    /// Removes all entries. The next one follows the entry `before`.
+    /// Removes all entries. The next entry to be added will follow the entry `before`.
     pub fn begin(&mut self, before: LogMark) {
         self.all.clear();
         self.first = before.index + 1;
@@ -93,9 +93,9 @@ impl Positions {
         true
     }
 
-    /// Records that there is a snapshot that ends with the entry `state`. If the log doesn't
-    /// contain that entry, the snapshot came from another member: only the entries after it are
-    /// kept, and the result is true.
+    /// Records a snapshot that ends with the entry `state`. If the log doesn't contain that entry,
+    /// the snapshot came from another member. In that case, this method keeps only the later
+    /// entries and returns true.
     pub fn adopt_snapshot(&mut self, state: LogMark) -> bool {
         if state.index < self.first {
             if state.index + 1 == self.first {

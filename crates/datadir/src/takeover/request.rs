@@ -26,7 +26,8 @@ pub struct Translator {
 }
 
 impl Translator {
-    /// The rules for these flags. All members must have the same flags, as with etcd.
+    /// Takes the settings from the server's flags. As with etcd, these flags must be the same on
+    /// all members.
     pub fn of(config: &Config) -> Self {
         Self {
             ttl_min_secs: config.lease_ttl_min_secs(),
@@ -100,8 +101,8 @@ impl Translator {
     }
 
     /// The change that a request makes to users and roles. Returns `None` for all other requests
-    /// that reach this function: they are read-only, or create an auth token, which doesn't survive
-    /// a restart.
+    /// that reach this function. Those requests are either read-only or create an auth token, and
+    /// tokens don't survive a restart.
     fn change(&self, entry: &[u8], request: Request) -> Option<Change> {
         Some(match request {
             Request::AuthEnable(_) => Change::Enabled(true),
@@ -186,7 +187,7 @@ fn attributes(member_id: u64, published: Attributes) -> Verb {
     })
 }
 
-/// The name and client URLs that a member publishes with this entry, if it is such an entry.
+/// If this entry publishes a member's name and client URLs, returns them with the member's ID.
 pub fn published_attributes(data: &Bytes) -> Option<(u64, Attributes)> {
     let decoded = InternalRaftRequest::decode(data.clone()).map(|request| request.request);
     match decoded {

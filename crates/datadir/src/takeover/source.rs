@@ -1,5 +1,6 @@
-//! The location of etcd's data, with the sizes and modification times of the files. A later start
-//! compares them to tell whether etcd has run since the takeover.
+//! Locates etcd's data, and reads the sizes and modification times of its files. When the member
+//! starts again, it compares these values with the recorded ones to tell whether etcd has run since
+//! the takeover.
 
 use serde::{Deserialize, Serialize};
 use std::{
@@ -29,8 +30,8 @@ pub struct EntryId {
     pub checksum: u32,
 }
 
-/// The size and modification time of a file. Every start of etcd writes to its database and to its
-/// newest log file, so at least one stamp changes.
+/// The size and modification time of a file. Whenever etcd starts, it writes to its database and to
+/// its newest log file, so at least one stamp changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileStamp {
     name: String,

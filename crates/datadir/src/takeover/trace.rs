@@ -1,5 +1,5 @@
-//! A summary of a log entry, for comparing etcd's log with ours: the entry's identity, and whether
-//! losing it would matter.
+//! A summary of a log entry, used to compare etcd's log with ours. It identifies the entry and
+//! tells whether losing the entry would matter.
 //!
 //! Client requests carry a unique ID, which is the same in both logs. A compaction doesn't count as
 //! a write: it only removes history, so losing it loses no data.
@@ -27,7 +27,7 @@ pub struct Trace {
 }
 
 impl Trace {
-    /// From an entry of etcd's log.
+    /// Summarizes an entry of etcd's log.
     pub fn of_etcd(entry: &Entry) -> Self {
         let term = entry.term;
         if entry.r#type != EntryType::EntryNormal as i32 {
@@ -52,7 +52,7 @@ impl Trace {
         }
     }
 
-    /// From an entry of our log.
+    /// Summarizes an entry of our log.
     pub fn of_ours(entry: &LogEntry) -> Self {
         let at = entry.log_id.unwrap_or_default();
         let (id, is_write) = match &entry.payload {

@@ -4,10 +4,10 @@ use super::{CLUSTER, Facts, critical, warning};
 use std::time::Duration;
 use sternpost_proto::sternpostpb::{Finding, MemberState};
 
-/// The threshold of etcd's clock drift warning.
+/// The clock skew at which etcd, too, warns about clock drift.
 const SKEW_MILLIS_MAX: u64 = 1000;
 const LAG_MAX: u64 = 1000;
-/// The limit is high enough that a rolling update doesn't trigger the warning.
+/// This limit is high enough that a rolling update doesn't trigger the warning about elections.
 const ELECTIONS_PER_HOUR_MAX: f64 = 6.;
 
 pub fn check(facts: &Facts<'_>) -> Vec<Finding> {

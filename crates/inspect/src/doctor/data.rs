@@ -11,7 +11,7 @@ const QUOTA_PERCENT_MAX: u64 = 80;
 const TREND_FROM_PERCENT: u64 = 50;
 const DAY_SECS: f64 = 86_400.;
 const OLD_REVISIONS_MAX: u64 = 100_000;
-/// Larger keys are reported. This is two thirds of the default request size limit.
+/// Keys larger than this are reported. The value is two thirds of the default request size limit.
 const KEY_BYTES_MAX: u64 = 1 << 20;
 const LEASE_SECS_MAX: i64 = 365 * 86_400;
 const CLIENT_ERRORS_MIN: u64 = 100;
@@ -107,8 +107,8 @@ fn quota(facts: &Facts<'_>) -> Option<Finding> {
 fn compaction(facts: &Facts<'_>) -> Option<Finding> {
     let all = facts.usage.prefixes.first()?;
     let old = all.revisions.saturating_sub(all.keys);
-    // Even without auto-compaction, a client such as Kubernetes may compact. The member knows only
-    // the times of compactions since its startup.
+    // Even without auto-compaction, a client such as Kubernetes may compact. The member knows the
+    // time of a compaction only if it happened after the member started.
     let since_last = unix_millis() as f64 / 1000.
         - facts
             .now

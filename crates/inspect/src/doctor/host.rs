@@ -6,13 +6,14 @@ use sternpost_proto::sternpostpb::Finding;
 
 /// The limit for the mean fsync latency. Good disks take a few milliseconds at most.
 const SYNC_MICROS_MAX: u64 = 50_000;
-/// The total sync time since startup is divided by at least this number, so that a few slow syncs
-/// don't trigger a finding.
+/// The mean sync time since startup is computed as if there had been at least this many syncs. That
+/// way, a few slow syncs don't trigger a finding.
 const SYNCS_MIN: u64 = 100;
-/// Less free disk space is reported. This is enough for a few log segments and flushes.
+/// Free disk space below this limit is reported. The limit leaves enough space for a few log
+/// segments and flushes.
 const FREE_BYTES_MIN: u64 = 512 << 20;
-/// The share of the descriptor limit that triggers a warning. New clients start to wait at about 80
-/// %.
+/// The share of the descriptor limit that triggers a warning. At about 80 % of the limit, new
+/// clients start to wait.
 const DESCRIPTORS_SHARE_MAX: f64 = 0.7;
 const CERTIFICATE_DAYS_MIN: f64 = 14.;
 

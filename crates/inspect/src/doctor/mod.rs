@@ -1,7 +1,8 @@
 //! Turns the state of a member into findings: the problem, its severity, and what to do.
 //!
-//! A healthy cluster has no findings. The thresholds are therefore far from normal values, and
-//! transient conditions must hold at both the start and the end of the observation.
+//! A healthy cluster should have no findings, so the thresholds are far from normal values. A
+//! condition that may be transient is reported only if it holds at both the start and the end of
+//! the observation.
 
 mod cluster;
 mod data;

@@ -9,7 +9,7 @@ use sternpost_proto::{
 };
 use sternpost_storage::ReadView;
 
-/// The state and the last backup of each member that has answered its last probe.
+/// The state and the last backup of each member that answered the most recent probe.
 #[derive(Default)]
 pub struct PeerStates(Mutex<BTreeMap<u64, (MemberState, i64)>>);
 

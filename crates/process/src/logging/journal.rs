@@ -26,7 +26,7 @@ pub struct Journal {
 }
 
 impl Journal {
-    /// Creates a client for the system's journald, which may start later.
+    /// Creates a client for the system's journald. journald doesn't have to be running yet.
     pub fn open() -> io::Result<Self> {
         Self::at(Path::new(SOCKET))
     }

@@ -57,7 +57,8 @@ pub fn start(config: &Config) -> io::Result<()> {
         fatal_only: is_fatal_only(config.log_level),
         outputs: Arc::new(Mutex::new(open(&config.log_outputs, rotation)?)),
     });
-    // A second call, as in tests and after a refused start, keeps the first subscriber.
+    // Tests call `start` repeatedly, and so does a process that refuses to start. Later calls keep
+    // the first subscriber.
     let subscriber = tracing_subscriber::registry().with(lines);
     if tracing::subscriber::set_global_default(subscriber).is_ok() {
         let _ = LOG.set(handle);
@@ -162,7 +163,8 @@ impl<S: Subscriber> Layer<S> for LineLayer {
         let max_level = if ours || self.max_level == LevelFilter::DEBUG {
             self.max_level
         } else if metadata.target().starts_with("openraft") {
-            // openraft warns about every failed call to a peer. Sternpost logs a lost peer once.
+            // openraft warns about every failed call to a peer, so let only its errors through.
+            // Sternpost itself logs a lost peer once.
             self.max_level.min(LevelFilter::ERROR)
         } else {
             self.max_level.min(LevelFilter::WARN)

@@ -3,7 +3,7 @@
 use super::{testing::Log, *};
 use tempfile::TempDir;
 
-/// The zeros at the end of a file, fewer than etcd allocates.
+/// The number of zeros at the end of a test file. etcd preallocates more.
 const RESERVED: usize = 16 << 10;
 
 fn begin() -> Log {
@@ -89,7 +89,8 @@ fn a_flipped_bit_is_refused() {
     assert!(refused > log.bytes.len() * 7, "{refused}");
 }
 
-/// Sectors that were not written before a crash end the log only if they belong to the last write.
+/// A sector that a crash left unwritten counts as the end of the log only if it belongs to the last
+/// write.
 #[test]
 fn only_the_last_write_may_be_torn() {
     let mut log = log(5);
