@@ -3,9 +3,9 @@
 
 use std::process;
 
-/// Time slice of a background thread: how long it may run before a thread that was woken meanwhile
-/// preempts it. A put passes through five threads, and with the default time slice it would wait
-/// several milliseconds at each. Linux honours this value from 6.12 on.
+/// The time slice of a background thread: how long it may run before a newly woken thread preempts
+/// it. A put passes through five threads. With the default time slice, each of them could wait
+/// several milliseconds for a core. Linux honours this value from 6.12 on.
 const SLICE_NANOS: u64 = 100_000;
 
 /// The lowest priority on Linux.

@@ -55,7 +55,8 @@ pub fn encode_command(command: &Command) -> Vec<u8> {
         verb: Some(Verb::Txn(TxnRequest::default())),
     };
     let mut bytes = without.encode_to_vec();
-    // Removes the length byte (0) of the empty transaction, which is encoded last.
+    // The empty transaction is encoded last, so the last byte is its length (0). Replace that byte
+    // with the length and the bytes of the real transaction.
     bytes.pop();
     let txn = encode(txn);
     encode_varint(txn.len() as u64, &mut bytes);
@@ -159,8 +160,8 @@ impl ReverseEncoder {
         self.message(&txn.head());
     }
 
-    /// Writes the tag and the length of a field whose content is everything written since the
-    /// buffer had length `after`.
+    /// Writes the tag and the length of a field. The field's content is everything that has been
+    /// written since the buffer was `after` bytes long.
     fn prefix(&mut self, field: u32, after: usize) {
         let length = self.bytes.len() - after;
         encode_key(field, WireType::LengthDelimited, &mut self.part);
@@ -190,7 +191,9 @@ mod tests {
         internal::CommandHeader,
     };
 
-    /// Each level has two plain operations and two nested transactions of one level less.
+    /// Builds a transaction with `levels` levels of nesting. Each level has a put, a range, a
+    /// delete and an empty operation. Each level except the innermost also has two nested
+    /// transactions.
     fn request(levels: usize) -> TxnRequest {
         let nested = (levels > 0).then(|| Request::RequestTxn(request(levels - 1)));
         let put = PutRequest {

@@ -19,7 +19,8 @@ macro_rules! secrets {
     ($($module:ident::$message:ident { $($shown:ident),* ; $($secret:ident),+ })+) => {
         $(impl fmt::Debug for $module::$message {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                // A new field doesn't compile until it is added to one of the two lists.
+                // If a message gains a field, this pattern fails to compile until the field is
+                // added to one of the two lists.
                 let Self { $($shown,)* $($secret: _),+ } = self;
                 f.debug_struct(stringify!($message))
                     $(.field(stringify!($shown), $shown))*

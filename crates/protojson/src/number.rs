@@ -1,6 +1,7 @@
 //! Integers in the forms that Go's `protojson` accepts, such as `15`, `1.50e1` and `"15"`.
 
-/// Converts a number to plain digits; `None` if it is not an integer, or too long for any field.
+/// Converts a number to plain digits. Returns `None` if the number is not an integer or is too long
+/// for any field.
 pub fn digits(number: &str) -> Option<String> {
     /// The number of digits of the largest 64-bit integer.
     const DIGITS_MAX: usize = 20;

@@ -18,9 +18,9 @@ use std::borrow::Cow;
 /// the request validation have lower limits (docs/compat.md).
 const DEPTH_MAX: u32 = 200;
 
-/// Bytes reserved for the length of a nested message. The length is known only after the message
-/// has been written. It is always padded to this size, so that the message doesn't have to be
-/// moved.
+/// The number of bytes reserved for the length of a nested message. The length is known only after
+/// the message has been written. The encoded length is always padded to this size, so that the
+/// message doesn't have to be moved.
 const LENGTH_BYTES: usize = 5;
 
 /// Parses `json`, which must be a complete value, and appends the encoded message to `target`.
@@ -150,7 +150,8 @@ impl<'a> Parser<'a, '_> {
         let number = match &token.kind {
             Is::Text(name) => match self.schema.enum_number(id, name) {
                 Some(number) => number,
-                // An unknown name, perhaps from a later version, is treated as a missing value.
+                // An unknown name of an enum value, perhaps from a later version, is treated as a
+                // missing value.
                 None => return Some(Scalar::Nothing),
             },
             Is::Number => integer::<i32>(token)?,

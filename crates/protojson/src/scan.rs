@@ -9,7 +9,7 @@ const DEPTH_MAX: usize = 10_000;
 /// The result of scanning a piece.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScanResult {
-    /// The value is complete and includes this many bytes of the piece.
+    /// The value is complete. It ends after this many bytes of the piece.
     End(usize),
     /// The value continues after the piece.
     Incomplete,
@@ -52,9 +52,9 @@ enum State {
 /// An object or array whose end has not been reached.
 #[derive(Clone, Copy)]
 enum OpenContainer {
-    /// An object, at a field name.
+    /// An object in which the scanner is at a field's name.
     Name,
-    /// An object, at a value.
+    /// An object in which the scanner is at a field's value.
     Member,
     Array,
 }
@@ -255,7 +255,7 @@ fn plain(text: &[u8]) -> usize {
 mod tests {
     use super::*;
 
-    /// Scans a text at once and byte by byte, and compares the results.
+    /// Scans a text twice, first as one piece and then byte by byte, and compares the results.
     fn end(text: &str) -> Result<ScanResult, String> {
         let whole = Scanner::default().find_end(text.as_bytes());
         let mut scanner = Scanner::default();

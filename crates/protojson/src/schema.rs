@@ -191,7 +191,7 @@ impl<'a> Reader<'a> {
         if let Some(known) = self.known.get(name) {
             return *known;
         }
-        // Registered before its fields are converted, because message types may be recursive: a
+        // Register the message type before converting its fields, because types may be recursive: a
         // transaction can contain transactions.
         let id = MessageId(self.messages.len());
         self.known.insert(name.to_owned(), id);
@@ -241,8 +241,8 @@ impl<'a> Reader<'a> {
             Type::Bytes => Kind::Bytes,
             Type::Enum => Kind::Enum(self.enumeration(field.type_name())),
             Type::Message => Kind::Message(self.message(field.type_name())),
-            // The descriptors are fixed at build time, and all of them are converted at every
-            // startup.
+            // The descriptors are fixed at build time, and every startup converts all of them. So
+            // an unsupported type would fail every test that starts a server.
             other => unreachable!("etcd has no fields of type {other:?}"),
         }
     }

@@ -19,7 +19,7 @@ pub(super) fn keep(line: &str) {
     lines.extend(line.as_bytes());
 }
 
-/// The last lines, without those of level `debug`.
+/// Returns the last lines of the log, except for `debug` lines.
 pub fn recent_lines() -> String {
     String::from_utf8_lossy(LINES.lock().make_contiguous()).into_owned()
 }

@@ -1,5 +1,5 @@
-//! Removes secrets from log lines: passwords in URLs, and passwords and tokens in flags and
-//! variables.
+//! Removes secrets from log lines. It hides the passwords in URLs, and also the passwords and
+//! tokens in flags and environment variables.
 //!
 //! Error messages quote the flags, lists and requests that they refer to, and the parsers don't
 //! know which parts are secret. So secrets are removed centrally, from every log line.
@@ -24,8 +24,8 @@ pub fn redact_text(text: &str) -> Cow<'_, str> {
     }
 }
 
-/// Hides the value of a refused `--auth-token`, which may be a real token, whether it came from a
-/// flag, a variable or a file.
+/// Hides the value in an error about an invalid `--auth-token`, because the value may be a real
+/// token. The setting may have come from a flag, an environment variable or a file.
 fn without_token(text: &str) -> Option<String> {
     let (before, rest) = text.split_once("invalid value \"")?;
     let (_value, behind) = rest.rsplit_once("\" for ")?;

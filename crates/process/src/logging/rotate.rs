@@ -26,7 +26,7 @@ pub struct Rotated {
     rules: Rotation,
     file: File,
     bytes: u64,
-    /// Wakes the thread that cleans up. It checks all files, so one pending signal is enough.
+    /// Wakes the cleanup thread. Each cleanup checks all files, so one pending signal is enough.
     clean_up: SyncSender<()>,
 }
 
@@ -96,7 +96,8 @@ fn append(path: &Path) -> io::Result<File> {
 struct LogFilePaths {
     path: PathBuf,
     dir: PathBuf,
-    /// The part of a rotated file's name before the time; `extension` is the part after it.
+    /// The part of a rotated file's name before the timestamp. `extension` is the part after the
+    /// timestamp.
     stem: String,
     extension: String,
 }
@@ -120,7 +121,7 @@ impl LogFilePaths {
         self.dir.join(name)
     }
 
-    /// All rotated files with the times in their names, the newest first.
+    /// Returns the timestamp and the path of each rotated file, newest first.
     fn files(&self) -> io::Result<Vec<(String, PathBuf)>> {
         let mut files = Vec::new();
         for entry in fs::read_dir(&self.dir)? {
@@ -172,9 +173,10 @@ fn compress(path: &Path) -> io::Result<()> {
     fs::remove_file(path)
 }
 
-/// A time as `2026-01-31T12-00-00.000`. These strings sort chronologically.
+/// Formats a time like `2026-01-31T12-00-00.000`. These strings sort chronologically.
 fn stamp(time: SystemTime, local: bool) -> String {
-    // A very large maximum age leads to times that the format doesn't cover.
+    // Clamp the time to 1970. With a very large maximum age, the cutoff for deletion would
+    // otherwise be too early to format.
     let time = DateTime::<Utc>::from(time.max(UNIX_EPOCH));
     let format = "%Y-%m-%dT%H-%M-%S%.3f";
     match local {
@@ -224,7 +226,7 @@ mod tests {
         let files = log.paths.files().unwrap();
         assert_eq!(files.len(), 1, "{files:?}");
         assert_eq!(fs::read_to_string(&files[0].1).unwrap(), "one\ntwo\n");
-        // Another process continues with the existing file.
+        // Simulate a restart: the new process continues with the existing file.
         let mut log = Rotated::open(&path, RULES).unwrap();
         log.write_all(b"fourth\n").unwrap();
         assert_eq!(fs::read_to_string(&path).unwrap(), "fourth\n");

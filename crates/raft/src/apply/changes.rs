@@ -1,17 +1,17 @@
 //! The feed of non-key changes: leases, alarms and members.
 //!
-//! Its readers are not woken by every put, and hold no view.
+//! Readers of this feed are not woken by every put, and they hold no view of the store.
 
 use parking_lot::Mutex;
 use std::sync::Arc;
 use sternpost_storage::StateChange;
 use tokio::sync::broadcast;
 
-/// The number of chunks by which a slow reader may lag.
+/// The number of chunks (batches of applied entries) by which a slow reader may lag.
 const CHUNKS_MAX: usize = 1024;
 
-/// The changes of one applied chunk to leases, alarms and members. They are sent after the chunk's
-/// view is published.
+/// The changes that one chunk (a batch of applied entries) made to leases, alarms and members. They
+/// are sent after the view that includes the chunk has been published.
 #[derive(Debug)]
 pub struct Changes {
     /// The raft index of the chunk's last entry.
@@ -23,7 +23,7 @@ pub struct Changes {
 /// An item that a [`ChangeReader`] returns.
 #[derive(Clone, Debug)]
 pub enum ChangeItem {
-    /// The changes of the next chunk that contains any.
+    /// The changes of the next chunk that changed a lease, an alarm or a member.
     Next(Arc<Changes>),
     /// The reader fell behind, or a snapshot has replaced the state. The reader continues after the
     /// missed changes, and must read a view to catch up.
@@ -66,7 +66,7 @@ impl ChangeBroadcast {
     }
 }
 
-/// One reader of the changes. Apply never waits for it.
+/// One reader of the changes. Applying entries never waits for a reader.
 pub struct ChangeReader(Option<broadcast::Receiver<ChangeItem>>);
 
 impl ChangeReader {

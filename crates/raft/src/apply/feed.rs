@@ -2,9 +2,11 @@
 //!
 //! The changes of each applied batch of entries form a *chunk*. A chunk stays in a ring buffer
 //! until every reader has read it, or until the buffer is full. A reader that misses a chunk is
-//! notified that it lags, and catches up from the history. Apply never waits for a reader. The ring
-//! keeps chunks no longer than necessary, because each holds a view, and a view keeps dead rows on
-//! disk.
+//! notified that it lags, and catches up from the history. The apply worker never waits for a
+//! reader.
+//!
+//! Each chunk holds a view of the store, and a view keeps dead rows on disk. So the ring keeps
+//! chunks no longer than necessary.
 
 use super::changes::{ChangeBroadcast, ChangeReader};
 use parking_lot::Mutex;
@@ -19,8 +21,8 @@ use sternpost_proto::internal::Login;
 use sternpost_storage::{Change, ReadView, RevisionEvents, StateChange};
 use tokio::sync::watch;
 
-/// The number of chunks by which a slow reader may lag. At the highest rates there is about one
-/// chunk per millisecond, so this is about a second.
+/// The number of chunks by which a slow reader may lag. At the highest write rates there is about
+/// one chunk per millisecond, so the limit allows a lag of about a second.
 const CHUNKS_MAX: usize = 1024;
 
 /// How many bytes of keys and values a slow reader may lag behind. This bounds the feed's memory
@@ -74,7 +76,7 @@ struct FeedState {
     logins: OnceLock<LoginListener>,
 }
 
-/// Called with the raft index of a login's entry, and the login.
+/// A callback that receives the raft index of a login's entry and the login itself.
 type LoginListener = Box<dyn Fn(u64, &Login) + Send + Sync>;
 
 struct Ring {
@@ -152,9 +154,9 @@ impl Feed {
         self.shared.changes.subscribe()
     }
 
-    /// Calls `listener` for each login from now on, before its entry counts as applied. So a caller
-    /// that has waited for the entry finds the login registered. The apply thread makes the call,
-    /// which must not block. Only the first listener is registered.
+    /// Calls `listener` for each login from now on, before the login's entry counts as applied. So
+    /// a caller that has waited for the entry can rely on the login being registered. `listener`
+    /// runs on the apply thread and must not block. Only the first listener is kept.
     pub fn on_login(&self, listener: impl Fn(u64, &Login) + Send + Sync + 'static) {
         // A second listener would be a programming error. It is ignored.
         let _ = self.shared.logins.set(Box::new(listener));
@@ -209,8 +211,8 @@ impl Feed {
         self.shared.wake.send_modify(|count| *count += 1);
     }
 
-    /// Publishes an empty chunk with `view`, a newer view of the same state, so that readers
-    /// release the older view that they hold.
+    /// Publishes an empty chunk with `view`, which is a newer view of the unchanged state. This
+    /// makes readers release the older view that they hold.
     pub(crate) fn publish_view(&self, view: Arc<ReadView>) {
         self.publish(Vec::new(), Vec::new(), view);
     }
@@ -252,7 +254,7 @@ impl Feed {
     }
 }
 
-/// One reader of the feed. Apply never waits for it.
+/// One reader of the feed. The apply worker never waits for a reader.
 pub struct FeedReader {
     id: u64,
     shared: Arc<FeedState>,
@@ -263,8 +265,9 @@ pub struct FeedReader {
 pub enum FeedItem {
     /// The next chunk.
     Next(Arc<Published>),
-    /// The reader fell behind the ring, or a snapshot has replaced the state. The reader continues
-    /// after this view, and must catch up to it from the history.
+    /// The reader has missed chunks, or a snapshot has replaced the state. The feed continues with
+    /// the changes after this view. The reader must get the changes up to the view from the
+    /// history.
     Lagged(Arc<ReadView>),
 }
 

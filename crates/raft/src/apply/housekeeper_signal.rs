@@ -93,7 +93,7 @@ impl HousekeeperWakeups {
         self.shared.stop.load(Ordering::Acquire)
     }
 
-    /// Whether a compaction has left new dead rows. Resets the flag.
+    /// Returns whether a compaction has left new dead rows, and resets the flag.
     pub(crate) fn take_compaction_wanted(&self) -> bool {
         self.shared.compaction_wanted.swap(false, Ordering::AcqRel)
     }

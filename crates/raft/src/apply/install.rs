@@ -63,8 +63,8 @@ impl ApplyWorker {
         Ok(())
     }
 
-    /// Publishes the installed state in the same order as [`ApplyWorker::announce`]: the feed
-    /// first, then the positions that reads wait for.
+    /// Publishes the installed state in the same order as [`ApplyWorker::announce`]: it updates the
+    /// feed first, and then the positions that reads wait for.
     fn announce_installed(&mut self) {
         let view = self.reads.view();
         self.views.note(&view);
@@ -79,7 +79,8 @@ impl ApplyWorker {
         if let Some(mark) = view.applied() {
             self.counters.set_applied(mark.index);
         }
-        // Forwarded proposals may be among the skipped entries, so their outcome is unknown.
+        // The snapshot may cover the entries of forwarded proposals. This member never applies
+        // those entries, so the outcome of the proposals is unknown.
         self.pending.fail_all(&self.counters);
         if !view.compaction_finished() {
             self.housekeeper_signal.compacted();

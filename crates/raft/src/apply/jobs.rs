@@ -1,6 +1,7 @@
-//! The apply thread and its queue. Chunks of entries have priority. Between them, the thread runs
-//! compaction steps, which remove dead rows. The caller applies a few short commands inline if the
-//! thread is idle and the storage engine is not stalling writes.
+//! The apply thread and its queue. Chunks of entries have priority. Between chunks, the thread runs
+//! compaction steps, which remove dead rows. A chunk that has only a few short commands is applied
+//! inline (on the caller's thread) if the apply thread is idle and the storage engine is not
+//! stalling writes.
 
 use super::{
     views::OldView,
@@ -38,7 +39,7 @@ const JOBS_MAX: usize = 8;
 /// don't pile up.
 const CHUNKS_BEFORE_COMPACTION: Duration = Duration::from_millis(4);
 
-/// The maximum number of keys that a chunk may access to be applied inline. For so few keys, two
+/// A chunk is applied inline only if it accesses at most this many keys. For so few keys, two
 /// thread switches cost more than the work.
 const KEYS_INLINE_MAX: usize = 16;
 /// The maximum size of a chunk that is applied inline. Copying this much takes about ten
@@ -79,8 +80,9 @@ pub(crate) struct JobSender {
 
 impl JobSender {
     /// Applies a chunk inline if the apply thread is idle and the work is certain to be short. Long
-    /// work would delay the peer messages that this thread handles. Returns whether the chunk was
-    /// applied, or `None` if it must be sent to the apply thread.
+    /// work would delay the peer messages that the calling thread handles. Returns `Some(true)` on
+    /// success, `Some(false)` after a fault, and `None` if the chunk must be sent to the apply
+    /// thread.
     pub(crate) fn try_apply_inline(&self, entries: &[Entry], bytes: usize) -> Option<bool> {
         if bytes > BYTES_INLINE_MAX || entries.len() > KEYS_INLINE_MAX {
             return None;
@@ -193,7 +195,7 @@ impl ApplyLoop {
             })
     }
 
-    /// Runs the queued jobs on this thread; false once the loop has ended.
+    /// Runs the queued jobs on the calling thread. Returns false once the loop has ended.
     #[cfg(any(test, feature = "testing"))]
     pub(crate) fn turn(&mut self) -> bool {
         while let Ok(job) = self.jobs.try_recv() {
@@ -249,8 +251,8 @@ impl ApplyLoop {
     }
 }
 
-/// An upper bound on the store accesses of some entries. The methods return `None` if an entry
-/// accesses a range of keys or an old revision, or changes anything other than keys.
+/// An upper bound on the store accesses of some entries. The methods return `None` for an entry
+/// that accesses a range of keys, reads an old revision, or changes anything other than keys.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Accesses {
     keys: usize,

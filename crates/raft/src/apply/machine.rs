@@ -28,8 +28,9 @@ pub(crate) type Raft = openraft::Raft<TypeConfig, Applier>;
 /// openraft merges up to the same number of entries into one append.
 const CHUNK_ENTRIES_MAX: usize = 4096;
 
-/// The maximum size of a chunk. The first entries of a chunk are answered only after the last one
-/// is applied, and the whole write batch is held in memory.
+/// The maximum size of a chunk. The size is limited because the first entries of a chunk are
+/// answered only after the last one is applied, and because the whole write batch is held in
+/// memory.
 const CHUNK_BYTES_MAX: usize = 4 << 20;
 
 /// Describes a snapshot at `position`. The store is copied only when the snapshot is sent, and may
@@ -150,8 +151,8 @@ impl RaftStateMachine<TypeConfig> for Applier {
         snapshot: SnapshotData,
     ) -> Result<(), io::Error> {
         let SnapshotData::Received(received_snapshot) = snapshot else {
-            // openraft never installs this member's own snapshot, which can't be ahead of its
-            // state.
+            // openraft never installs this member's own snapshot, because that snapshot can't be
+            // ahead of the member's state.
             return Err(io::Error::other(format!(
                 "snapshot {meta}: can't install this member's own snapshot"
             )));

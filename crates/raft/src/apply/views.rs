@@ -1,4 +1,4 @@
-//! Tracks the older views of the state that are still in use by readers.
+//! Tracks which older views of the state are still in use by readers.
 
 use std::{
     collections::VecDeque,

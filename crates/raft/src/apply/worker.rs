@@ -27,7 +27,8 @@ pub(crate) struct CompactionResult {
     pub(crate) progress: CompactionProgress,
     /// How long the step took.
     pub(crate) took: Duration,
-    /// All dead rows below this revision are gone once `progress` is done.
+    /// Once `progress` reports that the compaction is done, all dead rows below this revision are
+    /// gone.
     pub(crate) compact_revision: i64,
 }
 
@@ -91,8 +92,8 @@ impl ApplyWorker {
         Some(true)
     }
 
-    /// Publishes the events before the applied position. So when a read has waited for a position,
-    /// the events for watches are already on the feed.
+    /// Publishes the events first, and then the applied position. So once a read has waited for a
+    /// position, the watch events up to that position are already on the feed.
     fn announce(&mut self, entries: &[StoredEntry], batch: &AppliedBatch) {
         let revisions = batch
             .outcomes

@@ -36,8 +36,8 @@ const JOINED_BYTES_MAX: usize = 4 << 20;
 const LARGE_BYTES: usize = 64 << 10;
 
 /// The maximum total size of large proposals that are appended but not yet applied. The limit may
-/// be exceeded by one proposal. This much keeps a disk busy, and it bounds the data queued ahead of
-/// a small proposal.
+/// be exceeded by one proposal. It is high enough to keep a disk busy, and it bounds the data that
+/// is queued ahead of a small proposal.
 const LARGE_INFLIGHT_MAX: usize = 2 << 20;
 
 /// The pause before each append while the storage engine is stalling writes. Proposals are
@@ -163,7 +163,7 @@ async fn ended(written: impl Future<Output = ()>, large_bytes: usize) -> usize {
     large_bytes
 }
 
-/// Merges batches, up to `JOINED_BYTES_MAX` each.
+/// Merges batches into larger ones of up to `JOINED_BYTES_MAX` bytes each.
 fn join(batches: impl Iterator<Item = Vec<Data>>) -> Vec<Vec<Data>> {
     let mut joined: Vec<Vec<Data>> = Vec::new();
     let mut bytes = 0;

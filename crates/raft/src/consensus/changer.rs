@@ -38,9 +38,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 /// A membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MembershipChange {
-    /// Add a member. Its name is unknown until it publishes one. If the cluster has a single voter,
-    /// a new voter joins as a non-voter and is promoted later, because two voters would have no
-    /// quorum until the new one is running.
+    /// Add a member. Its name is unknown until the member publishes it. If the cluster has a single
+    /// voter, a member that is to become a voter joins as a non-voter and is promoted later.
+    /// Otherwise the cluster would have no quorum until the new member is running.
     Add {
         /// Its ID, which no member may have had before.
         id: u64,
@@ -168,7 +168,7 @@ impl Changer {
         outcome(written)
     }
 
-    /// The last membership, once it is committed and applied on this member.
+    /// Returns the latest membership once it is committed and has been applied on this member.
     async fn settled(&self) -> Result<Arc<StoredMembership>, MembershipError> {
         let last = |state: &openraft::RaftState<TypeConfig>| {
             let memberships = &state.membership_state;
@@ -198,9 +198,9 @@ impl Changer {
     }
 }
 
-/// A guard that is held while a member is added to a single-member cluster. The sole leader's
-/// shortcuts are disabled before the change, and stay disabled until openraft's metrics show the
-/// new membership.
+/// A guard that is held while a member is added to a single-member cluster. It disables the
+/// shortcuts that a leader takes when it is the only member. They stay disabled from before the
+/// change until openraft's metrics show the new membership.
 struct SoleLeaderPause<'a>(&'a NodeCounters);
 
 impl<'a> SoleLeaderPause<'a> {
@@ -209,7 +209,8 @@ impl<'a> SoleLeaderPause<'a> {
         Self(counters)
     }
 
-    /// Waits until openraft's metrics, which lag behind its state, contain the last membership.
+    /// Waits until openraft's metrics show the latest membership. The metrics lag behind openraft's
+    /// actual state.
     async fn settle(self, raft: &Raft) {
         let effective = raft
             .with_raft_state(|state| *state.membership_state.effective().log_id())

@@ -26,8 +26,9 @@ pub(crate) async fn begin(
     Ok(())
 }
 
-/// Bootstraps the cluster if this is the first start of a new one. Every initial member writes the
-/// same first entry. If the process dies before that, the next start tries again.
+/// Bootstraps the cluster if it is new and this is its first start. Every initial member writes the
+/// same first entry. If the process dies before it has written the entry, the next start tries
+/// again.
 async fn bootstrap_cluster(raft: &Raft, bootstrap: &Bootstrap) -> Result<(), OpenError> {
     let refused = |error: &dyn std::fmt::Display| {
         OpenError::Consensus(format!("can't bootstrap the cluster: {error}"))

@@ -1,7 +1,8 @@
 //! Forwards proposals to the leader when this member is a follower.
 //!
-//! A command that is sent to the leader of term T is fenced to T: in an entry of another term it
-//! has no effect. The client is answered when this member applies the entry.
+//! A command that is sent to the leader of term T is fenced to T: if the command ends up in an
+//! entry of another term, it has no effect. The client is answered when this member applies the
+//! command's entry.
 //!
 //! When this member applies an entry of a later term, each command that was sent to T's leader has
 //! either been applied already or never will be. Commands that were not applied can be resent to
@@ -29,7 +30,7 @@ pub(crate) const BATCHES_MAX: usize = 1024;
 /// if this member seemed to be the leader but could not append it.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// How often commands without a waiting caller are dropped.
+/// The interval at which the task drops commands whose callers have stopped waiting.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The task that forwards proposals to the leader when this member is a follower.

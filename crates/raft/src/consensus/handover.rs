@@ -1,13 +1,13 @@
 //! Transfers leadership away from a leader whose disk writes are stalled.
 //!
-//! If the leader's log is stalled, the other members still commit its entries, but the leader
-//! applies none of them and answers no request. If its store is stalled, it accepts entries until
-//! its backlog is full. Neither case triggers an election, because the leader still sends
-//! heartbeats. openraft stops sending heartbeats when a transfer begins, so if the target does not
-//! take over, another member will.
+//! If the leader's log is stalled, the other members still commit the leader's entries, but the
+//! leader applies none of them and answers no request. If the leader's store is stalled, the leader
+//! accepts entries until its backlog is full. Neither case triggers an election, because the leader
+//! still sends heartbeats. openraft stops sending heartbeats when a transfer begins. So if the
+//! target does not take over, the other members time out and elect a new leader.
 //!
-//! The leader keeps its leadership if a transfer would not help: if the other members have no
-//! quorum without it, or if every member's disk is full.
+//! The leader keeps its leadership if a transfer would not help. That is the case if the other
+//! members have no quorum without the leader, or if every member's disk is full.
 
 use super::leading::Lead;
 use crate::{
@@ -27,8 +27,8 @@ use tokio::sync::watch;
 /// The number of checks per election timeout.
 const CHECKS_PER_ELECTION: u32 = 8;
 
-/// After this many election timeouts without a leader, a member whose store is stalled campaigns
-/// anyway, as long as its log is not stalled too. It may be the only member that has all committed
+/// After this many election timeouts without a leader, a member campaigns even if its store is
+/// stalled, provided that its log is not. The member may be the only one that has all committed
 /// entries. It transfers leadership once another member has those entries.
 const LEADERLESS_ELECTIONS: u32 = 5;
 
@@ -95,8 +95,8 @@ impl Handover {
         let stuck = self.disks.stuck().map(|stuck| stuck.part);
         let leaderless = now.duration_since(since);
         let campaigns = is_sole || may_campaign(stuck, leaderless, election_timeout);
-        // The startup check also disables elections through this setting, and a healthy disk must
-        // not override that.
+        // The startup check uses the same setting to disable elections. Don't enable them against
+        // its decision just because the disk is healthy.
         self.raft
             .runtime_config()
             .elect(campaigns && self.permit.may_campaign());

@@ -1,6 +1,6 @@
-//! Completes a joint configuration that an earlier leader has left behind. This version changes one
-//! voter at a time and needs no joint configurations, but the cluster must not remain in an
-//! existing one.
+//! Completes a joint configuration that an earlier leader has left behind. This version of
+//! Sternpost changes one voter at a time, so it needs no joint configurations. But if the cluster
+//! is already in one, it must not remain there.
 
 use crate::{
     apply::Raft,

@@ -111,7 +111,8 @@ impl LeadershipTracker {
         let leads = is_leader && confirmed && applied_own;
         let only = is_only_member(&server.membership_config, self.member)
             && is_only_member(&server.committed_membership_config, self.member);
-        // Entries before the membership entry may have been acknowledged by the removed members.
+        // The sole leader's shortcuts may start only once the membership entry is applied. Earlier
+        // entries may have been acknowledged by members that have since been removed.
         let alone = only && leads && data.last_applied >= *server.membership_config.log_id();
         if self.counters.is_sole_leader() != alone {
             self.counters

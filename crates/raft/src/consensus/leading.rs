@@ -14,8 +14,9 @@ use tokio::sync::watch;
 /// the transfer begins, because no proposals are accepted during a transfer.
 const LAG_MAX: u64 = 1000;
 
-/// A member has caught up if it lags by at most this many entries, which take about a tenth of a
-/// second to send. etcd's rule alone would accept a learner that lags by a tenth of the log.
+/// A member has caught up if it lags by at most this many entries. Sending them takes about a tenth
+/// of a second. etcd's rule for promotions is not enough, because it accepts a learner that lags by
+/// a tenth of the log.
 const CAUGHT_UP_LAG_MAX: u64 = 5000;
 
 /// How often an unsuccessful transfer is tried again.
@@ -35,7 +36,7 @@ pub struct Progress {
 pub struct MemberProgress {
     /// The last entry that is known to be durable on the member.
     pub matched_index: u64,
-    /// How long ago the leader sent the most recent request that the member has answered.
+    /// The time since the leader sent the newest of the requests that the member has answered.
     pub heard_ago: Option<Duration>,
     /// The member is a voter.
     pub is_voter: bool,

@@ -27,8 +27,8 @@ const JOINED_MAX: usize = 256;
 /// reads. A round costs several messages, no matter how many reads it serves.
 const BUSY_ROUND_READS: usize = 16;
 
-/// The length of the pause after a round with at least `BUSY_ROUND_READS` reads. It is short compared with the
-/// read latency at such a load.
+/// The length of the pause after a round with at least `BUSY_ROUND_READS` reads. It is short
+/// compared with the read latency at such a load.
 const BATCHING_PAUSE: Duration = Duration::from_millis(1);
 
 /// The pause after a failed round.
@@ -127,7 +127,7 @@ impl ReadRounds {
         }
     }
 
-    /// Waits until this member has applied everything that was committed on any member before the
+    /// Waits until this member has applied every entry that any member had committed before this
     /// call.
     async fn barrier(&self, link: &mut Option<Link>) -> Result<(), ReadIndexError> {
         let leader = self.leadership.borrow().leader;

@@ -1,9 +1,10 @@
 //! The rules of automatic membership: which change the leader makes next.
 //!
-//! A [`Roster`] compares the member list with the running processes. For example, member `b` of
-//! `a`, `b`, `c` restarts with an empty volume. It waits under a new random ID, and the leader
-//! makes three changes, each from a new roster: [`Step::Retire`] the old ID, [`Step::Add`] the new
-//! one as a learner, and [`Step::Promote`] it.
+//! A [`Roster`] compares the member list with the running processes. For example, a cluster has the
+//! members `a`, `b` and `c`, and `b` restarts with an empty volume. `b` picks a new random ID and
+//! waits to be added. The leader then makes three changes, and builds a new roster before each: it
+//! removes the old ID ([`Step::Retire`]), adds the new ID as a learner ([`Step::Add`]), and makes
+//! the learner a voter ([`Step::Promote`]).
 //!
 //! An ID is never reused, and each step is an ordinary raft change, so no step can lose a committed
 //! entry. The rules here keep the cluster available: a voter is removed only if the remaining
@@ -153,7 +154,7 @@ impl Roster {
         Some(Step::Promote(learner.id))
     }
 
-    /// The next step that is needed for the member list to contain `peer` with its advertised URLs.
+    /// Returns the next step toward a member list that contains `peer` with its advertised URLs.
     fn publish(&self, peer: &LivePeer) -> Option<Step> {
         let urls = peer.peer_urls.clone();
         let step = match self.members.iter().find(|member| member.id == peer.id) {

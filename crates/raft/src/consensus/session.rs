@@ -100,7 +100,7 @@ pub(super) async fn next_refusals(refusals: Option<&mut Refusals>) -> Option<For
 }
 
 /// Waits until the stream has capacity for one more message. Never returns if there is no session
-/// or its stream has ended: `next_refusals` reports that.
+/// or if the stream has ended. `next_refusals` reports the end of the stream.
 pub(super) async fn reserve(outbox: Option<&Outbox>) -> OwnedPermit<ForwardedProposals> {
     if let Some(outbox) = outbox
         && let Ok(permit) = outbox.clone().reserve_owned().await
@@ -110,8 +110,8 @@ pub(super) async fn reserve(outbox: Option<&Outbox>) -> OwnedPermit<ForwardedPro
     std::future::pending().await
 }
 
-/// Sends as many proposals as fit into one message to the leader of `term`. Returns
-/// those that can't be sent, each with its error.
+/// Sends the leader of `term` as many proposals as fit into one message. Returns the proposals that
+/// can't be sent, each with its error.
 pub(super) fn send(
     permit: OwnedPermit<ForwardedProposals>,
     term: u64,

@@ -7,12 +7,13 @@
 //! election, so the wait has a time limit.
 //!
 //! If all members have restarted, none of them remembers the acknowledgements, but their logs still
-//! exist. So for some time, this member does not campaign if a running voter has a longer log, and
-//! does not vote for a candidate whose log is shorter than that voter's. The voter's additional
-//! entries may be committed, because this member may have acknowledged them before it lost data.
+//! exist. If a running voter has a longer log than this member, the additional entries may be
+//! committed: this member may have acknowledged them before it lost data. So for some time, this
+//! member does not campaign, and does not vote for a candidate whose log is shorter than that
+//! voter's.
 //!
-//! The responses also show whether etcd has served the cluster again since its data was migrated
-//! (the takeover).
+//! The responses also show whether etcd has served the cluster again after the takeover, which is
+//! the migration of etcd's data to Sternpost.
 
 use crate::{
     apply::Raft,
@@ -36,10 +37,11 @@ use tokio::{
 /// campaign.
 const WAIT_FRACTION: (u32, u32) = (2, 5);
 
-/// The timeout of one request: a fifth of an election timeout, which is several round trips.
+/// The timeout of one request is the election timeout divided by this number. That leaves time for
+/// several round trips.
 const ANSWERS_PER_ELECTION: u32 = 5;
 
-/// How often a voter is asked per election timeout.
+/// How many times a voter is asked per election timeout.
 const ROUNDS_PER_ELECTION: u32 = 10;
 
 /// For this many election timeouts after startup, a running voter with a longer log is preferred as
@@ -180,8 +182,9 @@ impl StartupCheck {
     }
 
     /// Stops this member if its data was migrated from etcd, and etcd has served the cluster again
-    /// since. In that case the two logs have diverged from a common entry, and may contain
-    /// different entries with the same term and index, which raft can't tell apart.
+    /// since the migration. In that case, this member's log and the other voter's log have diverged
+    /// after a common entry. They may contain different entries with the same term and index, which
+    /// raft can't tell apart.
     fn check_takeover(&self, theirs: u64) -> Result<(), PeerError> {
         let view = self.reads.view();
         // Until the leader has confirmed the takeover, this member may just be behind.

@@ -20,12 +20,13 @@ pub(crate) struct CompactionPace {
     pub(crate) rows: usize,
     /// When the next step may begin.
     pub(crate) due: Instant,
-    /// When the housekeeper noticed the compaction whose rows are being removed.
+    /// The time at which the housekeeper noticed the current compaction.
     pub(crate) wanted_since: Option<Instant>,
 }
 
 impl CompactionPace {
-    /// A step removes up to `batch` rows. The pause is `sleep` for each `batch` rows.
+    /// A step removes up to `batch` rows. The pause after a step is `sleep` per `batch` removed
+    /// rows.
     pub(crate) fn new(batch: usize, sleep: Duration) -> Self {
         let rows_max = batch.max(1);
         Self {
@@ -37,7 +38,7 @@ impl CompactionPace {
         }
     }
 
-    /// Computes the size of the next step from the last one, and when it is due.
+    /// Computes the size and the start time of the next step from the result of the last step.
     pub(crate) fn pace(&mut self, rows_deleted: u64, took: Duration, stalled: bool) {
         self.rows = self.fitting(took);
         self.due = Instant::now() + self.pause(rows_deleted, stalled);

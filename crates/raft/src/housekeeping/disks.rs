@@ -1,8 +1,8 @@
 //! Detects stalled disk writes, both to the log and to the store (during apply).
 //!
-//! A write is stalled once it has waited for an election timeout, or for five election timeouts if
-//! it is a write to the store and the disk has free space. During a stall, this member gives up its
-//! leadership (`handover`), the `watchdog` logs a warning, and the health check fails.
+//! A write is stalled once it has waited for an election timeout. For a write to the store, the
+//! limit is five election timeouts as long as the disk has free space. During a stall, this member
+//! gives up its leadership (`handover`), the `watchdog` logs a warning, and the health check fails.
 
 use crate::{
     status::{NodeCounters, Wait},

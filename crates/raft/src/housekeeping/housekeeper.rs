@@ -1,6 +1,6 @@
-//! The background thread of a member. It flushes the store, so that a restart replays little and
-//! the log can be purged. It also paces the removal of dead rows, and returns freed space to the
-//! file system.
+//! The background thread of a member. It flushes the store, so that a restart has few entries to
+//! replay and the log can be purged. It also paces the removal of dead rows, and returns freed
+//! space to the file system.
 //!
 //! The applied position is read before each flush, and the log is purged up to that position only
 //! after the flush has completed. So any change that the store loses in a crash is still in the
@@ -172,8 +172,8 @@ impl HousekeeperLoop {
     fn clean_up(&self) {
         self.housekeeper.snapshots.clean_up();
         if self.housekeeper.snapshots.take_installed() {
-            // Reset the progress: the installed state may contain dead rows, which only its view
-            // can show.
+            // Reset the progress of compaction, because the installed state may contain dead rows.
+            // Only a view of that state can tell whether it does.
             self.housekeeper.removed_up_to.send_replace(-1);
         }
     }
@@ -228,8 +228,8 @@ impl HousekeeperLoop {
         self.housekeeper.purger.log.is_low_on_space() && !self.flushed_at.is_some_and(is_recent)
     }
 
-    /// Whether a flush is due because reads have to skip tombstones. The flush starts their
-    /// removal.
+    /// Whether a flush is due because reads have to skip tombstones. A flush is the first step in
+    /// removing the tombstones.
     fn tombstones_slow_down_reads(&self) -> bool {
         self.housekeeper.wakes.tombstones_were_hit()
             && self.housekeeper.flusher.unflushed_bytes() > 0
@@ -303,7 +303,7 @@ impl HousekeeperLoop {
     }
 
     /// Starts and completes defragmentations, one at a time. A separate thread rewrites the files,
-    /// while flushes and purges continue here.
+    /// while the housekeeper continues to flush and purge.
     fn defragment(&mut self) -> Result<(), Fault> {
         self.finish_defragmenting(false);
         if self.defragmenting.is_some() {
@@ -367,8 +367,8 @@ impl HousekeeperLoop {
         }
     }
 
-    /// Answers the waiting callers once the files are rewritten. With `wait`, blocks until then, as
-    /// shutdown requires.
+    /// Answers the waiting callers if the files have been rewritten. If `wait` is true, as it is at
+    /// shutdown, first blocks until the rewrite has ended.
     fn finish_defragmenting(&mut self, wait: bool) {
         let Some(running) = &self.defragmenting else {
             return;
@@ -410,8 +410,8 @@ impl HousekeeperLoop {
         answer(waiters, &result);
     }
 
-    /// Removes all rows that are dead at the current compact revision, without pauses: a step takes
-    /// a millisecond, and chunks of entries have priority.
+    /// Removes all rows that are dead at the current compact revision. No pauses are needed between
+    /// the steps, because a step takes only a millisecond and chunks of entries have priority.
     fn finish_compaction(&mut self) -> Result<(), Fault> {
         let target = self.housekeeper.reads.view().compact_revision();
         while !self.housekeeper.reads.view().compaction_finished()

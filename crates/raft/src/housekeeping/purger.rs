@@ -1,5 +1,5 @@
-//! Decides how far the log is purged: no further than the store is flushed, and not before the
-//! other members have had time to receive the entries.
+//! Decides how far the log is purged. An entry is purged only after a flush of the store has
+//! covered it, and after the other members have had time to receive it.
 
 use super::retention::Retention;
 use crate::{
@@ -15,7 +15,8 @@ use tokio::sync::watch;
 /// The minimum number of purgeable entries before a purge is requested.
 pub(crate) const PURGE_ENTRIES_MIN: u64 = 1024;
 
-/// With large values, this many purgeable bytes also trigger a purge, because it frees a segment.
+/// This many purgeable bytes also trigger a purge, because the purge then frees a segment. This
+/// limit matters when values are large.
 const PURGE_BYTES_MIN: u64 = SEGMENT_BYTES;
 
 /// How far the log may be purged, and the flush that allows it.

@@ -4,22 +4,22 @@
 /// etcd's default for `--snapshot-catchup-entries`.
 const CATCHUP_ENTRIES_DEFAULT: u64 = 5_000;
 
-/// The log size that is kept with the default number of catch-up entries: enough for a member that
-/// was down for a few seconds, and small enough for a small volume. A higher number of entries
-/// raises the limit in proportion.
+/// The log size that is kept with the default number of catch-up entries. It is large enough for a
+/// member that was down for a few seconds, and small enough for a small volume. A higher number of
+/// entries raises the limit in proportion.
 const LOG_BYTES: u64 = 64 << 20;
 
-/// A member that is receiving entries may lag behind by this many times the catch-up entries. It is
-/// already catching up, whereas a snapshot would begin from scratch.
+/// A member that is receiving entries may lag by the number of catch-up entries times this factor.
+/// Such a member is already catching up, and sending it a snapshot would discard that progress.
 const STREAM_FACTOR: u64 = 100;
 
 /// The minimum lag allowance, in entries, for a member that is receiving entries. It matters when
 /// few catch-up entries are configured.
 const STREAM_ENTRIES_MIN: u64 = 10_000;
 
-/// While a snapshot is sent, the log after it may grow to the state's size divided by this number.
-/// The larger the state, the longer it takes to send and verify, and the more a second snapshot
-/// would cost.
+/// While a snapshot is being sent, the entries after the snapshot are kept until their size reaches
+/// the state's size divided by this number. A larger state takes longer to send and verify, and
+/// makes a second snapshot more expensive.
 const STATE_SIZE_DIVISOR: u64 = 16;
 
 /// The limits that follow from `--snapshot-catchup-entries`.
@@ -54,8 +54,8 @@ impl Retention {
         entries.max(STREAM_ENTRIES_MIN)
     }
 
-    /// The log size that is kept after a snapshot while it is being sent, for a state of
-    /// `state_bytes`.
+    /// The size of the entries that are kept for the receiver of a snapshot while the snapshot is
+    /// being sent. `state_bytes` is the size of the state.
     pub(crate) fn snapshot_bytes(&self, state_bytes: u64) -> u64 {
         self.bytes.max(state_bytes / STATE_SIZE_DIVISOR)
     }

@@ -82,14 +82,15 @@ fn check_continuity(
 }
 
 /// Whether the store is a snapshot from another member and no entry has been applied to it since.
-/// Entries are applied only after the log has been purged up to the snapshot, so only such a store
-/// can be ahead of its log.
+/// Only such a store can be ahead of its log, because further entries are applied only after the
+/// log has been purged up to the snapshot.
 fn is_just_installed(machine: &StateMachine) -> Result<bool, OpenError> {
     let installed = machine.installed()?;
     Ok(installed.is_some() && installed == machine.applied())
 }
 
-/// Purges the log up to an installed snapshot, if a crash prevented that.
+/// Purges the log up to an installed snapshot, if a crash interrupted the installation before the
+/// purge.
 fn forward(log: &LogStore, machine: &StateMachine) -> Result<(), OpenError> {
     let LogMark { term, index } = machine.applied().unwrap_or_default();
     let moved = log.forward(log_id(term, index));

@@ -119,11 +119,12 @@ impl RaftNode {
     }
 
     /// Proposes a command. The call itself submits the proposal; the future waits until the command
-    /// is applied on this member. Call it from a task of any current-thread runtime, because
-    /// proposals and outcomes cross threads in batches. The caller sets the deadline. If the future
-    /// is dropped, the outcome is unknown.
+    /// is applied on this member. Proposals and outcomes cross threads in batches, so the caller
+    /// must be a task on a current-thread runtime. The caller sets the deadline. If the future is
+    /// dropped, the outcome is unknown.
     ///
-    /// The future does not contain the command, since thousands of futures may wait at a time.
+    /// The future does not hold the command. This saves memory, since thousands of futures may wait
+    /// at a time.
     pub fn propose(
         &self,
         command: Command,
@@ -174,9 +175,9 @@ impl RaftNode {
         outcome.await.unwrap_or(Err(ReadIndexError::Stopped))
     }
 
-    /// Confirms with a quorum that this member is still the leader, and returns its term. On
-    /// success, all decisions that this member made as the leader of that term before the call are
-    /// valid.
+    /// Confirms with a quorum that this member is still the leader, and returns its term. Success
+    /// means that the decisions which this member made before the call, as the leader of that term,
+    /// are valid.
     pub async fn confirm_leadership(&self) -> Result<u64, ReadIndexError> {
         if !self.inner.context.counters.is_running() {
             return Err(ReadIndexError::Stopped);
@@ -192,7 +193,8 @@ impl RaftNode {
 
     /// Whether a quorum has confirmed this leader within the last `time`. For an election timeout
     /// after a confirmation, the leader can safely make a promise such as a lease renewal. The next
-    /// leader either has the promise in its state or can still honor it. This call is cheap.
+    /// leader will either find the promise in its state, or be able to honor it anyway: a new
+    /// leader extends all leases. This call is cheap.
     pub fn is_confirmed_within(&self, time: Duration) -> bool {
         let counters = &self.inner.context.counters;
         let limit = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
@@ -274,7 +276,7 @@ impl RaftNode {
     }
 
     /// Reports that a read had to skip a long run of tombstones. The housekeeper then flushes the
-    /// store soon, which starts their removal. This call is cheap.
+    /// store soon, which is the first step in removing the tombstones. This call is cheap.
     pub fn hit_tombstones(&self) {
         self.inner.context.housekeeper_signal.hit_tombstones();
     }
@@ -404,8 +406,8 @@ impl Inner {
                 stopped.send_replace(true);
             });
         if let Err(error) = stopping {
-            // The thread handles were dropped with the closure, so the threads run until the
-            // process exits.
+            // The closure owned the handles of the node's threads and has been dropped. So those
+            // threads run until the process exits.
             tracing::error!("can't start a thread to stop the node: {error}");
             self.stopped.send_replace(true);
         }

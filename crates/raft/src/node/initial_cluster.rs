@@ -17,9 +17,9 @@ pub struct InitialCluster {
 }
 
 impl InitialCluster {
-    /// The log position of the restored state. It is deliberately not index 0: a log that ends at
-    /// index 0 counts as new, and its member would have to ask the others whether it has run
-    /// before.
+    /// The log position of the restored state. It is deliberately not index 0, because a log that
+    /// ends at index 0 counts as new. A member with a new log has to ask the other members whether
+    /// they have seen it before.
     pub const APPLIED: LogMark = LogMark { term: 1, index: 1 };
 
     /// Creates a cluster in which all of these members are voters.

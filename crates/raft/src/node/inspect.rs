@@ -45,8 +45,9 @@ fn inspect_log(wal: &Path) -> Result<(Identity, Range<u64>), OpenError> {
     Ok((found.identity, marks.first..marks.end()))
 }
 
-/// Checks the log in `wal` and the store at `store`, and that the log continues the store. Reports
-/// its progress, measured in bytes of the store's rows, by calling `progress`.
+/// Checks the log in `wal` and the store at `store`. Also checks that the log continues the store
+/// without a gap. Reports its progress, measured in bytes of the store's rows, by calling
+/// `progress`.
 pub fn inspect(
     wal: &Path,
     store: &Path,
@@ -54,7 +55,8 @@ pub fn inspect(
 ) -> Result<Inspected, OpenError> {
     let (identity, log) = inspect_log(wal)?;
     let found = offline::check(&StorageOptions::at(store), progress)?;
-    // After the installation of a snapshot, the next start may still have to purge the log.
+    // Skip the check for a snapshot that has just been installed: the store may be ahead of the log
+    // until the next start purges the log.
     if found.installed.is_none() || found.installed != found.applied {
         data::check(found.applied, &log, wal, store)?;
     }

@@ -30,7 +30,8 @@ impl RaftNode {
         let (log, recovered) = LogStore::open(&wal, Arc::new(faults.clone()))?;
         let identity = recovered.identity;
         if identity != options.bootstrap.identity() {
-            // The log belongs to another member or cluster: don't bootstrap from the flags.
+            // The flags describe a different member or cluster than the log does. Use the log's
+            // identity, and don't bootstrap from the flags.
             options.bootstrap = Bootstrap::Join { identity };
         }
         let opened = open_state(&options, &log).and_then(|state| {

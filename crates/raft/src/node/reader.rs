@@ -1,5 +1,6 @@
-//! Reads the log of a member that is not running. If etcd's data is found next to this log, startup
-//! needs to know which entries the member has accepted since it migrated that data.
+//! Reads the log of a member that is not running. Startup uses this if it finds etcd's data next to
+//! the log: it then needs to know which entries the member has accepted since it migrated that
+//! data.
 
 use super::log_builder::Silent;
 use crate::{

@@ -44,7 +44,8 @@ pub(crate) fn config(options: &NodeOptions) -> Config {
         // `startup_check` enables elections once it has asked the peers what this member had
         // acknowledged.
         enable_elect: false,
-        // Applied entries may not be flushed yet, so a restarted leader has to be elected again.
+        // A restarted leader has to be elected again, because it may have lost applied changes that
+        // were not flushed yet.
         enable_leader_restore: Some(false),
         // A leader without a quorum must not keep followers from voting for another member, so it
         // pauses its heartbeats from time to time.

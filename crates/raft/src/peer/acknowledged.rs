@@ -61,7 +61,8 @@ impl Acknowledgements {
 }
 
 /// The newest term and entry that this member could have acknowledged. The end of the log is read
-/// before the term, because a newer leader may only remove entries after its term is saved.
+/// before the term. A newer leader can remove entries only after this member has saved that
+/// leader's term. So if entries were removed, the result also contains the newer term.
 pub(crate) async fn own(log: &LogStore) -> io::Result<Acknowledged> {
     let mut log = log.clone();
     let last = log.get_log_state().await?.last_log_id;

@@ -112,8 +112,8 @@ impl GrpcChannel {
     }
 }
 
-/// The messages of a request stream. A named type is needed because the compiler can't infer an
-/// anonymous one through the generated client.
+/// The messages of a request stream. This has to be a named type, because the compiler's type
+/// inference fails if an anonymous stream type is passed to the generated client.
 struct Requests<T>(BoxStream<'static, T>);
 
 impl<T> Stream for Requests<T> {
@@ -135,7 +135,7 @@ where
     })
 }
 
-/// Wraps a call with a stream of responses.
+/// Wraps a call that returns a stream of responses.
 fn streaming<'a, T, F>(call: F) -> Call<'a, Incoming<'static, T>>
 where
     T: Send + 'static,

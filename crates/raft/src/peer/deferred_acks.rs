@@ -13,8 +13,8 @@ use std::{collections::VecDeque, pin::Pin, sync::Arc};
 use sternpost_proto::internal as pb;
 use tokio::sync::Notify;
 
-/// For each unanswered request of a stream, whether its response may be deferred. openraft bounds
-/// the number of requests.
+/// Records, for each unanswered request of a stream, whether its response may be deferred. openraft
+/// bounds the number of requests.
 #[derive(Clone, Default)]
 pub(super) struct DeferrableAcks(Arc<Mutex<VecDeque<bool>>>);
 
@@ -31,8 +31,8 @@ impl DeferrableAcks {
 }
 
 /// Wraps a response stream, and holds each deferrable response until the next response is ready,
-/// the stream ends, or a heartbeat arrives. There is no separate timer, because setting one costs a
-/// system call and a wake-up, which is as much as a deferral saves.
+/// the stream ends, or a heartbeat arrives. There is no separate timer: setting a timer costs a
+/// system call and a wake-up, which would cancel out the savings of a deferral.
 pub(super) fn defer_acks(
     answers: impl Stream<Item = Result<pb::AppendResponse, PeerError>> + Send + 'static,
     may_wait: DeferrableAcks,

@@ -39,7 +39,7 @@ use tokio::sync::{Notify, watch};
 #[derive(Clone)]
 pub struct Endpoint {
     parts: Arc<EndpointParts>,
-    /// Signals each heartbeat, which releases the deferred acknowledgements.
+    /// Notified on each heartbeat, so that the deferred acknowledgements are sent.
     heartbeat: Arc<Notify>,
 }
 
@@ -148,8 +148,8 @@ impl Endpoint {
         self.parts.has_capacity()
     }
 
-    /// Replicates entries. The stream ends with the first response that is not a match, or with the
-    /// first invalid request.
+    /// Replicates entries. The stream ends at the first invalid request, or at the first response
+    /// that reports anything other than a successful append.
     pub fn append(
         &self,
         caller: &Caller,
@@ -280,11 +280,11 @@ impl Endpoint {
         Ok(answer.map_err(fatal)?.to_message())
     }
 
-    /// Stops this member if it has lost its data: it could vote twice, and entries that it has
-    /// acknowledged could be lost. Normally a peer reports at startup that this member has run
-    /// before. This check is for the case that no peer was reachable then, and the caller reports
-    /// it now. The check is skipped after contact with a leader, because the caller may then know
-    /// this member from the current run.
+    /// Stops this member if it has lost its data, because it could otherwise vote twice or cause
+    /// the loss of entries that it has acknowledged. Normally a peer reports at startup that this
+    /// member has run before. If no peer was reachable at startup, a caller may report that later,
+    /// and this check handles the report. The check is skipped once this member has heard from a
+    /// leader, because the caller may then have seen this member during the current run.
     fn check_data_loss(&self, caller: &Caller) -> Result<(), PeerError> {
         let EndpointParts {
             log,
@@ -429,7 +429,7 @@ impl Endpoint {
         })
     }
 
-    /// This member's vote and last entry, or `None` for both if a stalled disk keeps it from
+    /// This member's vote and last entry. Both are `None` if a stalled disk keeps this member from
     /// becoming the leader.
     async fn raft_status(&self) -> Result<(Option<pb::Vote>, Option<pb::LogId>), PeerError> {
         let parts = &self.parts;

@@ -72,7 +72,7 @@ fn a_second_voter_joins_as_a_non_voter_until_promoted() {
     let promote = MembershipChange::Promote { id: 4 };
     let both = next(&promote, &last, |_| false).unwrap();
     assert_eq!(voters(&both), [1, 4]);
-    // openraft does not accept a change of a node together with a change of the voters.
+    // openraft does not accept an entry that changes both a node's record and the set of voters.
     assert_eq!(both.get_node(&4), last.membership().get_node(&4));
 }
 
