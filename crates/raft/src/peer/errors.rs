@@ -70,7 +70,7 @@ fn with_causes(status: &Status) -> String {
     text
 }
 
-/// Converts the errors of a stream from a peer.
+/// Wraps a stream from a peer, converting its gRPC statuses to peer errors.
 pub(super) fn incoming<T: Send + 'static>(streaming: Streaming<T>) -> Incoming<'static, T> {
     Box::pin(streaming.map(|message| message.map_err(PeerError::from)))
 }

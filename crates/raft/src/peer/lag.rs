@@ -13,8 +13,9 @@ use tokio::sync::watch;
 /// The lag limit. Lag is measured in thousandths of the configured maximum.
 const LIMIT: u64 = 1000;
 
-/// A member whose lag is above the limit must be catching up. Progress comes in steps, so its lag
-/// may still rise this far above its lowest value so far. The unit is that of `LIMIT`.
+/// A member whose lag is above the limit must keep reducing it. Because progress comes in steps,
+/// the lag may still rise by this much above the lowest value measured. The unit is the same as for
+/// `LIMIT`.
 const SLACK: u64 = LIMIT / 4;
 
 /// The lag limits, and the handles needed to measure a member's lag.
@@ -57,8 +58,8 @@ impl Lag {
         }
     }
 
-    /// Whether a member whose next needed entry is `next` lags too far for the purge to keep
-    /// waiting.
+    /// Whether the purge should stop waiting for a member, because the member lags too far. `next`
+    /// is the next entry that the member needs.
     pub(super) fn is_too_long(&mut self, next: u64) -> bool {
         if !self.rule.holds_purge(next) {
             return false;

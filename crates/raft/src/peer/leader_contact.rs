@@ -14,7 +14,8 @@ pub(crate) struct LeaderContact {
     started: Instant,
     /// Milliseconds since `started`, plus one; 0 means never.
     last: AtomicU64,
-    /// The leader was reported as lost, so its next message must notify `restored`.
+    /// Whether the leader was reported as lost. If so, its next message must wake the tasks that
+    /// wait on `restored`.
     lost: AtomicBool,
     restored: Notify,
     silence_max: Duration,

@@ -6,8 +6,8 @@
 //!
 //! - Client side: `network` implements openraft's network, and `unanswered` matches responses to
 //!   requests; `client` and `dial` make the connections.
-//! - Server side: `service` and `endpoint`; `deferred_acks` defers some acknowledgements, `propose`
-//!   and `read_index` serve followers.
+//! - Server side: `service` and `endpoint`. `deferred_acks` defers some acknowledgements. `propose`
+//!   and `read_index` answer requests from followers.
 //! - Encoding: `codec`, `caller`, `errors`.
 //! - `leader_contact`: when the leader last sent a message. `stuck`: members whose disk writes are
 //!   stalled. `lag`: how far a member may lag before it gets a snapshot.

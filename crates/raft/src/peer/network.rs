@@ -191,8 +191,8 @@ impl Peer {
         }
     }
 
-    /// Logs this peer's error if it differs from the last one. An empty text means that the peer is
-    /// responding.
+    /// Logs this peer's error if it differs from the last error logged. An empty `text` means that
+    /// the peer is responding.
     fn log_status(&self, text: &str) {
         let mut last_error = self.last_error.lock();
         if *last_error == text {
@@ -256,8 +256,8 @@ impl Peer {
             .within(OPENING_MAX, RPCTypes::AppendEntries, call)
             .await;
         if opened.is_err() {
-            // openraft backs off only when a stream asks it for entries, and this stream failed
-            // before asking. Without this pause, openraft would retry immediately.
+            // openraft backs off only at the point where a stream asks it for entries. This stream
+            // failed before that point, so without this pause openraft would retry immediately.
             tokio::time::sleep(REOPEN_AFTER).await;
         }
         let incoming = opened?;
@@ -272,7 +272,7 @@ impl Peer {
             |answers| async move {
                 let mut answers = answers?;
                 let answer = answers.next().await?;
-                // The stream ends after an answer that is not a match.
+                // End the stream after any answer other than a successful append.
                 let goes_on = matches!(&answer, Ok(Ok(_)));
                 Some((answer, goes_on.then_some(answers)))
             },

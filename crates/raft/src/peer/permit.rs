@@ -20,9 +20,9 @@ use tokio::sync::watch;
 enum Phase {
     /// The other voters are being asked. This member must not vote or acknowledge entries.
     Asking,
-    /// This member takes part, although not every voter has answered.
+    /// This member takes part in consensus, although not every voter has answered.
     Cleared,
-    /// All voters have answered, and this member has lost nothing that they know of.
+    /// All voters have answered, and none reported an acknowledgement that this member has lost.
     Settled,
     /// The data is a stale copy, so this member stops.
     Refused,
@@ -85,8 +85,8 @@ impl ConsensusPermit {
         }
     }
 
-    /// Checks that this member's data (`own`) covers `acknowledged`: the term and entry that this
-    /// member has acknowledged, according to another member.
+    /// Checks that this member has not lost data. `own` is the term and last entry in its data. It
+    /// must be at least `acknowledged`, which another member reports having received from this one.
     pub(crate) fn compare(
         &self,
         own: Acknowledged,
@@ -106,8 +106,8 @@ impl ConsensusPermit {
         PeerError::Broken(text)
     }
 
-    /// Stops this member, because its data was migrated from etcd's log up to the term `own`, and
-    /// etcd has served the cluster again since, up to the term `theirs`.
+    /// Stops this member, because its data is older than etcd's. The data was migrated from etcd's
+    /// log at term `own`, but etcd later served the cluster again and reached term `theirs`.
     pub(crate) fn refuse_takeover(&self, own: u64, theirs: u64) -> PeerError {
         self.phase.send_replace(Phase::Refused);
         let text = self.place.describe_takeover(own, theirs);

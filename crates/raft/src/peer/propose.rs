@@ -1,5 +1,5 @@
-//! The leader's side of forwarded proposals: appends a follower's commands to the log as they are,
-//! and reports the refused ones.
+//! The leader's side of forwarded proposals. The leader appends a follower's commands to the log
+//! unchanged, and tells the follower which commands it refused.
 
 use super::transport::{Incoming, PeerError};
 use crate::{
@@ -132,7 +132,7 @@ async fn propose(intake: Arc<Intake>, batch: ForwardedProposals) -> Vec<Forwarde
     refusals
 }
 
-/// Counts proposals as in flight until it is dropped.
+/// A guard that counts proposals as in flight until the guard is dropped.
 struct InFlight {
     counters: Arc<NodeCounters>,
     proposals: usize,

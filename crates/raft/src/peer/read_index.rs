@@ -11,7 +11,7 @@ use openraft::{
 };
 
 /// Returns the read index after a quorum has confirmed that this member leads. The result is never
-/// `None`; the option matches the peer message.
+/// `None`. It is an `Option` only because the field in the peer message is optional.
 pub(crate) async fn read_position(raft: &Raft) -> Result<Option<LogId>, ReadIndexError> {
     let linearizer = raft
         .get_read_linearizer(ReadPolicy::ReadIndex)

@@ -2,10 +2,10 @@
 //! addressee's last acknowledgement, so that the addressee can detect data loss. The transport also
 //! keeps openraft from flooding a member that has lost acknowledged data.
 //!
-//! A member that has lost entries refuses all entries after them, and openraft would send the
-//! refused entries again at once. So this transport converts the refusal to an error, because
-//! openraft pauses after errors. No more entries are sent until the member accepts a heartbeat,
-//! which names the last entry that the member acknowledged.
+//! A member that has lost entries refuses all later entries, and openraft would resend them at
+//! once. openraft does pause after an error, so this transport converts the refusal to an error.
+//! Each heartbeat names the last entry that the member acknowledged. No more entries are sent until
+//! the member accepts such a heartbeat.
 
 use super::{
     acknowledged::{Acknowledgements, durable},
@@ -100,8 +100,8 @@ impl Record {
         Ok(answer)
     }
 
-    /// Records the response to a heartbeat. The heartbeat named the last entry that the member has
-    /// acknowledged to this leader (`named`).
+    /// Records the response to a heartbeat. `named` is the entry that the heartbeat referred to:
+    /// the last entry that the member has acknowledged to this leader.
     fn on_heartbeat(
         &self,
         term: u64,

@@ -21,7 +21,7 @@ pub struct PeerService {
 }
 
 impl PeerService {
-    /// The service to mount, with its limits set.
+    /// Returns the gRPC service with its limits set, ready to be added to a server.
     pub fn new(endpoint: Endpoint) -> PeerServer<Self> {
         PeerServer::new(Self { endpoint })
             .max_decoding_message_size(MESSAGE_BYTES_MAX)

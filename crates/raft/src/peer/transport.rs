@@ -7,8 +7,9 @@ use std::sync::Arc;
 use sternpost_proto::internal as pb;
 use thiserror::Error;
 
-/// The maximum size of one message on the peer port. The log store limits the entries in a message
-/// to 1 MiB, or one larger entry. The largest configurable request size is far below this maximum.
+/// The maximum size of one message on the peer port. The log store puts at most 1 MiB of entries
+/// into a message, unless a single entry is larger. Even the largest configurable request size is
+/// far below this maximum.
 pub const MESSAGE_BYTES_MAX: usize = 256 << 20;
 
 /// The purpose of a connection. Each purpose has a separate connection, so that no large message
@@ -25,7 +26,7 @@ pub enum Purpose {
     Proposals,
 }
 
-/// A member to connect to, the caller, and the purpose.
+/// Describes a connection to make: the caller, the called member and its URLs, and the purpose.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Route {
     /// The caller and the called member.
@@ -108,7 +109,7 @@ pub enum PeerError {
     Removed,
 }
 
-/// A transport for a member that has no peers: none can be reached.
+/// A transport for a member that has no peers. It can't reach any other member.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NoTransport;
 

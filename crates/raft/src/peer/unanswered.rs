@@ -11,7 +11,7 @@ pub(super) struct Unanswered(Arc<Mutex<Sent>>);
 
 #[derive(Default)]
 struct Sent {
-    /// The last entry that each unanswered request covers.
+    /// For each unanswered request, the last entry that it covers.
     unanswered: VecDeque<Option<LogId>>,
     /// At least one request of the stream was answered.
     answered: bool,
@@ -20,9 +20,9 @@ struct Sent {
 }
 
 impl Unanswered {
-    /// Adds a request. Returns true if the response may be deferred. That is the case if no commit
-    /// depends on the response, and the peer has already responded on this stream, so that the
-    /// state of its log is known.
+    /// Adds a request. Returns true if the peer may defer its response, which requires two things.
+    /// No commit may depend on the response. The peer must also have responded on this stream
+    /// before, so that the state of its log is known.
     pub(super) fn note(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
         let last = request.entries.last().map(|entry| entry.log_id);
         let mut sent = self.0.lock();
@@ -37,10 +37,11 @@ impl Unanswered {
     /// Records the answer to the oldest request. Returns true if the answer must be withheld from
     /// openraft.
     ///
-    /// openraft treats a match as the response to every request that ends at or before the matched
-    /// entry, including a later request without entries. That would make the leadership
-    /// confirmation look newer than it is. Withholding the match loses nothing, because the
-    /// response to the later request contains the same match.
+    /// A successful response names the last entry that matches the leader's log. openraft takes it
+    /// as the response to every request that ends at or before that entry, even a later request
+    /// without entries. The peer would then seem to have confirmed the leadership more recently
+    /// than it did. Withholding the response loses nothing, because the response to the later
+    /// request names the same entry.
     pub(super) fn answered(&self, answer: &StreamAppendResult<TypeConfig>) -> bool {
         let mut sent = self.0.lock();
         sent.answered = true;

@@ -28,8 +28,8 @@ pub(crate) struct Forwarded {
 #[derive(Default)]
 struct Table {
     sent: HashMap<u64, Sent>,
-    /// Proposals that are safe to resend: they were fenced to the term of an earlier leader, so the
-    /// copy that was sent can no longer be applied.
+    /// Proposals that are safe to resend. The copy that was sent is fenced: it is valid only in the
+    /// term of an earlier leader, so it can no longer be applied.
     released: Vec<Data>,
 }
 
@@ -61,7 +61,7 @@ impl Forwarded {
 
     /// Adds a command before it is sent to the leader of `term`, and returns its ID. Fails if a
     /// command with the same ID is in flight. Also fails if the command is already fenced to a
-    /// term, which means that this member created it as the leader of a term that has ended.
+    /// term. This member created such a command while it was the leader, and that term has ended.
     pub(crate) fn register(&self, data: &Data, term: u64) -> Result<u64, ProposeError> {
         let command = data.command().map_err(|_| ProposeError::TooDeep)?;
         let header = command.header.as_ref();
@@ -110,8 +110,8 @@ impl Forwarded {
         data
     }
 
-    /// Returns the reply channel of the request that waits for this entry, and the size of its
-    /// proposal. Called by the apply thread.
+    /// Finds the request that is waiting for this entry. Returns the request's reply channel and
+    /// the size of its proposal. Called by the apply thread.
     pub(crate) fn answered(&self, entry: &Data, outcome: &Applied) -> Option<(Reply, usize)> {
         if self.is_empty() || matches!(outcome.response, Err(Rejection::StaleProposal)) {
             return None;
@@ -155,8 +155,9 @@ impl Forwarded {
         std::mem::take(&mut self.table.lock().released)
     }
 
-    /// Answers all commands with `OutcomeUnknown`. This is needed when a snapshot was installed,
-    /// because the skipped entries may contain the commands, and when the node stops.
+    /// Answers all commands with `OutcomeUnknown`. Called when the node stops. Also called after a
+    /// snapshot is installed, because the commands may be among the entries that the snapshot
+    /// skips.
     pub(crate) fn fail_all(&self, counters: &NodeCounters) {
         self.remove(counters, |_| true);
     }

@@ -31,8 +31,8 @@ use tokio::{
 /// queued at a time, so reaching this limit means that the raft thread is far behind.
 pub(crate) const BATCHES_MAX: usize = 1024;
 
-/// The maximum number of outcome batches queued for a request thread. Above this limit, the sending
-/// thread completes the requests, which costs more but loses nothing.
+/// The maximum number of outcome batches queued for a request thread. Above this limit, the thread
+/// that produced the outcomes completes the requests itself, which costs more but loses nothing.
 const COMPLETIONS_MAX: usize = 1024;
 
 /// Sends a proposal's outcome.
@@ -214,7 +214,7 @@ struct Outbox {
 }
 
 impl ProposalQueue {
-    /// The thread number for reply channels.
+    /// The number of this queue's thread. Reply channels use it to route outcomes back.
     pub(crate) fn thread(&self) -> usize {
         self.thread
     }

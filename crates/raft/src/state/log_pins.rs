@@ -1,5 +1,5 @@
-//! Keeps the log entries that follow a snapshot while it is being sent, because the receiver needs
-//! them next.
+//! While a snapshot is being sent, keeps the log entries that follow it. The receiver needs those
+//! entries next.
 
 use parking_lot::Mutex;
 use std::{
@@ -50,8 +50,8 @@ impl LogPins {
         }
     }
 
-    /// The last entry that may be purged, or `None` if there are no pins. Calls `should_keep` with each
-    /// pin's index, and releases the pin if `should_keep` returns false.
+    /// Returns the last entry that may be purged, or `None` if there are no pins. Calls
+    /// `should_keep` with each pin's index, and releases the pin if `should_keep` returns false.
     pub(crate) fn lowest(&self, should_keep: impl Fn(u64) -> bool) -> Option<u64> {
         let mut held = self.held.lock();
         held.upto.retain(|_, (index, purged_flag)| {

@@ -1,10 +1,10 @@
-//! The state machine's stores on disk: which one is in use, which log entries it contains, and
-//! snapshots of it.
+//! The state machine's stores on disk. This module tracks which store is in use and which log
+//! entries it contains, and makes snapshots of it.
 //!
 //! - `stores`: the directories.
 //! - `position`: the last applied entry, and the last flushed one.
 //! - `snapshots`: the snapshots that openraft sends and installs. `log_pins` keeps the log entries
-//!   that their receivers will need, and `slot` admits one incoming transfer at a time.
+//!   that a snapshot's receiver will need. `slot` admits one incoming transfer at a time.
 //! - `older_copy`: refuses a directory that contains a stale copy of the member's data.
 
 mod log_pins;

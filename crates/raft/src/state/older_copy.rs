@@ -32,7 +32,8 @@ pub(crate) struct DataLocation {
 }
 
 impl DataLocation {
-    /// The data of `member`: its log in `wal`, its state machine's store at `store`.
+    /// Describes where the data of `member` is: its log is in `wal`, and its state machine's store
+    /// is at `store`.
     pub(crate) fn new(member: u64, wal: &Path, store: &Path) -> Self {
         Self {
             member,
@@ -41,11 +42,12 @@ impl DataLocation {
         }
     }
 
-    /// Writes the note: the data ends at `found`, but the member has acknowledged more. Returns the
-    /// error text for the operator.
+    /// Writes the note, because the data ends at `found` although the member has acknowledged more.
+    /// Returns the error text for the operator.
     pub(crate) fn mark_stale(&self, found: Acknowledged, acknowledged: Acknowledged) -> String {
         if let Err(error) = self.write(acknowledged) {
-            // The other members also know what was acknowledged, and the next start asks them.
+            // A failure to write the note is not fatal. The other members also know what this
+            // member acknowledged, and it asks them again at its next start.
             let note = self.note();
             tracing::error!("{}: can't be written: {error}", note.display());
         }
@@ -98,8 +100,8 @@ impl DataLocation {
         )
     }
 
-    /// Returns the operator's error message for data that was migrated from etcd, if etcd has
-    /// served the cluster again since the migration.
+    /// Returns the error message for an outdated migration: the data was migrated from etcd, but
+    /// etcd has served the cluster again since then.
     pub(crate) fn describe_takeover(&self, own: u64, theirs: u64) -> String {
         let (parent, wal) = (self.parent.display(), self.wal.display());
         format!(
@@ -135,8 +137,8 @@ impl DataLocation {
     }
 }
 
-/// Parses the note: the member ID, the term, and the last entry's term and index (or a dash if
-/// there was no entry).
+/// Parses the note, which contains the member ID, the term and the last entry. The entry is written
+/// as its term and index, or as a dash if there was no entry.
 fn parse(text: &str) -> Option<(u64, Acknowledged)> {
     let fields: Vec<&str> = text.split_whitespace().collect();
     let (member, term, last) = match fields[..] {

@@ -29,8 +29,8 @@ impl PartialTransfer {
     }
 }
 
-/// Admits one transfer at a time. A new transfer replaces the current one, whose connection must
-/// have broken without this member noticing.
+/// Admits one transfer at a time. A new transfer replaces the current one, because the current
+/// transfer's connection must have broken without this member noticing.
 #[derive(Default)]
 pub(crate) struct Sessions {
     newest: watch::Sender<u64>,

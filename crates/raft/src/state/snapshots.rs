@@ -1,5 +1,6 @@
-//! Snapshots as openraft handles them: of this member's own state, or received from another member.
-//! Also keeps the stores that were replaced by received snapshots, until no reader uses them.
+//! The snapshots that openraft handles. A snapshot either contains this member's own state or was
+//! received from another member. When a received snapshot replaces a store, this module keeps the
+//! old store until no reader uses it.
 
 use super::{
     log_pins::{LogPin, LogPins, LogPurgedFlag},
@@ -19,8 +20,8 @@ use std::{
 };
 use sternpost_storage::{Flusher, ReplacedStore, StoreSummary};
 
-/// A snapshot as openraft passes it around: our own to send, or a received one to
-/// install.
+/// The snapshot type that openraft passes around: either a local snapshot to be sent, or a received
+/// snapshot to be installed.
 #[derive(Debug)]
 pub enum SnapshotData {
     /// This member's state, at the flushed position or later. The store is not copied until the
@@ -30,7 +31,8 @@ pub enum SnapshotData {
     Received(ReceivedSnapshot),
 }
 
-/// This member's own state. The log entries after it are kept until this is dropped.
+/// This member's own state. The log entries that follow the state are kept until this value is
+/// dropped.
 pub struct OwnState {
     pub(crate) snapshots: Arc<Snapshots>,
     pin: LogPin,
@@ -130,8 +132,9 @@ impl Snapshots {
         self.observer.clone()
     }
 
-    /// The last entry that may be purged while snapshots are sent. Calls `should_keep` with the last
-    /// entry of each snapshot, and releases that snapshot's pin if `should_keep` returns false.
+    /// The last entry that may be purged while snapshots are being sent. Calls `should_keep` with
+    /// the last entry of each snapshot, and releases that snapshot's pin if `should_keep` returns
+    /// false.
     pub(crate) fn purge_limit(&self, should_keep: impl Fn(u64) -> bool) -> Option<u64> {
         self.pins.lowest(should_keep)
     }
@@ -147,7 +150,7 @@ impl Snapshots {
         self.installed.swap(false, Ordering::AcqRel)
     }
 
-    /// The directory for the next copy to be sent.
+    /// The directory for the next copy of the store that is sent as a snapshot.
     pub(crate) fn outgoing(&self) -> PathBuf {
         let number = self.next_send_id.fetch_add(1, Ordering::Relaxed);
         self.stores.outgoing().join(number.to_string())
@@ -158,8 +161,8 @@ impl Snapshots {
         self.stores.parent()
     }
 
-    /// Closes and removes replaced stores that no reader holds, and the files of transfers that
-    /// were interrupted long ago. Called regularly; may take a while.
+    /// Closes and removes replaced stores that no reader holds. Also removes the files of transfers
+    /// that were interrupted long ago. Called regularly; may take a while.
     pub(crate) fn clean_up(&self) {
         self.sessions.clean_up(&self.stores);
         let mut retired = self.retired.lock();

@@ -149,8 +149,8 @@ pub(crate) fn remove(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Removes a store, which consists of regular files only. If the directory is a mount point, it
-/// stays, along with subdirectories such as `lost+found`.
+/// Removes a store, which consists of regular files only. If the store's directory is a mount
+/// point, the directory is kept, and so are subdirectories such as `lost+found`.
 pub(super) fn remove_store(dir: &Path) -> io::Result<()> {
     let entries = match fs::read_dir(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),

@@ -102,8 +102,8 @@ impl NodeCounters {
         self.in_flight_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Removes answered proposals from the in-flight counts. The code that takes a proposal's reply
-    /// channel calls this.
+    /// Removes answered proposals from the in-flight counts. Any code that takes a proposal's reply
+    /// channel must call this.
     pub(crate) fn remove_in_flight(&self, proposals: usize, bytes: usize) {
         self.in_flight.fetch_sub(proposals, Ordering::Relaxed);
         self.in_flight_bytes.fetch_sub(bytes, Ordering::Relaxed);
@@ -140,9 +140,10 @@ impl NodeCounters {
         self.term.store(term, Ordering::Relaxed);
     }
 
-    /// Whether this member is the leader and the only member, learners included. It must have
-    /// applied both the first entry of its term and the single-member membership. In that state, no
-    /// other member can have acknowledged an entry that this member has not applied.
+    /// Whether this member is the leader and the cluster has no other member, not even a learner.
+    /// This member must also have applied the first entry of its term, and the entry that made it
+    /// the only member. In that state, no other member can have acknowledged an entry that this
+    /// member has not applied.
     pub(crate) fn is_sole_leader(&self) -> bool {
         self.sole_leader.load(Ordering::Acquire)
     }

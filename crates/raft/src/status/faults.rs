@@ -32,7 +32,7 @@ impl FaultReporter {
         }
     }
 
-    /// Raises a fault if the thread that holds the guard panics.
+    /// Returns a guard that raises a fault if the thread that holds it panics.
     pub(crate) fn guard(&self, thread: &'static str) -> PanicGuard {
         PanicGuard {
             reporter: self.clone(),

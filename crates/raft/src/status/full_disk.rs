@@ -15,11 +15,11 @@ use std::{
 };
 use sternpost_storage::Fault;
 
-/// The retry interval on a full disk. Reads continue meanwhile. Proposals wait, and new ones are
-/// refused once too many are waiting.
+/// The retry interval on a full disk. While the disk is full, reads continue and proposals wait.
+/// New proposals are refused once too many are waiting.
 pub(crate) const FULL_DISK_RETRY: Duration = Duration::from_secs(1);
 
-/// Free space that is sufficient for a flush of all memtables.
+/// The amount of free space that is enough to flush all memtables.
 const FREE_BYTES_MIN: u64 = 128 << 20;
 
 /// How long the engine may take to notice free space. It checks every five seconds.
@@ -29,7 +29,7 @@ const ENGINE_RESUME_TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) struct FullDisk {
     dir: PathBuf,
     counters: Arc<NodeCounters>,
-    /// When enough space became available, while the engine still reports a full disk.
+    /// The time at which enough space became free. Set while the engine still reports a full disk.
     has_space_since: Option<Instant>,
     /// The time of the last wait. If the next wait comes much later, the disk has filled up a
     /// second time.

@@ -1,5 +1,6 @@
-//! The node's current status, which any thread can read at any time: proposals in flight, committed
-//! and applied indexes, writes that are waiting for a disk, faults, and the stop signal.
+//! The node's current status, which any thread can read at any time. It covers the proposals in
+//! flight, the committed and applied indexes, and writes that are waiting for a disk. It also
+//! includes faults and the stop signal.
 //!
 //! Threads share this information without blocking each other.
 

@@ -16,8 +16,9 @@ use std::{collections::BTreeMap, io, sync::Arc};
 /// The size of the files that the fuzzer creates.
 const FILE_BYTES: u64 = 512;
 
-/// Opens arbitrary bytes as a log: as whole files, as the data after an intact header, and as
-/// records with correct checksums, so that all decoders are reached. No decoder may panic.
+/// Opens arbitrary bytes as a log, and checks that no decoder panics. To reach all decoders, the
+/// bytes are used in three ways: as whole files, as the data after an intact header, and as the
+/// contents of records with correct checksums.
 pub fn fuzz_log_records(data: &[u8]) {
     let files = MemoryFiles::default();
     let at = data.first().map_or(0, |byte| usize::from(*byte));

@@ -101,7 +101,7 @@ pub fn open(options: NodeOptions, ground: SimSetup) -> Result<Parts, OpenError> 
 pub struct LogTurns(LogStore);
 
 impl LogTurns {
-    /// Writes and syncs the queued records; false once the log has stopped.
+    /// Writes and syncs the queued records. Returns false once the log has stopped.
     pub fn turn(&self) -> bool {
         self.0.turn()
     }
@@ -116,7 +116,7 @@ impl LogTurns {
 pub struct ApplyTurns(ApplyLoop);
 
 impl ApplyTurns {
-    /// Runs the queued apply jobs; false once the worker has stopped.
+    /// Runs the queued apply jobs. Returns false once the worker has stopped.
     pub fn turn(&mut self) -> bool {
         self.0.turn()
     }
@@ -157,7 +157,7 @@ impl Opening {
     }
 }
 
-/// Stops a node gracefully. If this is dropped, only the raft task ends.
+/// A handle that stops a node gracefully. Dropping the handle only ends the raft task.
 pub struct Stop {
     stop: watch::Sender<bool>,
     context: Context,

@@ -28,7 +28,7 @@ fn invalid(detail: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, detail.into())
 }
 
-/// Reports progress to the sender. Fails once the sender has disconnected.
+/// Reports progress to the sender. Reporting fails once the sender has disconnected.
 pub(super) struct Working {
     pub(super) progress: mpsc::Sender<SnapshotProgress>,
     pub(super) bytes: u64,
@@ -183,8 +183,8 @@ impl IncomingState {
                 )));
             }
             if let Err(error) = open.sync_all() {
-                // The kernel now considers the pages clean, although they may not be on disk. The
-                // next transfer must not continue with them.
+                // After a failed sync, the kernel considers the pages clean although they may not
+                // be on disk. Remove the file, so that the next transfer does not resume from it.
                 fs::remove_file(&path)?;
                 return Err(error);
             }
@@ -213,7 +213,8 @@ impl IncomingState {
     }
 }
 
-/// The files that an interrupted transfer of the same state left behind. Removes everything else.
+/// Returns the files left by an interrupted transfer of the same state. Removes everything else in
+/// `dir`.
 fn leftovers(dir: &Path, files: &[SnapshotFile]) -> io::Result<BTreeMap<String, PathBuf>> {
     let wanted: BTreeMap<&str, u64> = files
         .iter()

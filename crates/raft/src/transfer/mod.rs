@@ -2,9 +2,9 @@
 //!
 //! The sender (`send`, `upload`) makes a checkpoint of its store, which links to the store's files,
 //! and streams those files. The receiver (`receive`, `incoming`) keeps the files even if the
-//! connection breaks, checks all of them, and passes the snapshot to openraft, which decides
-//! whether it is still needed. Then the apply thread installs the snapshot (`apply/install`).
-//! `report` reports transfers to the observer.
+//! connection breaks. Once it has verified all of them, it passes the snapshot to openraft, which
+//! decides whether the snapshot is still needed. Then the apply thread installs the snapshot
+//! (`apply/install`). The `report` module tells the observer about transfers.
 
 #[cfg(any(test, feature = "testing"))]
 pub(crate) mod fuzz;

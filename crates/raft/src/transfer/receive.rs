@@ -1,5 +1,5 @@
-//! The receiver: accepts a snapshot from another member, one at a time, and passes it to openraft
-//! once it is complete.
+//! The receiver: accepts snapshots from other members, one at a time, and passes each complete
+//! snapshot to openraft.
 
 use super::{
     incoming::{IncomingState, Working},
@@ -136,9 +136,9 @@ impl Receiver {
         stream::select(steps, work.into_stream()).boxed()
     }
 
-    /// Returns this member's vote. If that vote is not newer than the leader's, the leader
-    /// concludes that this member holds the whole snapshot durably, and counts the member toward a
-    /// quorum.
+    /// Runs the transfer and returns this member's vote. If that vote is not newer than the
+    /// leader's, the leader concludes that this member holds the whole snapshot durably. The leader
+    /// then counts this member toward a quorum.
     async fn run<S, E>(
         mut self,
         mut uploads: S,

@@ -6,8 +6,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// A transfer in progress. It is reported as aborted if this is dropped before
-/// [`SnapshotTransfer::succeeded`].
+/// A transfer in progress. Dropping it without calling [`SnapshotTransfer::succeeded`] reports the
+/// transfer as aborted.
 pub(crate) struct SnapshotTransfer {
     observer: Arc<dyn Observer>,
     direction: TransferDirection,

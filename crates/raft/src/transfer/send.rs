@@ -34,8 +34,9 @@ pub(crate) enum SendError {
     /// The transfer failed. The next transfer resumes where this one stopped.
     #[error("{0}")]
     Failed(String),
-    /// All files were sent, but heavy writes caused the log after the snapshot to be purged
-    /// meanwhile. The next transfer sends only the changes, and should follow at once.
+    /// All files were sent, but in the meantime heavy write load forced a purge of the log entries
+    /// that follow the snapshot. The next transfer sends only the changes, and should start at
+    /// once.
     #[error("{0}")]
     LogPurged(String),
 }
@@ -88,11 +89,11 @@ where
     outcome
 }
 
-/// Waits until the upload fails, and returns why. Never returns if it succeeds.
+/// Waits until the upload fails, and returns the reason. Never returns if the upload succeeds.
 async fn failed(upload: &mut JoinHandle<io::Result<()>>) -> SendError {
     match upload.await {
         Ok(Ok(())) => std::future::pending().await,
-        // The receiver has ended the transfer, and reports the reason.
+        // The receiver has ended the transfer. Wait for the receiver to report the reason.
         Ok(Err(error)) if error.kind() == ErrorKind::BrokenPipe => std::future::pending().await,
         Ok(Err(error)) if error.kind() == ErrorKind::Interrupted => {
             SendError::LogPurged(error.to_string())
@@ -121,7 +122,8 @@ where
         match step.step {
             Some(Step::Have(parts)) => {
                 let have = have.take().ok_or("the receiver has answered twice")?;
-                // If the upload has ended, it reports the reason.
+                // Sending fails only if the upload has ended, and then the upload reports the
+                // reason.
                 let _ = have.send(parts.parts);
             }
             Some(Step::Done(done)) => {

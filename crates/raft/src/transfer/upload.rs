@@ -42,7 +42,7 @@ pub(super) struct Upload {
     pub(super) purged_flag: LogPurgedFlag,
 }
 
-/// A checkpoint that is removed when this is dropped.
+/// A temporary checkpoint. Dropping this value removes the checkpoint's directory.
 struct TempCheckpoint(PathBuf);
 
 impl Drop for TempCheckpoint {
@@ -61,9 +61,9 @@ impl Upload {
     /// Copies the store and sends its files. This call blocks, and returns early if the receiver
     /// stops accepting chunks.
     ///
-    /// If the log after the snapshot has been purged, the receiver does not install the snapshot,
-    /// because it would need another one at once. It keeps the files instead, most of which are
-    /// part of the next snapshot.
+    /// If the log entries that follow the snapshot have been purged, the receiver does not install
+    /// the snapshot, because it would need another one at once. The receiver still keeps the files,
+    /// because most of them are also part of the next snapshot.
     pub(super) fn run(self) -> io::Result<()> {
         let begun = Instant::now();
         let copy = TempCheckpoint(self.snapshots.outgoing());

@@ -50,7 +50,7 @@ pub fn vote_from_message(message: &internal::Vote) -> Vote {
     }
 }
 
-/// Converts a membership to a message: voters and nodes sorted by ID.
+/// Converts a membership to a message, in which the voters and the nodes are sorted by ID.
 pub fn membership_to_message(membership: &Membership) -> internal::Membership {
     let configs = membership.get_joint_config().iter();
     let nodes = membership.nodes();
@@ -64,8 +64,8 @@ pub fn membership_to_message(membership: &Membership) -> internal::Membership {
     }
 }
 
-/// Converts a message to a membership. Fails if a voter has no node or a set of voters
-/// is empty.
+/// Converts a message to a membership. Fails if a set of voters is empty, or if a voter is missing
+/// from the list of nodes.
 pub fn membership_from_message(message: internal::Membership) -> io::Result<Membership> {
     let configs: Vec<BTreeSet<u64>> = message
         .configs

@@ -9,7 +9,8 @@ pub(crate) fn is_removed(reads: &ReadHandle, member: u64) -> bool {
     reads.view().is_removed_member(MemberId(member))
 }
 
-/// The target voters of a joint configuration; `None` if the configuration is not joint.
+/// The set of voters that a joint configuration is changing to. `None` if the configuration is not
+/// joint.
 pub(crate) fn joint_target(membership: &StoredMembership) -> Option<BTreeSet<u64>> {
     match membership.membership().get_joint_config().as_slice() {
         [_, .., target] => Some(target.clone()),
@@ -33,7 +34,7 @@ pub(crate) fn is_only_member(membership: &StoredMembership, member: u64) -> bool
     is_sole_voter(membership, member) && !has_others(membership.membership())
 }
 
-/// Whether `member` is a learner that has no vote until an operator promotes it. A member that
+/// Whether `member` is a learner, which can't vote until an operator promotes it. A member that
 /// joins as a voter doesn't count as a learner, even while it is still catching up.
 pub(crate) fn is_learner(membership: &StoredMembership, member: u64) -> bool {
     let membership = membership.membership();

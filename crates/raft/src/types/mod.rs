@@ -1,5 +1,5 @@
-//! Values that all other modules use: log entries and their commands, member identities, leadership
-//! and errors. Nothing here starts a task or waits.
+//! Types that all other modules use: log entries, commands, member identities, leadership and
+//! errors. Nothing here starts a task or waits.
 //!
 //! `raft` defines aliases for openraft's types, and `codec` maps those types to our protobuf
 //! messages.

@@ -32,9 +32,9 @@ impl Data {
         })))
     }
 
-    /// Decodes a proposal that a follower has forwarded to the leader of `term`. `None` if the
-    /// bytes are not a command, or if the command's fence (`proposed_in_term` in its header) is not
-    /// that term.
+    /// Decodes a proposal that a follower has forwarded to the leader of `term`. Returns `None` if
+    /// the bytes are not a command, or if the command is not fenced to that term. The fence is the
+    /// field `proposed_in_term` in the command's header.
     pub(crate) fn forwarded(encoded: Bytes, term: u64) -> Option<Self> {
         let data = Self::from_encoded(encoded);
         let header = data.command().ok()?.header.as_ref()?;
@@ -93,7 +93,7 @@ impl Proposal {
         &self.encoded
     }
 
-    /// The command; its bytes fields are slices of `encoded`.
+    /// The decoded command. Its `Bytes` fields are slices of `encoded`.
     pub fn command(&self) -> Result<&Arc<Command>, DecodeError> {
         if let Some(command) = self.command.get() {
             return Ok(command);

@@ -17,7 +17,8 @@ const BUFFER_KEPT_MAX: usize = 4 << 20;
 /// Records that were queued since the last write.
 #[derive(Default)]
 pub struct Batch {
-    /// Space for a mark, then records without checksums.
+    /// The bytes to write. They begin with space for a durability mark, which is followed by the
+    /// records. The checksums are not filled in yet.
     pub bytes: Vec<u8>,
     /// The changes that the records make, each with the length of its record.
     pub ops: Vec<(Op, u32)>,

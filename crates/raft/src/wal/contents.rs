@@ -1,8 +1,8 @@
 //! Inspects the log's directory before anything is opened.
 //!
-//! The directory may be a separate volume, which contains `lost+found` or `.snapshot` from the
-//! start, and operators may keep files there. None of that is a log. Only entries in a Sternpost
-//! log prove that this member has taken part in its cluster.
+//! The directory may contain files that are not part of a log. If it is a separate volume, it
+//! contains `lost+found` or `.snapshot` from the start, and operators may keep files there too.
+//! Only entries in a Sternpost log prove that this member has taken part in its cluster.
 
 use super::{
     files::Directory,
@@ -19,8 +19,8 @@ const OTHERS_MAX: usize = 10;
 pub struct Contents {
     /// Whether a log exists, even one whose creation was interrupted.
     pub has_log: bool,
-    /// The log contains more than the entry that bootstraps a cluster. Otherwise the member may
-    /// have lost its data, and must ask its peers whether it has run before.
+    /// Whether the log contains more than the entry that bootstraps a cluster. If it doesn't, the
+    /// member may have lost its data, and must ask its peers whether it has run before.
     pub has_entries: bool,
     /// The names of a few other files and directories, which the log does not touch.
     pub others: Vec<String>,
@@ -126,7 +126,8 @@ mod tests {
         LogStore::open(&options, Arc::new(TestObserver)).unwrap().0
     }
 
-    /// Creates unrelated files and directories, such as a volume or an operator may leave there.
+    /// Creates unrelated files and directories, like those that come with a volume or that an
+    /// operator might leave in it.
     fn add_unrelated(dir: &Path) -> [&'static str; 6] {
         let others = [
             ".snapshot",
@@ -156,8 +157,8 @@ mod tests {
         assert_eq!(contents().others, others);
         assert!(!contents().has_log && !contents().has_entries);
 
-        // First starts that were interrupted: after the log's header, after a vote, and after the
-        // entry that bootstraps a cluster.
+        // Simulate a first start that is interrupted at three points: after the log's header is
+        // written, after a vote, and after the entry that bootstraps a cluster.
         open(dir.path()).close();
         assert!(contents().has_log && !contents().has_entries);
         let mut log = open(dir.path());

@@ -2,8 +2,9 @@
 //! disk.
 //!
 //! A purge must work without free space. The purge record may be queued behind records that are
-//! waiting for space, so the segments are removed before the purge record is written. Until then,
-//! the purge is recorded in the name of a file (a purge note).
+//! waiting for space, so the segments are removed before the purge record is written. Until the
+//! record is written, a purge note stands in for it. A purge note is a file whose name records the
+//! purge.
 
 use super::{
     segment::{self, SPARE},
@@ -26,8 +27,8 @@ impl Writer {
         self.spare.is_none() && self.active.remaining() < self.segment_bytes / 2
     }
 
-    /// Whether the active segment is the only file. If other processes then fill the disk, the log
-    /// can't continue after this segment, and has no older segment to purge.
+    /// Whether the active segment is the log's only file. In that case, if other processes fill the
+    /// disk, the log can neither create a next segment nor free an older one.
     pub(super) fn has_single_file(&self) -> bool {
         self.spare.is_none() && self.shared.inner.lock().index.segments.len() == 1
     }
@@ -36,7 +37,7 @@ impl Writer {
     pub(super) fn make_spare(&mut self) -> io::Result<()> {
         let files = &self.shared.files;
         let large = self.load.is_heavy.then_some(LOADED_SEGMENT_BYTES);
-        // If there is no space for a large segment, there may be for one of the normal size.
+        // If a large segment does not fit on the disk, a segment of the normal size still may.
         let created = large
             .filter(|large| *large > self.segment_bytes)
             .and_then(|large| files.create(SPARE, large).ok())
@@ -81,8 +82,8 @@ impl Writer {
             && inner.index.removable(purged.index) > 0
         {
             drop(inner);
-            // The purge record may have only just been written, and must be durable before segments
-            // are removed.
+            // Sync first: the purge record may have been written just now, and it must be durable
+            // before segments are removed.
             self.sync()?;
             return self.free_segments(purged.index);
         }
@@ -106,9 +107,9 @@ impl Writer {
     fn purge_without_record(&mut self, upto: LogId) -> Result<(), Halt> {
         let files = self.shared.files.clone();
         if self.shared.stored_id(upto.index) != Some(upto) {
-            // This purge follows a snapshot install, and the files still contain a different
-            // history. The files will match the snapshot only once the records queued ahead of the
-            // purge are written.
+            // Skip the purge for now. It follows a snapshot install, and the files still contain
+            // entries that don't match the snapshot. The files will match only once the records
+            // queued ahead of the purge are written.
             return Ok(());
         }
         let mut inner = self.shared.inner.lock();

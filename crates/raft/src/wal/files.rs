@@ -1,5 +1,5 @@
-//! The file operations that the log needs, as traits. Tests use files that lose unsynced data or
-//! fail on demand.
+//! Traits for the file operations that the log needs. Tests implement them with files that lose
+//! unsynced data or fail on demand.
 
 use std::{
     fs, io,
@@ -259,7 +259,7 @@ mod tests {
         second.lock().unwrap();
     }
 
-    /// The parent of such a path is the empty path, which can't be opened for a sync.
+    /// The parent of a bare relative name is the empty path, which can't be opened for a sync.
     #[test]
     fn a_directory_with_a_bare_relative_name_is_created() {
         let dir = tempfile::tempdir_in(".").unwrap();

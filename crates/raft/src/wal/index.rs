@@ -35,8 +35,9 @@ pub struct Index {
 }
 
 impl Index {
-    /// Creates the index as of the start of the oldest segment. That segment's header may list
-    /// unpurged entries in earlier segments; a later purge must have covered those entries.
+    /// Creates the index as of the start of the oldest segment. According to that segment's header,
+    /// earlier segments may have held entries that were not yet purged. A later purge record must
+    /// cover those entries.
     pub fn starting_at(marks: Marks) -> Self {
         Self {
             base: marks.end(),
@@ -130,7 +131,7 @@ impl Index {
         }
     }
 
-    /// The index at which the newest `bytes_max` bytes of records begin.
+    /// The entry index at which the newest `bytes_max` bytes of records begin.
     pub fn first_within(&self, bytes_max: u64) -> u64 {
         let (mut low, mut high) = (self.base, self.base + self.positions.len() as u64);
         while low < high {
@@ -247,7 +248,8 @@ mod tests {
         assert_eq!(bytes, [900 + 1000 + 150, 900 + 150, 50, 0]);
     }
 
-    /// An index of one segment with `entries`. Their records have 50 bytes each and no gaps.
+    /// Returns an index with `entries` in one segment. Each record is 50 bytes long, and there are
+    /// no gaps between the records.
     fn index_of(entries: std::ops::Range<u64>) -> Index {
         let dir = tempfile::tempdir().unwrap();
         let files = Directory::open(dir.path(), false).unwrap();

@@ -193,9 +193,9 @@ impl Wal {
         self.shared.writing.begin();
         drop(inner);
         // For a small append, two thread switches cost more than the write. So the caller writes
-        // inline if this thread has nothing else to do meanwhile. That is true for a sole member,
-        // which has no peers, and for a follower, which can't respond until the entry is durable. A
-        // leader with followers has to send the entry to them first.
+        // inline if its thread has nothing else to do meanwhile. A sole member has nothing else to
+        // do because it has no peers. Neither does a follower, because it can't respond until the
+        // entry is durable. But a leader with followers has to send them the entry first.
         let sent_first = !alone && !follows;
         if small && sent_first && inline_task {
             self.shared.wake_inline.notify_one();
@@ -276,9 +276,9 @@ impl Wal {
         self.shared.inner.lock().is_low_on_space
     }
 
-    /// Records the committed hint (the last entry known to be committed), which is written together
-    /// with the next records. A member that starts without the hint learns from the next leader
-    /// what is committed.
+    /// Records the committed hint (the last entry known to be committed). The hint is written
+    /// together with the next records. If a member starts without the hint, the next leader tells
+    /// it which entries are committed.
     pub fn save_committed(&self, committed: Option<LogId>) -> io::Result<()> {
         let mut inner = self.shared.open()?;
         if inner.tail.marks.committed == committed {
@@ -325,8 +325,8 @@ impl Wal {
         self.shared.wake.notify_one();
     }
 
-    /// Returns the entries of `range` that the log contains, from the start of the range: up to
-    /// `bytes_max` bytes, but at least one entry.
+    /// Reads the entries in `range` that the log contains, starting with the first. Returns up to
+    /// `bytes_max` bytes of entries, but at least one entry.
     pub fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let inner = self.shared.inner.lock();
         let marks = inner.tail.marks;
@@ -407,12 +407,13 @@ impl Drop for Wal {
 ///
 /// After a process crash without a reboot, some records may exist only in the kernel's page cache,
 /// and their last fdatasync may have failed. The kernel then considers the pages clean, and another
-/// fdatasync would succeed without writing them. So all records that no mark confirms as durable
-/// are rewritten. They are rewritten in place with identical bytes, because the power may fail at
-/// any moment.
+/// fdatasync would succeed without writing them. So this function rewrites every record unless a
+/// durability mark confirms that it is durable. The records are rewritten in place with identical
+/// bytes, because the power may fail at any moment.
 ///
-/// The new mark contains the number of times the log has been opened. This makes the checksums of
-/// all later records differ from those of records that an interrupted write may have left behind.
+/// The function also writes a new mark, which contains the number of times the log has been opened.
+/// That number changes the running checksum, so the checksums of all later records differ from
+/// those of any records left behind by an interrupted write.
 fn resume(files: &dyn Files, active: &mut Active) -> io::Result<()> {
     files.sync_dir()?;
     active.rewrite_unsynced()?;

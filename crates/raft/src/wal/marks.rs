@@ -1,8 +1,8 @@
 //! The log's first and last positions, and how each record changes them.
 //!
-//! Callers apply these rules to the changes that they request, the writer to the changes that it
-//! has written, and recovery to the changes that it reads back. So the three views of the log can't
-//! disagree.
+//! Callers, the writer and recovery all use these rules, so their three views of the log can't
+//! disagree. Callers apply the rules to the changes that they request. The writer applies them to
+//! the changes that it has written, and recovery applies them to the changes that it reads back.
 
 use crate::types::{LogId, Vote};
 use std::io;

@@ -31,7 +31,8 @@ pub mod kind {
     pub const MARK: u8 = 2;
     /// A vote (`internal::Vote`).
     pub const VOTE: u8 = 3;
-    /// Term, index, and an entry (`internal::LogEntry` without position).
+    /// An appended entry: its term, its index, and then an `internal::LogEntry` without its log
+    /// position.
     pub const APPEND: u8 = 4;
     /// Term and index of the last entry that is kept; empty if no entry is kept.
     pub const TRUNCATE: u8 = 5;
@@ -71,8 +72,9 @@ impl Mark {
         record
     }
 
-    /// Decodes the payload of a mark. `None` if it is not a mark of this segment. The payload has a
-    /// separate checksum, which is valid even if the chain before the mark is broken.
+    /// Decodes the payload of a mark. Returns `None` if the payload is not a mark of this segment.
+    /// The payload has a separate checksum, which can be verified even if the checksum chain before
+    /// the mark is broken.
     pub fn decode(payload: &[u8], seed: u32) -> Option<Self> {
         let payload: &[u8; MARK_PAYLOAD] = payload.try_into().ok()?;
         let check = crc32c::crc32c_append(seed, &payload[..24]);
@@ -190,7 +192,7 @@ impl Raw<'_> {
         })
     }
 
-    /// Decodes the entry in the record, copied into new memory.
+    /// Decodes the record's entry from a new copy of its bytes.
     pub fn entry(&self) -> io::Result<Entry> {
         let bad = || io::Error::new(io::ErrorKind::InvalidData, "not an entry");
         if self.kind != kind::APPEND || self.payload.len() < ID_LEN {
@@ -244,9 +246,9 @@ fn is_zero(bytes: &[u8]) -> bool {
     bytes.iter().fold(0, |all, byte| all | byte) == 0
 }
 
-/// Bytes searched at a time.
+/// The number of bytes that are searched at a time.
 const BLOCK: usize = 4096;
-/// Bytes read ahead at a time.
+/// The number of bytes that are read ahead at a time.
 const WINDOW: usize = 1 << 20;
 
 /// A sliding read buffer over a file.

@@ -5,10 +5,10 @@
 //!   point.
 //! - In the last segment, reading ends at the first bytes that are not a valid record. If a later
 //!   mark says that the log was durable beyond that point, acknowledged data is damaged and the log
-//!   does not open. Otherwise, the bytes are a write that a crash interrupted, or the old content
-//!   of a recycled file, and the log continues from there.
-//! - Records that no mark confirms as durable may be in the kernel's page cache only. They are
-//!   written again before the log is used (`resume` in `log`).
+//!   does not open. Otherwise, the bytes come from a write that a crash interrupted, or are the old
+//!   content of a recycled file. New records are then written from that point on.
+//! - Unless a mark confirms that a record is durable, the record may exist only in the kernel's
+//!   page cache. Such records are written again before the log is used (`resume` in `log`).
 //! - Any other inconsistency is an error that names the file and the offset, and says what to do. A
 //!   log is never repaired by guessing.
 
@@ -419,7 +419,8 @@ mod tests {
         assert_eq!((marks.first, marks.end()), (3, 4));
     }
 
-    /// Equal counts would let the records of an interrupted write become valid again.
+    /// If two openings used the same count, the records left by an interrupted write could become
+    /// valid again.
     #[test]
     fn each_opening_writes_its_marks_with_a_new_count() {
         let mut log = TestLog::new();
@@ -456,7 +457,8 @@ mod tests {
         log.active.sync().unwrap();
         let damaged = log.append(1);
         log.damage(damaged);
-        // The mark of this write says that the log was durable exactly up to the damage.
+        // The mark of this write says that the log was durable only up to the offset where the
+        // damage begins.
         log.append(2);
         let recovered = log.recovered();
         assert_eq!(recovered.marks().last, Some(log_id(1, 0)));

@@ -21,15 +21,15 @@ struct Reading {
     segment: Arc<Segment>,
     /// The offset of the next record, and the running checksum at that offset.
     at: (u64, u32),
-    /// The end offset and running checksum of the last record, according to the next segment's
-    /// header.
+    /// The end offset and running checksum of the segment's final record, as stated in the next
+    /// segment's header.
     end: (u64, u32),
 }
 
 impl LogScrubber {
     /// Reads about `bytes_max` more bytes. Returns the number of bytes read, or `None` at the end
-    /// of a round; the call after that begins a new round. An error names the file and the damage,
-    /// and the next call continues with the next segment.
+    /// of a round. After `None`, the next call begins a new round. An error names the file and the
+    /// damage. After an error, the next call continues with the next segment.
     pub(crate) fn step(&mut self, log: &LogStore, bytes_max: u64) -> Result<Option<u64>, String> {
         let (segment, reading) = match self.reading.take() {
             Some(reading) => (reading.segment.clone(), Ok(reading)),
@@ -173,7 +173,7 @@ mod tests {
 
     #[test]
     fn a_step_ends_with_the_record_that_reaches_its_byte_limit() {
-        // Ten records of 25 bytes, from offset 100 on.
+        // Write ten records of 25 bytes each, starting at offset 100.
         let (mut bytes, mut crc) = (vec![0; 100], 0);
         for index in 0..10 {
             let start = bytes.len();

@@ -150,8 +150,9 @@ impl Active {
         Ok(())
     }
 
-    /// Records that the next segment exists, so that recovery notices if that segment is missing.
-    /// The seal is only a hint: it is not synced, and the log opens without it.
+    /// Writes the seal, which records that the next segment exists, so that recovery notices if
+    /// that segment is missing. The seal is only a hint: it is not synced, and the log can be
+    /// opened without it.
     pub fn seal(&self) -> io::Result<()> {
         let mut bytes = Vec::new();
         record::push(&mut bytes, kind::SEAL, |_| {});

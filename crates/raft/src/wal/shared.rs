@@ -35,13 +35,14 @@ pub(super) struct Inner {
     pub(super) tail: Tail,
     pub(super) index: Index,
     pub(super) pending: Batch,
-    /// Records in `pending`, or left over from an inline write, must be written soon.
+    /// Whether some records must be written soon. They are either in `pending` or left over from an
+    /// inline write.
     pub(super) urgent: bool,
     /// Whether the cluster has only this member: see `Wal::set_alone`.
     pub(super) alone: bool,
     /// Another member is the leader: see `Wal::set_follows`.
     pub(super) follows: bool,
-    /// A task runs `Wal::write_inline`.
+    /// Whether a task is running `Wal::write_inline`.
     pub(super) inline_task: bool,
     /// The disk has no space for the next segment.
     pub(super) is_low_on_space: bool,
@@ -92,7 +93,8 @@ impl Shared {
             .send_if_modified(|then| std::mem::replace(then, now) != now);
     }
 
-    /// The ID of an entry in the files. `None` if they don't contain it or can't be read.
+    /// The ID of the entry at `index`, as stored in the files. `None` if the files don't contain
+    /// the entry or can't be read.
     pub(super) fn stored_id(&self, index: u64) -> Option<LogId> {
         let stretches = {
             let inner = self.inner.lock();

@@ -37,8 +37,9 @@ use std::{
 };
 use sternpost_storage::failpoint;
 
-/// The size of a segment. It is small because two segments always exist, one in use and one spare,
-/// and because the store is flushed at least once per 32 MiB of log.
+/// The size of a segment. It is small for two reasons. Two segments always take up disk space, one
+/// in use and one spare. Also, the store is flushed at least once per 32 MiB of log, so the log can
+/// be purged in small steps.
 pub const SEGMENT_BYTES: u64 = 8 << 20;
 /// The maximum size of a read for replication or apply, unless a single entry is larger. This much
 /// fits into one message to a peer.
@@ -143,8 +144,8 @@ impl LogStore {
         self
     }
 
-    /// Reports how far the log is durable on this member. An entry is applied only once it is
-    /// durable.
+    /// Reports how far the log is durable on this member. An entry is applied only once the entry
+    /// is durable.
     pub fn durable(&self) -> Durable {
         self.wal.durable()
     }
@@ -194,12 +195,15 @@ impl LogStore {
     }
 
     /// If openraft is waiting for a vote to be written, purges the log up to `upto`. The store must
-    /// have flushed up to that entry. On a full disk, the vote can't be written before a purge has
-    /// freed space, and openraft can't request the purge while it waits. openraft requests the same
-    /// purge later.
+    /// have flushed up to that entry.
+    ///
+    /// This avoids a deadlock on a full disk. The vote can't be written until a purge has freed
+    /// space, but openraft can't request a purge while it waits for the vote. Later, openraft
+    /// requests the same purge itself.
     pub(crate) fn purge_before_vote(&self, upto: LogId) -> io::Result<()> {
         let is_new = self.wal.marks().purged < Some(upto);
-        // If the log contradicts an installed snapshot, openraft has to repair it.
+        // Don't purge if the log conflicts with an installed snapshot, because openraft has to
+        // repair the log in that case.
         match self.wal.vote_waits() && is_new && self.wal.has_stored(upto) {
             true => self.wal.purge(upto),
             false => Ok(()),
@@ -279,8 +283,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(self.wal.vote())
     }
 
-    /// Returns no entries if `start` is purged: the caller would mistake the first returned entry
-    /// for `start`.
+    /// Returns no entries if the entry at `start` has been purged. Otherwise, the caller would
+    /// mistake the first returned entry for the one at `start`.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let mut entries = self.wal.read(start..end, LIMITED_BYTES_MAX)?;
         if entries

@@ -4,7 +4,7 @@ use crate::{
     wal::log::fixture::{SEGMENT_BYTES, TestLog},
 };
 
-/// Runs the writer's reaction to a full disk.
+/// Runs the code with which the writer handles a full disk.
 fn wait_for_space(log: &TestLog) {
     let full = io::ErrorKind::StorageFull.into();
     assert!(log.writer().wait_for_space(&full).is_ok());

@@ -24,7 +24,7 @@ pub const IDENTITY: Identity = Identity {
     cluster_id: 7,
 };
 
-/// The faults of a disk, and the operations that it has seen.
+/// The faults to inject into a disk, and a record of the operations on it.
 #[derive(Default)]
 pub struct DiskState {
     /// The size of the largest file that can be created. `None` if there is no limit.
@@ -207,8 +207,8 @@ impl TestLog {
         self.wal.append(entries, IOFlushed::noop()).unwrap();
     }
 
-    /// Queues one entry, so that the next batch leaves exactly `remaining` bytes of the active
-    /// segment free.
+    /// Queues one entry, sized so that the next batch leaves exactly `remaining` bytes of the
+    /// active segment free.
     pub fn append_leaving(&self, remaining: u64) {
         let queued = self.wal.shared.inner.lock().pending.bytes.len();
         let length = (self.writer().active.remaining() - remaining) as usize - queued.max(MARK_LEN);
