@@ -1,5 +1,5 @@
-//! Members whose data is older than what they have acknowledged. The cluster has two members, and
-//! the test acts as the other one.
+//! Tests of members whose data is older than what they have acknowledged. Each cluster has two
+//! members: member 1 is real, and the test acts as member 2.
 #![allow(clippy::unwrap_used)]
 
 mod nodes;
@@ -23,7 +23,7 @@ use sternpost_raft::{
 };
 use tokio::time::{sleep, timeout};
 
-/// A timeout that no step reaches unless the machine stalls.
+/// A timeout so long that it only expires if the machine stalls.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A fake member 2, which the test controls.
@@ -37,7 +37,7 @@ struct PeerState {
     /// Member 2 reports a conflict for every append, as if it had lost the entries that it
     /// acknowledged.
     has_lost_log: AtomicBool,
-    /// How often entries were sent to member 2.
+    /// The number of times that entries were sent to member 2.
     appends: AtomicUsize,
     /// The last acknowledgement that member 2 has received from member 1. If it is `None`, calls of
     /// `Members` fail.
@@ -155,7 +155,7 @@ fn two(dir: &Path, other: &FakePeer, faults: &Arc<Faults>) -> NodeOptions {
     }
 }
 
-/// Otherwise the leader would send the same entries again at once, in a busy loop.
+/// Without the backoff, the leader would send the same entries again at once, in a busy loop.
 #[tokio::test]
 async fn leader_backs_off_from_a_follower_that_lost_acknowledged_entries() {
     let (dir, other) = (tempfile::tempdir().unwrap(), FakePeer::default());
@@ -169,7 +169,7 @@ async fn leader_backs_off_from_a_follower_that_lost_acknowledged_entries() {
     sleep(Duration::from_secs(2)).await;
     let sent = other.0.appends.load(Ordering::Relaxed) - before;
     assert!(sent < 20, "entries were sent {sent} times in two seconds");
-    // The follower has its data back.
+    // Simulate that the follower's data has been restored.
     other.0.has_lost_log.store(false, Ordering::Relaxed);
     node.leadership().wait_for(|now| now.leads).await.unwrap();
     timeout(TIMEOUT, node.propose(put("c", "3")))

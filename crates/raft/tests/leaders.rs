@@ -10,7 +10,7 @@ use sternpost_raft::{MembershipChange, ProposeError};
 use sternpost_storage::Rejection;
 use tokio::time::{sleep, timeout};
 
-/// A timeout that no step reaches unless the machine stalls.
+/// A timeout so long that it only expires if the machine stalls.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The number of reads sent to a member that must not answer yet, and the timeout of each read.
 const EARLY_READS: u32 = 20;
@@ -50,7 +50,7 @@ async fn a_proposal_bound_to_an_earlier_term_is_rejected() {
 }
 
 /// A leader may make promises, such as lease renewals, for one election timeout after a quorum has
-/// confirmed it. That time must be over before another leader is elected.
+/// confirmed its leadership. That period must end before another leader is elected.
 #[tokio::test]
 async fn an_isolated_leader_is_unconfirmed_once_its_successor_is_elected() {
     let mut cluster = with_timeout(Cluster::start(3)).await;

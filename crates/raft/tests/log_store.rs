@@ -161,7 +161,7 @@ fn acknowledged_entries_survive_a_power_cut() {
 
 #[test]
 fn a_disk_that_lies_about_syncs_loses_entries() {
-    // Shows that the test above can fail.
+    // This shows that the previous test would notice entries that are lost in a power cut.
     run(async {
         let (files, mut log) = in_memory();
         files.lie_about_syncs();
@@ -292,7 +292,8 @@ fn a_sole_member_and_a_follower_sync_small_appends_without_the_writer_thread() {
         for role in roles {
             let (mut log, synced_here) = watched_log().await;
             role(&log);
-            // The writer thread may write as well while it prepares a segment.
+            // While the writer thread prepares a segment, it may write an append itself. So repeat
+            // until this thread has synced an append.
             let mut indexes = 1..1000;
             while !synced_here() {
                 let index = indexes.next().expect("some append is synced inline");

@@ -18,7 +18,7 @@ use sternpost_raft::{
 };
 use sternpost_storage::MemberId;
 
-/// A timeout that no step reaches unless the machine stalls.
+/// A timeout so long that it only expires if the machine stalls.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn learner(id: u64) -> MembershipChange {
@@ -44,7 +44,8 @@ async fn a_learner_is_added_and_permanently_removed() {
     let node = leading(options(dir.path())).await;
     assert!(node.is_alone());
     let index = node.change_membership(learner(2)).await.unwrap();
-    // A learner may have applied more than this member, and answers serializable reads.
+    // The member no longer counts as alone, because a learner answers serializable reads and may
+    // have applied more entries than this member.
     assert!(!node.is_alone());
     assert!(node.reads().view().applied().unwrap().index >= index);
     assert_eq!(members(&node), [(1, false), (2, true)]);
@@ -108,7 +109,7 @@ async fn without_its_quorum_a_member_is_stuck_until_a_new_cluster_is_forced() {
         learners_max: None,
     };
     node.change_membership(second).await.unwrap();
-    // The new member does not vote before it runs.
+    // The new member is not a voter until it runs, so this member is still a quorum.
     node.propose(put("key", "before")).await.unwrap();
     node.read_index().await.unwrap();
     let vote = MembershipChange::Promote { id: 2 };
@@ -161,8 +162,8 @@ async fn a_joining_member_never_bootstraps_a_cluster() {
     node.shutdown().await;
     drop(node);
 
-    // At the next start, the options describe a new cluster that contains the member. A wrong
-    // bootstrap would happen inside `open`, so the test doesn't have to wait for it.
+    // Restart the member with options that describe a new cluster, which it must not bootstrap. A
+    // bootstrap would happen inside `open`, so the test doesn't have to wait for one.
     let node = RaftNode::open(options(dir.path())).unwrap();
     assert_eq!(node.identity(), identity);
     assert!(members(&node).is_empty());
@@ -170,8 +171,9 @@ async fn a_joining_member_never_bootstraps_a_cluster() {
     node.shutdown().await;
 }
 
-/// A vote request says whether the candidate knows that the receiver has run before. If so, a
-/// receiver with a new log stops, unless a leader has contacted it since startup.
+/// A vote request has a flag that says that the candidate has seen the receiver run before. If the
+/// flag is set and the receiver's log is new, the receiver stops, unless a leader has contacted it
+/// since startup.
 #[tokio::test]
 async fn a_voter_that_lost_its_log_refuses_to_vote() {
     let two = |dir: &Path, faults: &Arc<Faults>| NodeOptions {
@@ -296,7 +298,8 @@ async fn reconnects_to_a_failing_peer_pause_between_attempts() {
     node.change_membership(silent).await.unwrap();
     let took = tokio::task::spawn_blocking(move || attempts.join().unwrap());
     let took = took.await.unwrap();
-    // Entries and heartbeats have separate connections, with a pause after each attempt.
+    // Entries and heartbeats use separate connections. Each of them pauses after every attempt to
+    // connect.
     assert!(took > Duration::from_millis(300), "{took:?}");
     node.shutdown().await;
 }

@@ -1,4 +1,4 @@
-//! A real node: openraft, the log on disk, RocksDB.
+//! Tests a real node, which runs openraft with the log on disk and RocksDB.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod nodes;
@@ -42,7 +42,7 @@ async fn puts_survive_a_restart() {
     }
     let (term, status) = (node.term(), node.status());
     assert_eq!(status.committed_index, status.applied_index);
-    // The bootstrap entry, the leader's first entry, and the puts.
+    // The index counts the bootstrap entry, the leader's first entry, and the puts.
     assert_eq!(status.applied_index, 102);
     let digest = node.reads().view().state_digest();
     node.shutdown().await;
@@ -181,7 +181,8 @@ async fn a_lagging_feed_reader_resumes_from_a_new_view() {
     let dir = tempfile::tempdir().unwrap();
     let node = leading(options(dir.path())).await;
     let (_, mut reader) = node.feed().subscribe();
-    // Sequential proposals make one chunk each. The feed's ring buffer holds fewer than 1100.
+    // Each sequential proposal produces one chunk. The feed's ring buffer holds fewer than 1100
+    // chunks.
     for _ in 0..1100 {
         node.propose(put("key", "value")).await.unwrap();
     }
@@ -253,7 +254,7 @@ fn a_thread_may_change_its_runtime() {
         let applied = nodes::runtime().block_on(async { node.propose(put("key", "value")).await });
         assert_eq!(applied.unwrap().revision, revision);
     }
-    // A proposal that is still queued when its runtime ends is proposed nevertheless.
+    // A proposal is submitted even if it is still queued when the caller's runtime shuts down.
     let runtime = nodes::runtime();
     let entered = runtime.enter();
     let mut left = Box::pin(node.propose(put("key", "left behind")));
@@ -295,8 +296,8 @@ async fn defragmentation_frees_space_on_an_idle_node() {
     node.shutdown().await;
 }
 
-/// The log doesn't grow with the data, because it is purged up to the last flush of the store. Each
-/// round of puts fills the cache of a sole voter, and still every put gets its answer.
+/// The log doesn't grow with the data, because it is purged up to the last flush of the store.
+/// Every put must be answered, although each round of puts fills the entry cache of a sole voter.
 #[tokio::test]
 async fn the_log_is_purged_behind_the_flush() {
     let dir = tempfile::tempdir().unwrap();
@@ -449,7 +450,7 @@ fn flushing_often(dir: &Path) -> sternpost_raft::NodeOptions {
     options
 }
 
-/// The child process that the next test kills. Does nothing unless `CHILD_DIR` is set.
+/// The body of the child process that the next test kills. Does nothing unless `CHILD_DIR` is set.
 #[test]
 fn child_that_puts_until_it_is_killed() {
     let Some(dir) = std::env::var_os(CHILD_DIR) else {
@@ -522,7 +523,7 @@ fn run_and_kill(dir: &Path, revision: i64) -> i64 {
     reached.expect("the child runs until it is killed")
 }
 
-/// The digest of a node that has made the child's puts without a crash.
+/// Returns the digest of a node that has applied the same puts as the child, but without a crash.
 async fn digest_of_puts(revision: i64) -> u32 {
     let dir = tempfile::tempdir().unwrap();
     let node = leading(options(dir.path())).await;

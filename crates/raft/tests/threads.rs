@@ -1,5 +1,5 @@
-//! A node ends all of its threads. This test has a separate binary, because the nodes of other
-//! tests have threads of the same names.
+//! Tests that a node ends all of its threads. This test has a separate binary, because the nodes of
+//! other tests would have threads with the same names.
 #![allow(clippy::unwrap_used)]
 
 mod nodes;
@@ -43,7 +43,7 @@ async fn of_a_node_that_was_shut_down_or_dropped() {
     node.propose(put("key", "value")).await.unwrap();
     node.defragment().await.unwrap();
     node.shutdown().await;
-    // The thread that joins the others notifies this test just before it ends.
+    // Poll, because the thread that joins the others notifies this test just before its own exit.
     nodes::until(|| node_threads().is_empty()).await;
     drop(node);
 

@@ -1,5 +1,5 @@
-//! Checks the consistency of a whole store: every current and earlier version
-//! of a key is in the history, nothing else is, and the counts are correct.
+//! Checks the consistency of a whole store. The history must contain every current and earlier
+//! version of each key, and nothing else. The stored counts must be correct.
 //!
 //! These invariants hold at any time, even in the middle of a compaction.
 //! Memory use doesn't grow with the store.
@@ -98,7 +98,8 @@ fn is_put(event: &LogRow<'_>, header: &Header, expected: CurrentValue<'_>) -> bo
     found == *header && is_value
 }
 
-/// Checks `ver`. Returns the number of its rows: all versions except the current ones of live keys.
+/// Checks `ver`, and returns the number of its rows. `ver` has a row for every key version, except
+/// for the current version of a live key.
 fn versions(read: &dyn Read, on_row: &mut OnRowRead<'_>) -> Result<u64, Fault> {
     let (mut count, mut user_key) = (0, Vec::new());
     scan_prefix(read, Family::Ver, &[], &mut |key, row| {
@@ -134,7 +135,7 @@ fn events(read: &dyn Read, on_row: &mut OnRowRead<'_>) -> Result<u64, Fault> {
     let mut count = 0;
     scan_prefix(read, Family::Log, &[], &mut |key, row| {
         let event = rows::decode_log(rows::decode_log_key(key)?, row)?;
-        // A bumped revision has no key, so no other family refers to it.
+        // The row for a bumped revision has no key, so no other family refers to that row.
         count += u64::from(!event.key.is_empty());
         on_row((key.len() + row.len()) as u64);
         Ok(())

@@ -1,6 +1,5 @@
-//! The replicated state other than keys and leases: alarms, members, cluster
-//! version, users and roles. It is small, so the writer keeps it in memory, and
-//! every view contains it.
+//! The replicated state other than keys and leases: alarms, members, cluster version, users and
+//! roles. This state is small, so the writer keeps it in memory and includes it in every view.
 
 use crate::{
     auth::AuthStore,
@@ -41,8 +40,8 @@ pub(crate) struct ClusterState {
     pub membership: Option<Bytes>,
     /// Users and roles.
     pub auth: Arc<AuthStore>,
-    /// Whether this member started its state digest independently, so that it can't be compared
-    /// with the digests of other members.
+    /// Whether this member started its state digest independently. If so, the digest can't be
+    /// compared with the digests of other members.
     pub digest_is_local: bool,
     /// The terms at which etcd's raft log ended, if the data was migrated from etcd.
     pub takeover_terms: Option<TakeoverTerms>,
@@ -128,10 +127,9 @@ fn load_version(read: &dyn Read, key: &[u8]) -> Result<Option<Arc<str>>, Fault> 
     Ok(Some(text.into()))
 }
 
-/// Returns the part of a membership that the state digest covers: everything
-/// but the names. When a cluster is bootstrapped, each member reads the names
-/// of its peers from its own flags, so members may disagree on the names. The
-/// digest covers the names that members publish later.
+/// Returns the part of a membership that the state digest covers: everything but the names. When a
+/// cluster is bootstrapped, each member reads the names of its peers from its own flags, so members
+/// may disagree on the names. The names that members publish later are included in the digest.
 pub(crate) fn without_names(mut stored: StoredMembership) -> Vec<u8> {
     let nodes = stored.membership.iter_mut().flat_map(|it| &mut it.nodes);
     nodes.for_each(|node| node.name.clear());

@@ -5,14 +5,14 @@ use super::marks::{Marks, Op};
 use crate::types::{Entry, EntryPayload};
 use std::{collections::VecDeque, io, ops::Range};
 
-/// The maximum encoded size of the newest entries, which are cached for replication and apply. This
-/// is enough for a follower that lags by seconds.
+/// The size limit, in encoded bytes, of the cache that keeps the newest entries for replication and
+/// apply. This is enough for a follower that lags by seconds.
 pub const CACHE_BYTES_MAX: usize = 32 << 20;
 
 /// `CACHE_BYTES_MAX` for a sole member: it has no followers, and its entries are applied at once.
 pub const CACHE_BYTES_ALONE_MAX: usize = 1 << 20;
 
-/// The end of the log as callers see it, durable or not.
+/// The end of the log as callers see it, including entries that are not durable yet.
 #[derive(Default)]
 pub struct Tail {
     /// The log's first and last positions, including all queued changes.
@@ -23,8 +23,8 @@ pub struct Tail {
     cache_bytes_max: usize,
     /// The number of records queued so far.
     queued: u64,
-    /// Appends that are not durable yet: the sequence number of each record, and the end of the log
-    /// after that record.
+    /// Appends that are not durable yet. Each pair is the sequence number of a record and the end
+    /// of the log after that record.
     waiting: VecDeque<(u64, u64)>,
     durable_end: u64,
 }
@@ -108,8 +108,8 @@ impl Tail {
         }
     }
 
-    /// Returns the entries of `range`, which must all be in memory: up to `bytes_max` bytes, but at
-    /// least one entry.
+    /// Returns entries from the start of `range`, up to a total of `bytes_max` bytes, but at least
+    /// one entry. The whole range must be in memory.
     pub fn cached(&self, range: Range<u64>, bytes_max: usize) -> Vec<Entry> {
         let start = self.cache_start();
         let from = (range.start - start) as usize;
@@ -183,8 +183,8 @@ mod tests {
         tail
     }
 
-    /// Only the entry in memory has the reply channel of its proposal. If the cache dropped it, the
-    /// client would get "outcome unknown" although the command is applied.
+    /// Only the cached copy of an entry has the reply channel of its proposal. If the cache dropped
+    /// that copy, the client would get "outcome unknown" although the command is applied.
     #[test]
     fn entries_stay_in_memory_until_they_are_answered() {
         let mut tail = tail(0);

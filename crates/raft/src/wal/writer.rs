@@ -95,7 +95,7 @@ pub struct Opened {
     pub spare: Option<Arc<dyn File>>,
     /// The size of new segments.
     pub segment_bytes: u64,
-    /// Purges that are recorded in file names.
+    /// Purges that are recorded in file names, because the disk was too full for a purge record.
     pub noted: Vec<LogId>,
     /// The directory lock that keeps other processes out.
     pub lock: Box<dyn Send>,
@@ -111,12 +111,13 @@ pub struct Writer {
     pub(super) spare_retry: Option<Instant>,
     pub(super) segment_bytes: u64,
     pub(super) load: Load,
-    /// Purges that are recorded in file names until their records are durable.
+    /// Purges that are recorded in file names, because the disk was too full for a purge record.
+    /// Each file stays until the purge record is durable.
     pub(super) noted: Vec<LogId>,
     /// The last purge that was attempted without a purge record, because the disk was full.
     pub(super) tried: Option<LogId>,
     batch: Batch,
-    /// The writer runs on a caller's thread, which must not wait for disk space.
+    /// Whether the writer is running on a caller's thread, which must not wait for disk space.
     pub(super) is_inline: bool,
     /// When the disk was last slow.
     slow: Option<Instant>,
@@ -144,8 +145,8 @@ impl Writer {
         }
     }
 
-    /// One iteration of the writer thread. Returns the deadline for the next iteration, if there is
-    /// one.
+    /// Runs one iteration of the writer thread. Returns the deadline for the next iteration, if
+    /// there is one.
     pub fn round(&mut self) -> Result<Option<Instant>, Ended> {
         match self.turn() {
             Ok(()) => Ok(self.idle()),
@@ -166,7 +167,8 @@ impl Writer {
             return None;
         }
         if self.spare_retry.is_none_or(|due| due <= Instant::now()) {
-            // No caller waits for this, and a failure is retried.
+            // Ignore the error: no caller is waiting for the spare segment, and the writer will try
+            // again later.
             let _ = self.make_spare();
         }
         self.spare_retry
@@ -184,7 +186,7 @@ impl Writer {
     /// Writes the queued records on the caller's thread, if the batch is small and fits into the
     /// segment. Otherwise returns false, and the writer thread has to write the batch.
     pub fn try_write_inline(&mut self) -> bool {
-        // The writer thread has to create a spare segment first.
+        // If a spare segment is needed, leave the batch to the writer thread, which creates it.
         if !self.batch.ops.is_empty() || self.wants_spare() {
             return false;
         }
@@ -269,7 +271,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes the batch, and continues in new segments when one is full.
+    /// Writes the batch. Whenever a segment fills up, the writer continues in a new one.
     fn write(&mut self) -> Result<(), Halt> {
         let mut batch = std::mem::take(&mut self.batch);
         let result = self.write_batch(&mut batch);
@@ -278,8 +280,9 @@ impl Writer {
     }
 
     fn write_batch(&mut self, batch: &mut Batch) -> Result<(), Halt> {
-        // A batch that spans segments is written in pieces, each starting with a mark. In the
-        // buffer, that mark overwrites the end of the previous piece, which is already in the file.
+        // A batch that spans segments is written in pieces, each starting with a durability mark.
+        // In the buffer, that mark overwrites the end of the previous piece, which is already in
+        // the file.
         let (mut done, mut start) = (0, 0);
         while done < batch.ops.len() {
             let mut free_bytes = self.active.remaining().saturating_sub(MARK_LEN as u64);
@@ -392,8 +395,8 @@ impl Writer {
             Halt::Fatal(reason) => (true, reason.as_str()),
             Halt::Closed | Halt::Full => (false, "the log is closed"),
         };
-        // A last mark records that everything before it is durable. It is optional: the log opens
-        // without it.
+        // Write a final durability mark, which records that everything before it is durable. The
+        // mark is optional: the log can be opened without it.
         let active = &mut self.active;
         if !fatal && active.sync().is_ok() && active.remaining() >= MARK_LEN as u64 {
             let _ = active.write(&mut [0; MARK_LEN], |_, _, _| {});
@@ -413,7 +416,7 @@ impl Writer {
     }
 }
 
-/// Whether the disk or a quota is full.
+/// Whether `error` means that the disk is full or a disk quota is exceeded.
 fn is_full(error: &io::Error) -> bool {
     matches!(
         error.kind(),

@@ -1,5 +1,5 @@
-//! Three real members in one process: RocksDB, logs on disk, gRPC over
-//! loopback, with connections that can be cut.
+//! Runs three real members in one process. They use RocksDB and logs on disk, and communicate by
+//! gRPC over loopback connections that tests can cut.
 #![allow(dead_code)] // No test uses all of it.
 
 use futures_util::future::BoxFuture;
@@ -133,9 +133,9 @@ impl AsyncWrite for LinkConnection {
     }
 }
 
-/// Blocks a member's apply thread before it responds to the proposals of the current chunk. Propose
-/// a [`grant`] while the brake is on: a put may be applied by the raft thread, which must not
-/// block.
+/// While the gate is on, it blocks a member's apply thread before that thread responds to the
+/// proposals of the current chunk. Use a [`grant`] to test with the gate, not a put: a put may be
+/// applied by the raft thread, which must not block.
 #[derive(Clone, Default)]
 pub struct ApplyGate(Arc<(Mutex<bool>, Condvar)>);
 
@@ -153,7 +153,7 @@ impl ApplyGate {
     }
 }
 
-/// Applies the brake after each chunk, and aborts on a fatal error, which no test expects.
+/// Waits at the `ApplyGate` after each chunk. Aborts on a fatal error, which no test expects.
 struct GateObserver(ApplyGate);
 
 impl Observer for GateObserver {
@@ -167,7 +167,7 @@ impl Observer for GateObserver {
     }
 }
 
-/// Members 1 to n.
+/// A cluster whose members have the IDs 1 to n.
 pub struct Cluster {
     pub links: Links,
     apply_gates: Vec<ApplyGate>,
@@ -274,7 +274,7 @@ impl Cluster {
         self.nodes[member as usize - 1] = Some(node);
     }
 
-    /// Stops a member in an orderly way.
+    /// Shuts a member down gracefully.
     pub async fn stop(&mut self, member: u64) {
         let node = self.nodes[member as usize - 1].take().unwrap();
         node.shutdown().await;

@@ -1,5 +1,5 @@
-//! A cluster of real members: elections, replication, forwarded commands, linearizable reads on
-//! every member, partitions.
+//! Tests a cluster of real members: elections, replication, forwarded commands, linearizable reads
+//! on every member, and partitions.
 #![allow(clippy::unwrap_used)]
 
 mod harness;
@@ -21,7 +21,7 @@ use sternpost_raft::{
     peer::{Caller, GrpcTransport, PeerError, Transport as _},
 };
 
-/// A timeout that no step reaches unless the machine stalls.
+/// A timeout so long that it only expires if the machine stalls.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn with_timeout<T>(what: impl Future<Output = T>) -> T {
@@ -158,7 +158,7 @@ async fn a_lost_leader_is_replaced_and_comes_back() {
         .unwrap();
     let follower = cluster.follower(leader);
     cluster.kill(leader).await;
-    // Proposed while there is no leader: the command waits for the next one.
+    // A command that is proposed while there is no leader waits for the next leader.
     let proposed = cluster
         .node(follower)
         .propose(put(follower, "between", "v"));
@@ -180,7 +180,7 @@ async fn an_isolated_leader_reports_no_leader_and_loses_no_acknowledged_write() 
     let leader = with_timeout(cluster.leader()).await;
     let follower = cluster.follower(leader);
     cluster.links.isolate(leader);
-    // Appended on the old leader and never committed: the outcome is unknown.
+    // The old leader appends this command but never commits it, so the outcome is unknown.
     let node = cluster.node(leader).clone();
     let lost = tokio::spawn(async move { node.propose(put(leader, "lost", "v")).await });
     let none = |leadership: &sternpost_raft::Leadership| leadership.leader.is_none();
@@ -304,7 +304,7 @@ async fn calls_with_a_wrong_cluster_member_or_protocol_are_refused() {
     let members = members.unwrap();
     assert_eq!(members.members[0].node.as_ref().unwrap().name, "member-1");
     assert_eq!((members.cluster_id, members.leader), (harness::CLUSTER, 1));
-    // A caller that does not know its cluster yet may only ask for the members.
+    // A caller that does not know its cluster ID yet may only ask for the member list.
     let (vote, members) = with_timeout(call(Caller::new(0, 2, 0))).await;
     assert!(refusal(vote).starts_with("cluster ID mismatch"));
     assert!(members.is_ok());

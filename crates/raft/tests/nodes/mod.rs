@@ -62,7 +62,7 @@ pub fn member(id: u64) -> Node {
     }
 }
 
-/// A single member under `dir`, with etcd's defaults.
+/// Options for a single member that has its data in `dir` and uses etcd's defaults.
 pub fn options(dir: &Path) -> NodeOptions {
     NodeOptions {
         wal_dir: dir.join("wal"),
@@ -106,7 +106,7 @@ pub async fn join<F: Future>(futures: impl IntoIterator<Item = F>) -> Vec<F::Out
     futures_util::future::join_all(futures).await
 }
 
-/// Polls until the condition holds. For state changes that send no notification.
+/// Polls until the condition holds. Use this to wait for state changes that send no notification.
 pub async fn until(condition: impl Fn() -> bool) {
     while !condition() {
         tokio::task::yield_now().await;
@@ -135,7 +135,7 @@ pub fn put(key: &str, value: &str) -> Command {
     command(Verb::Put(request))
 }
 
-/// A value that does not compress, different for each seed.
+/// A put with an incompressible value, which is different for each seed.
 pub fn put_random(key: &str, bytes: usize, seed: u64) -> Command {
     let mut state = seed.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let value: Vec<u8> = (0..bytes)

@@ -30,17 +30,17 @@ impl Chance {
         low + self.next() % (high - low)
     }
 
-    /// True in `of_thousand` of 1000 cases.
+    /// Returns true with a probability of `of_thousand` / 1000.
     pub fn permille(&mut self, of_thousand: u64) -> bool {
         self.next() % 1000 < of_thousand
     }
 
-    /// One of the elements, of which there must be at least one.
+    /// Picks a random element. The slice must not be empty.
     pub fn pick<T: Copy>(&mut self, of: &[T]) -> T {
         of[self.between(0, of.len() as u64) as usize]
     }
 
-    /// `count` of the elements, in random order.
+    /// Picks `count` random elements, and returns them in random order.
     pub fn some<T: Copy>(&mut self, of: &[T], count: usize) -> Vec<T> {
         let mut rest = of.to_vec();
         let mut chosen = Vec::new();

@@ -82,7 +82,7 @@ impl World {
         self.note(format_args!("member {id} joins"));
     }
 
-    /// Starts members that were added to the cluster, and ends members that were removed.
+    /// Starts members that were added to the cluster, and stops members that were removed.
     pub fn follow_membership(&mut self) -> Checked {
         let Some(membership) = self.committed.membership() else {
             return Ok(());

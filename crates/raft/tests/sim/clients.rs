@@ -135,7 +135,8 @@ impl World {
             .values()
             .filter(|member| member.node().is_some())
             .map(|member| member.id)
-            // A member that was never added to the cluster makes no progress.
+            // Once the faults have ended, skip members that are not in the cluster, because they
+            // make no progress.
             .filter(|id| !self.is_calm || self.is_member(*id))
             .collect();
         if ready.is_empty() {

@@ -20,9 +20,9 @@ enum Fault {
     Ring,
     Clog,
     Pause,
-    /// The disk of one member's log accepts no writes for a while.
+    /// The disk that holds one member's log accepts no writes for a while.
     StuckLog,
-    /// The disk of one member's store accepts no writes for a while.
+    /// The disk that holds one member's store accepts no writes for a while.
     StuckState,
     Heal,
     Transfer,
@@ -126,7 +126,7 @@ impl World {
                 self.partition(&ids, |id| one.contains(&id));
             }
             Fault::Ring => {
-                // Each member reaches only its neighbours.
+                // Cut links so that each member can reach only its neighbours.
                 let count = ids.len();
                 for at in 0..count {
                     let far = (0..count).filter(|to| {
@@ -162,7 +162,7 @@ impl World {
                 }
             }
             Fault::Stop => self.stop(target),
-            // During a replacement, these faults could destroy the quorum permanently.
+            // While a member is being replaced, these faults could destroy the quorum permanently.
             Fault::Change | Fault::Rollback | Fault::LoseVolumes if self.replacement.is_some() => {}
             Fault::LoseVolumes => self.lose_volumes(),
             Fault::Change => self.change_members(target),
@@ -171,7 +171,7 @@ impl World {
         }
     }
 
-    /// A disk of one member accepts no writes for a while.
+    /// Makes one disk of a member block all writes for a while.
     fn stall_disk(&mut self, id: u64, disk: impl Fn(&Stuck) -> &AtomicU64) {
         let millis = self.chance.between(500, 8000);
         disk(&self.members[&id].stuck).store(millis, Ordering::Relaxed);
@@ -186,7 +186,7 @@ impl World {
         self.net.with(|inner| inner.cut.extend(cut));
     }
 
-    /// One member loses power. It starts again after a while.
+    /// Cuts the power of one member, and schedules its restart.
     pub fn crash(&mut self, id: u64) {
         let arrived = self.plan.arrived;
         let all = self.chance.permille(500);
@@ -222,7 +222,7 @@ impl World {
         }
     }
 
-    /// Ends the members that were asked to stop.
+    /// Terminates each stopping member that has finished its shutdown or has missed its deadline.
     pub fn finish_stopping(&mut self) {
         for (id, deadline) in self.stopping.clone() {
             let Some(process) = self

@@ -1,8 +1,9 @@
-//! Replaces the system calls for random bytes and for the time in a process that runs a simulation.
+//! In a simulation process, replaces the libc functions that return random bytes and the time.
 //!
-//! The standard library and the crates that draw random numbers (hash maps, tokio's choice among
-//! ready branches, openraft's election timeouts) call these functions, because a symbol of the
-//! executable takes precedence over that of the C library.
+//! The standard library and other crates call these replacements, because a symbol in the
+//! executable takes precedence over the same symbol in the C library. This covers the random
+//! numbers for hash maps, for tokio's choice among ready branches, and for openraft's election
+//! timeouts.
 
 use std::{
     cell::Cell,

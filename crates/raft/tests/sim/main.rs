@@ -1,10 +1,10 @@
 //! Simulation: a cluster of real members on one thread, with simulated time, network and disks. A
 //! seed determines everything, including the faults.
 //!
-//! The real code that runs is the raft log (over files that lose unsynced data), openraft and all
-//! tasks around it, the messages and their encoding, the forwarding of commands and reads, the
-//! apply worker, and the state machine over the store in memory. gRPC, RocksDB and threads are not
-//! simulated; other suites test them.
+//! These parts run the real code: the raft log, openraft and all tasks around it, the messages and
+//! their encoding, the forwarding of commands and reads, the apply worker, and the state machine.
+//! The log uses files that lose unsynced data, and the state machine uses the in-memory store.
+//! gRPC, RocksDB and threads are left out; other suites test them.
 //!
 //! - `cargo test -p sternpost-raft --test sim`: runs 200 seeds.
 //! - `SEEDS=1-2000 cargo test ...`: runs these seeds.
@@ -35,7 +35,7 @@ mod world;
 
 use runner::{Run, run_all, seeds};
 
-/// The test that a child process runs: one seed.
+/// Runs one seed. This is the test that each child process runs.
 #[test]
 fn one_seed() {
     runner::child();
@@ -57,7 +57,8 @@ fn seeds_keep_every_promise() {
         violation.len()
     );
     assert!(violation.is_empty(), "{} seeds failed", violation.len());
-    // A cluster that answers no requests would violate no invariant.
+    // Require a minimum number of answers, because a cluster that answers no requests would pass
+    // every invariant.
     let least = runs.len() as u64 * 20;
     assert!(answers >= least, "only {answers} answers");
 }

@@ -1,5 +1,5 @@
-//! One member: its disks, which survive crashes, and its process. The process has a runtime with a
-//! separate clock, and ends together with the runtime.
+//! One simulated member, which consists of disks and a process. The disks survive crashes. The
+//! process is a runtime with a separate clock, so dropping the runtime ends the process.
 
 use crate::{
     chance::Chance,
@@ -52,7 +52,7 @@ impl Observer for Faults {
     }
 }
 
-/// For how many more milliseconds each disk accepts no writes.
+/// The remaining time, in milliseconds, for which each disk blocks all writes.
 #[derive(Default)]
 pub struct Stuck {
     pub log: AtomicU64,
@@ -70,7 +70,7 @@ pub struct Member {
     faults: Arc<Faults>,
     pub stuck: Arc<Stuck>,
     pub process: Option<Process>,
-    /// The log when the process ended: its first index, and the terms from there on.
+    /// The durable log at the time the process ended: its first index, and the term of each entry.
     pub left: (u64, Vec<u64>),
     /// The member's term and last entry when the process ended.
     pub held: LogPosition,
@@ -97,7 +97,7 @@ pub struct Process {
     runtime: Runtime,
 }
 
-/// The address of an initial or a future member.
+/// The address of a member, whether it is an initial member or joins later.
 pub fn node_of(id: u64) -> Node {
     Node {
         id,
@@ -159,7 +159,8 @@ impl Member {
         }
     }
 
-    /// Starts the process. An error is a violation, because the disks are intact.
+    /// Starts the process. A failure to start counts as an invariant violation, because the disks
+    /// are intact.
     pub fn start(&mut self, plan: &Plan, net: &Net, mut chance: Chance) -> Result<(), String> {
         self.incarnation += 1;
         net.begin(self.id, self.incarnation);
@@ -265,7 +266,7 @@ impl Member {
         self.copy = Some((self.files.copy(), self.store.power_cut(false)));
     }
 
-    /// Replaces the disks by the copy, if there is one and the member does not run.
+    /// Replaces the disks with the saved copy, if a copy exists and the member is not running.
     pub fn rollback(&mut self) -> bool {
         let Some((files, store)) = self.copy.take_if(|_| self.process.is_none()) else {
             return false;
@@ -326,7 +327,7 @@ pub fn entries(log: &LogStore, range: std::ops::Range<u64>) -> Vec<Entry> {
 /// A term, and the last entry of a log.
 pub type LogPosition = (u64, Option<LogId>);
 
-/// The newest term and entry that a member with this log can have acknowledged.
+/// The highest term and the last entry that a member with this log may have acknowledged.
 pub fn held(log: &LogStore) -> LogPosition {
     let vote = log.clone().read_vote().now_or_never();
     let vote = vote.expect("a read of the vote does not wait").unwrap();
@@ -361,7 +362,8 @@ fn latency(chance: &mut Chance, max: u64, disk: &plan::Disk) -> Duration {
     Duration::from_millis(usual + stall + 1)
 }
 
-/// Waits while a disk accepts no writes. `close` keeps other threads from writing inline meanwhile.
+/// Waits while a disk accepts no writes. During the wait, it calls `close` to keep other threads
+/// from writing inline.
 async fn wait_while_stuck(left: &AtomicU64, disk: &plan::Disk, close: impl Fn()) {
     const STEP: u64 = 10;
     while !disk.calm.load(Ordering::Relaxed) {

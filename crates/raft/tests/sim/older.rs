@@ -1,8 +1,9 @@
 //! An operator restores an older copy of a member's data and starts the member with it.
 //!
-//! Every other voter runs at that time, or starts soon after, because only they can detect that the
-//! copy is old. No other fault is injected until the member has been detected and removed, or has
-//! received all of its lost entries again. Only one member at a time runs on an older copy.
+//! All other voters are running at that time or start soon after, because only they can detect that
+//! the copy is old. No other fault is injected until the member has either been detected and
+//! removed, or received all of its lost entries again. Only one member at a time runs on an older
+//! copy.
 
 use crate::{
     member::{LogPosition, Member, held},
@@ -11,7 +12,8 @@ use crate::{
 };
 use sternpost_raft::MembershipChange;
 
-/// The minimum number of voters, so that the others have a quorum without this one.
+/// The minimum number of voters for this fault, so that the others have a quorum without the
+/// restored member.
 const VOTERS_MIN: usize = 3;
 /// The minimum time between a membership change and this fault.
 const CHANGE_COOLDOWN: u64 = 5_000_000;
@@ -46,8 +48,9 @@ fn was_detected(member: &Member) -> bool {
     faults.iter().any(|fault| fault.contains(DETECTION_TEXT))
 }
 
-/// Reaching the former term is not enough: the lost entries must be durable again. The check uses
-/// the applied position, because applied entries are always durable.
+/// Whether the member has caught up. Reaching its former term is not enough: the lost entries must
+/// be durable again. The check uses the applied position, because applied entries are always
+/// durable.
 fn has_caught_up(member: &Member, (term, last): LogPosition) -> bool {
     let Some((process, node)) = member.process.as_ref().zip(member.node()) else {
         return false;
@@ -105,7 +108,8 @@ impl World {
         });
     }
 
-    /// Whether a member still runs on an older copy. A member that was detected is removed.
+    /// Returns whether a member still runs on an older copy. If the old copy has been detected,
+    /// this also asks the leader to remove that member.
     pub fn follow_older(&mut self) -> Result<bool, String> {
         let Some(older) = &self.older else {
             return Ok(false);
@@ -142,8 +146,8 @@ impl World {
         Ok(true)
     }
 
-    /// A new voter counts for the quorum even before its addition is committed, so the operator has
-    /// to start it.
+    /// Starts a member that has been added but never started. The operator has to do this, because
+    /// a new voter counts for the quorum even before its addition is committed.
     fn start_added_members(&mut self) {
         let nodes = self.members.values().filter_map(Member::node);
         let mut listed = nodes.flat_map(|node| node.members()).map(|it| it.id);
@@ -154,8 +158,9 @@ impl World {
         }
     }
 
-    /// Pauses the member while another voter is still opening its data. A copy can't be detected by
-    /// a voter that answers after the member's startup check (docs/reliability.md).
+    /// Pauses the restored member while another voter is still opening its data. Otherwise that
+    /// voter might answer only after the member's startup check, which is too late to detect the
+    /// old copy (docs/reliability.md).
     fn wait_for_voters(&mut self, id: u64) {
         let is_opening = |voter| {
             voter != id

@@ -23,9 +23,9 @@ pub struct Plan {
     pub catchup_entries: u64,
     /// How much faster or slower than the world's clock the members' clocks may be.
     pub skew: u64,
-    /// How often an unsynced sector survives a power cut.
+    /// The probability that an unsynced sector survives a power cut.
     pub arrived: u64,
-    /// How often a member loses power just after it has voted.
+    /// The probability that a member loses power just after it has voted.
     pub crash_at_votes: u64,
 }
 
@@ -48,7 +48,7 @@ pub struct Disk {
     /// The probability that the store or the log counts as busy, which disables inline writes to
     /// it.
     pub busy: u64,
-    /// How often an operation takes up to two more seconds.
+    /// The probability that an operation stalls for up to two extra seconds.
     pub stalls: u64,
     /// Once this is set, disks cause no more delays.
     pub calm: Arc<AtomicBool>,

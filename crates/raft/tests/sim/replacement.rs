@@ -1,7 +1,8 @@
 //! Members restart with empty volumes, and every leader follows the rules of automatic membership.
 //!
-//! If a minority is lost, it must be replaced while all other faults continue. If no quorum is left,
-//! no leader may retire a member, and the volumes come back after a while.
+//! If a minority loses its volumes, those members must be replaced while all other faults continue.
+//! If no quorum is left, no leader may retire a member, and the simulation restores the volumes
+//! after a while.
 
 use crate::{invariants::Checked, member::node_of, world::World};
 use std::time::Duration;
@@ -12,7 +13,7 @@ use sternpost_raft::{
 
 /// The minimum time between a membership change and this fault.
 const CHANGE_COOLDOWN: u64 = 5_000_000;
-/// How often leaders check their rosters.
+/// How often each leader examines the members to decide on the next step of a replacement.
 const ROUND: u64 = 100_000;
 /// If the lost volumes leave no quorum, they come back after this time.
 const BACK_AFTER: u64 = 4_000_000;
@@ -21,7 +22,8 @@ const BACK_AFTER: u64 = 4_000_000;
 pub struct Replacement {
     /// The old and the new ID of each lost member.
     ids: Vec<(u64, u64)>,
-    /// When the volumes come back, if there is no quorum without them.
+    /// The time at which the lost volumes are restored. Only set if there is no quorum without
+    /// them.
     back_at: Option<u64>,
 }
 
@@ -30,7 +32,7 @@ impl Replacement {
         self.ids.iter().any(|(old, _)| *old == id)
     }
 
-    /// A new member has the name of its predecessor.
+    /// The name of member `id`. A new member takes the name of the member that it replaces.
     fn name(&self, id: u64) -> String {
         let pair = self.ids.iter().find(|(_, new)| *new == id);
         pair.map_or(id, |(old, _)| *old).to_string()
@@ -38,7 +40,7 @@ impl Replacement {
 }
 
 impl World {
-    /// One or two voters lose their volumes, unless the membership is changing.
+    /// Makes one or two voters lose their volumes. Does nothing while the membership is changing.
     pub fn lose_volumes(&mut self) {
         let Some(membership) = self.committed.membership() else {
             return;
@@ -74,7 +76,7 @@ impl World {
         self.replacement = Some(Replacement { ids, back_at });
     }
 
-    /// Lets each leader take its next step.
+    /// Lets each leader take the next step in replacing the lost members.
     pub fn follow_replacement(&mut self) -> Checked {
         let Some(replacement) = self
             .replacement

@@ -13,7 +13,8 @@ use std::{
 /// The seeds that run by default.
 const SEEDS: std::ops::RangeInclusive<u64> = 1..=200;
 
-/// If set, the events of a seed are printed as they happen; with `messages`, the messages as well.
+/// If this environment variable is set, the events of a seed are printed as they happen. If its
+/// value is `messages`, the network messages are printed as well.
 const SHOW_VARIABLE: &str = "STERNPOST_SIMULATE_SHOW";
 
 /// The result of one seed.

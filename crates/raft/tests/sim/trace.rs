@@ -26,7 +26,7 @@ impl Trace {
         }
     }
 
-    /// Records an event at this time, in microseconds.
+    /// Records an event. `now` is its time in microseconds.
     pub fn note(&mut self, now: u64, event: fmt::Arguments<'_>) {
         self.events += 1;
         let line = format!("{:>10.3} {event}", now as f64 / 1000.0);

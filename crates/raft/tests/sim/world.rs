@@ -30,9 +30,9 @@ pub struct World {
     pub net: Net,
     pub members: Members,
     pub clients: Vec<Client>,
-    /// Clients make no new requests.
+    /// If set, clients make no new requests.
     pub quiet: bool,
-    /// When stopped members start again.
+    /// The time at which each stopped member will be restarted.
     pub starts: BTreeMap<u64, u64>,
     /// When each removed member is stopped, unless it learns of its removal earlier.
     pub removals: BTreeMap<u64, u64>,
@@ -44,7 +44,7 @@ pub struct World {
     /// When a membership change was last requested.
     pub changed_at: u64,
     pub is_calm: bool,
-    /// Members that are stopping in an orderly way, and their deadlines.
+    /// Members that are shutting down gracefully, and their deadlines.
     pub stopping: BTreeMap<u64, u64>,
     pub next_fault_at: u64,
     pub answers: u64,
@@ -60,7 +60,7 @@ pub struct World {
 
 /// The result of a run.
 pub struct Outcome {
-    /// The hash of the run, and the numbers of its events and messages.
+    /// The hash of the run's trace. The next fields count its events and messages.
     pub trace: u64,
     pub events: u64,
     pub messages: u64,
@@ -293,7 +293,7 @@ impl World {
         self.serve_clients()
     }
 
-    /// The speed of one clock, in thousandths of the world's clock.
+    /// Picks the speed of a member's clock, in thousandths of the world's clock.
     pub fn clock_rate(&mut self) -> u64 {
         let skew = self.plan.skew;
         self.chance.between(1000 - skew, 1000 + skew + 1)

@@ -39,7 +39,7 @@ pub struct Transfer {
     /// The offered files.
     pub files: Vec<pb::SnapshotFile>,
     pub last: u64,
-    /// The bytes of files that were sent.
+    /// The number of bytes of file content that were sent.
     pub sent: u64,
     /// The transfer was completed.
     pub ended: bool,
@@ -55,7 +55,7 @@ impl Transfer {
 #[derive(Default)]
 pub struct Wire {
     transfers: Mutex<Vec<Transfer>>,
-    /// Transfers are interrupted after this many bytes, unless it is 0.
+    /// Transfers are interrupted after this many bytes. 0 disables the interruption.
     pub cut_after: AtomicU64,
     /// Transfers wait while this is set.
     pub holds: AtomicBool,
@@ -64,7 +64,7 @@ pub struct Wire {
 }
 
 impl Wire {
-    /// The transfers that have begun. A stopped member gets none.
+    /// The transfers that have begun. Attempts to reach a stopped member don't count.
     pub fn transfers(&self) -> Vec<Transfer> {
         let transfers = self.transfers.lock();
         let begun = transfers
@@ -73,7 +73,7 @@ impl Wire {
         begun.cloned().collect()
     }
 
-    /// Records a piece. Returns false if the transfer is interrupted here.
+    /// Records one message of a transfer. Returns false if the transfer is interrupted here.
     fn passes(&self, transfer: usize, upload: &pb::SnapshotUpload) -> bool {
         let mut transfers = self.transfers.lock();
         let transfer = &mut transfers[transfer];
@@ -195,7 +195,7 @@ struct Running {
     served: oneshot::Receiver<()>,
 }
 
-/// The members, whose numbers start at 1.
+/// A cluster whose member IDs start at 1.
 pub struct Cluster {
     dir: PathBuf,
     addresses: Vec<SocketAddr>,
@@ -213,7 +213,7 @@ impl Cluster {
         cluster
     }
 
-    /// `size` members, none of which runs yet.
+    /// Prepares `size` members without starting them.
     pub fn new(dir: &Path, size: usize) -> Self {
         // Open all listeners at the same time, so that their ports differ. Each port is free again
         // when its member starts.
@@ -273,7 +273,7 @@ impl Cluster {
         }
     }
 
-    /// Starts a member, for the first time or again.
+    /// Starts or restarts a member.
     pub fn open(&mut self, id: u64) {
         let node = RaftNode::open(self.options(id)).unwrap();
         let address = self.addresses[id as usize - 1];

@@ -1,8 +1,8 @@
-//! A received snapshot is durable when the leader learns that it is installed. From then on, the
-//! leader relies on it and purges its log.
+//! A received snapshot must be durable by the time the leader learns that it is installed. From
+//! then on, the leader relies on the snapshot and purges its own log.
 //!
-//! This executable replaces `fsync` and `fdatasync` to record which data is durable: a symbol of
-//! the executable takes precedence over that of the C library.
+//! This executable replaces `fsync` and `fdatasync` to record which data is durable. This works
+//! because a symbol in the executable takes precedence over the same symbol in the C library.
 
 use crate::{
     hostile::{begin, outcome},

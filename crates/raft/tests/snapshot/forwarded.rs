@@ -121,7 +121,8 @@ fn commands_in_flight_fail_as_outcome_unknown_and_are_not_resent() {
         assert_eq!((sent.term, sent.proposals.len()), (TERM, 1));
 
         outcome(&node, &upload).await.unwrap();
-        // In the installed state, this member is the only one, so it leads in a later term.
+        // The installed snapshot lists this member as the only one, so it becomes leader in a later
+        // term.
         node.leadership()
             .wait_for(|leadership| leadership.leads)
             .await

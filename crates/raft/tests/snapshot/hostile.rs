@@ -51,7 +51,7 @@ pub fn small(options: NodeOptions) -> NodeOptions {
     }
 }
 
-/// A leading member, and the transfer of a snapshot that is ahead of it.
+/// Returns a member that is the leader, and an upload of a snapshot that is ahead of that member.
 pub async fn begin(dir: &Path) -> (RaftNode, Upload) {
     let mut upload = state_of_another(dir).await;
     let node = leading(small(nodes::options(&dir.join("own")))).await;
@@ -69,7 +69,7 @@ pub fn leader(term: u64) -> pb::Vote {
     }
 }
 
-/// The transfer of another member's state. Its sender is not set yet.
+/// Returns an upload of another member's state. The upload's sender is not set yet.
 pub async fn state_of_another(dir: &Path) -> Upload {
     let other = small(nodes::options(&dir.join("other")));
     let node = leading(other.clone()).await;
@@ -121,7 +121,7 @@ pub fn caller() -> Caller {
     Caller::new(nodes::identity().cluster_id, SENDER, 1)
 }
 
-/// The member's answer at the end of a transfer.
+/// Sends `upload` to the member, and returns the member's final answer.
 pub async fn outcome(node: &RaftNode, upload: &Upload) -> Result<pb::Vote, String> {
     let uploads = stream::iter(upload.parts().into_iter().map(Ok)).boxed();
     let mut steps = node.endpoint().snapshot(&caller(), uploads).unwrap();
@@ -215,7 +215,7 @@ fn an_outdated_snapshot_is_answered_with_the_current_vote() {
             upload.offer.vote.as_mut().unwrap().term = 1;
             upload.offer.last.as_mut().unwrap().term = 1;
         });
-        // The term of the sending leader is older than the restarted member's.
+        // Restart the member, so that its term is higher than the sender's.
         node.shutdown().await;
         drop(node);
         let node = leading(small(nodes::options(&dir.path().join("own")))).await;
@@ -247,7 +247,7 @@ fn a_new_transfer_replaces_a_stalled_one() {
     let dir = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         let (node, upload) = begin(dir.path()).await;
-        // This sender stops after the first file, but never ends the transfer.
+        // This sender stalls after the first file, and never ends the transfer.
         let first = stream::iter(upload.parts().into_iter().take(2).map(Ok));
         let hanging = first.chain(stream::pending()).boxed();
         let mut steps = node.endpoint().snapshot(&caller(), hanging).unwrap();

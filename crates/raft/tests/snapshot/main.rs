@@ -1,4 +1,4 @@
-//! Snapshots between real members: sent, interrupted, resumed, installed.
+//! Tests how real members send and install snapshots, and how they resume interrupted transfers.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod cluster;

@@ -13,9 +13,9 @@ use sternpost_raft::{
 };
 use sternpost_storage::{StateMachine, StorageOptions, snapshot};
 
-/// Entries of the member that sends the snapshot.
+/// The number of entries on the member that sends the snapshot.
 const AHEAD: i64 = 40;
-/// Entries of the member that receives it.
+/// The number of entries on the member that receives the snapshot.
 const BEHIND: i64 = 10;
 
 fn store(dir: &Path) -> StorageOptions {
@@ -25,7 +25,7 @@ fn store(dir: &Path) -> StorageOptions {
     }
 }
 
-/// A sole member under `dir` that has put some keys and was stopped.
+/// Starts a sole member under `dir`, puts `puts` keys, and stops the member.
 async fn filled(dir: &Path, puts: i64) -> NodeOptions {
     let options = NodeOptions {
         storage: store(&dir.join("db")),
@@ -53,7 +53,8 @@ async fn prepared(dir: &Path) -> (NodeOptions, PathBuf) {
     (behind, incoming)
 }
 
-/// Records a vote for the leader of `term`, which the member gives before it accepts a snapshot.
+/// Records a vote for the leader of `term`. A member saves such a vote before it accepts a
+/// snapshot.
 async fn vote_in(options: &NodeOptions, term: u64) {
     let wal = WalOptions {
         dir: options.wal_dir.clone(),
@@ -66,7 +67,7 @@ async fn vote_in(options: &NodeOptions, term: u64) {
     log.close();
 }
 
-/// Opens the member, checks that it has `keys`, and that it accepts writes and can be restarted.
+/// Opens the member. Checks that it has `keys` keys, accepts writes, and can be restarted.
 async fn assert_usable(options: &NodeOptions, keys: i64) {
     for round in 0..2 {
         let node = leading(options.clone()).await;
@@ -142,7 +143,8 @@ fn a_log_that_ends_too_early_is_refused_without_the_mark() {
     runtime().block_on(async {
         let (options, incoming) = prepared(dir.path()).await;
         fs::remove_dir_all(&incoming).unwrap();
-        // The same state without the mark of an installation.
+        // Give the member the newer store, but without the mark that identifies an installed
+        // snapshot.
         fs::remove_dir_all(&options.storage.path).unwrap();
         fs::rename(dir.path().join("ahead/db"), &options.storage.path).unwrap();
         let Err(OpenError::Identity(text)) = RaftNode::open(options).map(drop) else {

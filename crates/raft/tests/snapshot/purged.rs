@@ -1,4 +1,4 @@
-//! The log is purged as far as the store is flushed, and no further.
+//! The log is purged up to the last entry that the store has flushed, and no further.
 
 use crate::{
     forgetful::FaultyFiles,
@@ -21,7 +21,7 @@ use tokio::time::sleep;
 
 const TURN: Duration = Duration::from_millis(1);
 
-/// A sole member whose parts are run by the test.
+/// A sole member whose log writer, apply worker and housekeeper are driven by the test.
 struct Member {
     node: RaftNode,
     log: LogTurns,
@@ -45,7 +45,8 @@ impl Member {
             machine: disk.open().unwrap(),
             purge_entries_min: 1,
         };
-        // Puts are only applied by the apply worker, which the test runs.
+        // Mark the store as busy, so that puts are only applied by the apply worker, which the test
+        // runs.
         disk.set_busy(true);
         let parts = turns::open(options, ground).unwrap();
         let log = parts.log.clone();
@@ -76,8 +77,8 @@ impl Member {
     }
 }
 
-/// Entries are applied while a flush runs. A power cut removes them from the store, so the log must
-/// still contain them.
+/// The test applies entries while a flush runs. A power cut removes their changes from the store,
+/// so the log must still contain these entries.
 #[test]
 fn entries_applied_during_a_flush_stay_in_the_log() {
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -108,7 +109,7 @@ fn entries_applied_during_a_flush_stay_in_the_log() {
             member.log.log().range().start > before,
             "nothing was purged"
         );
-        // The purge is recorded together with the next entry.
+        // Propose another entry, because the purge record is written together with the next entry.
         member.applies.store(true, Ordering::Relaxed);
         member.node.propose(put("last", "value")).await.unwrap();
 

@@ -1,4 +1,5 @@
-//! A snapshot that is not installed, because the log contains all of its entries.
+//! Tests a snapshot that the member doesn't install, because its log already contains all entries
+//! that the snapshot covers.
 
 use crate::{
     forgetful::FaultyFiles,
@@ -29,7 +30,7 @@ const TURN: Duration = Duration::from_millis(1);
 
 async fn write(log: LogTurns, may: Arc<AtomicBool>) {
     loop {
-        // Only this task writes the log.
+        // Mark the disk as slow to disable inline writes, so that only this task writes the log.
         log.log().set_quick(false);
         sleep(TURN).await;
         if may.load(Ordering::Relaxed) && !log.turn() {
@@ -44,7 +45,7 @@ async fn apply(mut turns: ApplyTurns) {
     }
 }
 
-/// One of two initial members. Its log is written while `may_write` is set.
+/// Opens one of two initial members. Its log is only written while `may_write` is set.
 async fn open(may_write: &Arc<AtomicBool>) -> (RaftNode, LogTurns) {
     let options = NodeOptions {
         bootstrap: Bootstrap::New {
@@ -75,7 +76,7 @@ fn id(term: u64, index: u64) -> Option<pb::LogId> {
     Some(pb::LogId { term, index })
 }
 
-/// A request with one more entry, which is committed.
+/// A request that appends one entry and also marks it as committed.
 fn append(previous: Option<pb::LogId>, index: u64) -> pb::AppendRequest {
     pb::AppendRequest {
         vote: Some(leader(TERM)),

@@ -1,4 +1,4 @@
-//! A member that receives entries more slowly than they are written.
+//! Tests a member that receives entries more slowly than the leader appends them.
 
 use crate::{
     cluster::Cluster,
@@ -9,9 +9,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The time limit for the snapshot to begin. The limit is a time and not a number of entries: the
-/// leader reacts after a few slow requests, and how many entries are written until then depends on
-/// the machine.
+/// The time limit for the snapshot to begin. A limit on the number of entries would not work: the
+/// leader reacts after a few slow requests, and the number of entries written by then depends on
+/// the machine's speed.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Proposals in flight at the same time.
@@ -21,7 +21,7 @@ const BATCH: usize = 3_500;
 /// enough to make the member fall behind.
 const APPEND_DELAY_MS: u64 = 2_000;
 
-/// Enough values to exceed the amount of log that the leader retains while it sends a small
+/// Enough values to exceed the limit on the log that the leader retains while it sends a small
 /// snapshot.
 const LARGE_VALUES: u64 = 1_400;
 const LARGE_BYTES: usize = 64 << 10;
@@ -56,7 +56,7 @@ fn a_member_that_takes_entries_too_slowly_gets_a_snapshot() {
     });
 }
 
-/// The installation would be useless: the member would need another snapshot at once.
+/// Installing the snapshot would be useless, because the member would need another one at once.
 #[test]
 fn a_transfer_is_abandoned_if_the_entries_after_the_snapshot_are_purged() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,4 +1,5 @@
-//! A member that was stopped for so long that the leader has purged entries that it needs.
+//! Tests a member that needs a snapshot: while it was stopped, the leader purged entries that the
+//! member lacks.
 
 use crate::{
     cluster::{Cluster, names},
@@ -11,7 +12,8 @@ use std::{
 };
 use sternpost_raft::{ChangeItem, FeedItem, RaftNode};
 
-/// More entries than the log keeps, which is one purge batch plus the entries for slow followers.
+/// More entries than the log keeps. The log keeps one purge batch plus the entries for slow
+/// followers.
 const AWAY_ENTRIES: usize = 1600;
 
 /// Proposes puts of incompressible values in batches, and waits until all are applied.
@@ -116,7 +118,8 @@ fn lagging_member_gets_two_snapshots_in_a_row_under_load() {
     });
 }
 
-/// Otherwise a member would need one snapshot after the other as long as there are writes.
+/// If the leader purged the entries that follow the snapshot, a member would need one snapshot
+/// after another as long as there are writes.
 #[test]
 fn the_log_keeps_entries_after_a_snapshot_in_transfer() {
     let dir = tempfile::tempdir().unwrap();
@@ -141,7 +144,7 @@ fn interrupted_transfer_is_resumed() {
     let dir = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         let (mut cluster, leader, _) = with_one_away(dir.path(), 4096).await;
-        // The files must not be merged between the two transfers.
+        // Defragment now, so that RocksDB doesn't merge the files between the two transfers.
         leader.defragment().await.unwrap();
         cluster.wire.cut_after.store(CUT_BYTES, Ordering::Release);
         cluster.open(3);
@@ -152,8 +155,8 @@ fn interrupted_transfer_is_resumed() {
         };
         assert!(!cut.ended && cut.sent >= CUT_BYTES, "{cut:?}");
         assert!(resumed.ended);
-        // Some pieces that were sent before the interruption may not have arrived, and the files
-        // may have changed a little.
+        // Expect only part of the data to be reused. Some of the data that was sent before the
+        // interruption may not have arrived, and the files may have changed a little.
         let spared = resumed.total() - resumed.sent;
         assert!(
             spared >= CUT_BYTES / 4,

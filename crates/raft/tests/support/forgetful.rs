@@ -1,7 +1,7 @@
-//! Files in memory that lose unsynced data at a power cut, and fail on demand.
+//! In-memory files that lose unsynced data in a power cut, and that fail on demand.
 //!
-//! As on a real disk, any of the unsynced sectors may survive. As in a real kernel, the next sync
-//! doesn't retry the data of a failed sync.
+//! As on a real disk, any of the unsynced sectors may survive. As in a real kernel, the data of a
+//! failed sync is not written again by the next sync.
 
 use parking_lot::Mutex;
 use std::{
@@ -45,7 +45,7 @@ struct Names {
 struct Faults {
     /// The next sync fails.
     sync: AtomicBool,
-    /// A failed sync leaves its data dirty, so the following sync writes it.
+    /// If set, a failed sync leaves its data dirty, so that the next sync writes that data.
     kept: AtomicBool,
     /// Syncs report success, but do nothing.
     lie: AtomicBool,
@@ -147,7 +147,7 @@ impl FaultyFiles {
         self.disk.names.lock().now[name].bytes.lock().now.clone()
     }
 
-    /// Creates a file durably, or removes it.
+    /// Durably creates a file that contains `bytes`, or removes the file if `bytes` is `None`.
     pub fn put(&self, name: &str, bytes: Option<Vec<u8>>) {
         let mut names = self.disk.names.lock();
         names.now.remove(name);
@@ -170,8 +170,8 @@ impl FaultyFiles {
         copy
     }
 
-    /// Makes the next sync fail like a kernel whose disk has rejected a page: it reports the error
-    /// once and considers the page clean afterwards.
+    /// Makes the next sync fail the way it does when a disk rejects a page: the kernel reports the
+    /// error once, and considers the page clean afterwards.
     pub fn fail_next_sync(&self) {
         self.disk.faults.kept.store(false, Ordering::SeqCst);
         self.disk.faults.sync.store(true, Ordering::SeqCst);
@@ -227,7 +227,8 @@ impl Faults {
         Ok(())
     }
 
-    /// Whether this sync writes data.
+    /// Counts a sync, and fails it if a failure was requested. Otherwise returns whether the sync
+    /// really writes its data.
     fn sync(&self) -> io::Result<bool> {
         self.syncs.fetch_add(1, Ordering::SeqCst);
         if self.sync.swap(false, Ordering::SeqCst) {

@@ -16,7 +16,7 @@ pub const IDENTITY: Identity = Identity {
     cluster_id: 0xcafe,
 };
 
-/// Small segments, so that a test uses many.
+/// The segment size. It is small, so that a test uses many segments.
 pub const SEGMENT_BYTES: u64 = 4096;
 
 /// Keeps the text of a fatal error.

@@ -95,8 +95,8 @@ impl Model {
         self.purged.map_or(0, |purged| purged.index + 1)
     }
 
-    /// Makes a call on the log. Returns the states after each of its records, and a receiver that
-    /// reports when all are durable.
+    /// Makes a call on the log. Returns the state after each record that the call writes, and a
+    /// receiver that reports when all of these records are durable.
     pub async fn call(&self, log: &mut LogStore, call: &Call) -> (Vec<Self>, Option<Receiver>) {
         let mut next = self.clone();
         match *call {

@@ -1,5 +1,5 @@
-//! Power cuts at any moment. Afterwards, everything that was acknowledged is in the log, and the
-//! recovered state is one that the log had before the power cut.
+//! Tests power cuts at every possible moment. After each cut, the log must contain everything that
+//! was acknowledged, and must be in a state that it had at some time before the cut.
 
 use crate::support::{
     forgetful::FaultyFiles,
@@ -13,7 +13,8 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering},
 };
 
-/// A log, all states that it had, and how many of them are acknowledged.
+/// A log and the history of its states. `acknowledged` tracks how much of that history is
+/// acknowledged.
 struct Scenario {
     files: FaultyFiles,
     log: sternpost_raft::LogStore,
@@ -46,8 +47,8 @@ impl Scenario {
         }
     }
 
-    /// Opens the log after a power cut. Its state must be a former one, and not older than the
-    /// acknowledged one. Returns the number of that state.
+    /// Opens the log after a power cut. The recovered state must be in `states`, and must not be
+    /// older than the acknowledged state. Returns its index in `states`.
     async fn check(&self, acknowledged: usize, after: &FaultyFiles) -> usize {
         let (mut log, found) = open_in(after);
         let model = Model::of(&mut log).await;
@@ -146,7 +147,7 @@ fn log_survives_a_power_cut_before_each_operation() {
         append(5, 700, 0),
         append(40, 10, 0),
     ];
-    // Purge records have no sync that a caller waits for. Write more than a sector of them,
+    // No caller waits for a purge record to be synced. Write more than a sector of such records,
     // followed by an append.
     calls.extend((0..30).map(|_| Call::Purge { count: 1 }));
     calls.push(append(2, 900, 0));
@@ -154,7 +155,8 @@ fn log_survives_a_power_cut_before_each_operation() {
         for (at, call) in calls.iter().enumerate() {
             let seen = images.lock().len();
             scenario.call(call, at % 3 != 1).await;
-            // Each of these calls must be a separate write.
+            // Wait until the writer has started on this purge, so that each purge is a separate
+            // write.
             while matches!(call, Call::Purge { count: 1 }) && images.lock().len() == seen {
                 std::thread::yield_now();
             }
@@ -227,9 +229,9 @@ proptest! {
     }
 }
 
-/// After an interrupted write, the same entry is sent again and written to the same place. Intact
-/// records of the first attempt follow it in the file, and must not become valid again. The test
-/// covers both a new log and a log that was reopened.
+/// After an interrupted write, the same entry is sent again and written to the same place. The file
+/// still has intact records from the first attempt after that place, and they must not become valid
+/// again. The test covers both a new log and a log that was reopened.
 #[test]
 fn rewriting_an_entry_does_not_revive_later_records() {
     run(async {
@@ -241,7 +243,8 @@ fn rewriting_an_entry_does_not_revive_later_records() {
             let now = scenario.states[1].clone();
             let (_, done) = now.call(&mut scenario.log, &some(3, 300)).await;
             done.unwrap().await.unwrap().unwrap();
-            // The mark or the first of the three records is incomplete, and the others are intact.
+            // Simulate an interrupted write: damage either the durability mark or the first of the
+            // three records after it.
             let name = files_of(&files)[0].clone();
             let mut bytes = files.read(&name);
             let start = first_difference(&before.read(&name), &bytes);
@@ -261,11 +264,11 @@ fn rewriting_an_entry_does_not_revive_later_records() {
     });
 }
 
-/// A write is interrupted, because the process ends or because the disk could not sync it. Then the
-/// power fails at any moment while the log is opened, and again while it is opened after that. None
-/// of these cases counts as damage, and once the log has opened successfully, everything in it must
-/// be durable. After a failed fdatasync the kernel considers the data written, so a restart could
-/// count entries as durable that are only in memory.
+/// A write is interrupted, because the process ends or because the sync fails. Then the power is
+/// cut at each possible moment of the next open, and again during the open after that. The log must
+/// not report any of these cases as damage. Once the log has opened successfully, everything in it
+/// must be durable. The risk is that the kernel considers the data written after a failed
+/// fdatasync, so a restart could mistake entries that are only in memory for durable ones.
 #[test]
 fn a_power_cut_while_the_log_is_opened_again() {
     for bytes in [40, 900, 3000] {
@@ -287,8 +290,8 @@ fn a_power_cut_while_the_log_is_opened_again() {
     }
 }
 
-/// Data that is unsynced only because the process has died is made durable before a caller can read
-/// it.
+/// If the process dies before a sync, the next open makes the unsynced data durable before a caller
+/// can read it.
 #[test]
 fn recovered_records_are_durable() {
     run(async {
@@ -351,7 +354,8 @@ fn a_last_segment_torn_at_any_offset_recovers_a_prefix() {
             bytes[cut..].fill(0);
             let torn = copy.copy();
             torn.put(&name, Some(bytes));
-            // The header is always complete, because it was durable before the name.
+            // The header is always complete, because it is synced before the file gets its segment
+            // name.
             let Ok((mut log, _)) = try_open_in(&torn) else {
                 panic!("cut at {cut}");
             };

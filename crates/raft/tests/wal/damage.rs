@@ -1,4 +1,5 @@
-//! Damaged files. The log does not open, and the error names the file, the offset and what to do.
+//! Tests damaged files. The log must refuse to open, with an error that gives the file name, the
+//! offset and a remedy.
 
 use crate::support::{
     FatalObserver, IDENTITY,
@@ -9,7 +10,7 @@ use crate::support::{
 use std::sync::Arc;
 use sternpost_raft::{Identity, LogStore, OpenError, WalOptions, wal::files::Files as _};
 
-/// The length of a segment's seal and of a mark.
+/// The length of a segment's seal. `MARK_LEN` is the length of a durability mark.
 const SEAL_LEN: usize = 9;
 const MARK_LEN: usize = 37;
 
@@ -57,7 +58,7 @@ fn segments(files: &FaultyFiles) -> Vec<String> {
     names
 }
 
-/// Checks that the log does not open, and that the error names the file and what to do.
+/// Checks that the log refuses to open, with an error that gives the file name and a remedy.
 fn refused(files: &FaultyFiles, name: &str) -> String {
     let text = match try_open_in(files) {
         Ok(_) => panic!("opened, with {name} damaged"),
@@ -86,8 +87,8 @@ fn any_flipped_byte() {
             let copy = files.copy();
             copy.put(name, Some(bytes));
             match try_open_in(&copy) {
-                // The log only opens if the damage is after the last record, and then it has lost
-                // nothing.
+                // The log may only open if the damage is after the last record. In that case,
+                // nothing may be lost.
                 Ok((mut log, _)) => assert_eq!(run(Model::of(&mut log)), model),
                 Err(_) => {
                     found += 1;
@@ -120,7 +121,7 @@ fn any_missing_segment() {
     for (at, name) in names.iter().enumerate() {
         let copy = files.copy();
         copy.put(name, None);
-        // Without the first segment, the error names the next one.
+        // If the first segment is missing, the error names the second segment.
         refused(&copy, if at == 0 { &names[1] } else { name });
     }
 }
@@ -215,7 +216,8 @@ fn a_segment_of_another_history() {
 fn a_newer_format() {
     let (files, _, names) = log_of_segments();
     let mut bytes = files.read(&names[0]);
-    // After the magic bytes: length, kind, checksum, and the format as the first field.
+    // The magic bytes are followed by a record's length, kind and checksum, and then by its
+    // payload. The first field of the payload is the format version.
     let payload = 12 + SEAL_LEN;
     let length = u32::from_le_bytes(bytes[12..16].try_into().unwrap()) as usize;
     assert_eq!(bytes[payload..payload + 2], [8, 1]);

@@ -19,7 +19,8 @@ use sternpost_raft::{
     wal::files::Files as _,
 };
 
-/// Longer than the writer waits between two attempts on a full disk, even on a busy machine.
+/// A timeout that exceeds the writer's pause between two attempts on a full disk, even on a busy
+/// machine.
 const SPACE_TIMEOUT: Duration = Duration::from_secs(20);
 
 async fn append(log: &mut LogStore, range: Range<u64>, bytes: usize) -> Receiver {
@@ -38,7 +39,7 @@ fn open_with_observer(files: &FaultyFiles) -> (LogStore, Arc<FatalObserver>) {
     (log, observer)
 }
 
-/// Runs a test with the log of one voter among several, and with the log of a sole member.
+/// Runs a test twice: with the log of a voter that has peers, and with the log of a sole member.
 fn with_and_without_peers(test: impl AsyncFn(FaultyFiles, LogStore, Arc<FatalObserver>)) {
     for alone in [false, true] {
         run(async {
@@ -297,8 +298,8 @@ fn segment_is_not_recycled_while_it_is_read() {
         let mut reader = log.clone();
         let thread = thread::spawn(move || run(reader.try_get_log_entries(0..5)));
         is_reading.recv().unwrap();
-        // The next segment uses the spare file, and no other file can be created. Only the segment
-        // that is being read could be reused.
+        // The next segment uses up the spare file, and the full disk allows no new file. After
+        // that, the only file that the log could reuse is the segment that is being read.
         while !files.list().unwrap().iter().any(|name| name == "spare.log") {
             thread::yield_now();
         }

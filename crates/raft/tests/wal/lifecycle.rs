@@ -1,4 +1,4 @@
-//! Opening, purging, recycling, closing, in a real directory.
+//! Tests opening, purging, recycling and closing the log in a real directory.
 
 use crate::support::{
     FatalObserver, IDENTITY, SEGMENT_BYTES,
@@ -113,7 +113,7 @@ fn purged_segments_are_recycled() {
         }
         log.close();
         let names = names(dir.path());
-        // The segments for 17 entries, and the spare.
+        // Only the segments for the 17 remaining entries and the spare segment are left.
         assert!(names.len() <= 5, "{names:?}");
         assert!(names.iter().any(|name| name == "spare.log"), "{names:?}");
         assert!(names[0].as_str() > "0000000000000010.log", "{names:?}");

@@ -1,4 +1,4 @@
-//! The log on disk against crashes, damage and full disks.
+//! Tests how the on-disk log handles crashes, damage and full disks.
 #![allow(clippy::unwrap_used)]
 
 #[path = "../support/mod.rs"]

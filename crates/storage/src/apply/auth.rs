@@ -21,8 +21,8 @@ use sternpost_proto::{
     },
 };
 
-/// Applies a change and increments the auth revision. Enabling or disabling
-/// authentication a second time has no effect, nor does granting a role that
+/// Applies a change and increments the auth revision. Three changes have no effect: enabling
+/// authentication when it is enabled, disabling it when it is disabled, and granting a role that
 /// the user already has.
 pub(super) fn change(
     txn: &mut WriteTxn<'_>,

@@ -10,8 +10,8 @@ use crate::{
 };
 use sternpost_proto::internal::{CommandHeader, command::Verb};
 
-/// Rejects a command if the user lacks a permission, or if the permissions were
-/// checked at an older auth revision.
+/// Rejects a command if the user lacks a permission, or if the check before the proposal used an
+/// older auth revision.
 pub(super) fn admit(
     txn: &WriteTxn<'_>,
     header: Option<&CommandHeader>,
@@ -36,8 +36,8 @@ pub(super) fn admit(
         Verb::Auth(_) => Ok(rights.admin()?),
         // The caller of `Login` is not authenticated yet.
         Verb::Login(_) => Ok(()),
-        // Members also propose these commands internally. When a client
-        // requests one, its permissions are checked before the proposal, as in
+        // No check here, because members also propose these commands internally. When a client
+        // requests such a command, the client's permissions are checked before the proposal, as in
         // etcd.
         Verb::Compaction(_)
         | Verb::LeaseGrant(_)

@@ -90,7 +90,7 @@ pub(super) fn attributes(txn: &mut WriteTxn<'_>, published: &MemberAttributes) -
     Response::Empty
 }
 
-/// Sets the cluster version, which all members support.
+/// Sets the cluster version, which is a version that all members support.
 pub(super) fn version(txn: &mut WriteTxn<'_>, request: &ClusterVersion) -> Response {
     let writer = txn.writer();
     writer

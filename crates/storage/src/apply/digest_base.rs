@@ -9,13 +9,13 @@ use crate::{
 use prost::Message as _;
 use std::sync::Arc;
 
-/// Sets the digest to a value that depends only on the entry `index` and the
-/// revisions. Data migrated from etcd doesn't say which entry set a password or
-/// enabled authentication, so `index` is recorded for both.
+/// Sets the digest to a value that depends only on the entry's `index`, the current revision and
+/// the compact revision. Also records `index` as the entry that set every password and enabled
+/// authentication, because data migrated from etcd doesn't say which entries did that.
 ///
-/// `etcd_term` is the last term in the etcd log that the leader migrated. All members store the
-/// `etcd_term` of the first `DigestBase` entry, because that term identifies the etcd run that the
-/// data came from.
+/// `etcd_term` is the last term of the etcd log from which the leader's data was migrated. All
+/// members store the `etcd_term` of the first `DigestBase` entry, because that term identifies the
+/// etcd run that the data came from.
 pub(super) fn begin(txn: &mut WriteTxn<'_>, index: u64, etcd_term: u64) -> Response {
     set_credential_indexes(txn, index);
     let revision = txn.revision();

@@ -21,7 +21,7 @@ pub struct Entry {
 /// The types of log entries.
 #[derive(Clone, Debug)]
 pub enum EntryPayload {
-    /// A leader's first entry of its term. It only advances the applied mark.
+    /// The first entry that a leader appends in its term. It only advances the applied mark.
     Blank,
     /// A decoded command from a client or from the server.
     Command(Arc<Command>),

@@ -62,7 +62,7 @@ fn needs_old(request: &pb::PutRequest) -> bool {
     request.ignore_value || request.ignore_lease
 }
 
-/// The version that a put replaces. Its value is loaded only if needed.
+/// The key version that a put replaces. Its value is loaded only if needed.
 struct Old {
     header: Header,
     value: Bytes,

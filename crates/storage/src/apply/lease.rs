@@ -22,7 +22,7 @@ pub(super) fn grant(
 ) -> Result<Response, ReadError> {
     let id = LeaseId(grant.id);
     if grant.id == 0 {
-        // Everywhere else, 0 stands for "no lease".
+        // Reject the ID 0, because it means "no lease" everywhere else.
         return Err(Rejection::LeaseNotFound.into());
     }
     if txn.lease(id)?.is_some() {

@@ -81,8 +81,8 @@ fn payload(txn: &mut WriteTxn<'_>, entry: &Entry) -> Result<Response, ReadError>
 }
 
 /// Whether the command is restricted to one term, but its entry belongs to a different term. Such a
-/// command must not be applied: the follower that proposed it may have retried it, or a later
-/// leader may have renewed the leases.
+/// command must not be applied. The follower that proposed it may already have retried it. If the
+/// command concerns leases, a later leader may have renewed those leases.
 fn is_stale(command: &Command, term: u64) -> bool {
     let header = command.header.as_ref();
     let proposed = header.map_or(0, |header| header.proposed_in_term);

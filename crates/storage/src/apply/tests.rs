@@ -523,7 +523,8 @@ fn active_alarms_reject_forbidden_commands() {
         physical: false,
     };
     let verbs = [
-        // The command, its error under NOSPACE, and whether CORRUPT rejects it.
+        // Each tuple has a command, the command's error under NOSPACE, and whether CORRUPT rejects
+        // the command.
         (
             Verb::Put(put_request("a", "1", 0)),
             Some(Rejection::NoSpace),

@@ -33,7 +33,8 @@ pub(super) fn has_puts(txn: &TxnRequest) -> bool {
     every_operation(txn).any(|request| matches!(request, Request::RequestPut(_)))
 }
 
-/// Finds out in one scan which keys exist, if the transaction writes at least `PREFETCH_KEYS_MIN` keys.
+/// If the transaction writes at least `PREFETCH_KEYS_MIN` keys, finds out in one scan which of them
+/// exist.
 fn prefetch(txn: &mut WriteTxn<'_>, request: &TxnRequest) -> Result<(), Fault> {
     let keys = every_operation(request).filter_map(|request| match request {
         Request::RequestPut(put) => Some(&put.key),

@@ -29,8 +29,8 @@ use sternpost_proto::{
     internal::{AuthStatusRecord, RoleRecord, UserRecord},
 };
 
-/// The name of the superuser, who can't be deleted while authentication is
-/// enabled, and of the role that permits everything.
+/// The name of both the superuser and the role that permits everything. The superuser can't be
+/// deleted while authentication is enabled.
 pub(crate) const ROOT: &str = "root";
 
 /// The users and roles at one point in time.
@@ -76,8 +76,8 @@ impl AuthStore {
         self.status.enabled
     }
 
-    /// The auth revision: 1 on a new store, incremented by each change to users
-    /// or roles and when authentication is disabled.
+    /// The auth revision, which is 1 on a new store. It is incremented whenever a user or a role
+    /// changes, and when authentication is disabled.
     pub fn revision(&self) -> u64 {
         self.status.revision
     }

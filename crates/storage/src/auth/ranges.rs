@@ -11,7 +11,7 @@ pub(super) struct KeyRanges(Vec<KeyRange>);
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct KeyRange {
     from: Bytes,
-    /// Exclusive.
+    /// The exclusive end of the range.
     until: RangeEnd,
 }
 
@@ -27,7 +27,7 @@ enum RangeEnd {
 enum Coverage<'a> {
     /// The key itself is not covered.
     Uncovered,
-    /// All keys before this one are covered.
+    /// All keys from the starting key up to, but not including, this key are covered.
     Until(&'a [u8]),
     /// All following keys are covered.
     Unbounded,
@@ -91,8 +91,8 @@ impl RangeEnd {
     }
 }
 
-/// Whether the sets together cover every key of the span. For an empty range,
-/// only its first key must be covered.
+/// Whether the sets together cover every key of the span. If the span is an empty range, only its
+/// start key must be covered.
 pub(super) fn cover<'a>(
     sets: impl Iterator<Item = &'a KeyRanges> + Clone,
     span: KeySpan<'_>,

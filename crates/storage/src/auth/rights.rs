@@ -69,9 +69,9 @@ impl<'a> Rights<'a> {
         self.keys(Type::Read, key, range_end)
     }
 
-    /// Checks a put: write access to the key, read access if the previous value
-    /// is requested, and write access to all keys of the lease, because a user
-    /// who attaches a key must be able to revoke the lease.
+    /// Checks a put. The user needs write access to the key, and also read access if the put
+    /// requests the previous value. If the put has a lease, the user needs write access to all keys
+    /// of that lease, because a user who attaches a key must be able to revoke the lease.
     pub fn put(&self, request: &pb::PutRequest) -> Result<(), ReadError> {
         self.keys(Type::Write, &request.key, &[])?;
         if request.prev_kv {
@@ -100,7 +100,7 @@ impl<'a> Rights<'a> {
         if !self.auth.is_enabled() {
             return Ok(());
         }
-        // Doesn't recurse, because clients control the depth.
+        // Use a stack instead of recursion, because clients control the nesting depth.
         let mut open = vec![request];
         while let Some(txn) = open.pop() {
             for compare in &txn.compare {
@@ -121,15 +121,14 @@ impl<'a> Rights<'a> {
         Ok(())
     }
 
-    /// Checks write access to all keys of a lease, which is required to revoke
-    /// or renew the lease and to attach a key. Succeeds if the lease doesn't
-    /// exist.
+    /// Checks write access to all keys of a lease. A user needs this access to revoke the lease, to
+    /// renew it, or to attach a key to it. Succeeds if the lease doesn't exist.
     pub fn write_lease(&self, id: LeaseId) -> Result<(), ReadError> {
         self.lease(Type::Write, id)
     }
 
-    /// Checks read access to all keys of a lease, which is required to list its
-    /// keys, and to include the lease in the list of leases.
+    /// Checks read access to all keys of a lease. A user needs this access to list the lease's
+    /// keys, and to list the lease itself.
     pub fn read_lease(&self, id: LeaseId) -> Result<(), ReadError> {
         self.lease(Type::Read, id)
     }

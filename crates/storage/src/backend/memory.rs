@@ -18,9 +18,9 @@ use std::{
 
 type Rows = OrdMap<Bytes, Bytes>;
 
-/// The only file of a checkpoint. Each row consists of the family (1 byte), the
-/// length of the key (4), the length of the value (4), the key and the value.
-/// Numbers are big-endian.
+/// The name of the only file in a checkpoint. Each row consists of the column family (1 byte), the
+/// length of the key (4 bytes), the length of the value (4 bytes), the key and the value. Numbers
+/// are big-endian.
 pub(crate) const ROWS: &str = "ROWS";
 
 /// The in-memory engine.
@@ -29,7 +29,8 @@ pub(crate) struct Memory {
     state: RwLock<State>,
     /// The data that is guaranteed to survive a power failure.
     flushed: RwLock<State>,
-    /// Each snapshot holds a clone of this `Arc`, so its reference count counts the snapshots.
+    /// Each snapshot holds a clone of this `Arc`, so the reference count tells how many snapshots
+    /// exist.
     held: Arc<()>,
     /// Simulates a write stall: `try_write` writes nothing.
     busy: AtomicBool,

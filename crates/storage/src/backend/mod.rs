@@ -1,6 +1,6 @@
-//! The ordered key-value engine of the store, behind three traits: [`Read`] for
-//! a snapshot or the current state, [`Scan`] for iterating in key order, and
-//! [`Backend`] for the writer.
+//! The store's ordered key-value engine, which is accessed through three traits. [`Read`] reads a
+//! snapshot or the current state, [`Scan`] iterates in key order, and [`Backend`] adds the
+//! operations that the writer needs.
 //!
 //! To the engine, keys and values are opaque bytes. `schema` defines their meaning.
 
@@ -51,8 +51,8 @@ pub(crate) trait Read: Send + Sync {
         self.scan(family, from, until)
     }
 
-    /// Like [`Self::scan`], for a reader that reads everything once. Doesn't
-    /// evict other data from the block cache.
+    /// Like [`Self::scan`], but doesn't evict other data from the block cache. Use it to read all
+    /// data once.
     fn scan_uncached<'a>(
         &'a self,
         family: Family,
@@ -68,7 +68,7 @@ pub(crate) trait Read: Send + Sync {
     }
 }
 
-/// An iterator over rows. It can't seek to a key before the one it started at.
+/// An iterator over rows. It can't seek to a key that is lower than its start key.
 pub(crate) trait Scan {
     /// The current row; `None` at the end.
     fn item(&self) -> Option<(&[u8], &[u8])>;
@@ -135,11 +135,11 @@ pub(crate) trait Backend: Read {
 /// The sizes that an engine reports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct EngineSizes {
-    /// Live bytes of `log`, `ver` and `meta`, including memtables.
+    /// Live bytes of the column families `log`, `ver` and `meta`, including memtables.
     pub data_bytes: u64,
-    /// `data_bytes` without deleted rows, estimated.
+    /// An estimate of `data_bytes` without the deleted rows.
     pub data_in_use_bytes: u64,
-    /// Live bytes of `cur`, including memtables.
+    /// Live bytes of the column family `cur`, including memtables.
     pub current_copy_bytes: u64,
     /// The total size of all files.
     pub disk_bytes: u64,

@@ -103,7 +103,8 @@ impl Database {
     }
 
     fn write(&self, batch: &WriteBatch, options: &WriteOptions) -> Result<(), rocksdb::Error> {
-        // RocksDB's batch has a header of 12 bytes, and each row takes a few more for its lengths.
+        // RocksDB's batch has a header of 12 bytes, and each row needs a few extra bytes for the
+        // lengths of its key and value.
         let mut rocks_batch =
             rocksdb::WriteBatch::with_capacity_bytes(12 + batch.bytes() + batch.len() * 8);
         let families = Family::ALL.map(|family| self.family(family));
@@ -175,13 +176,12 @@ impl Database {
             .try_fold(0, |sum, &family| Ok(sum + self.property(family, name)?))
     }
 
-    /// Fails while RocksDB recovers from a full disk.
+    /// Returns an error while RocksDB is recovering from a full disk.
     ///
-    /// RocksDB tries to recover every five seconds, but only if no flush is
-    /// running. A flush requested in the meantime runs for a second before it
-    /// fails, so repeated flushes would prevent the recovery forever. This
-    /// check therefore uses an empty write, which reports the error without
-    /// side effects.
+    /// RocksDB tries to recover every five seconds, but only if no flush is running. A flush
+    /// requested in the meantime runs for a second before it fails, so repeated flushes would
+    /// prevent the recovery forever. Instead of flushing, this check makes an empty write, which
+    /// reports the error without side effects.
     fn check_disk_full(&self) -> Result<(), Fault> {
         let written = self.write(&WriteBatch::default(), &self.try_write_options);
         match written.map_err(|error| self.fault(error)) {
@@ -191,8 +191,8 @@ impl Database {
         }
     }
 
-    /// Returns the size of the blob files, which hold the large values, and how much of it is
-    /// garbage.
+    /// Returns the total size of the blob files, which hold the large values, and the number of
+    /// bytes of garbage in those files.
     fn blobs(&self) -> Result<(u64, u64), Fault> {
         let total = self.property(Family::Log, LIVE_BLOB_FILE_SIZE)?;
         let dead = self.property(Family::Log, LIVE_BLOB_FILE_GARBAGE_SIZE)?;
@@ -284,9 +284,9 @@ impl Backend for Rocks {
             .db
             .flush_cfs_opt(&families, &options)
             .map_err(|error| self.database.fault(error))?;
-        // Writes made during this flush may not be part of it, so only the
-        // bytes written before the flush are subtracted. Concurrent flushes may
-        // subtract the same bytes twice, hence the lower limit of 0.
+        // Writes made during this flush may not be part of it, so subtract only the bytes that were
+        // written before the flush. The subtraction saturates at 0, because concurrent flushes may
+        // subtract the same bytes twice.
         let subtract = |bytes: u64| Some(bytes.saturating_sub(before));
         let unflushed_bytes = &self.database.unflushed_bytes;
         let _ = unflushed_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract);

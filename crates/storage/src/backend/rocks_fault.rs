@@ -8,8 +8,9 @@ use std::path::Path;
 const NO_SPACE: &str = "IO error: No space left on device";
 /// The prefix of RocksDB's errors for corrupt data.
 const CORRUPTION: &str = "Corruption";
-/// RocksDB appends this text to every error that occurs while it opens a store.
-/// The damage is in the manifest, or in a file that the manifest lists.
+/// RocksDB appends this text, with the manifest's path between the two parts, to every error that
+/// occurs while it opens a store. The damage may be in the manifest, or in a file that the manifest
+/// lists.
 const MANIFEST_HINT: (&str, &str) = ("  The file ", " may be corrupted.");
 /// Tells the operator how to recover from a corrupt store.
 const ADVICE: &str = "Put the original files back, or restore this member from a snapshot, or remove it \

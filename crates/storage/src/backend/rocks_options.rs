@@ -1,5 +1,5 @@
-//! The configuration of RocksDB: memory use that doesn't depend on the number
-//! of keys, no write-ahead log, and atomic flushes of all column families.
+//! Configures RocksDB. Memory use doesn't depend on the number of keys, the write-ahead log is
+//! disabled, and all column families are flushed atomically.
 
 use crate::{
     options::StorageOptions,
@@ -11,23 +11,20 @@ use rocksdb::{
     ColumnFamilyDescriptor, DBCompressionType, Env, LogLevel, Options, WriteBufferManager,
 };
 
-/// The limit for the memtables of all families together, charged to the block
-/// cache. The raft crate normally flushes earlier, so only bursts of writes
-/// reach this limit.
+/// The size limit for the memtables of all families together. Their memory is charged to the block
+/// cache. The raft crate normally flushes earlier, so only bursts of writes reach this limit.
 const MEMTABLE_BYTES_MAX: usize = 64 << 20;
-/// The maximum number of memtables of a family, including those that wait for a
-/// flush. RocksDB slows writes down at the second-to-last memtable and stops
-/// them at the last, so the other memtables must absorb a second of writes
-/// while the disk is busy.
+/// The maximum number of memtables of a family, including those that wait for a flush. RocksDB
+/// slows writes down at the second-to-last memtable and stops them at the last. The memtables
+/// before these two must be able to absorb one second of writes while the disk is busy.
 const BUFFERS_MAX: i32 = 6;
 /// `ver` and `meta` have small rows, so their memtable size is the configured size divided by these
 /// numbers.
 const VER_BUFFER_DIVISOR: usize = 2;
 const META_BUFFER_DIVISOR: usize = 4;
-/// Memtables grow in steps of this size, the smallest that RocksDB accepts. The
-/// steps must be small because dbSize includes memtables: a new member must
-/// accept its first keys even with a quota of a few pages, which etcd's users
-/// configure in tests.
+/// Memtables grow in steps of this size, the smallest that RocksDB accepts. The steps must be small
+/// because dbSize includes memtables. In tests, etcd's users configure quotas of only a few pages,
+/// and a new member must accept its first keys even then.
 const ARENA_BLOCK_BYTES: usize = 4 << 10;
 /// `cur` isn't part of dbSize, so its memtable may grow in larger steps.
 const CUR_ARENA_BLOCK_BYTES: usize = 64 << 10;
@@ -39,11 +36,10 @@ const METADATA_BLOCK_BYTES: usize = 4 << 10;
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
 /// The share of `cur`'s memtable that its Bloom filter takes.
 const MEMTABLE_BLOOM_RATIO: f64 = 0.02;
-/// Short-lived keys, such as Kubernetes leases and events, leave runs of
-/// tombstones in frequently read prefixes, and MVCC compactions leave such runs
-/// in the history. RocksDB promptly compacts a file that has `DELETION_TRIGGER`
-/// deletions within `DELETION_WINDOW` consecutive rows, which reclaims the
-/// space without a defragmentation.
+/// Short-lived keys, such as Kubernetes leases and events, leave runs of tombstones in frequently
+/// read prefixes. MVCC compactions also leave runs of tombstones in the history. RocksDB promptly
+/// compacts a file that has `DELETION_TRIGGER` deletions within `DELETION_WINDOW` consecutive rows,
+/// which reclaims the space without a defragmentation.
 const DELETION_WINDOW: usize = 128;
 const DELETION_TRIGGER: usize = 64;
 const DELETION_RATIO: f64 = 0.5;
@@ -54,16 +50,16 @@ const TARGET_FILE_BYTES: u64 = 16 << 20;
 /// milliseconds, especially if the file system discards free blocks (RocksDB's
 /// wiki, "Slow Deletion").
 const DELETED_BYTES_PER_SEC: i64 = 64 << 20;
-/// The maximum size of the files awaiting deletion, relative to the size of the store. A
-/// defragmentation can replace every file.
+/// The maximum size of the files awaiting deletion, relative to the size of the store. The ratio is
+/// high because a defragmentation can replace every file.
 const TRASH_RATIO_MAX: f64 = 2.0;
 const LEVEL_BASE_BYTES: u64 = 128 << 20;
 const BYTES_PER_SYNC: u64 = 1 << 20;
-/// The rate limit for compaction reads, which indirectly limits compaction
-/// writes too. Flushes read nothing and aren't limited, because puts wait for
-/// them. The rate is fixed: RocksDB's auto-tuned limiter starts at a twentieth
-/// of the maximum and grows by a twentieth every ten seconds, which slows down
-/// a defragmentation and stalls a burst of puts.
+/// The rate limit for compaction reads, which indirectly limits compaction writes too. Flushes must
+/// not be limited, because puts wait for them. They read nothing, so this limit doesn't affect
+/// them. The rate is fixed, because RocksDB's auto-tuned limiter would slow down a defragmentation
+/// and stall a burst of puts. That limiter starts at a twentieth of the maximum, and grows by a
+/// twentieth every ten seconds.
 const COMPACTION_BYTES_PER_SEC: i64 = 64 << 20;
 /// The limiter is refilled in small increments, so that compactions never occupy the disk for long.
 const COMPACTION_REFILL_US: i64 = 10_000;
@@ -90,7 +86,7 @@ pub(super) fn database(storage: &StorageOptions, cache: &Cache) -> Options {
     options.set_log_level(LogLevel::Warn);
     options.set_max_log_file_size(INFO_LOG_BYTES_MAX);
     options.set_keep_log_file_num(INFO_LOGS_KEPT);
-    // Files aren't deleted by the thread that drops a view or an iterator, but in the background.
+    // Delete files in the background, not on the thread that drops a view or an iterator.
     options.set_avoid_unnecessary_blocking_io(true);
     limit_deletion_rate(&mut options);
     options.set_write_buffer_manager(&WriteBufferManager::new_write_buffer_manager_with_cache(
@@ -101,9 +97,9 @@ pub(super) fn database(storage: &StorageOptions, cache: &Cache) -> Options {
     options
 }
 
-/// Starts one flush thread and one compaction thread, which all databases in
-/// the process share. They inherit the priority of the calling thread. Opening
-/// a database would start them, too.
+/// Starts one flush thread and one compaction thread, which all databases in the process share. The
+/// threads inherit the priority of the calling thread. Without this call, they are started when a
+/// database is opened.
 pub fn start_engine_threads() {
     let Ok(mut env) = Env::new() else {
         // The error is reported later, when a database is opened.
@@ -133,7 +129,7 @@ fn limit_compaction_rate(options: &mut Options) {
     }
 }
 
-/// Sets the rate at which files are deleted, for which the `rocksdb` crate has no method.
+/// Sets the rate at which files are deleted. The `rocksdb` crate has no method for this setting.
 fn limit_deletion_rate(options: &mut Options) {
     let Ok(env) = Env::new() else {
         // The default environment always exists. If it didn't, deletions would merely be

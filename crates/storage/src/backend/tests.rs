@@ -1,4 +1,4 @@
-//! Both engines fulfil the same contract.
+//! Tests that both engines fulfil the same contract.
 
 use super::*;
 use crate::fixture::{crash_image, noise, options};
@@ -183,7 +183,8 @@ fn a_defragmentation_leaves_files_without_garbage_alone() {
     for family in [Family::Cur, Family::Log, Family::Ver] {
         write_file(&backend, family, 0..1000, Some(1));
     }
-    // Only a rewrite moves `cur` to the bottommost level.
+    // Overwrite `cur` so that the defragmentation rewrites it. Only a rewrite moves the files of
+    // `cur` to the bottommost level.
     write_file(&backend, Family::Cur, 0..1000, Some(1));
     backend.compact_files().unwrap();
     let before = backend.file_names();

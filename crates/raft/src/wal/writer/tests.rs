@@ -10,8 +10,9 @@ use crate::{
     },
 };
 
-/// A log whose next write goes to the active segment, and a log whose next write begins a segment.
-/// Each has one entry, and comes with the name of that write in a fatal error.
+/// Returns two logs with one entry each. The next write of the first log goes to the active
+/// segment, and that of the second begins a new segment. Each log is paired with the name that a
+/// fatal error would use for that write.
 fn logs_before_each_kind_of_write() -> [(TestLog, &'static str); 2] {
     [(SEGMENT_BYTES / 2, "write"), (0, "begin")].map(|(remaining, operation)| {
         let log = TestLog::new();
@@ -154,7 +155,7 @@ fn the_unwritten_part_of_a_batch_stays_in_the_cache() {
 #[test]
 fn damage_to_the_last_entry_of_a_closed_log_is_not_mistaken_for_a_torn_write() {
     let log = TestLog::new();
-    // The segment has just enough space for the last mark.
+    // Leave just enough space in the segment for the final durability mark.
     log.append_leaving(MARK_LEN as u64);
     assert!(log.wal.turn());
     log.wal.close();

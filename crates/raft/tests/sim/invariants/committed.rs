@@ -12,12 +12,13 @@ pub struct CommittedEntry {
     content: Vec<u8>,
 }
 
-/// The committed log, as first seen.
+/// The committed log. Each entry is stored as the simulation first observed it.
 #[derive(Default)]
 pub struct Committed {
     log: Vec<CommittedEntry>,
     memberships: BTreeMap<u64, Membership>,
-    /// The index up to which each log has been compared, keyed by member ID and start number.
+    /// The index up to which each log has been compared. The key is the member's ID and its
+    /// incarnation, which counts its starts.
     seen: BTreeMap<(u64, u64), u64>,
 }
 
@@ -51,8 +52,8 @@ impl Committed {
         self.memberships.values().any(holds) && !self.membership().is_some_and(holds)
     }
 
-    /// Compares the member's newly committed entries. Returns the indexes that no member had
-    /// committed before.
+    /// Compares the member's newly committed entries with the recorded log. Returns the indexes
+    /// that no member had committed before.
     pub fn observe(&mut self, member: &Member) -> Result<std::ops::Range<u64>, String> {
         let before = self.log.len() as u64;
         let Some((process, node)) = member.process.as_ref().zip(member.node()) else {

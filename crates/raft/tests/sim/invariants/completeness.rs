@@ -1,4 +1,4 @@
-//! A new leader has every entry that was committed before.
+//! A new leader has every entry that was committed before its election.
 
 use super::{Checked, committed::Committed};
 use crate::member::{Member, entries};

@@ -1,4 +1,4 @@
-//! After the same entry, all members have the same state.
+//! All members have the same state after they have applied the same entry.
 
 use super::Checked;
 use std::collections::BTreeMap;

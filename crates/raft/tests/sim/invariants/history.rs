@@ -1,5 +1,5 @@
-//! All members write the same history of keys, and each value at most once: no command is applied
-//! twice.
+//! All members write the same history of keys. Each value is written at most once, which shows that
+//! no command is applied twice.
 
 use super::Checked;
 use std::collections::BTreeMap;
@@ -18,8 +18,8 @@ pub struct History {
     pub revisions: BTreeMap<i64, Written>,
     /// The revision that wrote each value.
     pub values: BTreeMap<String, i64>,
-    /// The revision up to which each history has been compared, keyed by member ID and start
-    /// number.
+    /// The revision up to which each history has been compared. The key is the member's ID and its
+    /// incarnation, which counts its starts.
     seen: BTreeMap<(u64, u64), i64>,
 }
 

@@ -1,5 +1,5 @@
-//! Reads and writes are linearizable in the order of revisions: a request sees everything that was
-//! answered before it began.
+//! Reads and writes are linearizable in the order of revisions: a request must not observe an older
+//! revision than any response that arrived before the request began.
 
 use super::{Checked, history::History};
 
@@ -51,7 +51,7 @@ impl Linearizable {
         Ok(())
     }
 
-    /// Compares all reads with the history, at the end.
+    /// Compares all reads with the history at the end of the run.
     pub fn check(&self, history: &History) -> Checked {
         for Read {
             client,

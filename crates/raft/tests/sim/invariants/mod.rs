@@ -1,5 +1,5 @@
-//! The invariants, one in each file. Each of them receives events and returns an error if it is
-//! violated.
+//! The invariants, one in each file. The checker of an invariant receives events, and returns an
+//! error if they violate the invariant.
 
 pub mod acknowledged;
 pub mod committed;
@@ -13,5 +13,5 @@ pub mod quorum;
 pub mod revisions;
 pub mod votes;
 
-/// The error describes a violation.
+/// The result of a check. An error describes the violation.
 pub type Checked = Result<(), String>;

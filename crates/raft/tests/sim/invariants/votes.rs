@@ -1,5 +1,5 @@
-//! A vote survives restarts. Only a later term, or the elected leader of the same term, may replace
-//! it.
+//! A vote survives restarts. It may only be replaced by a vote in a later term, or by a vote for
+//! the elected leader of the same term.
 
 use super::Checked;
 use crate::member::Member;

@@ -1,4 +1,4 @@
-//! The client side: the transport that the members are opened with.
+//! The client side of the simulated network. Members use it as their transport.
 
 use super::{Body, Content, Method, Net, Packet, Reading};
 use bytes::Bytes;
@@ -15,7 +15,7 @@ use tokio::{
     task::AbortHandle,
 };
 
-/// Messages of one stream that may be in flight.
+/// The maximum number of messages in flight on one stream.
 const WINDOW: usize = 32;
 
 /// The transport of one member, valid until that member restarts.

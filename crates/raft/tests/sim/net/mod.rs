@@ -48,17 +48,17 @@ enum Content {
     Request(Method, Bytes),
     Reply(Body),
     Open(Method),
-    /// From the caller to the callee; `None` at the end.
+    /// A stream message from the caller to the callee. `None` ends the stream.
     Up(Option<Bytes>),
     Cancel,
     Accept(Result<(), PeerError>),
-    /// From the callee to the caller; `None` at the end.
+    /// A stream message from the callee to the caller. `None` ends the stream.
     Down(Option<Body>),
 }
 
 #[derive(Clone, Debug)]
 struct Packet {
-    /// The caller and the callee of the call, in whichever direction the packet goes.
+    /// Identifies the caller and the callee. A response packet has the same value as its request.
     caller: Caller,
     call: u64,
     content: Content,
@@ -145,7 +145,8 @@ pub struct Inner {
     serving: BTreeMap<u64, (Caller, mpsc::UnboundedSender<Body>)>,
     pipes: BTreeMap<(u64, bool), Pipe>,
     hosts: BTreeMap<u64, Host>,
-    /// The current start number of each member. Packets from before its last restart are dropped.
+    /// The current incarnation of each member, which counts its starts. Packets from an earlier
+    /// incarnation are dropped.
     lives: BTreeMap<u64, u64>,
     pub cut: BTreeSet<(u64, u64)>,
     /// Links on which nothing passes until the given time.
@@ -184,7 +185,7 @@ impl Net {
         f(&mut self.0.lock())
     }
 
-    /// Registers a new start of a member, which can't be reached before `host` is called.
+    /// Registers a new incarnation of a member. The member is unreachable until `host` is called.
     pub fn begin(&self, member: u64, incarnation: u64) {
         self.0.lock().lives.insert(member, incarnation);
     }

@@ -113,7 +113,8 @@ pub(super) fn record_leader(caller: &Caller, content: &Content, claims: &mut Vec
         Content::Up(Some(bytes)) | Content::Request(Method::AppendOne, bytes) => bytes,
         _ => return,
     };
-    // A batch of proposals does not decode to a request with a vote.
+    // The message may be a batch of proposals instead. Such a batch is ignored, because it doesn't
+    // decode to an `AppendRequest` with a vote.
     let Ok(request) = pb::AppendRequest::decode(bytes.clone()) else {
         return;
     };

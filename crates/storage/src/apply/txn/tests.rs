@@ -1,4 +1,4 @@
-//! The number of lookups and writes that a transaction causes in the engine.
+//! Tests how many lookups and writes a transaction causes in the engine.
 
 use super::*;
 use crate::{
@@ -16,7 +16,7 @@ use std::{
 };
 use sternpost_proto::internal::command::Verb;
 
-/// An in-memory engine that counts lookups in `cur`, and writes.
+/// An in-memory engine that counts all writes, and the lookups in the column family `cur`.
 #[derive(Default)]
 struct CountingBackend {
     memory: Memory,

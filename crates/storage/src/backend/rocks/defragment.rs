@@ -1,9 +1,10 @@
 //! Reclaims the space of deleted rows on request.
 //!
-//! Compactions are rate-limited, so the duration depends on how many files are read. All garbage is
-//! removed from the families that count towards the quota: `meta` is small and always rewritten,
-//! `log` and `ver` only if they have garbage. `cur` doesn't count towards the quota, and is
-//! rewritten only if much of it is garbage.
+//! Compactions are rate-limited, so the duration of a defragmentation depends on how many files it
+//! reads. It removes all garbage from the column families that count towards the quota. Of these,
+//! `meta` is small and is always rewritten, while `log` and `ver` are rewritten only if they
+//! contain garbage. `cur` doesn't count towards the quota, and is rewritten only if much of it is
+//! garbage.
 
 use super::{Database, fault};
 use crate::{error::Fault, schema::Family};
@@ -88,8 +89,8 @@ impl Database {
     fn rewrite_large_values(&self) -> Result<(), Fault> {
         self.set_blob_collection("true")?;
         self.rewrite(Family::Log);
-        // If blob garbage collection stayed on, every compaction would copy all the large values
-        // that it comes across.
+        // Turn blob garbage collection off again. Otherwise every compaction would copy all the
+        // large values that it comes across.
         self.set_blob_collection("false")
     }
 
@@ -118,7 +119,8 @@ impl Database {
             .compact_range_cf_opt(self.family(family), from, to, &options);
     }
 
-    /// Reads the counts from the files. RocksDB's numeric properties only sample some of the files.
+    /// Reads the row counts from the properties of all table files. RocksDB's numeric properties
+    /// are not used, because they only sample some of the files.
     fn row_counts(&self, family: Family) -> Result<RowCounts, Fault> {
         let text = self
             .db
@@ -129,7 +131,8 @@ impl Database {
             let mut fields = text.split("; ");
             fields.find_map(|field| field.strip_prefix(name)?.parse().ok())
         };
-        // If a file is unreadable, the rewrite reports why.
+        // The counts are missing if a file is unreadable. Default to 1, which triggers a rewrite,
+        // and let that rewrite report the error.
         Ok(RowCounts {
             all: count("# entries=").unwrap_or(1),
             tombstones: count("# deletions=").unwrap_or(1),

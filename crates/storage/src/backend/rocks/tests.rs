@@ -43,7 +43,7 @@ impl Manual {
             .unwrap();
     }
 
-    /// Writes and flushes rows with the same value. Deletes them if `value` is `None`.
+    /// Writes and flushes rows that all have `value`. Deletes the rows if `value` is `None`.
     fn write_file(&self, family: Family, numbers: impl Iterator<Item = u32>, value: Option<&[u8]>) {
         for number in numbers {
             self.rocks.write(&row(family, number, value)).unwrap();
@@ -106,8 +106,8 @@ fn with_large_values() -> Manual {
     manual
 }
 
-/// Returns a database in which `log` has 100 rows, with a damaged block among the middle ones, and
-/// the name of the damaged file.
+/// Returns a database and the name of a damaged file in it. The family `log` has 100 rows, and a
+/// block in the middle of these rows is damaged.
 fn with_a_damaged_block() -> (Manual, String) {
     let manual = Manual::new();
     for number in 0..100 {
@@ -211,8 +211,8 @@ fn try_write_does_not_mistake_an_error_for_a_stall() {
     assert!(matches!(written, Err(Fault::Backend(_))), "{written:?}");
 }
 
-/// The housekeeper flushes by this number to limit memory. Small rows take several times their own
-/// size in a memtable.
+/// The housekeeper uses `unflushed_bytes` to decide when to flush, in order to limit memory use.
+/// Small rows take several times their own size in a memtable.
 #[test]
 fn unflushed_bytes_approximate_the_memory_of_small_rows() {
     let manual = Manual::new();
@@ -246,7 +246,8 @@ fn a_little_garbage_needs_no_blob_gc_but_can_be_reclaimed() {
 #[test]
 fn blob_gc_waits_until_half_of_the_large_values_are_garbage() {
     let manual = Manual::new();
-    // One memtable and one blob file hold many values, so that no file is all garbage.
+    // Make the memtable large, so that one blob file holds many values and no file consists
+    // entirely of garbage.
     manual.set(Family::Log, "write_buffer_size", "33554432");
     manual.write_file(Family::Log, 0..136, Some(&noise(1 << 20, 1)));
     manual.write_file(Family::Log, (0..132).step_by(2), None);
@@ -260,7 +261,8 @@ fn blob_gc_waits_until_half_of_the_large_values_are_garbage() {
 
 #[test]
 fn a_defragmentation_reclaims_deleted_large_values() {
-    // The deletions are still tombstones, or an earlier compaction has turned them into garbage.
+    // Test two cases: the deletions are still tombstones, or an earlier compaction has already
+    // turned the deleted values into garbage.
     for is_merged in [false, true] {
         let manual = with_large_values();
         manual.write_file(Family::Log, 0..3, None);
@@ -324,7 +326,8 @@ fn no_file_is_rewritten_after_compactions_are_stopped() {
     assert_eq!(manual.files(Family::Log), before);
 }
 
-/// Writes until RocksDB starts a new memtable, but at most 8 MiB. Returns the number of bytes.
+/// Writes until RocksDB starts a new memtable, but at most 8 MiB. Returns the number of bytes
+/// written.
 fn memtable_capacity(options: &StorageOptions, family: Family) -> u64 {
     let rocks = Rocks::open(options).unwrap();
     let value = [0; 8 << 10];
@@ -343,7 +346,7 @@ fn families_with_small_rows_have_smaller_memtables() {
         memtable_capacity(&options(directory.path()), family)
     });
     assert!(log > ver && ver > meta, "{log} {ver} {meta}");
-    // One full memtable flushes all families, so none may be tiny.
+    // When one memtable is full, all families are flushed, so no memtable may be tiny.
     assert!(meta > log / 8, "{log} {meta}");
 }
 
