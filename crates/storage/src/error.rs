@@ -1,9 +1,8 @@
 //! The two kinds of failure.
 //!
-//! A [`Rejection`] is a response to the client, and every member computes the
-//! same rejection for the same entry. A [`Fault`] terminates the process. It is
-//! an I/O error, damaged data or a broken invariant. Continuing after a fault
-//! could let the members diverge.
+//! A [`Rejection`] is a response to the client, and every member computes the same rejection for
+//! the same entry. A [`Fault`] is an I/O error, damaged data or a broken invariant. It terminates
+//! the process, because continuing could let the members diverge.
 
 use thiserror::Error;
 
@@ -11,7 +10,7 @@ use thiserror::Error;
 /// `server/src/error.rs` maps them to etcd's error codes and messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Rejection {
-    /// `ignore_value` or `ignore_lease` on a key that does not exist.
+    /// A put sets `ignore_value` or `ignore_lease`, but the key does not exist.
     #[error("key not found")]
     KeyNotFound,
     /// The revision is older than the last compaction.
@@ -68,8 +67,8 @@ pub enum Rejection {
     /// The role has no permission for exactly this range.
     #[error("permission is not granted to the role")]
     PermissionNotGranted,
-    /// The change would remove the user `root` or its role `root` while
-    /// authentication is enabled, or the range of a permission is invalid.
+    /// Either a permission has an invalid range, or the change would remove the user `root` or its
+    /// role `root` while authentication is enabled.
     #[error("invalid auth management")]
     InvalidAuthMgmt,
     /// Users or roles have changed since the permissions were checked.
@@ -84,8 +83,8 @@ pub enum Rejection {
     /// The password hash in the request can't be decoded.
     #[error("password was given for no password user")]
     NoPasswordUser,
-    /// The command is restricted to one term, but its entry belongs to a different term. Clients
-    /// never get this error.
+    /// The command is only valid in a specific raft term, but it was appended to the log in a
+    /// different term. Clients never get this error.
     #[error("proposed in another term")]
     StaleProposal,
 }
@@ -102,7 +101,7 @@ pub enum Fault {
     /// Stored data is damaged.
     #[error("corrupt data in {place}: {detail}")]
     Corrupt {
-        /// Column family and key, or file and offset.
+        /// The location of the damage: a column family and a key, or a file and an offset.
         place: String,
         /// A description of the damage.
         detail: String,

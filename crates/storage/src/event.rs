@@ -1,5 +1,5 @@
-//! Changes to keys, which come from an applied entry or from the history, and
-//! changes to other replicated state.
+//! Types that describe changes. Changes to keys come from an applied entry or from the history.
+//! Changes to other replicated state have a separate type.
 
 use crate::{
     ids::{LeaseId, Revision},
@@ -41,8 +41,8 @@ pub enum Change {
 }
 
 impl Event {
-    /// Returns the key-value pair of etcd's event. For a delete, it contains
-    /// only key and mod_revision.
+    /// Returns the key-value pair that etcd would send in this event. For a delete, only `key` and
+    /// `mod_revision` are set.
     pub fn key_value(&self) -> mvccpb::KeyValue {
         let mut kv = mvccpb::KeyValue {
             key: self.key.clone(),
@@ -92,7 +92,7 @@ pub enum StateChange {
     LeaseGranted(LeaseInfo),
     /// A lease was revoked or has expired.
     LeaseRevoked(LeaseId),
-    /// A checkpoint of a lease was set, or removed (`remaining_secs` is 0).
+    /// A lease's checkpoint was set or removed. If it was removed, `remaining_secs` is 0.
     LeaseCheckpointed(LeaseInfo),
     /// The active alarms changed.
     Alarms,

@@ -33,7 +33,8 @@ pub(crate) fn options(path: &Path) -> StorageOptions {
 /// the database would not simulate a crash, because RocksDB flushes when it is
 /// closed.
 pub(crate) fn crash_image(path: &Path) -> TempDir {
-    // RocksDB deletes files in the background, so retry until the set of files is unchanged.
+    // RocksDB deletes files in the background, so retry if the set of files changes during the
+    // copy.
     loop {
         let image = TempDir::new().unwrap();
         let before = files(path);

@@ -1,4 +1,4 @@
-//! Builds a store from etcd's data: the rows of its history, leases, alarms, users and roles.
+//! Builds a store from etcd's data: history rows, leases, alarms, users and roles.
 //!
 //! Used for restoring a snapshot, for migrating a data directory, and for
 //! migrating from a running cluster. In the last case, the source cluster keeps
@@ -7,9 +7,9 @@
 //! Members that import the same data get the same state and the same digest.
 //! The caller must never use a store whose import is incomplete.
 //!
-//! An interrupted import can be resumed. The engine restarts from its last
-//! flush, which contains all rows up to some revision. The caller passes in all
-//! rows again, and those that are already stored are skipped.
+//! An interrupted import can be resumed. The storage engine reopens at its last flush, which
+//! contains all rows up to some revision. The caller passes in all rows again, and the importer
+//! skips the rows that are already stored.
 
 use crate::{
     backend::{self, Backend, Read},
@@ -56,8 +56,8 @@ pub struct Importer {
     last: Option<Revision>,
     /// The revision of the last row written by an earlier, interrupted import.
     kept: Option<Revision>,
-    /// The last row without a key (a bumped revision). HashKV treats such rows
-    /// as versions of an empty key.
+    /// The revision of the last row without a key. A revision bump (see `bump`) writes such a row.
+    /// HashKV treats these rows as versions of an empty key.
     bumped: Option<Revision>,
 }
 
@@ -75,9 +75,9 @@ impl Importer {
     }
 
     /// Opens the store of an interrupted import, or creates a new one. Returns
-    /// `None` if that import had already finished. The state digest of a
-    /// resumed store can't be compared with other members, so the caller must
-    /// call [`Self::mark_digest_local`].
+    /// `None` if the earlier import had already finished. The state digest of a resumed store can't
+    /// be compared with the digests of other members, so the caller must call
+    /// [`Self::mark_digest_local`].
     pub fn resume(options: &StorageOptions) -> Result<Option<Self>, Fault> {
         let importer = Self::on(backend::open(options)?)?;
         let is_finished = importer.writer.state.applied.is_some();
@@ -145,8 +145,8 @@ impl Importer {
 
     /// Marks the state digest as specific to this member, because each member's
     /// import ends at a different log entry. The digest can't be compared until
-    /// the next `DigestBase`. `takeover_terms` holds the terms at which etcd's raft
-    /// log ended.
+    /// the next `DigestBase` command resets it. `takeover_terms` holds the terms of the last
+    /// committed entry and of the last entry in etcd's raft log.
     pub fn mark_digest_local(&mut self, takeover_terms: TakeoverTerms) {
         let overlay = &mut self.writer.overlay;
         overlay.put_meta(meta::LOCAL_DIGEST, &[]);
@@ -268,9 +268,9 @@ impl Importer {
         WriteTxn::begin(&mut self.writer).log(revision, &LogRow { previous, ..*row });
     }
 
-    /// Adds an empty revision, `by` revisions after the newest one, and returns
-    /// it. This implements etcd's `--bump-revision`. It ensures that no
-    /// revision that clients saw before the restore is reused.
+    /// Adds an empty revision that is `by` higher than the newest revision, and returns its number.
+    /// This implements etcd's `--bump-revision`, which keeps the restored store from reusing
+    /// revisions that clients saw before the restore.
     pub fn bump(&mut self, by: i64) -> Result<i64, Fault> {
         let last = self.last.unwrap_or_default();
         let main = last.main.checked_add(by);
@@ -338,8 +338,8 @@ impl Importer {
     /// Completes the store, and makes it durable. Returns the state digest,
     /// which identifies the imported data.
     ///
-    /// - `compactions`: the last finished compaction, whose obsolete rows have
-    ///   been deleted (-1 for none), and the last scheduled one.
+    /// - `compactions`: the revisions of the last finished compaction (-1 for none) and of the last
+    ///   scheduled compaction. A compaction is finished when its obsolete rows have been deleted.
     /// - `applied`: the log entry that the data corresponds to.
     /// - `membership`: an encoded `internal::StoredMembership`.
     pub fn finish(

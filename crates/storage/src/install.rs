@@ -27,7 +27,7 @@ pub fn prepare(dir: &Path, announced: &StoreSummary) -> Result<(), Fault> {
     sync(dir).map_err(|error| fault_at(dir, &error))
 }
 
-/// An in-memory store must be saved again, because the `INSTALLED` marker was written only to
+/// Saves an in-memory store to `dir` again, because the `INSTALLED` marker was written only to
 /// memory.
 #[cfg(feature = "testing")]
 fn save_memory(machine: &StateMachine, dir: &Path) -> Result<(), Fault> {

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use sternpost_proto::internal::LeaseRecord;
 
-/// A lease as stored by every member.
+/// A lease, in the form in which every member stores it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseInfo {
     /// The ID.

@@ -1,5 +1,5 @@
-//! A snapshot of the store as a set of files. The sending member describes
-//! them, and the receiving one verifies them before it opens the store.
+//! A snapshot of the store as a set of files. The sending member describes the files, and the
+//! receiving member verifies them before it opens the store.
 //!
 //! The files are those of a RocksDB checkpoint. The receiver doesn't trust file
 //! names: it accepts only names that RocksDB uses for the files of a store.
@@ -112,7 +112,7 @@ fn list(dir: &Path) -> Result<Vec<SnapshotFile>, Fault> {
         let bytes = entry.metadata().map_err(io)?.len();
         files.push(SnapshotFile { name, bytes });
     }
-    // Immutable files have numeric names, which are sorted before letters.
+    // Immutable files have numeric names, so sorting by name puts them first.
     files.sort_by(|a, b| a.name.cmp(&b.name));
     check_files(&files).map_err(|detail| Fault::Corrupt {
         place: dir.display().to_string(),
@@ -172,9 +172,9 @@ fn is_known(name: &str) -> bool {
     name == "CURRENT" || numbered.is_some_and(is_number)
 }
 
-/// Returns the CRC-32C of the first `bytes` bytes of a file, or of the whole
-/// file if it is shorter, together with the number of bytes read. Calls `read`
-/// after each block; an error from that callback aborts the calculation.
+/// Returns the CRC-32C of the first `bytes` bytes of a file, and the number of bytes read. A
+/// shorter file is read to its end. Calls `read` after each block; an error from that callback
+/// aborts the calculation.
 pub fn checksum(
     path: &Path,
     bytes: u64,
@@ -195,7 +195,7 @@ pub fn checksum(
 }
 
 /// Verifies a directory that was received from another member, before the store
-/// in it is opened. It must contain exactly these files, with these checksums.
+/// in it is opened. The directory must contain exactly the given files, with the given checksums.
 pub fn verify(
     dir: &Path,
     files: &[(SnapshotFile, u32)],

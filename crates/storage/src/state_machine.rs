@@ -47,14 +47,14 @@ pub struct AppliedBatch {
     pub view: Arc<ReadView>,
 }
 
-/// Once the pending changes reach this size, they are written before the next
-/// entry is applied. This limits the memory of a batch, and the changes of each
-/// entry are still written together.
+/// Once the pending changes reach this size, they are written before the next entry is applied.
+/// This limits the memory that a batch uses. The changes of a single entry are never split across
+/// writes.
 const BATCH_BYTES_MAX: usize = 4 << 20;
 
-/// `dbSize` is measured after this many bytes of writes, or after
-/// `dbSize / MEASURE_DIVISOR` bytes if that is more. That is often enough for a
-/// quota of a few pages, and costs no noticeable CPU time.
+/// `dbSize` is measured after this many bytes of writes, or after `dbSize / MEASURE_DIVISOR` bytes
+/// if that is more. This is often enough to enforce a quota as small as a few pages, and costs no
+/// noticeable CPU time.
 const MEASURE_BYTES: u64 = 4 << 10;
 const MEASURE_DIVISOR: u64 = 512;
 
@@ -103,8 +103,8 @@ impl StateMachine {
         self.writer.cluster.membership.clone()
     }
 
-    /// The last entry of the snapshot that this store was installed from, if it
-    /// came from another member.
+    /// If this store was installed from another member's snapshot, returns the last entry of that
+    /// snapshot.
     pub fn installed(&self) -> Result<Option<LogMark>, Fault> {
         get_owned(&*self.writer.backend, Family::Meta, meta::INSTALLED)?
             .map(|row| meta::decode_installed(&row))
@@ -186,9 +186,8 @@ impl StateMachine {
         })
     }
 
-    /// Applies entries in memory. The results include any left over from an
-    /// incomplete batch. The last changes stay pending, and the caller must
-    /// write them.
+    /// Applies entries in memory. If an earlier call left the batch incomplete, the results of that
+    /// call are returned too. The last changes stay pending, and the caller must write them.
     fn apply_in_memory(&mut self, entries: &[Entry]) -> Result<Vec<Applied>, Fault> {
         let mut outcomes = std::mem::take(&mut self.incomplete_results);
         outcomes.reserve(entries.len());
@@ -228,13 +227,12 @@ impl StateMachine {
         AppliedBatch { outcomes, view }
     }
 
-    /// Deletes up to `rows_max` rows that are obsolete at the compact revision,
-    /// and publishes a view. The limit is never less than four, the most rows
-    /// that one event makes obsolete. Call it between batches until `done`.
+    /// Deletes up to `rows_max` rows that are obsolete at the compact revision, and publishes a
+    /// view. A `rows_max` below four is raised to four, because one event can make four rows
+    /// obsolete. Call this between batches until the result says `done`.
     ///
-    /// If [`Self::try_apply_batch`] has left a batch incomplete, its changes
-    /// are written as well. They aren't published until the batch is complete
-    /// and its results are returned.
+    /// If [`Self::try_apply_batch`] has left a batch incomplete, this step also writes that batch's
+    /// changes. They aren't published until the batch is complete and its results are returned.
     pub fn compaction_step(&mut self, rows_max: usize) -> Result<CompactionProgress, Fault> {
         self.guarded(|machine| {
             let before = machine.writer.state;
@@ -280,8 +278,8 @@ impl StateMachine {
         Ok(is_written)
     }
 
-    /// Publishes the current state. Called after every write, because an older
-    /// snapshot keeps obsolete rows alive.
+    /// Publishes the current state. Called after every write, because the previous view holds an
+    /// engine snapshot that keeps obsolete rows alive.
     fn publish(&mut self) -> Arc<ReadView> {
         let view = Arc::new(view_of(&self.writer, self.shared.live_views()));
         self.shared.publish(view.clone());
@@ -310,8 +308,8 @@ pub struct Flusher {
 }
 
 impl Flusher {
-    /// Flushes all memtables. Everything that was applied before the call is
-    /// durable when it returns, so read the applied mark before the call.
+    /// Flushes all memtables. On return, everything that was applied before the call is durable. To
+    /// know which entries that covers, read the applied mark before the call.
     pub fn flush(&self) -> Result<(), Fault> {
         failpoint!("stateBeforeFlush", Fault::Backend);
         self.shared.backend().flush()?;
@@ -382,9 +380,8 @@ pub struct ReplacedStore {
 }
 
 impl ReplacedStore {
-    /// Whether a view or a running flush still uses the store. Once this
-    /// returns false, it stays false, and the files can be deleted after this
-    /// value is dropped.
+    /// Whether a view or a running flush still uses the store. Once this returns false, it stays
+    /// false. The caller can then drop the `ReplacedStore` and delete the files.
     pub fn is_in_use(&self) -> bool {
         Arc::strong_count(&self.backend) > 1 || self.backend.snapshots_held() > 0
     }

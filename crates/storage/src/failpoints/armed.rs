@@ -1,4 +1,4 @@
-//! The list of failpoints, and the terms that each is armed with.
+//! The list of failpoints, and the terms (actions in gofail's syntax) of each armed failpoint.
 
 use super::terms;
 use std::{
@@ -151,8 +151,8 @@ const fn same(one: &[u8], other: &[u8]) -> bool {
 }
 
 /// Runs the terms of a failpoint when a thread reaches it. Returns an error
-/// message if the step must fail. A panic on any thread terminates the process,
-/// because a caught panic would not simulate a crash.
+/// message if the step must fail. If the terms panic, the process terminates regardless of the
+/// thread, because a caught panic would not simulate a crash.
 pub fn pass(number: usize) -> Option<String> {
     let state = &STATES[number];
     if !state.armed.load(Ordering::Acquire) {
@@ -187,8 +187,8 @@ fn find(name: &str) -> Result<usize, ArmError> {
         .ok_or_else(|| ArmError::Unknown(name.to_owned()))
 }
 
-/// Arms a failpoint with gofail's terms, such as `panic`, `sleep("1s")`,
-/// `2*sleep(100)->panic`, `return("text")` or `off`, and resets its counter.
+/// Arms a failpoint and resets its counter. The terms use gofail's syntax, such as `panic`,
+/// `sleep("1s")`, `2*sleep(100)->panic`, `return("text")` or `off`.
 pub fn arm(name: &str, terms: &str) -> Result<(), ArmError> {
     let number = find(name)?;
     let terms = terms.trim();

@@ -15,8 +15,8 @@ mod terms;
 #[cfg(feature = "testing")]
 pub use armed::{ArmError, arm, disarm, list, number, on_panic, pass, passed};
 
-/// Defines a failpoint. With a second argument, the step can fail: the argument
-/// converts the text in `return("text")` to the error that the step returns.
+/// Defines a failpoint. A second argument allows the step to fail. That argument is a function that
+/// converts the text in `return("text")` to the step's error.
 #[cfg(feature = "testing")]
 #[macro_export]
 macro_rules! failpoint {

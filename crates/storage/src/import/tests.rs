@@ -35,7 +35,7 @@ fn rows_of(view: &Arc<ReadView>) -> Rows {
     }
 }
 
-/// Imports everything that a view contains, but only the first `rows` rows of its history.
+/// Imports the contents of a view, but limits the history to its first `rows` rows.
 fn fill(importer: &mut Importer, view: &Arc<ReadView>, rows: usize) {
     for lease in view.leases().unwrap() {
         importer.lease(lease).unwrap();
@@ -282,7 +282,7 @@ fn an_import_follows_a_running_store() {
     assert_eq!(users, ["user5"]);
 }
 
-/// Case 14 of the hashes that were recorded from etcd: `etcdutl snapshot
+/// Reproduces case 14 of the hashes that were recorded from etcd. That case runs `etcdutl snapshot
 /// restore --bump-revision 10 --mark-compacted`.
 #[test]
 fn a_bumped_revision_is_hashed_but_has_no_event() {
@@ -370,8 +370,8 @@ fn keys_of_unknown_leases_are_imported_unattached() {
     assert_eq!(view.keys_total(), 1);
 }
 
-/// Of two members of a cluster, one has applied the whole log and the other was imported from
-/// etcd's rows. Their digests differ until both have applied a `DigestBase`.
+/// One member of a cluster has applied the whole log, and another was imported from etcd's rows.
+/// Their digests differ until both have applied a `DigestBase`.
 #[test]
 fn digests_are_comparable_after_a_digest_base() {
     let user = |name: &str| {

@@ -11,9 +11,9 @@
 //! the previous one ended. It deletes a few rows a second time, which is
 //! harmless.
 //!
-//! For example, `a` is put at revisions 2 and 3 and deleted at 4, and revision
-//! 5 puts `b`. A compaction at 4 deletes versions 2 and 3 of `a`. The next one,
-//! at 5, also deletes the tombstone at 4.
+//! For example, `a` is put at revisions 2 and 3 and deleted at 4, and `b` is put at 5. A compaction
+//! at 4 deletes the versions of `a` from revisions 2 and 3. A later compaction at 5 also deletes
+//! the tombstone at 4.
 
 use super::{history, writer::Writer};
 use crate::{
@@ -67,9 +67,9 @@ pub(crate) fn obsolete_versions(
 
 /// Raises the compact revision in `state`.
 pub(crate) fn compact(state: &mut StateRow, revision: i64) {
-    // If the previous compaction is in the middle of its last revision, it has
-    // skipped tombstones in that revision that are now obsolete. Read that
-    // revision again.
+    // The previous compaction may be partway through its last revision. It has kept the tombstones
+    // in that revision, but the new compaction makes them obsolete. So read that revision again
+    // from its start.
     if state.compaction_position.main == state.compact_revision {
         state.compaction_position.sub = 0;
     }

@@ -20,8 +20,8 @@ use sternpost_proto::etcdserverpb::{
 /// anyway, so this limit only protects the stack.
 const TXN_DEPTH_MAX: usize = 128;
 
-/// The result of each nested transaction's conditions, in execution order:
-/// first the outer transaction, then those nested in the chosen branch.
+/// Records whether the conditions of each transaction hold, in execution order. The outer
+/// transaction comes first, followed by the transactions nested in its chosen branch.
 #[derive(Debug)]
 pub(crate) struct TxnPath {
     taken: Vec<bool>,
@@ -46,7 +46,7 @@ impl TxnPath {
         depth: usize,
     ) -> Result<(), ReadError> {
         if depth > TXN_DEPTH_MAX {
-            // Reuses the error with which malformed operations are rejected.
+            // Return the same error as for a malformed operation.
             return Err(Rejection::KeyNotFound.into());
         }
         let mut all = true;
@@ -87,9 +87,8 @@ pub(crate) fn branch(txn: &TxnRequest, succeeded: bool) -> &[pb::RequestOp] {
     }
 }
 
-/// Checks the revision of a range inside a transaction. Unlike in a standalone
-/// range request, a negative revision doesn't mean the current one, but counts
-/// as compacted.
+/// Checks the revision of a range inside a transaction. Here a negative revision counts as
+/// compacted, whereas in a standalone range request it means the current revision.
 pub(crate) fn check_range(source: &Source<'_>, range: &pb::RangeRequest) -> Result<(), Rejection> {
     match range.revision {
         0 => Ok(()),

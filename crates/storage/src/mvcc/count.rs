@@ -1,14 +1,13 @@
 //! Exact counts of live keys, without reading the keys.
 //!
 //! The key space is divided into blocks of a few hundred keys, or fewer if the
-//! rows are large. For each block, the table contains the number of live keys.
-//! Counting a range adds up the counts of the blocks that it fully covers, and
-//! scans only the blocks at its two ends. A range over 100,000 keys thus reads
-//! a few hundred rows.
+//! rows are large. The count table holds the number of live keys in each block. To count a range,
+//! the table adds up the blocks that the range fully covers, and scans only the blocks at the two
+//! ends of the range. Counting 100,000 keys thus reads a few hundred rows.
 //!
-//! Only creating and deleting keys changes a block. The views share the table
-//! with the writer, which copies the parts that it changes. The blocks are
-//! stored with the data, so the table is never rebuilt.
+//! A block's count changes only when a key is created or deleted. Read views share the table with
+//! the writer, which copies a part of the table before changing it. The blocks are stored with the
+//! data, so the table is never rebuilt.
 //!
 //! Scans skip empty blocks, because RocksDB can be slow to iterate over deleted keys.
 //!
@@ -32,14 +31,14 @@ use walk::Walk;
 
 /// A block with more keys than this is split.
 const BLOCK_KEYS_MAX: u64 = 512;
-/// The target size of such a split, and the maximum size after a merge.
+/// The target number of keys per block after a split, and the maximum after a merge.
 const BLOCK_KEYS_TARGET: u64 = 256;
 /// A block with fewer keys than this is merged with a neighbour, unless the result would be too
 /// large.
 const BLOCK_KEYS_MIN: u64 = 64;
 /// A block with more bytes than this is split, because a count may have to read the whole block.
 const BLOCK_BYTES_MAX: u64 = 1 << 20;
-/// The target size of such a split, and the maximum size after a merge.
+/// The target number of bytes per block after a split, and the maximum after a merge.
 const BLOCK_BYTES_TARGET: u64 = 512 << 10;
 /// Overwriting a key increases the tracked size of its block only if the new
 /// row is at least this large. For smaller rows, it isn't worth copying the
@@ -49,7 +48,7 @@ const LARGE_ROW_BYTES: u64 = 16 << 10;
 /// keys. A scan takes about a millisecond to skip this many.
 const BLOCK_DELETED_MAX: u64 = 2048;
 /// The maximum number of blocks in a run, which is a group of consecutive
-/// blocks. A count first adds up whole runs, and a change copies only one run.
+/// blocks. Counting first adds up the totals of whole runs. Changing a block copies only its run.
 const RUN_BLOCKS_MAX: usize = 64;
 /// Before a scan starts, at most this many blocks are searched for the next
 /// empty block. The limit keeps this search from slowing down ranges that
@@ -79,9 +78,9 @@ struct Block {
     scan_cost: ScanCost,
 }
 
-/// Extra read costs of a block that its number of keys doesn't show. They are
-/// kept only in memory, and tracked from the time the table is loaded: a wrong
-/// value costs time, but never causes a wrong count.
+/// The costs of scanning a block that don't depend on its number of live keys. They are kept only
+/// in memory, so they are tracked only from the time the table is loaded. A wrong value can slow
+/// down a read, but never causes a wrong count.
 #[derive(Clone, Copy, Debug, Default)]
 struct ScanCost {
     /// The approximate size of the block's rows.
@@ -186,7 +185,7 @@ impl CountTable {
         self.total
     }
 
-    /// Counts the live keys in a span. `read` must be the state that the table belongs to.
+    /// Counts the live keys in a span. The table must describe the same state as `read`.
     pub(crate) fn count(&self, read: &dyn Read, span: KeySpan<'_>) -> Result<u64, Fault> {
         let (from, until) = match span {
             KeySpan::One(key) => return Ok(u64::from(read.get(Family::Cur, key, &mut |_| {})?)),
@@ -209,8 +208,8 @@ impl CountTable {
         Ok(count)
     }
 
-    /// Returns an upper bound for the number of live keys in a span: all keys
-    /// of the blocks that it touches. Doesn't read the store.
+    /// Returns an upper bound for the number of live keys in a span, without reading the store. The
+    /// bound is the total of all blocks that overlap the span.
     pub(crate) fn count_at_most(&self, span: KeySpan<'_>) -> u64 {
         let (from, until) = match span {
             KeySpan::One(_) => return 1,

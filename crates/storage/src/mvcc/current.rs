@@ -139,7 +139,7 @@ fn walk_part(
     Ok(ControlFlow::Continue(()))
 }
 
-/// Whether a version with this mod revision exists at `revision`.
+/// Whether a version with the mod revision `modified` was written at or before `revision`.
 pub(crate) fn visible(modified: Revision, revision: i64) -> bool {
     modified.main <= revision
 }

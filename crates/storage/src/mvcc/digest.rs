@@ -8,7 +8,7 @@
 
 use crate::ids::{LeaseId, MemberId};
 
-/// A change that is not in the MVCC history, such as a lease or an alarm.
+/// A change that is not in the MVCC history, such as a change to a lease or an alarm.
 #[derive(Clone, Copy)]
 pub(crate) enum DigestRecord<'a> {
     Lease {
@@ -42,7 +42,7 @@ pub(crate) enum DigestRecord<'a> {
         revision: i64,
         compact_revision: i64,
     },
-    /// A row of users, roles or the authentication status.
+    /// A change to the row of a user, a role or the authentication status.
     Auth {
         key: &'a [u8],
         /// `None` if the row is deleted.

@@ -12,12 +12,12 @@
 //! have deleted. It reads `log` in two passes (if there was no compaction, only
 //! the second pass runs):
 //!
-//! 1. From C to R: finds the rows at or before C that later events have
-//!    replaced, and how much the number of live keys has changed. Then finds
-//!    the rows that the compaction still has to delete.
-//! 2. From the start to R: computes the hash. Up to C, it computes two hashes,
-//!    one with and one without the replaced rows, because it learns only at C
-//!    whether any key exists at R.
+//! 1. From C to R: finds the rows at or before C that later events have replaced, and computes the
+//!    change in the number of live keys. Then finds the rows that the compaction still has to
+//!    delete.
+//! 2. From the start to R: computes the hash. Up to C, this pass computes two hashes, one with and
+//!    one without the replaced rows. The right hash depends on whether any key exists at R, which
+//!    is known only when the pass reaches C.
 
 use super::{compaction, history};
 use crate::{
@@ -71,7 +71,7 @@ enum Walk {
     Rows,
 }
 
-/// Revisions that are collected in any order, then looked up in ascending order.
+/// A set of revisions. They are inserted in any order, then looked up in ascending order.
 #[derive(Default)]
 struct RevisionSet {
     revisions: Vec<Revision>,
@@ -226,8 +226,8 @@ impl Hasher {
         }
     }
 
-    /// Chooses which of the two hashes to continue with. Called once all rows up to C have been
-    /// read, when it is known whether any key exists at R.
+    /// Chooses which of the two hashes to continue with. Called after all rows up to C have been
+    /// read, because only then is it known whether any key exists at R.
     fn join(&mut self) {
         if !self.joined {
             self.joined = true;

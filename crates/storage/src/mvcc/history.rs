@@ -1,5 +1,5 @@
-//! Reads `log`, which contains every event by revision. Watches that are behind
-//! read it to catch up, and reads find old values in it.
+//! Reads `log`, which contains every event, keyed by revision. Lagging watches use it to catch up,
+//! and reads at old revisions get their values from it.
 
 use super::visit::key_value;
 use crate::{
@@ -68,7 +68,8 @@ pub(crate) fn version_at(read: &dyn Read, revision: Revision) -> Result<mvccpb::
     kv.flatten().ok_or_else(missing)
 }
 
-/// Passes all events from `from` to the main revision `to`, both inclusive, to `visit`, in order.
+/// Calls `visit` for each event in order, starting at `from` and ending with the last event of the
+/// main revision `to`.
 pub(crate) fn walk(
     read: &dyn Read,
     from: Revision,

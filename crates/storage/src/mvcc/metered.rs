@@ -1,4 +1,4 @@
-//! A store wrapper for tests that limit how much an operation reads.
+//! A store wrapper that counts reads, so that tests can check how much an operation reads.
 
 use crate::{
     backend::{Read, Scan},

@@ -1,9 +1,8 @@
 //! The multi-version store: the value of each key at every revision that isn't compacted.
 //!
 //! Readers and the writer use the same functions, which take a
-//! [`crate::backend::Read`]. For readers, this is a snapshot. While an entry is
-//! applied, it is the [`overlay`], which combines the pending changes with the
-//! engine's data.
+//! [`crate::backend::Read`]. Readers pass a snapshot. While the writer applies an entry, it passes
+//! the [`overlay`], which combines the pending changes with the engine's data.
 
 pub(crate) mod compaction;
 pub(crate) mod compare;

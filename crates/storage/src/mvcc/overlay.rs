@@ -1,4 +1,5 @@
-//! The pending changes of the current batch of entries: a write batch, and an index of its rows.
+//! The pending changes of the current batch of log entries. They consist of a write batch and an
+//! index of the rows in that batch.
 //!
 //! The index contains all rows of `cur` and `meta`, so that later entries of
 //! the batch see the changes of earlier ones. It contains a `log` row only if
@@ -121,7 +122,8 @@ impl Overlay {
 pub(crate) struct Pending<'a> {
     overlay: &'a Overlay,
     base: &'a dyn Read,
-    /// The keys that are known to exist in `base`, to avoid lookups of missing ones.
+    /// The keys that exist in `base` within a prefetched range. Any other key in that range is
+    /// known to be missing, and needn't be looked up.
     prefetched: Option<&'a PrefetchedKeys>,
 }
 

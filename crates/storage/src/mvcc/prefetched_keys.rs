@@ -1,9 +1,8 @@
 //! The keys that exist in a key range, read in one scan.
 //!
-//! A transaction with very many operations looks up each of its keys. If the
-//! range that these keys span holds no more keys than the transaction has, a
-//! single scan is cheaper than the lookups, especially for keys that don't
-//! exist.
+//! A transaction with very many operations looks up each of its keys. A single scan of the range
+//! that these keys span can be cheaper than the lookups, especially for keys that don't exist. The
+//! scan is used if the range holds no more keys than the transaction has.
 
 use bytes::Bytes;
 

@@ -22,9 +22,9 @@ use sternpost_proto::{
     mvccpb,
 };
 
-/// A count at an old revision may always read this many events before it falls
-/// back to iterating over the keys. Reading them costs about as much as opening
-/// the two iterators for the fallback.
+/// A count at an old revision reads events from the history, and falls back to iterating over the
+/// keys if there are too many events. This is the lowest limit for the number of events. Reading
+/// this many costs about as much as opening the two iterators for the fallback.
 const GROWTH_EVENTS_MIN: i64 = 64;
 
 /// The state that a request is answered from.
@@ -89,10 +89,9 @@ impl Source<'_> {
     /// Returns how many keys a span has gained since `revision`; `now` is its
     /// current number of keys.
     ///
-    /// The difference is computed from the history. This speeds up paginated
-    /// lists, which read every page at the revision of the first one. Returns
-    /// `None` if there are so many events that iterating over the keys is
-    /// cheaper.
+    /// The difference is computed from the history. This speeds up paginated lists, which read
+    /// every page at the revision of the first page. Returns `None` if there are so many events
+    /// that iterating over the keys is cheaper.
     fn growth_since(
         &self,
         span: KeySpan<'_>,
@@ -136,7 +135,8 @@ impl Source<'_> {
         })
     }
 
-    /// Passes the keys of a range response to `sink`, one by one, and returns the remaining fields.
+    /// Passes the keys of a range response to `sink`, one by one, and returns the response's other
+    /// fields.
     pub(crate) fn range_into(
         &self,
         request: &pb::RangeRequest,
@@ -202,8 +202,8 @@ impl Source<'_> {
         Ok(RangeTail { more, count })
     }
 
-    /// Reads keys in any order other than ascending key order. Buffers and sorts the keys that may
-    /// end up within the limit.
+    /// Reads keys for a request that needs any order other than ascending key order. Buffers and
+    /// sorts the keys that may end up within the limit.
     fn sorted(
         &self,
         span: KeySpan<'_>,
@@ -221,7 +221,7 @@ impl Source<'_> {
             found += 1;
             if plan.filter.matches(&version) {
                 kept += 1;
-                // Buffers values only if the order or the response needs them.
+                // Buffer the values only if they are needed for sorting or for the response.
                 kvs.push(match plan.values {
                     Values::Load => version,
                     Values::Skip => plan.project(version),
@@ -267,8 +267,8 @@ pub(crate) fn revision_header(revision: i64) -> pb::ResponseHeader {
 }
 
 /// Counts the keys that a scan has read, starting at the beginning of its span.
-/// If the scan gets past the first count block, that block needn't be counted
-/// again, and the count table supplies the rest.
+/// If the scan gets past the first count block, the keys in that block needn't be counted again.
+/// The count table supplies the count for the rest of the span.
 struct PartialCount<'s> {
     boundary: Option<&'s [u8]>,
     all: i64,
@@ -322,8 +322,8 @@ struct Plan {
     sort: Option<(SortTarget, SortOrder)>,
     /// The maximum number of keys in the response.
     limit: Option<usize>,
-    /// The number of keys, after filtering, at which the scan can stop: one
-    /// more than the limit, to set `more`. `None` if sorting needs all keys.
+    /// The scan can stop once this many keys have passed the filters. It reads one key more than
+    /// the limit, to find out whether to set `more`. `None` if sorting needs all keys.
     kept_max: Option<usize>,
     values: Values,
     keys_only: bool,

@@ -1,5 +1,5 @@
-//! Reads at an old revision: from `cur` if the key hasn't changed since,
-//! otherwise from the older versions in `ver`, whose values are in `log`.
+//! Reads keys at an old revision. A key that hasn't changed since that revision is read from `cur`.
+//! For any other key, the old version is looked up in `ver`, and its value in `log`.
 
 use super::{
     current, history,
@@ -17,7 +17,7 @@ use crate::{
 };
 use std::{cmp::Ordering, ops::ControlFlow};
 
-/// The scan steps over at most this many versions of a key before it seeks instead.
+/// The scan steps over at most this many versions of a key. If there are more, it seeks.
 const STEPS_MAX: usize = 8;
 
 /// Passes the keys of a span, as they were at `revision`, to `visit`, in order.

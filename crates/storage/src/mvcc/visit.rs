@@ -1,4 +1,4 @@
-//! The versions of keys that reads pass to their callers, borrowed from the store.
+//! Key versions that are borrowed from the store. A read passes them to its caller.
 
 use crate::{error::Fault, ids::Revision, schema::rows::Header};
 use bytes::Bytes;
@@ -50,8 +50,8 @@ pub(crate) fn key_value(key: Bytes, header: &Header, value: Bytes) -> mvccpb::Ke
 /// Called for each key; `Break` ends the walk.
 pub(crate) type Visit<'v> = dyn FnMut(Version<'_>) -> Result<ControlFlow<()>, Fault> + 'v;
 
-/// Whether a read needs values. A large value costs an additional lookup, and
-/// so does the value or lease of an old version.
+/// Whether a read needs values. Reading a large value takes an additional lookup. So does reading
+/// the value or the lease of an old version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Values {
     Load,

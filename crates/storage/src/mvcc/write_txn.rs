@@ -28,7 +28,7 @@ pub(crate) struct WriteTxn<'w> {
     begin: i64,
     events: Vec<Event>,
     changes: Vec<StateChange>,
-    /// The keys that existed before this entry, if `prefetch` has prefetched them.
+    /// The keys that existed in the prefetched range before this entry. Set by `prefetch`.
     prefetched: Option<PrefetchedKeys>,
 }
 
@@ -100,7 +100,8 @@ impl<'w> WriteTxn<'w> {
         }
     }
 
-    /// The revision that reads see: incremented as soon as a key has changed.
+    /// The revision that reads within this entry see. It increases by one as soon as the entry has
+    /// changed a key.
     pub(crate) fn revision(&self) -> i64 {
         self.begin + i64::from(!self.events.is_empty())
     }
@@ -143,7 +144,7 @@ impl<'w> WriteTxn<'w> {
     }
 
     /// The state before the entry, for reads at an old revision. The caller
-    /// must have written the changes of earlier entries.
+    /// must first write the pending changes of earlier entries to the engine.
     pub(crate) fn before(&self) -> Source<'_> {
         self.writer.written()
     }
@@ -153,8 +154,8 @@ impl<'w> WriteTxn<'w> {
         self.changes.push(change);
     }
 
-    /// Updates the state digest with a change that is not in the MVCC history, such as a lease or
-    /// an alarm.
+    /// Updates the state digest with a change that is not in the MVCC history, such as a change to
+    /// a lease or an alarm.
     pub(crate) fn digest(&mut self, record: DigestRecord<'_>) {
         self.writer.state.digest = digest::record(self.writer.state.digest, record);
     }

@@ -72,8 +72,8 @@ impl Writer {
         self.overlay.over(&*self.backend)
     }
 
-    /// The state in the engine, without pending changes, at the current
-    /// revision. Valid only if all pending changes belong to the current entry.
+    /// The state in the engine, without pending changes. It is reported as being at the current
+    /// revision, which is correct only if all pending changes belong to the current entry.
     pub(crate) fn written(&self) -> Source<'_> {
         Source {
             read: &*self.backend,
@@ -92,9 +92,9 @@ impl Writer {
         }
     }
 
-    /// Writes the pending changes together with the applied mark. Must be
-    /// called between entries, so that the mark points to the last fully
-    /// applied entry.
+    /// Writes the pending changes together with the applied mark (the position of the last applied
+    /// entry). Must be called between entries, so that the mark never points to a partly applied
+    /// entry.
     pub(crate) fn write_out(&mut self) -> Result<(), Fault> {
         self.add_state_rows()?;
         loop {
@@ -137,8 +137,8 @@ impl Writer {
     }
 }
 
-/// Fails if a store without a format number contains rows, which means that Sternpost didn't create
-/// it.
+/// Checks that a store without a format number is empty. If such a store contains rows, Sternpost
+/// didn't create it.
 fn check_empty(backend: &dyn Backend) -> Result<(), Fault> {
     for family in Family::ALL {
         if let Some((key, _)) = backend.scan(family, &[], None)?.item() {

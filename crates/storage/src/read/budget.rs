@@ -1,6 +1,5 @@
-//! Reads with a budget. The server first tries a range on the thread that
-//! received it. If the range exceeds the budget, it is restarted on a reader
-//! thread.
+//! Reads with a budget of rows and bytes. The server first runs a range request on the thread that
+//! received it. If the request exceeds the budget, the server restarts it on a reader thread.
 
 use super::view::ReadView;
 use crate::{
@@ -16,8 +15,8 @@ use std::{
     },
 };
 
-/// The maximum number of consecutive deleted rows in a scan. Skipping them
-/// takes a tenth of a millisecond.
+/// The maximum number of consecutive deleted rows that a scan may skip. Skipping this many takes a
+/// tenth of a millisecond.
 const DELETED_ROWS_MAX: u64 = 512;
 
 /// The budget of a read.
@@ -37,7 +36,7 @@ pub struct BoundedView {
 }
 
 impl ReadView {
-    /// Returns the same state with a budget for its reads.
+    /// Returns a view of the same state whose reads are limited by `budget`.
     pub fn with_budget(&self, budget: ReadBudget) -> BoundedView {
         let remaining = Arc::new(RemainingBudget::new(budget));
         let view = self.wrap_snapshot(|read| {

@@ -64,7 +64,8 @@ impl RangeCursor {
         })
     }
 
-    /// Returns the next keys: at most `keys_max`, with about `bytes_max` bytes. Empty at the end.
+    /// Returns the next chunk, which has at most `keys_max` keys and is limited to about
+    /// `bytes_max` bytes. The chunk is empty at the end of the range.
     pub fn next_chunk(
         &mut self,
         keys_max: usize,

@@ -2,13 +2,13 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The number of stored digests, which take 128 KiB. Two healthy members are
-/// fewer entries apart than this by the time one receives the other's digest.
-/// Must be a power of two.
+/// The number of stored digests, which take 128 KiB in total. It is large enough that a healthy
+/// member still has the matching entry when it receives another healthy member's digest. Must be a
+/// power of two.
 const ENTRIES: u64 = 1 << 14;
 
-/// The state digest after a log entry. If members that have applied the same
-/// entries have different digests, the data of at least one is wrong.
+/// The state digest after a log entry. If two members have applied the same entries but have
+/// different digests, at least one of the members has wrong data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StateDigest {
     /// The log index of the entry; the first entry has index 0.
@@ -35,7 +35,7 @@ impl Default for Digests {
 }
 
 /// Returns the ring buffer round of an entry, shifted into the upper 32 bits.
-/// Never 0; repeats after 2^46 entries.
+/// The result is never 0, and it repeats after 2^46 entries.
 fn round(index: u64) -> u64 {
     (index / ENTRIES + 1) << 32
 }

@@ -1,4 +1,4 @@
-//! Publishes the newest view to readers, with the sizes and digests of the store.
+//! Gives readers the newest view, and the sizes and digests of the store.
 
 use super::{
     digests::{Digests, StateDigest},
@@ -20,7 +20,7 @@ pub struct ReadHandle {
 /// The data that the writer shares with all handles.
 pub(crate) struct PublishedState {
     newest: ArcSwap<ReadView>,
-    /// Replaced when a snapshot from another member is installed.
+    /// The storage engine. It is replaced when a snapshot from another member is installed.
     backend: ArcSwap<Arc<dyn Backend>>,
     /// The number of existing views, including the newest.
     live_views: Arc<AtomicU64>,
@@ -72,7 +72,7 @@ impl PublishedState {
         Arc::clone(&self.backend.load())
     }
 
-    /// Replaces the engine. The caller must publish a view of the new one immediately.
+    /// Replaces the engine. The caller must immediately publish a view of the new engine.
     pub(crate) fn set_backend(&self, backend: Arc<dyn Backend>) {
         self.backend.store(Arc::new(backend));
     }
@@ -119,10 +119,10 @@ impl ReadHandle {
         self.shared.view()
     }
 
-    /// Returns the state digest after the entry with this log index, or after
-    /// the last applied entry if `index` hasn't been applied yet. `None` if
-    /// nothing was applied, if more than about 16,000 entries were applied
-    /// since, or if the digest can't be compared with other members.
+    /// Returns the state digest after the entry with this log index. If that entry hasn't been
+    /// applied yet, returns the digest after the last applied entry. Returns `None` if nothing was
+    /// applied, if the entry is more than about 16,000 entries old, or if the digest can't be
+    /// compared with the digests of other members.
     pub fn digest_at(&self, index: u64) -> Option<StateDigest> {
         let view = self.shared.view();
         if !view.digest_is_comparable() {
@@ -139,21 +139,20 @@ impl ReadHandle {
         Some(StateDigest { index, digest })
     }
 
-    /// Measures the sizes that Status and the metrics report. Use
-    /// [`Self::db_bytes`] and [`Self::current_copy_bytes`] for checks on each
-    /// request.
+    /// Measures the sizes that the Status RPC and the metrics report. For checks that run on each
+    /// request, use the cached [`Self::db_bytes`] and [`Self::current_copy_bytes`] instead.
     pub fn sizes(&self) -> Sizes {
         self.shared.measure()
     }
 
-    /// `dbSize` for the quota check of every write. Updated after a few
-    /// kilobytes of writes (in a large store, after 0.2 % of its size), after
-    /// each flush, and by [`ReadHandle::sizes`].
+    /// The cached `dbSize`, which every write checks against the quota. It is updated after each
+    /// flush and on each call of [`ReadHandle::sizes`]. It is also updated after a few kilobytes of
+    /// writes or, in a large store, after writes that add up to 0.2 % of the store's size.
     pub fn db_bytes(&self) -> u64 {
         self.shared.db_bytes()
     }
 
-    /// [`Sizes::current_copy_bytes`] for checks on each request. Updated
+    /// The cached [`Sizes::current_copy_bytes`], for checks that run on each request. It is updated
     /// together with [`ReadHandle::db_bytes`].
     pub fn current_copy_bytes(&self) -> u64 {
         self.shared.current_copy_bytes.load(Ordering::Relaxed)
@@ -165,12 +164,12 @@ impl ReadHandle {
 pub struct Sizes {
     /// `dbSize`: live bytes of `log`, `ver` and `meta`, never 0. Compared with the quota.
     pub db_bytes: u64,
-    /// `dbSizeInUse`: `db_bytes` without deleted rows, estimated.
+    /// `dbSizeInUse`: an estimate of `db_bytes` without the deleted rows.
     pub db_in_use_bytes: u64,
     /// The size of `cur`, which could be rebuilt from the other families.
     pub current_copy_bytes: u64,
     /// The total size of all database files.
     pub disk_bytes: u64,
-    /// The number of views other than the newest that readers still use.
+    /// The number of old views that readers still use. The newest view isn't counted.
     pub pinned_views: u64,
 }

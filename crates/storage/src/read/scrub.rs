@@ -6,7 +6,7 @@ use crate::{error::Fault, schema::Family};
 /// A scrub of all rows. The store may change between the steps.
 #[derive(Debug, Default)]
 pub struct RowScrubber {
-    /// The index in [`Family::ALL`].
+    /// The index of the current column family in [`Family::ALL`].
     family: usize,
     /// The next key in this family.
     next: Vec<u8>,
@@ -14,8 +14,8 @@ pub struct RowScrubber {
 
 impl RowScrubber {
     /// Reads about `bytes_max` bytes, and returns the number of bytes read.
-    /// Returns `None` at the end; the next call starts over. After a fault,
-    /// which names the damaged file, the scrub continues with the next family.
+    /// Returns `None` at the end; the next call starts over. If a file is damaged, returns a fault
+    /// that names the file, and the next call continues with the next column family.
     pub fn step(&mut self, view: &ReadView, bytes_max: u64) -> Result<Option<u64>, Fault> {
         let Some(family) = Family::ALL.get(self.family) else {
             *self = Self::default();

@@ -119,16 +119,15 @@ impl ReadView {
     }
 
     /// Whether members that have applied the same entries have the same
-    /// [`Self::state_digest`]. False after a migration from etcd until the
-    /// leader's `DigestBase` is applied, because the migration ends at a
-    /// different entry on each member.
+    /// [`Self::state_digest`]. A migration from etcd ends at a different entry on each member. So
+    /// after a migration, this is false until the leader's `DigestBase` is applied.
     pub fn digest_is_comparable(&self) -> bool {
         !self.cluster.digest_is_local
     }
 
-    /// The terms at which etcd's raft log ended, if the data was migrated from etcd. Until the
-    /// leader's `DigestBase` is applied ([`Self::digest_is_comparable`]), they describe the log
-    /// that this member migrated; afterwards, the log that the leader migrated.
+    /// The terms at which etcd's raft log ended, if the data was migrated from etcd. At first, they
+    /// describe the log that this member migrated. Once the leader's `DigestBase` is applied (see
+    /// [`Self::digest_is_comparable`]), they describe the log that the leader migrated.
     pub fn takeover_terms(&self) -> Option<TakeoverTerms> {
         self.cluster.takeover_terms
     }
@@ -144,9 +143,8 @@ impl ReadView {
         self.state.compaction_position.main <= revision
     }
 
-    /// Answers a range request. The response has no header. The caller must
-    /// have validated the request (known sort options, non-empty key), except
-    /// for its revision.
+    /// Answers a range request. The response has no header. The caller must have checked that the
+    /// sort options are known and that the key isn't empty. This function checks the revision.
     pub fn range(&self, request: &pb::RangeRequest) -> Result<pb::RangeResponse, ReadError> {
         self.source().range(request)
     }
@@ -269,8 +267,8 @@ impl ReadView {
             .count(KeySpan::new(key, range_end), self.state.revision)
     }
 
-    /// An upper bound for the number of live keys in `[key, range_end)`, at
-    /// most about a thousand too high. Doesn't read the store.
+    /// An upper bound for the number of live keys in `[key, range_end)`. It exceeds the exact count
+    /// by at most about a thousand. Doesn't read the store.
     pub fn count_at_most(&self, key: &[u8], range_end: &[u8]) -> u64 {
         self.counts.count_at_most(KeySpan::new(key, range_end))
     }
@@ -306,9 +304,9 @@ impl ReadView {
     /// `event.revision.main - 1`. `None` if the event created the key, or if
     /// the previous revision is compacted in this view.
     ///
-    /// As in etcd, earlier changes in the same revision don't count as previous
-    /// versions. However, if the key was deleted earlier in the same revision,
-    /// the event counts as creating it.
+    /// As in etcd, earlier changes in the same revision don't count as previous versions. However,
+    /// if the key was deleted earlier in the same revision, the event counts as creating the key,
+    /// so the result is `None`.
     pub fn previous(&self, event: &Event) -> Result<Option<mvccpb::KeyValue>, Fault> {
         let before = event.revision.main - 1;
         if before < self.state.compact_revision {
@@ -338,9 +336,8 @@ impl ReadView {
         }
     }
 
-    /// The hash of all rows on this member (etcd's Hash). It can't be compared
-    /// with other members. Calls `pause` after every `step_rows` rows, so that
-    /// the caller can pause.
+    /// The hash of all rows on this member (etcd's Hash RPC). It can't be compared with the hashes
+    /// of other members. Calls `pause` after every `step_rows` rows, so that the caller can pause.
     pub fn hash_all(&self, step_rows: usize, pause: &mut dyn FnMut()) -> Result<u32, Fault> {
         let (mut sum, mut rows) = (0, 0);
         for family in Family::ALL {

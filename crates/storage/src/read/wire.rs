@@ -1,5 +1,5 @@
 //! Encodes range responses directly from the stored rows. Creating a protobuf
-//! message for each row first would cost more than reading it.
+//! message for each row first would cost more than reading the row.
 
 use crate::{
     mvcc::{

@@ -46,9 +46,8 @@ pub(crate) fn put_value(out: &mut Vec<u8>, revision: Revision, row: &LogRow<'_>)
     }
 }
 
-/// Decodes a row. etcd's rows don't record which version they replaced, so
-/// `previous` is `None`. Returns `None` unless the row is, byte for byte, what
-/// etcd writes.
+/// Decodes a row. Returns `None` unless the row is, byte for byte, what etcd writes. In the result,
+/// `previous` is never set, because etcd's rows don't record which version they replaced.
 pub(crate) fn decode<'a>(key: &[u8], value: &'a [u8]) -> Option<(Revision, LogRow<'a>)> {
     let (revision, mark) = key.split_at_checked(KEY_BYTES)?;
     let (main, rest) = revision.split_first_chunk()?;

@@ -17,12 +17,13 @@ pub(crate) const CLUSTER_VERSION: &[u8] = b"V";
 /// The target version of a downgrade, as text.
 pub(crate) const DOWNGRADE: &[u8] = b"W";
 
-/// The last entry of the snapshot that was installed from another member
-/// ([`installed`]). Written after the snapshot was verified.
+/// The position of the last entry in the snapshot that was installed from another member, encoded
+/// by [`installed`]. The row is written after the snapshot has been verified.
 pub(crate) const INSTALLED: &[u8] = b"I";
 /// `internal::AuthStatusRecord`; written with the first user or role.
 pub(crate) const AUTH: &[u8] = b"A";
-/// An empty row. It exists while the state digest can't be compared with other members.
+/// A marker with an empty value. It exists while the state digest can't be compared with the
+/// digests of other members.
 pub(crate) const LOCAL_DIGEST: &[u8] = b"D";
 /// [`TakeoverTerms`]. Exists only if the data was migrated from etcd.
 pub(crate) const TAKEOVER_TERMS: &[u8] = b"E";
@@ -31,7 +32,8 @@ pub(crate) const TAKEOVER_TERMS: &[u8] = b"E";
 pub(crate) const ALARM: u8 = b'a';
 /// Prefix of count block rows, followed by the first key of the block.
 pub(crate) const COUNT: u8 = b'b';
-/// Prefix of the rows that attach keys to leases, followed by the lease ID and the attached key.
+/// Prefix of the rows that attach keys to leases. The lease ID and the attached key follow the
+/// prefix.
 pub(crate) const LEASE_KEY: u8 = b'k';
 /// Prefix of lease rows, followed by the lease ID.
 pub(crate) const LEASE: u8 = b'l';
@@ -39,8 +41,8 @@ pub(crate) const LEASE: u8 = b'l';
 pub(crate) const ROLE: u8 = b'p';
 /// Prefix of the rows of removed members, followed by the member ID.
 pub(crate) const REMOVED: u8 = b'r';
-/// Prefix of the rows with a member's published attributes
-/// (`internal::MemberRecord`), followed by the member ID.
+/// Prefix of the rows that hold a member's published attributes (`internal::MemberRecord`). The
+/// member ID follows the prefix.
 pub(crate) const ATTRIBUTES: u8 = b't';
 /// Prefix of user rows (`internal::UserRecord`), followed by the name.
 pub(crate) const USER: u8 = b'u';
@@ -50,8 +52,8 @@ pub(crate) const USER: u8 = b'u';
 pub struct TakeoverTerms {
     /// The term of the last entry known to be committed.
     pub committed_term: u64,
-    /// The term of the last entry. It is an upper bound for the terms of the committed entries on
-    /// every member that could have voted for this log's owner.
+    /// The term of the last entry. If another member could have voted for the member that wrote
+    /// this log, none of that other member's committed entries has a higher term.
     pub last_term: u64,
 }
 
@@ -183,7 +185,7 @@ pub(crate) fn lease(id: LeaseId) -> [u8; 9] {
     numbered(LEASE, ordered(id.0))
 }
 
-/// The prefix of the keys attached to a lease.
+/// The common prefix of the rows that attach keys to this lease.
 pub(crate) fn lease_keys(id: LeaseId) -> [u8; 9] {
     numbered(LEASE_KEY, ordered(id.0))
 }

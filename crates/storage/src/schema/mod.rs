@@ -23,12 +23,12 @@ use std::fmt::Write as _;
 /// The newest format that this version supports.
 pub(crate) const FORMAT: u32 = FORMAT_WITH_BUMP;
 
-/// The format of a store that has never had users or roles. In format 1, `cur`
-/// contained large values, too.
+/// The format of a store that has never had users or roles. It differs from format 1 in that large
+/// values are no longer stored in `cur`.
 pub(crate) const FORMAT_WITHOUT_AUTH: u32 = 2;
 
-/// The format from the first user or role on. A version without support for
-/// users would give everyone access, so it must not open the store.
+/// The format that a store gets when its first user or role is added. A Sternpost version without
+/// authentication would give everyone access, so it must not open such a store.
 pub(crate) const FORMAT_WITH_AUTH: u32 = 3;
 
 /// The format once the history contains a row without a key. A restore with

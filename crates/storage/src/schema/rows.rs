@@ -125,8 +125,8 @@ pub(crate) enum LogChange<'a> {
         value: &'a [u8],
     },
     Delete,
-    /// No key has changed. A restore with `--bump-revision` continues after
-    /// this revision, so that no revision that clients have seen is reused.
+    /// An empty revision that changes no key. A restore with `--bump-revision` writes it. The store
+    /// continues after this revision, so that it never reuses a revision that clients have seen.
     Bump,
 }
 
@@ -243,8 +243,8 @@ pub(crate) fn put_ver_key(out: &mut Vec<u8>, key: &[u8], revision: Revision) {
     out.extend_from_slice(&(!revision.sub as u64).to_be_bytes());
 }
 
-/// Appends a seek key, which sorts before all versions of `key` with main
-/// revision `main` or older, and after all newer ones.
+/// Appends a seek key for the versions of `key`. It sorts after all versions that are newer than
+/// the main revision `main`, and before all other versions.
 pub(crate) fn put_ver_seek(out: &mut Vec<u8>, key: &[u8], main: i64) {
     put_ver_prefix(out, key);
     out.extend_from_slice(&(!main as u64).to_be_bytes());

@@ -12,8 +12,8 @@ pub(crate) fn put(out: &mut Vec<u8>, mut value: u64) {
     out.push(value as u8);
 }
 
-/// Appends a signed number in two's complement: 0 and small positive numbers
-/// take one byte, and negative ones, such as some lease IDs, take ten.
+/// Appends a signed number in two's complement. Zero and small positive numbers take one byte.
+/// Negative numbers, such as some lease IDs, take ten bytes.
 pub(crate) fn put_signed(out: &mut Vec<u8>, value: i64) {
     put(out, value as u64);
 }

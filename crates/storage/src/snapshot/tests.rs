@@ -40,7 +40,7 @@ fn a_checkpoint_holds_all_that_was_written_before_it() {
             if round % 10 != 0 {
                 continue;
             }
-            // The test doesn't flush, so the checkpoint must do so.
+            // The test doesn't flush the store, so creating the checkpoint must flush it.
             let path = dir.path().join(format!("checkpoint-{round}"));
             let checkpoint = store.machine.flusher().checkpoint(&path).unwrap();
             assert_eq!(checkpoint.state, store.machine.describe().unwrap());

@@ -97,7 +97,7 @@ fn replay_is_a_no_op() {
         let again = store.machine.apply_batch(&entries).unwrap();
         assert!(again.outcomes.is_empty());
         assert_eq!(fingerprint(&store), before);
-        // Two entries that are already applied, and a new one.
+        // The batch has two entries that are already applied, and one new entry.
         let mut overlap = entries[entries.len() - 2..].to_vec();
         overlap.push(store.command(Verb::Put(put_request("new", "1", 0))));
         assert_eq!(
@@ -420,7 +420,7 @@ fn compaction_steps_are_bounded_and_end() {
             break;
         }
     }
-    // Revisions 2 to 39, a row in `log` and one in `ver` each.
+    // Each of the revisions 2 to 39 has one row in `log` and one in `ver`.
     assert_eq!(deleted, 76);
     assert!(store.view().compaction_finished());
     assert_eq!(store.compact(40), Err(Rejection::Compacted));
@@ -537,9 +537,9 @@ fn a_batch_waits_for_disk_space_and_is_written_once() {
     assert_eq!(one.applied(), other.applied());
 }
 
-/// A batch that RocksDB can't write at once is applied in memory and written later. A compaction
-/// step in between must not publish a view that contains the batch, because watchers would assume
-/// that its events had been delivered, and skip them.
+/// If RocksDB can't write a batch immediately, the batch is applied in memory and written later. A
+/// compaction step that runs in between must not publish a view that contains the batch. Otherwise
+/// watchers would assume that the batch's events had been delivered, and skip them.
 #[test]
 fn a_batch_that_would_block_is_completed_later() {
     let all = entries(&mut Store::memory());
@@ -585,7 +585,7 @@ fn a_full_disk_without_a_handler_is_a_fault() {
     let mut full = StateMachine::on(backend.clone()).unwrap();
     backend.failures_left.store(1, Relaxed);
     assert!(matches!(full.apply_batch(&all), Err(Fault::DiskFull(_))));
-    // The state in memory differs from that on disk now.
+    // The state in memory now differs from the state on disk.
     assert!(matches!(full.apply_batch(&all), Err(Fault::Backend(_))));
     assert_eq!(full.read_handle().view().revision(), 1);
 }

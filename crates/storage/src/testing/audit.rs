@@ -53,8 +53,8 @@ fn check_listed(view: &ReadView, keys: usize) {
     assert_eq!(listed.kvs.len(), keys, "keys listed");
 }
 
-/// The users and roles in memory equal the stored ones. No user has a role that
-/// doesn't exist, except for `root`.
+/// Checks that the users and roles in memory equal the stored ones. Also checks that every role of
+/// a user exists, unless it is the role `root`.
 fn check_meta(view: &ReadView) {
     let (stored, auth) = (AuthStore::load(view.snapshot()), view.auth());
     let stored = stored.expect("rows of users and roles");
@@ -67,8 +67,8 @@ fn check_meta(view: &ReadView) {
     }
 }
 
-/// At or before its revision, a finished compaction leaves only the newest row
-/// of each key, and no deletions before that revision.
+/// Checks the rows that a finished compaction has left. At or before the compact revision, only the
+/// newest row of each key may remain. No deletion may remain before that revision.
 fn check_compacted(view: &ReadView) {
     let mut seen = BTreeSet::new();
     for (key, row) in scan(view, Family::Log) {

@@ -1,4 +1,5 @@
-//! Queries about users, roles and permissions, which both the model and the real store answer.
+//! Queries about users, roles and permissions. Both the model and the real store answer these
+//! queries.
 
 use super::wire::answer;
 use crate::{
@@ -57,7 +58,7 @@ pub struct AuthSummary {
     pub enabled: bool,
     /// The auth revision.
     pub revision: u64,
-    /// The entry that last enabled authentication.
+    /// The index of the log entry that last enabled authentication.
     pub enabled_index: u64,
     /// The users, sorted by name.
     pub users: Vec<(String, UserRecord)>,
@@ -66,7 +67,8 @@ pub struct AuthSummary {
 }
 
 impl Caller {
-    /// The user who proposed a command; unauthenticated without a header.
+    /// Returns the user who proposed a command. If the command has no header, the caller is
+    /// unauthenticated.
     pub(super) fn proposed(command: &Command) -> Self {
         let header = command.header.clone().unwrap_or_default();
         Self {

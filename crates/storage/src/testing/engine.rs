@@ -1,4 +1,5 @@
-//! A common interface of the model and the real store, so that the same script can run on both.
+//! An interface that both the model and the real store implement, so that a script can run on
+//! either.
 
 use super::{
     Model,
@@ -179,7 +180,7 @@ impl Engine for Model {
     }
 }
 
-/// The real store on either engine, with the log of its entries.
+/// The real store, in memory or on RocksDB, together with the log of its entries.
 pub struct Machine {
     machine: Option<StateMachine>,
     location: StoreLocation,
@@ -451,7 +452,7 @@ fn drain(cursor: &mut RangeCursor, keys_max: usize, bytes_max: usize) -> Streame
     }
 }
 
-/// Small buffers, so that RocksDB flushes and compacts even a small store.
+/// Opens the store with small buffers, so that RocksDB flushes and compacts even a small store.
 fn open(path: &std::path::Path) -> StateMachine {
     let options = crate::StorageOptions {
         block_cache_bytes: 1 << 20,

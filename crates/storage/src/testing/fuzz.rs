@@ -11,12 +11,13 @@ use prost::Message as _;
 use std::sync::Arc;
 use sternpost_proto::internal::{Command, CommandHeader, command::Verb};
 
-/// Further entries are ignored: a longer input finds no new cases.
+/// The maximum number of commands per input. Further commands are ignored, because a longer input
+/// finds no new cases.
 const COMMANDS_MAX: usize = 64;
 
 /// Applies arbitrary commands, each prefixed with a two-byte length. Checks
-/// that nothing panics, and that two machines with different batches get the
-/// same results, the same digest, the same hash, and the same faults.
+/// that nothing panics. Also checks that two state machines that batch the commands differently get
+/// the same results, digest, hash and faults.
 pub fn fuzz_commands(data: &[u8]) {
     let entries = entries(data);
     let mut whole = StateMachine::in_memory();
@@ -92,9 +93,8 @@ pub fn commands_input(payloads: &[EntryPayload]) -> Vec<u8> {
     input
 }
 
-/// Decodes arbitrary stored rows. Checks that nothing panics, that decoded rows
-/// are encoded to the same bytes, and that escaping preserves the order of
-/// keys.
+/// Decodes arbitrary bytes as stored rows. Checks that nothing panics, that encoding a decoded row
+/// gives the original bytes, and that escaping preserves the order of keys.
 pub fn fuzz_rows(data: &[u8]) {
     let mut out = Vec::new();
     if let Ok((header, value)) = rows::decode_current(b"key", data) {

@@ -5,9 +5,8 @@ use crate::{LogMark, StateMachine, backend::Memory, import::Importer};
 use bytes::Bytes;
 use std::{ops::ControlFlow, sync::Arc};
 
-/// Imports rows of etcd's history, each prefixed with the lengths of its key
-/// and value. A store that accepts the rows must open, and export the same
-/// rows.
+/// Imports rows of etcd's history, each prefixed with the lengths of its key and value. If the
+/// import accepts the rows, the resulting store must open, and must export the same rows.
 pub fn fuzz_import(data: &[u8]) {
     let backend = Arc::new(Memory::default());
     let mut importer = Importer::on(backend.clone()).expect("memory does not fail");

@@ -16,9 +16,9 @@ use sternpost_proto::{etcdserverpb as pb, internal::command::Verb};
 /// chunks test nothing new.
 const CHUNKS_MAX: usize = 64;
 
-/// Reads an arbitrary range, or an arbitrary transaction (depending on the
-/// first byte), from a store with several versions of its keys. Checks that
-/// nothing panics, and that the encoded response equals the message.
+/// Runs an arbitrary read on a store that has several versions of its keys. The first byte selects
+/// a range request or a transaction. Checks that nothing panics, and that the directly encoded
+/// response equals the response that is built as a protobuf message.
 pub fn fuzz_reads(data: &[u8]) {
     static STATE: LazyLock<ReadHandle> = LazyLock::new(|| applied(verbs()).read_handle());
     let Some((kind, data)) = data.split_first() else {

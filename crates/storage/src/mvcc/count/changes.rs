@@ -17,7 +17,8 @@ use std::collections::BTreeSet;
 #[derive(Debug, Default)]
 pub(crate) struct Counts {
     table: CountTable,
-    /// The first keys of the changed blocks, sorted, because the blocks are written in this order.
+    /// The first key of each changed block. The set is sorted, because the blocks are written in
+    /// key order.
     changed: BTreeSet<Bytes>,
 }
 
@@ -48,13 +49,13 @@ impl Counts {
     pub(crate) fn rewritten(&mut self, key: &[u8], bytes: usize) {
         let bytes = bytes as u64;
         if bytes >= LARGE_ROW_BYTES {
-            // The size of the old row is still included, until the block is split.
+            // The block's size keeps including the old row until the block is split.
             self.touch(key).0.scan_cost.bytes += bytes;
         }
     }
 
-    /// Subtracts a deleted key from the count. Its block must include the key,
-    /// because the key was read from the state that this table describes.
+    /// Subtracts a deleted key from its block's count. That count must include the key, because the
+    /// key was read from the state that this table describes.
     pub(crate) fn deleted(&mut self, key: &[u8]) -> Result<(), Fault> {
         let block = self.touch(key);
         let (Some(keys), Some(run)) = (block.0.keys.checked_sub(1), block.1.checked_sub(1)) else {
@@ -84,7 +85,7 @@ impl Counts {
     }
 
     /// Splits and merges blocks as needed, and adds all changed ones to the
-    /// batch. `base` is the state below the overlay.
+    /// batch. `base` is the stored state, without the pending changes in `overlay`.
     pub(crate) fn store(&mut self, overlay: &mut Overlay, base: &dyn Read) -> Result<(), Fault> {
         if self.changed.is_empty() {
             return Ok(());

@@ -55,7 +55,7 @@ impl Fixture {
             .unwrap()
     }
 
-    /// Compares the total and the counts of all spans between some of the keys.
+    /// Checks the total count, and the counts of all spans between a sample of the keys.
     fn check(&self) {
         let table = self.counts.table();
         let sizes: Vec<u64> = blocks(table).iter().map(|block| block.keys).collect();
@@ -205,7 +205,8 @@ impl Fixture {
         metered.reads(Family::Cur)
     }
 
-    /// Loads a stored table whose blocks have these numbers of keys, starting at `key(0)`.
+    /// Loads a stored table with one block per element of `sizes`, which gives the block's number
+    /// of keys. The keys start at `key(0)`.
     fn with_blocks(sizes: &[u32]) -> Self {
         let mut live = Self::new();
         let mut next = 0;
@@ -241,9 +242,9 @@ impl Fixture {
     }
 }
 
-/// A count reads the rows of the blocks at the ends of its range. If these blocks contain large
-/// values next to the range, counting a few small keys would take tens of milliseconds on an RPC
-/// thread.
+/// A count reads rows from the blocks at the ends of its range. These blocks may contain large
+/// values just outside the range. If the count read those values, counting a few small keys would
+/// take tens of milliseconds on an RPC thread.
 #[test]
 fn counting_small_rows_does_not_read_adjacent_large_ones() {
     let mut live = Fixture::new();
@@ -376,7 +377,7 @@ fn a_block_of_more_than_a_mebibyte_is_split_by_size() {
     }
     assert_eq!(live.stored_sizes(), [8]);
     live.create_large(&key(8), 128 << 10);
-    // With their keys, four rows would exceed the target size.
+    // Including the bytes of their keys, four rows would exceed the target size.
     assert_eq!(live.stored_sizes(), [3, 3, 3]);
 }
 
@@ -454,7 +455,7 @@ fn the_first_block_of_a_run_merges_into_the_previous_run() {
     live.check();
 }
 
-/// A change copies the run of its block, so runs must stay short.
+/// Changing a block copies the whole run that contains it, so runs must stay short.
 #[test]
 fn a_run_with_too_many_blocks_is_split_in_half() {
     let empty_blocks = |numbers: std::ops::Range<u32>| -> Vec<Block> {

@@ -8,7 +8,8 @@ use crate::{
 
 /// The cost of reading a row, in addition to its bytes.
 const ROW_COST: u64 = 64;
-/// The cost of opening a scan, in bytes: it takes as long as reading a hundred small rows.
+/// The cost of opening a scan, expressed in bytes. Opening takes as long as reading a hundred small
+/// rows.
 const OPENING_COST: u64 = 32 << 10;
 
 /// A range of keys with an optional upper bound.
@@ -35,8 +36,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Charges the cost of opening a scan up front, so that this walk starts
-    /// only if the competing walk turns out to be expensive.
+    /// Charges the cost of opening a scan up front. The caller advances the cheaper of two walks,
+    /// so this walk starts only if the other walk turns out to be expensive.
     pub(super) fn with_opening_cost(mut self) -> Self {
         self.cost = OPENING_COST;
         self

@@ -8,9 +8,9 @@ use sternpost_proto::internal::{LeaseRevoke, command::Verb};
 /// The hash of an empty store, which covers only the name of the bucket.
 const EMPTY_HASH: u32 = 1_084_519_789;
 
-/// Runs `steps` on both engines, with and without deleting the rows after each
-/// compaction, and compares the hashes: (requested revision, hash, compact
-/// revision).
+/// Runs `steps` on both engines, with and without deleting the obsolete rows after each compaction.
+/// Then checks the hashes against `expected`, whose tuples hold the requested revision, the hash
+/// and the compact revision.
 fn check(steps: &dyn Fn(&mut Scenario), expected: &[(i64, u32, i64)]) {
     for compacts in [false, true] {
         for store in Store::both() {
@@ -233,8 +233,8 @@ fn an_unfinished_compaction_does_not_affect_the_hash() {
         }
         store.compact(40).unwrap();
     }
-    // Interrupts the compaction at various positions, including in the middle of a revision. Then
-    // raises the compact revision.
+    // Interrupt the compaction at various positions, including in the middle of a revision. Then
+    // raise the compact revision.
     for steps in 1..9 {
         halfway.machine.compaction_step(4).unwrap();
         assert!(!halfway.view().compaction_finished(), "{steps}");

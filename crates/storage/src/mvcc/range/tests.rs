@@ -137,7 +137,8 @@ fn sorts_as_etcd_does() {
         assert_eq!((answer.count, answer.more), (3, limit > 0 && limit < 3));
         keys(&answer)
     };
-    // Mod revisions: a 5 (created at 2, version 2), a0 7, b 3. Values: w, v, y.
+    // The mod revisions of `a`, `a0` and `b` are 5, 7 and 3, and their values are w, v and y. `a`
+    // was created at revision 2 and has version 2.
     assert_eq!(sorted(SortTarget::Key, SortOrder::Descend, 0), "b a0 a");
     assert_eq!(sorted(SortTarget::Key, SortOrder::Descend, 1), "b");
     assert_eq!(sorted(SortTarget::Key, SortOrder::Ascend, 2), "a a0");
@@ -146,7 +147,8 @@ fn sorts_as_etcd_does() {
     assert_eq!(sorted(SortTarget::Create, SortOrder::Descend, 1), "a0");
     assert_eq!(sorted(SortTarget::Version, SortOrder::Descend, 0), "a a0 b");
     assert_eq!(sorted(SortTarget::Value, SortOrder::Ascend, 0), "a0 a b");
-    // Without an order, only the first two keys in key order are sorted.
+    // Without a sort order, the scan stops one key past the limit, so only the first two keys are
+    // sorted.
     assert_eq!(sorted(SortTarget::Mod, SortOrder::None, 1), "a");
     assert_eq!(sorted(SortTarget::Mod, SortOrder::None, 0), "b a a0");
 }
@@ -575,7 +577,7 @@ fn small_rows_are_copied_into_a_few_shared_buffers() {
     for values in [Values::Load, Values::Skip] {
         let mut copier = Copier::default();
         let kvs: Vec<_> = (0..1000).map(|_| copier.copy(&version, values)).collect();
-        // In a shared buffer, each key directly follows the previous row.
+        // Within a shared buffer, each key directly follows the previous key and its value.
         let gaps = kvs.windows(2).filter(|pair| {
             let end = pair[0].key.as_ptr_range().end.addr() + pair[0].value.len();
             pair[1].key.as_ptr().addr() != end

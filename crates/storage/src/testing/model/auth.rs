@@ -40,8 +40,8 @@ impl Model {
         }
     }
 
-    /// Resets the state digest: the entry `index` counts as the one that set
-    /// the passwords and enabled authentication.
+    /// Applies a `DigestBase`, which resets the state digest. Afterwards, the entry at `index`
+    /// counts as the entry that set all passwords and enabled authentication.
     pub(super) fn begin_digest(&mut self, index: u64, changes: &mut Vec<StateChange>) -> Response {
         if self.auth.revision > 1 {
             self.auth.enabled_index = index;
@@ -53,7 +53,7 @@ impl Model {
         Response::Empty
     }
 
-    /// Applies a change of users or roles by the user `caller`, in the entry `index`.
+    /// Applies the entry at `index`, in which the user `caller` changes users or roles.
     pub(super) fn change_auth(
         &mut self,
         caller: &Caller,
@@ -279,8 +279,8 @@ impl Auth {
                     Some(first) if first.range_end == new.range_end => *first = new,
                     _ => all.push(new),
                 }
-                // The sort is stable: the permission that was granted last
-                // stays the last one of its key.
+                // The sort is stable, so permissions with the same key stay in the order in which
+                // they were added.
                 all.sort_by(|a, b| a.key.cmp(&b.key));
             }
             Change::RoleRevokePermission(revoke) => {
@@ -330,7 +330,7 @@ impl Auth {
         let roles = user.ok_or(Rejection::PermissionDenied)?.roles.iter();
         let kinds = [kind as i32, Type::Readwrite as i32];
         let mut left = vec![span(key, range_end)];
-        // An empty range contains no key, so its first key is checked instead.
+        // An empty range contains no key, so check the range's start key instead.
         if left[0].1.as_ref().is_some_and(|until| *until <= left[0].0) {
             left = vec![span(key, b"")];
         }

@@ -1,6 +1,5 @@
-//! HashKV as etcd computes it: hashes all rows that a finished compaction
-//! leaves. At or before the compact revision, it skips every row that `keep`
-//! doesn't return.
+//! Computes HashKV as etcd does, over the rows that remain after a finished compaction. A row at or
+//! before the compact revision is skipped unless `keep` returns it.
 
 use super::Model;
 use crate::{error::Rejection, event::Event, ids::Revision, read::HashKv};
@@ -47,9 +46,8 @@ impl Model {
         })
     }
 
-    /// The rows on disk after the last compaction has finished. At or before
-    /// its revision, these are the newest row of each key, without deletions
-    /// before that revision.
+    /// The rows on disk after the last compaction has finished. At or before the compact revision,
+    /// only the newest row of each key remains. Deletions before that revision are gone too.
     fn rows(&self) -> Vec<&Event> {
         let compact_revision = self.compact_revision;
         let below = self

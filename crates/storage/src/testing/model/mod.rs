@@ -72,7 +72,7 @@ impl Model {
         }
     }
 
-    /// Applies one entry. Returns `None` for an entry up to the applied mark.
+    /// Applies one entry. Returns `None` if the entry has already been applied.
     pub fn apply(&mut self, entry: &Entry) -> Option<Applied> {
         if self.applied.is_some_and(|applied| entry.mark <= applied) {
             return None;
@@ -202,8 +202,8 @@ impl Model {
         Ok(())
     }
 
-    /// The revision that reads within the current entry see: the next one as
-    /// soon as the entry has changed a key.
+    /// The revision that reads within the current entry see. It increases by one as soon as the
+    /// entry has changed a key.
     fn read_revision(&self) -> i64 {
         self.events.last().map_or(self.revision, |event| {
             self.revision.max(event.revision.main)

@@ -203,9 +203,8 @@ fn contains(start: &[u8], range_end: &[u8], key: &[u8]) -> bool {
     }
 }
 
-/// Without filters, and if the sort order is ascending or not set, etcd reads
-/// only the first `limit` + 1 keys in key order before it sorts them by the
-/// target.
+/// Keeps only the first `limit` + 1 keys in key order, as etcd does before it sorts. This applies
+/// if the request has no filters, and either sets no sort order or sorts by key in ascending order.
 fn truncate_in_key_order(kvs: &mut Vec<mvccpb::KeyValue>, request: &pb::RangeRequest) {
     let open = request.sort_order == pb::range_request::SortOrder::None as i32;
     let by_key = request.sort_order == pb::range_request::SortOrder::Ascend as i32
