@@ -1,5 +1,5 @@
-//! Runs the fuzz targets with their corpus, then with randomly damaged inputs
-//! from the corpus and the golden scripts.
+//! Runs the fuzz targets on their corpus. Then runs them on randomly damaged copies of the corpus
+//! and of the commands in the golden scripts.
 //!
 //! `STERNPOST_CASES` sets the number of damaged inputs.
 

@@ -1,7 +1,6 @@
-//! Golden tests: each script in `testscripts/` describes one behaviour, with
-//! statements, `---`, and their expected results. Every script runs on the
-//! model, on the in-memory store and on RocksDB, which must give the same
-//! results.
+//! Golden tests. Each script in `testscripts/` describes one behaviour. It lists statements,
+//! followed by `---` and their expected results. Every script runs on the model, on the in-memory
+//! store and on RocksDB, and all three must give the same results.
 //!
 //! `UPDATE=1` rewrites the expected results, except in `hash/`, whose numbers
 //! were recorded from etcd. Review the changes before you commit them.
@@ -60,7 +59,7 @@ fn scripts(directory: &str) -> Vec<PathBuf> {
     paths
 }
 
-/// Returns the script with the results of an engine.
+/// Runs the script on an engine, and returns the script's text with the actual results filled in.
 fn run(path: &Path, blocks: &[Block], engine: &mut impl Engine) -> String {
     let mut session = Session::default();
     let mut output = Vec::new();

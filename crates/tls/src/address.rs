@@ -12,8 +12,8 @@ use std::{
 /// The longest name that `getnameinfo` returns.
 const NAME_MAX: usize = 1025;
 
-/// Checks whether the certificate with these names may be used from the address `caller`. The error
-/// explains why not. A certificate without names may be used from any address.
+/// Checks whether a certificate with these names may be used from the address `caller`. If it may
+/// not, the error gives the reason. A certificate without names may be used from any address.
 pub async fn check(names: &Names, caller: IpAddr) -> Result<(), String> {
     let caller = caller.to_canonical();
     let (addresses, hosts) = (&names.addresses, &names.hosts);

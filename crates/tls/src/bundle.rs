@@ -14,7 +14,7 @@ use std::sync::{Arc, LazyLock};
 #[derive(Debug)]
 pub struct Bundle {
     all: Vec<Trusted>,
-    /// The subjects of the CAs, which the server sends so that clients can choose a matching
+    /// The subjects of the CAs. The server sends them so that a client can choose a matching
     /// certificate.
     subjects: Vec<DistinguishedName>,
 }

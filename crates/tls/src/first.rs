@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, ReadBuf};
 
 /// Maximum length of an unencrypted record.
 const RECORD_MAX_BYTES: usize = 1 << 14;
-/// Read size: nearly every `ClientHello` is shorter.
+/// The size of each read. Nearly every `ClientHello` fits into one read.
 const READ_BYTES: usize = 2048;
 /// The `ChangeCipherSpec` record type. It carries no handshake message, and a client may send it
 /// before its second `ClientHello`.
@@ -21,7 +21,7 @@ const CHANGE_CIPHER_SPEC: u8 = 20;
 #[derive(Default)]
 pub struct ClientHelloFilter {
     buffered: Vec<u8>,
-    /// Bytes at the start of `buffered` that rustls may read.
+    /// The number of bytes at the start of `buffered` that rustls may read.
     ready: usize,
     is_masked: bool,
     is_finished: bool,
@@ -33,7 +33,8 @@ impl ClientHelloFilter {
         self.is_masked
     }
 
-    /// Whether everything was passed on, so that rustls can read from the socket directly.
+    /// Whether the filter has finished and passed on all buffered bytes. From then on, rustls can
+    /// read from the socket directly.
     pub fn is_done(&self) -> bool {
         self.is_finished && self.buffered.is_empty()
     }

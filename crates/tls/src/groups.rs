@@ -1,4 +1,4 @@
-//! Key exchange groups: the same as in Go, and therefore in etcd.
+//! The key exchange groups. They match the groups that Go supports, and therefore those of etcd.
 
 use aws_lc_rs::{agreement, rand::SystemRandom};
 use rustls::{
@@ -7,9 +7,9 @@ use rustls::{
     ffdhe_groups::FfdheGroup,
 };
 
-/// Groups for which nearly every client sends a key share in its first message. If `FALLBACK` were
-/// enabled for these clients too, rustls would prefer P-384 to most of the groups listed here.
-/// P-384 takes three times as much CPU time and an extra round trip.
+/// Groups for which nearly every client sends a key share in its first message. `FALLBACK` is
+/// disabled for these clients, because rustls would otherwise prefer its P-384 to most of the
+/// groups listed here. P-384 takes three times as much CPU time and needs an extra round trip.
 pub const PREFERRED: [&dyn SupportedKxGroup; 3] = [
     kx_group::X25519MLKEM768,
     kx_group::X25519,

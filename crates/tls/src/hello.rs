@@ -1,14 +1,14 @@
 //! Accepts server names that Go accepts and rustls rejects: `host:2379`, `[::1]`, `a..b`.
 //!
 //! A client sends the server name (SNI) unencrypted in its first message, the `ClientHello`. etcd
-//! has only one certificate and ignores the name, but rustls aborts the handshake if the name isn't
-//! a valid host name, and this check can't be turned off. So this module changes the type of the
-//! extension that carries such a name ([`mask`]) before rustls sees it, and rustls skips the
-//! unknown extension.
+//! has only one certificate and ignores the name. rustls aborts the handshake if the name isn't a
+//! valid host name, and this check can't be turned off. So before rustls sees such a name, [`mask`]
+//! changes the type of the extension that carries it. rustls doesn't know the new type and skips
+//! the extension.
 //!
-//! Both ends sign and hash the messages as they were sent. So wherever rustls signs or hashes,
-//! [`original`] restores the type. A mistake in this code can make a handshake fail, but can't
-//! admit an unauthorized client.
+//! Both ends must sign and hash the messages exactly as they were sent. So [`original`] restores
+//! the extension type wherever rustls signs or hashes them. A mistake in this code can make a
+//! handshake fail, but can't admit an unauthorized client.
 
 use rustls::pki_types::ServerName;
 use std::{borrow::Cow, ops::Range};
@@ -39,7 +39,7 @@ pub fn mask(record: &mut [u8]) -> bool {
     true
 }
 
-/// Restores handshake messages as they were sent.
+/// Undoes the masking, and returns the handshake messages as they were sent.
 pub fn original(messages: &[u8]) -> Cow<'_, [u8]> {
     let mut all = Cow::Borrowed(messages);
     let mut start = 0;
@@ -137,7 +137,8 @@ fn is_rejected_name(data: &[u8]) -> bool {
 pub mod tests {
     use super::*;
 
-    /// A record with a `ClientHello` that has this server name, after another extension.
+    /// Builds a record with a `ClientHello` that has two extensions. The second holds this server
+    /// name.
     pub fn record(name: &[u8]) -> Vec<u8> {
         let with_length = |bytes: &[u8]| {
             let length = u16::try_from(bytes.len()).unwrap();
@@ -175,8 +176,8 @@ pub mod tests {
             assert_eq!(seen != sent, expected);
             let messages = &seen[RECORD_HEADER_BYTES..];
             assert_eq!(*original(messages), sent[RECORD_HEADER_BYTES..]);
-            // The name is also restored if another message comes first, as in a transcript with a
-            // second `ClientHello`.
+            // The name is also restored if another message precedes the `ClientHello`. This happens
+            // in the transcript of a handshake with a second `ClientHello`.
             let both = [&[254, 0, 0, 1, 0], messages].concat();
             assert_eq!(original(&both)[5..], sent[RECORD_HEADER_BYTES..]);
         }

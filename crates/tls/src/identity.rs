@@ -152,7 +152,8 @@ mod tests {
         }
     }
 
-    /// Passes each damaged key file first as `--key-file`, then also as `--cert-file`.
+    /// Passes each damaged key file as `--key-file`, and then as both `--key-file` and
+    /// `--cert-file`.
     #[test]
     fn errors_do_not_leak_key_bytes() {
         let key = KeyPair::generate().unwrap().serialize_pem();

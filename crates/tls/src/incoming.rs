@@ -1,5 +1,5 @@
-//! Accepts TLS connections: handshake, verification of the client certificate, and log entries for
-//! rejected clients.
+//! Accepts TLS connections. This module performs the handshake, verifies the client certificate and
+//! logs rejected clients.
 
 use super::{
     address,
@@ -76,8 +76,8 @@ impl TlsAcceptor {
     }
 
     /// Accepts a connection on the socket that `open` returns. The handshake runs on a separate
-    /// thread, then the socket moves to the runtime of the caller. Returns `None` and logs the
-    /// reason if the handshake fails.
+    /// thread. Afterwards, the socket moves to the caller's runtime. If the handshake fails, this
+    /// function logs the reason and returns `None`.
     pub async fn accept<S: Socket>(
         self: &Arc<Self>,
         open: impl FnOnce() -> io::Result<S> + Send + 'static,
@@ -112,8 +112,8 @@ impl TlsAcceptor {
         caller: Option<SocketAddr>,
         sni: &mut String,
     ) -> io::Result<AcceptedTls<S>> {
-        // Wait for the `ClientHello` before checking the certificate files, so that idle
-        // connections cause no file access and the newest files are used.
+        // Wait for the `ClientHello` before checking the certificate files. This way, an idle
+        // connection causes no file access, and the handshake uses the newest files.
         let socket = MovableSocket::of_client(open()?);
         let begun = LazyConfigAcceptor::new(Acceptor::default(), socket).await?;
         if let Some(host) = begun.client_hello().server_name() {
@@ -129,8 +129,9 @@ impl TlsAcceptor {
                 return Err(error);
             }
         };
-        // The client sends the last message of a handshake, and the server sends no reply. Without
-        // an immediate TCP acknowledgement, many clients' kernels delay the first request.
+        // The client sends the last message of a handshake, and the server sends no reply that
+        // could carry the TCP acknowledgement. Acknowledge the message now, because many clients'
+        // kernels hold back the first request until then.
         stream.get_ref().0.acknowledge();
         let presented = stream.get_ref().1.peer_certificates();
         let Some(presented) = presented.and_then(<[_]>::first) else {

@@ -2,9 +2,9 @@
 //!
 //! [`Tls`] is the entry point: it reads the flags and files, and provides an acceptor for each kind
 //! of listener and a dialer for outgoing connections. rustls implements the protocol. This crate
-//! adds etcd's behaviour: changed certificate files apply to the next handshake without a restart,
-//! and certificates are verified by the rules of Go's `crypto/x509`, some of which differ from
-//! rustls's.
+//! adds two behaviours of etcd. First, changed certificate files apply to the next handshake
+//! without a restart. Second, certificates are verified by the rules of Go's `crypto/x509`, which
+//! differ in part from those of rustls.
 //!
 //! - Configuration: `settings` and `suites` read the flags; `self_signed` generates the certificate
 //!   for `--auto-tls`.
@@ -13,9 +13,10 @@
 //!   current configuration.
 //! - Verification: `rules` decides whether to accept a certificate, `x509` verifies its chain,
 //!   `names` and `address` compare its names.
-//! - Handshakes: `incoming` and `outgoing`, on the threads in `thread`; `movable` then moves the
-//!   socket to the thread that uses it. `reach` opens TCP connections.
-//! - Server names that rustls rejects and etcd accepts: `first`, `hello` and `unmask`.
+//! - Handshakes: `incoming` and `outgoing` perform them on the threads that `thread` provides.
+//!   `movable` then moves the socket to the thread that uses it. `reach` opens TCP connections.
+//! - Server names: `first`, `hello` and `unmask` make rustls accept names that etcd accepts but
+//!   rustls would reject.
 
 mod address;
 mod bundle;

@@ -48,7 +48,7 @@ impl Socket for TcpStream {
 /// A socket inside a TLS stream. If a move fails, the socket is closed.
 pub struct MovableSocket<S> {
     socket: Option<S>,
-    /// Filter for the first records, until no further `ClientHello` can arrive.
+    /// Filters the client's first TLS records, until no further `ClientHello` can arrive.
     first: Option<Box<ClientHelloFilter>>,
 }
 

@@ -1,5 +1,5 @@
-//! The names in a certificate, and whether a host matches them by the rules of Go's
-//! `VerifyHostname`. Existing certificates of etcd clusters were issued for these rules.
+//! Reads the names in a certificate, and matches a host against them by the rules of Go's
+//! `VerifyHostname`. The certificates of existing etcd clusters rely on these rules.
 
 use super::x509::{Certificate, address_of};
 use rustls::pki_types::CertificateDer;

@@ -1,4 +1,4 @@
-//! Outgoing TLS connections: to other members, and to servers of which this process is a client.
+//! Opens TLS connections to other members, and to servers that this process uses as a client.
 
 use super::{
     movable::{MovableSocket, Socket},
@@ -143,8 +143,8 @@ impl Dial for TlsDialer {
     }
 }
 
-/// Performs a handshake. The server certificate must be valid for `name`, or else for the host in
-/// `authority`.
+/// Performs a handshake. The server certificate must be valid for `name`. If no name is given, it
+/// must be valid for the host in `authority`.
 async fn handshake<S: Socket>(
     reloader: &TlsReloader,
     socket: S,

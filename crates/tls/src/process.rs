@@ -59,9 +59,9 @@ impl Tls {
 
 /// The dialer for connections to other members.
 ///
-/// With DNS discovery and the operating system's CA certificates, an attacker who can change SRV
-/// records could redirect members to hosts for which the attacker holds valid certificates. So, as
-/// in etcd, every member's certificate must then be valid for the discovery domain.
+/// If DNS discovery is used with the operating system's CA certificates, every member's certificate
+/// must be valid for the discovery domain, as in etcd. Otherwise, an attacker who can change SRV
+/// records could redirect members to any host for which the attacker holds a valid certificate.
 fn outgoing(config: &Config, members: Arc<TlsReloader>) -> TlsDialer {
     let outgoing = TlsDialer::new(members).bound_to(config.member_address());
     let domain = &config.discovery_srv;

@@ -11,14 +11,15 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-/// A file that was modified less than this long before it was read is read again at the next check.
-/// A second change within that time could leave the file's timestamp unchanged.
+/// If a file is read within this time after a modification, the next check reads it again. This is
+/// needed because a second change so soon after the first could leave the file's timestamp
+/// unchanged.
 const SETTLED_AFTER: Duration = Duration::from_secs(2);
 
 /// Parses the contents of all files. The error is one sentence.
 type Make<T> = fn(&[Source], &[Vec<u8>]) -> Result<T, String>;
 
-/// The last valid value of a set of files.
+/// The last valid value that was parsed from a set of files.
 pub struct ReloadableFiles<T> {
     sources: Vec<Source>,
     make: Make<T>,
@@ -178,7 +179,8 @@ mod tests {
         }
         let mut fresh = ReloadableFiles::open(sources.into(), first_bytes).unwrap();
         assert!(!fresh.reload());
-        // Changes of the same size, within one tick of the file system's clock.
+        // Change the file several times without changing its size, within one tick of the file
+        // system's clock.
         for byte in b'b'..b'z' {
             fs::write(&paths[1], [byte]).unwrap();
             assert!(fresh.reload() && !fresh.reload());
@@ -190,7 +192,7 @@ mod tests {
         fs::remove_file(&paths[0]).unwrap();
         assert!(!fresh.reload());
         assert_eq!(**fresh.value(), *b"ay");
-        // Replaced through a symbolic link, as Kubernetes does.
+        // Replace the file through a symbolic link, as Kubernetes does.
         fs::write(dir.path().join("three"), "c").unwrap();
         std::os::unix::fs::symlink("three", &paths[0]).unwrap();
         assert!(fresh.reload());
@@ -209,7 +211,7 @@ mod tests {
         };
         let mut fresh = ReloadableFiles::open(vec![source], first_bytes).unwrap();
         assert!(fresh.seen.is_recent);
-        // Simulates a file that was written long ago: only its metadata is compared.
+        // Simulate a file that was written long ago, so that the check compares only its metadata.
         fresh.seen.is_recent = false;
         fresh.seen.digest.clear();
         assert!(!fresh.reload());

@@ -1,8 +1,8 @@
 //! Provides the current TLS configuration for each handshake, and reloads changed files.
 //!
-//! A dedicated thread checks the files, so that a file system that doesn't respond delays a
-//! handshake only briefly and blocks no other work. The thread sleeps while there are no
-//! handshakes.
+//! A dedicated thread checks the files. If the file system doesn't respond, a handshake is
+//! therefore delayed only briefly, and no other work is blocked. The thread sleeps while there are
+//! no handshakes.
 
 use super::{
     settings::{Settings, Side},

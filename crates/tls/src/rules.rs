@@ -101,8 +101,8 @@ fn read<'a>(certificate: &'a CertificateDer<'_>) -> Result<Certificate<'a>, Erro
     Certificate::read(certificate).map_err(|_| CertificateError::BadEncoding.into())
 }
 
-/// Chooses the error from which rustls derives the TLS alert, so that the other end learns whether
-/// its certificate has expired or has an unknown issuer.
+/// Converts a verification error to a rustls error. rustls derives the TLS alert from this error,
+/// so the other end learns whether its certificate has expired or has an unknown issuer.
 fn refused(why: VerifyError) -> Error {
     let error = match why {
         VerifyError::NotValidYet => CertificateError::NotValidYet,

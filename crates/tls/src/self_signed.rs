@@ -15,7 +15,7 @@ use std::{
 use sternpost_config::Url;
 
 const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
-/// The maximum of Go's `time.Duration`.
+/// The longest time that Go's `time.Duration` can hold, in years.
 const YEARS_MAX: u64 = 292;
 
 /// The paths of the certificate and the key in `dir`. If either is missing, both are generated for

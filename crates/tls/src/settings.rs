@@ -173,8 +173,8 @@ impl Settings {
         Ok(Self::of_client(client_cert, authorities, skip_verify))
     }
 
-    /// Settings for outgoing connections only: the client certificate, trusted CA certificates, and
-    /// whether to accept every server certificate.
+    /// Settings for outgoing connections only. The arguments specify the client certificate and the
+    /// trusted CA certificates, and whether to accept every server certificate.
     pub fn of_client(
         client_cert: Option<[Source; 2]>,
         authorities: Option<Source>,
@@ -270,7 +270,7 @@ impl TlsFlags<'_> {
         }
     }
 
-    /// Warns about flags that auto TLS overrides, as in etcd.
+    /// Warns about flags that auto TLS overrides. etcd overrides these flags, too.
     fn warn_overridden(&self) {
         let paths = [self.authorities, self.revoked, self.client_certificate];
         let has_rules = self.client_cert_auth

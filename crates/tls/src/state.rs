@@ -27,7 +27,7 @@ use std::{
 };
 use x509_parser::{certificate::X509Certificate, prelude::FromDer as _};
 
-/// Protocols for ALPN. Browsers may use HTTP/2 for pages, too.
+/// The protocols offered through ALPN. Browsers may also use HTTP/2 for plain HTTP endpoints.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
 /// The TLS files. Each is reloaded separately, so an invalid file doesn't block changes to the

@@ -9,8 +9,8 @@ use rustls::{
 use std::sync::Arc;
 use sternpost_config::Config;
 
-/// All cipher suites that Go has a name for, with their numbers. As in Go, the suites of TLS 1.3
-/// may be listed, but are always enabled.
+/// All cipher suites that Go has a name for, with their numbers. As in Go, `--cipher-suites` may
+/// list the suites of TLS 1.3, but they are enabled whether it lists them or not.
 const NAMED: [(&str, u16); 27] = [
     ("TLS_RSA_WITH_RC4_128_SHA", 0x0005),
     ("TLS_RSA_WITH_3DES_EDE_CBC_SHA", 0x000a),

@@ -17,7 +17,7 @@ use tokio::{
 /// Timeout for a handshake.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The flags of a member with this certificate, which trusts this CA.
+/// Returns the flags of a member that uses the given certificate and trusts the given CA.
 fn member([certificate, key]: &[PathBuf; 2], authority: &Path) -> Config {
     Config {
         listen_peer_urls: vec![Url::parse("https://127.0.0.1:1").unwrap()],
@@ -360,7 +360,7 @@ async fn certificates_of_a_revoked_ca_are_refused() {
             assert_eq!(outcome(caller, &called).await, Ok((*name).to_owned()));
         }
     }
-    // Serial numbers in the list of another CA don't count.
+    // A revocation list from another CA has no effect, even if it contains this CA's serial number.
     fs::write(&list, Authority::new("elsewhere").revoke(&[2])).unwrap();
     assert!(outcome(&callers[1].0, &called).await.is_ok());
 }

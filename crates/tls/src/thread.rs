@@ -1,5 +1,5 @@
-//! Threads for TLS handshakes. A signature takes up to a millisecond, which would delay replication
-//! and the requests of other connections.
+//! Dedicated threads for TLS handshakes. A signature takes up to a millisecond. On a shared thread,
+//! it would delay replication and the requests of other connections.
 
 use super::settings::Side;
 use std::{
@@ -32,9 +32,9 @@ struct Worker {
 }
 
 impl HandshakeThreads {
-    /// Members get one thread, because their handshakes are few and urgent. Clients get half as
-    /// many threads as there are cores, at background priority, so that established connections are
-    /// served first.
+    /// Connections from members get one thread, because their handshakes are few and urgent.
+    /// Connections from clients get half as many threads as there are cores. The client threads run
+    /// at background priority, so that established connections are served first.
     pub fn of(side: Side) -> Self {
         Self {
             side,

@@ -1,6 +1,6 @@
 //! Signatures and hashes for connections whose server name was masked (see `hello`). rustls only
-//! sees the modified message, but the client has signed and hashed the original one. So the
-//! original is restored here first.
+//! sees the modified message, but the client has signed and hashed the original one. So this module
+//! restores the original message before it is signed or hashed.
 
 use super::hello::original;
 use rustls::{

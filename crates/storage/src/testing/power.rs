@@ -15,21 +15,20 @@ impl MemoryDisk {
         StateMachine::on(self.memory.clone())
     }
 
-    /// Starts or ends a simulated write stall. During one, writes that must not
-    /// wait are refused. Other writes succeed.
+    /// Starts or ends a simulated write stall. During a stall, the disk refuses writes that are not
+    /// allowed to wait. Other writes succeed.
     pub fn set_busy(&self, busy: bool) {
         self.memory.set_busy(busy);
     }
 
-    /// Runs `on_flush` during the next flush, because a real engine accepts writes while it
-    /// flushes.
+    /// Runs `on_flush` during the next flush. This simulates a real engine, which accepts writes
+    /// while it flushes.
     pub fn while_flushing(&self, on_flush: impl FnOnce() + Send + 'static) {
         self.memory.while_flushing(on_flush);
     }
 
-    /// Returns the disk after a power failure. It contains either all or none
-    /// of the data that was not flushed. The old disk stays separate: writes to
-    /// it don't reach the new one.
+    /// Returns the disk as it is after a power failure. Unflushed data survives completely if `all`
+    /// is true, and is lost otherwise. Later writes to the old disk don't reach the new disk.
     pub fn power_cut(&self, all: bool) -> Self {
         Self {
             memory: Arc::new(self.memory.after_power_cut(all)),

@@ -1,4 +1,4 @@
-//! Checks that directly encoded responses equal the responses that are built as protobuf messages.
+//! Checks that encoding a response directly gives the same result as building a protobuf message.
 
 use crate::{
     error::{Fault, ReadError, Rejection},

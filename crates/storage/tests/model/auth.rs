@@ -1,4 +1,4 @@
-//! Random users, roles and permissions, and requests by users who have them.
+//! Generates random users, roles and permissions, and requests that those users make.
 
 use super::generate::{
     Plan, checked_payload, delete, key, lease_id, put, range, some_step, write_txn,
@@ -26,8 +26,8 @@ use sternpost_storage::{
     },
 };
 
-/// Most runs start with these steps: authentication is enabled, and a user has
-/// two roles with adjacent ranges.
+/// Most runs start with these steps, which enable authentication and give one user two roles with
+/// adjacent key ranges.
 const SETUP: &str = "user add root h; user grant root root; user add a h; role add r
     role grant r readwrite a..b; user grant a r; role add s; role grant s read b..\"\\xff\"
     user grant a s; auth enable";
@@ -58,7 +58,8 @@ pub fn plans() -> impl Strategy<Value = Vec<Plan>> {
     })
 }
 
-/// Converts the raw revisions that [`caller`] generates to ones near the current revision.
+/// Replaces the placeholder auth revisions that [`caller`] generates with revisions near `current`.
+/// A revision of 0 stays 0.
 pub fn resolve(step: &mut Step, current: u64) {
     let near = |raw: &mut u64| {
         *raw = match *raw {
@@ -133,7 +134,8 @@ fn hash() -> impl Strategy<Value = Bytes> {
 }
 
 fn login() -> impl Strategy<Value = EntryPayload> {
-    // `SETUP` sets the passwords in the first log entries, so these indexes often match.
+    // `SETUP` sets the passwords in the first log entries, so a low index often matches the entry
+    // that set the user's password.
     (user(), 0..12_u64).prop_map(|(user, password_index)| {
         let token_digest = Bytes::new();
         let login = Login {

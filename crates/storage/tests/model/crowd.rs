@@ -1,6 +1,7 @@
 //! Random steps with thousands of keys, and with many versions of the same key.
-//! They test behaviour that needs more than one count block, more than one run
-//! of blocks, several versions, or several pages of a range.
+//! These steps test behaviour that only appears with a lot of data. The key counter groups keys
+//! into blocks and blocks into runs, and the steps fill several of each. They also create keys with
+//! several versions and ranges with several pages.
 
 use crate::generate::{Plan, raw};
 use bytes::Bytes;
@@ -15,7 +16,7 @@ use sternpost_proto::{
 };
 use sternpost_storage::{EntryPayload, testing::script::Step};
 
-/// Enough keys for more than one run of count blocks.
+/// Enough keys to fill more than one run of blocks in the key counter.
 const KEYS: u32 = 24_000;
 
 /// Random plans for one run.
@@ -88,7 +89,7 @@ pub fn all_puts(keys: u32) -> Vec<EntryPayload> {
     (0..keys).step_by(100).map(txn).collect()
 }
 
-/// Returns the name of a key. Each prefix has a thousand keys.
+/// Returns the name of a key. Each group of a thousand keys shares a prefix.
 pub fn key(number: u32) -> Bytes {
     Bytes::from(format!("{:02}/{:03}", number / 1000, number % 1000))
 }
@@ -154,7 +155,7 @@ fn delete() -> impl Strategy<Value = pb::DeleteRangeRequest> {
     })
 }
 
-/// A few keys, one prefix, several prefixes, or all keys from a certain one on.
+/// A range that covers a few keys, one prefix, several prefixes, or everything from a key onward.
 fn range() -> impl Strategy<Value = (Bytes, Bytes)> {
     let family = |number: u32| Bytes::from(format!("{number:02}/"));
     let after = |number: u32| Bytes::from(format!("{number:02}0"));

@@ -1,6 +1,6 @@
-//! Random steps. They use few keys, so that many steps affect the same ones.
-//! Numbers that depend on the store's revision are generated as raw values;
-//! [`Plan::resolve`] converts them when the revision is known.
+//! Generates random steps. The steps use few keys, so they often affect the same key. The store's
+//! revision is not known yet when a step is generated, so revisions start as raw random numbers.
+//! [`Plan::resolve`] converts them to real revisions later.
 
 use super::auth;
 use bytes::Bytes;
@@ -24,7 +24,8 @@ use sternpost_storage::{
 #[derive(Clone)]
 pub struct Plan(Step);
 
-/// A failure prints the script with the converted steps, so raw plans needn't be readable.
+/// A failing test prints the script of resolved steps, so the `Debug` output of a plan doesn't need
+/// to be readable.
 impl fmt::Debug for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("..")
@@ -357,7 +358,8 @@ pub fn put() -> impl Strategy<Value = pb::PutRequest> {
     )
 }
 
-/// Puts with a value near 16 KiB. Values of that size or more are stored only in `log`.
+/// Generates a put whose value is close to 16 KiB. Values of 16 KiB or more are stored only in the
+/// `log` table.
 fn large_put() -> impl Strategy<Value = pb::PutRequest> {
     let length = (16 << 10) - 2..(16 << 10) + 2_usize;
     (put(), length).prop_map(|(put, length)| pb::PutRequest {
@@ -487,9 +489,8 @@ fn write_operation() -> BoxedStrategy<pb::RequestOp> {
     .boxed()
 }
 
-/// Removes the operations that would make the server reject the transaction:
-/// two puts of the same key in a branch, or a put of a key that a delete
-/// covers.
+/// Removes the operations that would make the server reject the transaction. The server rejects a
+/// branch that puts a key twice, or that both puts and deletes a key.
 fn drop_conflicts(request: &mut pb::TxnRequest) {
     for branch in [&mut request.success, &mut request.failure] {
         let mut taken = Footprint::default();

@@ -1,6 +1,6 @@
-//! Runs random scripts on the model and on the store, on both engines and with
-//! different batch sizes. All of them must give the same results, and all
-//! stores must have the same digest.
+//! Runs random scripts on the model and on several stores, which differ in engine (in-memory or
+//! RocksDB) and in batch size. The model and the stores must give the same results, and all stores
+//! must have the same digest.
 //!
 //! `STERNPOST_CASES` sets the number of runs. A failure prints a short script.
 //! Save it under `testscripts/`, with `---` as the last line, to add it to the
@@ -34,7 +34,7 @@ const CASES_PER_ROCKSDB_CASE: u32 = 10;
 const CASES_PER_LARGE_CASE: u32 = 40;
 const CASES_PER_LARGE_ROCKSDB_CASE: u32 = 130;
 
-/// A store with a separate session, so that all stores get the same entries.
+/// A store under test. Each store has a separate session, so all stores get the same log entries.
 struct Candidate {
     name: &'static str,
     engine: Machine,
@@ -89,7 +89,7 @@ impl Run {
     }
 }
 
-/// Runs plans on the model and on the candidates. `script` contains the steps that were run.
+/// Runs plans on the model and on the candidates, and records each executed step in `script`.
 fn compare(
     plans: &[Plan],
     candidates: Vec<Candidate>,
@@ -229,12 +229,13 @@ fn rocksdb_counts_match_model() {
     );
 }
 
-/// The model would be too slow for so many keys, but the expected counts follow
-/// from the key numbers.
+/// This test doesn't use the model, which would be too slow for so many keys. It computes the
+/// expected counts from the key numbers instead.
 #[test]
 fn counts_span_many_runs_of_blocks() {
     const KEYS: u32 = 90_000;
-    // Blocks are split between batches, so a single large batch would create few runs.
+    // Use small batches. Count blocks are only split after a batch, so one large batch would create
+    // few runs of blocks.
     let mut store = Machine::in_memory(4);
     let entries = Session::default().entries(&crowd::all_puts(KEYS));
     store.apply(&entries);

@@ -1,4 +1,5 @@
-//! Parses certificates like Go's `crypto/x509`, and rejects the same malformed ones.
+//! Parses certificates as Go's `crypto/x509` does, and rejects the malformed certificates that Go
+//! rejects.
 
 use super::{
     der::{Der, tag},

@@ -1,16 +1,16 @@
 //! Searches for a chain from a certificate to a trusted one, by the rules of Go's `Verify`.
 //!
-//! Some rules differ from RFC 5280 and from OpenSSL, and existing certificates depend on them: a
-//! trusted certificate must be within its validity period, and its extended key usages and name
-//! constraints apply to the whole chain; a CA certificate is valid as a leaf; a common name isn't a
-//! host name.
+//! Some rules differ from RFC 5280 and from OpenSSL, and existing certificates depend on the
+//! differences. A trusted certificate must be within its validity period. Its extended key usages
+//! and name constraints apply to the whole chain. A CA certificate is valid as a leaf. A common
+//! name never counts as a host name.
 
 use super::{certificate::Certificate, constraints, extensions::Purpose, policies};
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use std::fmt;
 
-/// Maximum number of signatures to verify for one leaf, as in Go. A client may send any number of
-/// certificates with the same subject.
+/// Maximum number of signatures to verify for one leaf, as in Go. The limit is needed because a
+/// client can send any number of certificates with the same subject, and each is a possible issuer.
 const SIGNATURES_MAX: usize = 100;
 
 /// The reason for rejecting a certificate.
@@ -159,8 +159,9 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Order in which issuers are tried: first those whose key identifier matches, then those for which
-/// the child or the issuer has no key identifier.
+/// Ranks a possible issuer; lower ranks are tried first. An issuer ranks first if its key
+/// identifier matches the one that the child names. It ranks second if only one of the two
+/// certificates has such an identifier.
 fn distance(child: &Certificate<'_>, parent: &Certificate<'_>) -> u8 {
     let (wanted, found) = (child.extensions.issuer_key_id, parent.extensions.key_id);
     match wanted == found {

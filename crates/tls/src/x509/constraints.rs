@@ -13,8 +13,8 @@ use super::{
 /// few dozen.
 const COMPARISONS_MAX: usize = 250_000;
 
-/// Whether all names of a chain, ordered from the leaf to the root, are permitted and none is
-/// excluded.
+/// Whether all names in a chain are permitted and none is excluded. `chain` is ordered from the
+/// leaf to the root.
 pub fn are_met(chain: &[&Certificate<'_>]) -> bool {
     let mut budget = COMPARISONS_MAX;
     chain.iter().enumerate().all(|(depth, certificate)| {

@@ -112,8 +112,8 @@ impl<'a> Der<'a> {
         self.typed(tag).map(|value| value.contents)
     }
 
-    /// The contents of the next value, if it has this tag. The inner `None` means that it has a
-    /// different tag.
+    /// The contents of the next value, if it has this tag. Returns `Some(None)` if no value with
+    /// this tag is next.
     #[expect(clippy::option_option, reason = "malformed and absent differ")]
     pub fn optional(&mut self, tag: u8) -> Option<Option<Self>> {
         match self.is_next(tag) {

@@ -10,8 +10,8 @@ pub fn is_domain(text: &str) -> bool {
             .all(|label| !label.is_empty() && label.bytes().all(is_letter))
 }
 
-/// Whether a string is a valid constraint: a domain, or a domain with a leading dot, which covers
-/// subdomains only.
+/// Whether a string is a valid constraint: a domain with an optional leading dot. With the dot, the
+/// constraint covers only subdomains.
 pub fn is_subtree(text: &str) -> bool {
     match text.strip_prefix('.') {
         Some(rest) => !rest.is_empty() && is_domain(rest),

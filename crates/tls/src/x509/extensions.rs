@@ -58,8 +58,8 @@ pub struct Extensions<'a> {
 pub struct Policies<'a> {
     /// The policies that the certificate was issued under.
     pub ids: Vec<&'a [u8]>,
-    /// Policy mappings: each pairs an issuer's policy with its equivalent in certificates below
-    /// this one.
+    /// Policy mappings. Each mapping pairs a policy of the issuer with the equivalent policy that
+    /// certificates below this one use.
     pub mappings: Vec<(&'a [u8], &'a [u8])>,
     /// `requireExplicitPolicy`: after this many further certificates in the chain, each certificate
     /// needs a valid policy.
@@ -106,8 +106,8 @@ impl<'a> Extensions<'a> {
         self.usages.is_empty() || self.usages.iter().any(serves)
     }
 
-    /// Parses the standard extension with this number. Returns whether it is known, or `None` if it
-    /// is malformed.
+    /// Parses the standard extension with this number. Returns whether the extension is known, or
+    /// `None` if it is malformed.
     fn standard(&mut self, number: u8, is_critical: bool, value: Der<'a>) -> Option<bool> {
         let mut der = value;
         match number {
@@ -173,7 +173,8 @@ impl<'a> Extensions<'a> {
     }
 }
 
-/// Parses a certificate count in the policy constraints. As in Go, a negative count sets no limit.
+/// Parses one of the limits in the policy constraints, which is a number of certificates. As in Go,
+/// a negative number sets no limit.
 #[expect(clippy::option_option, reason = "malformed and absent differ")]
 fn limit(limits: &mut Der<'_>, number: u8) -> Option<Option<u64>> {
     let tag = tag::implicit(number);

@@ -7,13 +7,14 @@ use rustls::{
     pki_types::{AlgorithmIdentifier, SignatureVerificationAlgorithm, alg_id},
 };
 
-/// The PKCS #1 prefix 1.2.840.113549.1.1, followed by the last OID component of each algorithm.
+/// The PKCS #1 OID prefix 1.2.840.113549.1.1. The constants after it give the last OID component of
+/// each algorithm.
 const PKCS_1: [u8; 8] = [0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1];
 const RSA: u8 = 1;
 const MASK: u8 = 8;
 const RSA_PSS: u8 = 10;
-/// 1.2.840.10045.2.1 for elliptic curve keys, and the prefix 1.2.840.10045.4.3 for their
-/// signatures.
+/// 1.2.840.10045.2.1 identifies elliptic curve keys. The OIDs of their signatures start with
+/// 1.2.840.10045.4.3.
 const EC: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 2, 1];
 const ECDSA: [u8; 7] = [0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3];
 /// 1.3.101.112.
@@ -145,7 +146,8 @@ fn signature_algorithm(encoded: &[u8]) -> Option<AlgorithmIdentifier> {
     })
 }
 
-/// The hash and the salt length of RSA-PSS, if its mask generation function uses the same hash.
+/// Returns the hash and the salt length from RSA-PSS parameters. Returns `None` if the mask
+/// generation function uses a different hash than the signature.
 fn pss_hash(mut der: Der<'_>) -> Option<(u8, i64)> {
     let mut parameters = der.read(tag::SEQUENCE)?;
     let hash = hash(parameters.read(tag::explicit(0))?)?;

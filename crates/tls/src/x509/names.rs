@@ -110,7 +110,8 @@ impl<'a> NameConstraints<'a> {
 }
 
 impl<'a> Subtrees<'a> {
-    /// Adds a constraint. Returns whether its kind is known, or `None` if it is malformed.
+    /// Adds a constraint. Returns whether its kind is known, or `None` if the constraint is
+    /// malformed.
     fn add(&mut self, mut subtree: Der<'a>) -> Option<bool> {
         let name = subtree.value()?;
         let bytes = name.contents.bytes();
@@ -144,7 +145,8 @@ pub struct Network {
     bits: u32,
 }
 
-/// An address as a pair: whether it is IPv4 (plain or mapped to IPv6), and its left-aligned bits.
+/// An IP address. The first field says whether it is IPv4, either plain or mapped to IPv6. The
+/// second field holds its bits, aligned to the left.
 type Number = (bool, u128);
 
 impl Network {

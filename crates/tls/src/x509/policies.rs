@@ -1,8 +1,9 @@
 //! Certificate policies of a chain, by RFC 5280 as updated by RFC 9618.
 //!
-//! TLS connections accept every policy. So policies matter only if a CA requires an explicit
-//! policy. In that case at least one policy must be valid for the whole chain. The lowest layer of
-//! the policy graph is enough to decide this, because each of its nodes has a path to the root.
+//! TLS connections accept every policy, so policies matter only if a CA requires an explicit
+//! policy. In that case, at least one policy must be valid for the whole chain. The RFC builds a
+//! graph with one layer of policies for each certificate. This module keeps only the layer closest
+//! to the leaf, which is enough because each node in it has a path to the root.
 
 use super::{certificate::Certificate, extensions::Policies};
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// 2.5.29.32.0, `anyPolicy`.
 const ANY: &[u8] = &[0x55, 0x1d, 0x20, 0];
 
-/// The valid policies of the lowest certificate processed so far, each with its equivalents in the
-/// next certificate.
+/// One layer of the policy graph: the valid policies of the most recently processed certificate.
+/// Each policy maps to its equivalents in the next certificate toward the leaf.
 type Layer<'a> = BTreeMap<&'a [u8], BTreeSet<&'a [u8]>>;
 
 /// For each restriction, the number of certificates that remain before it applies.

@@ -36,7 +36,8 @@ fn named(params: &mut CertificateParams, name: &str) {
     params.subject_alt_names = names.subject_alt_names;
 }
 
-/// Verifies a chain of a root, an intermediate CA and a leaf with these changes.
+/// Builds and verifies a chain of a root, an intermediate CA and a leaf. Each of the three changes
+/// applies to one of these certificates.
 fn outcome([root, intermediates, leaf]: [Change; 3], purpose: Purpose) -> Result<(), VerifyError> {
     let made = |name, is_authority, change: Change| {
         let mut params = params(name, is_authority);
@@ -269,7 +270,8 @@ fn chain_search_ends_on_cross_signed_loops() {
         Issuer::from_params(&one, &keys[0]),
         Issuer::from_params(&other, &keys[1]),
     ];
-    // Two CAs that have signed each other, one of them many times.
+    // The two CAs have signed each other. CA `one` has signed `other` many times, each time with a
+    // different serial number.
     let mut intermediates = vec![one.signed_by(&keys[0], &issuers[1]).unwrap()];
     for serial in 1..200_u64 {
         let mut other = other.clone();

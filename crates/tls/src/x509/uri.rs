@@ -3,7 +3,8 @@
 use super::domain::is_domain;
 use std::net::{IpAddr, Ipv6Addr};
 
-/// The host with its port, empty if there is none; `None` if Go rejects the URI.
+/// Returns the host with its port, or an empty string if the URI has no host. Returns `None` if Go
+/// rejects the URI.
 pub fn host(uri: &str) -> Option<&str> {
     let (uri, fragment) = uri.split_once('#').unwrap_or((uri, ""));
     if uri.bytes().any(|byte| byte.is_ascii_control()) || !has_whole_escapes(fragment) {
@@ -74,7 +75,7 @@ fn may_be_in_user(byte: u8) -> bool {
 fn is_host(scheme: &str, host: &str) -> bool {
     let is_letter =
         |byte: u8| byte.is_ascii_alphanumeric() || b"!\"$&'()*+,-.:;<=>[]_~%".contains(&byte);
-    // In a host, Go allows only `%25` as an escape of an ASCII character.
+    // In a host, Go rejects percent-encoded ASCII characters, except for `%25`.
     let has_plain_letters = host.split('%').skip(1).all(|rest| rest.starts_with("25"));
     if !host.bytes().all(is_letter) || !has_plain_letters {
         return false;

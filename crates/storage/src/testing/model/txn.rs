@@ -1,4 +1,5 @@
-//! The transactions of the model: chooses all branches, checks all operations, then runs them.
+//! Transactions in the model. The model chooses all branches, then checks all operations, and only
+//! then runs the operations.
 
 use super::Model;
 use crate::error::Rejection;
@@ -63,9 +64,8 @@ impl Model {
         Ok(())
     }
 
-    /// Checks the revision of a range inside a transaction. Unlike in a
-    /// standalone range request, a negative revision is compared with the
-    /// compact revision.
+    /// Checks the revision of a range inside a transaction. Here a negative revision is compared
+    /// with the compact revision, which does not happen in a standalone range request.
     fn check_range(&self, revision: i64) -> Result<(), Rejection> {
         if revision > self.revision {
             return Err(Rejection::FutureRevision);
@@ -104,8 +104,8 @@ impl Model {
         })
     }
 
-    /// A comparison over a range holds if it does for every key in it. If the
-    /// range has no keys, all numbers are 0, and a comparison of values fails.
+    /// A comparison over a range holds if it holds for every key in the range. If the range has no
+    /// keys, a comparison of values fails, and the other comparisons use 0 for the key's field.
     fn holds(&self, compare: &pb::Compare) -> bool {
         let kvs = self.in_range(&compare.key, &compare.range_end, self.revision);
         if kvs.is_empty() {
@@ -116,7 +116,7 @@ impl Model {
     }
 }
 
-/// A missing operand, or one of the wrong type, is 0 or empty.
+/// If the operand is missing or has the wrong type, it is treated as 0 or as an empty value.
 fn holds_for(compare: &pb::Compare, kv: &mvccpb::KeyValue) -> bool {
     let target = CompareTarget::try_from(compare.target);
     let number = match (target, &compare.target_union) {
@@ -143,7 +143,7 @@ fn holds_for(compare: &pb::Compare, kv: &mvccpb::KeyValue) -> bool {
     )
 }
 
-/// A comparison with an unknown operator holds.
+/// If the operator is unknown, the comparison is true.
 fn verdict(compare: &pb::Compare, ordering: Ordering) -> bool {
     match CompareResult::try_from(compare.result) {
         Ok(CompareResult::Equal) => ordering.is_eq(),

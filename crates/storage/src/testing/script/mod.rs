@@ -69,7 +69,8 @@ pub enum Step {
     ReadTxn(pb::TxnRequest),
     /// The number of keys in a range.
     Count(Bytes, Bytes),
-    /// A read of the history: the first revision, and the maximum number of revisions.
+    /// A read of the history. The fields are the first revision and the maximum number of
+    /// revisions.
     History(i64, usize),
     /// HashKV.
     Hash(i64),

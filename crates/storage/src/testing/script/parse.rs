@@ -394,8 +394,8 @@ impl Parser {
         ))
     }
 
-    /// Whether the next word is an option of `get` or `delete`, not the end of
-    /// a range. `KEY..` may be followed by options.
+    /// Whether the next word is an option of `get` or `delete`. After `KEY..`, a word can be either
+    /// an option or the end of the range.
     fn is_option(&self) -> bool {
         let Some(Token::Word(word)) = self.peek() else {
             return false;

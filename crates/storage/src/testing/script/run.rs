@@ -167,8 +167,8 @@ fn cluster(lines: &mut Lines, engine: &impl Engine) {
     }
 }
 
-/// Reads everything: each readable revision with its hash, the history from
-/// each revision, counts, leases and alarms.
+/// Reads the whole state: the counts, the leases and the alarms. Also reads the keys, the hash and
+/// the history for each readable revision.
 fn verify(lines: &mut Lines, engine: &impl Engine) {
     let summary = engine.summary();
     lines.line(render::summary(&summary));
