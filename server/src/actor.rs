@@ -1,12 +1,12 @@
 //! The caller of a request. Every function that reads, proposes or watches takes an [`Actor`], so
-//! code that bypasses admission doesn't compile.
+//! code that bypasses admission control doesn't compile.
 //!
-//! Admission (`rpc`) creates the actor of a client's call from its connection and its credentials.
-//! [`Actor::System`] stands for this member's own work.
+//! For a client's call, admission control (`rpc`) creates the actor from the client's connection
+//! and credentials. [`Actor::System`] stands for this member's own work.
 //!
-//! Example: `etcdctl --user ann:pw get a` sends a token. Admission keeps the token without
-//! verifying it. When the range is read, [`Actor::check_permission`] resolves the token to the user
-//! `ann` and checks that user's permissions in the view that serves the range.
+//! Example: `etcdctl --user ann:pw get a` sends a token. Admission control stores the token in the
+//! actor without verifying it. When the range is read, [`Actor::check_permission`] resolves the
+//! token to the user `ann` and checks that user's permissions in the view that serves the range.
 
 use crate::{audit::AuditContext, error::ApiError, memory::ConnectionMemory};
 use serde_json::Value;
@@ -122,7 +122,7 @@ impl Actor {
 
     /// The user name and auth revision to store in the header of a proposed command. The apply step
     /// checks permissions with both. The name is empty if there is no user or if authentication is
-    /// disabled. `view` returns the newest view.
+    /// disabled. The closure `view` must return the newest view of the store.
     pub fn proposal_identity(
         &self,
         view: impl FnOnce() -> Arc<ReadView>,
@@ -166,7 +166,8 @@ impl Principal {
     }
 
     /// Like [`Principal::check_permission`], for an operation that was permitted when it started,
-    /// such as a watch. The user resolved at the start stays valid after the token has expired.
+    /// such as a watch. The check uses the user that was resolved when the operation started, even
+    /// if the token has expired since then.
     pub fn recheck_permission<E>(
         &self,
         view: &ReadView,
@@ -210,7 +211,7 @@ where
     Ok(check(&view.rights(auth_info))?)
 }
 
-/// The form used in log messages.
+/// Formats the actor for log messages.
 impl fmt::Display for Actor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self::Client(client) = self else {

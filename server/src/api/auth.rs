@@ -90,7 +90,8 @@ pub(super) async fn enable(
 ) -> Result<pb::AuthEnableResponse, Status> {
     let enable = Change::Enabled(true);
     let header = change(&services, &actor, enable).await?;
-    // Admission must authenticate every call that arrives after this response.
+    // Update the state that admission control reads, so that it authenticates every call that
+    // arrives after this response.
     services.member.update_role();
     tracing::info!(by = %actor, "enabled authentication");
     Ok(pb::AuthEnableResponse { header })
@@ -194,7 +195,8 @@ async fn login(
     }
 }
 
-/// Issues a token whose login is replicated to all members. Also returns the store's revision.
+/// Issues a simple token, and replicates the login so that all members accept the token. Also
+/// returns the store's revision.
 async fn simple_token(
     services: &Services,
     user: &str,
@@ -213,8 +215,8 @@ async fn simple_token(
     Ok((token.with_index(outcome.index), outcome.revision))
 }
 
-/// Rejects callers without the root role before an expensive password hash is computed. A failed
-/// check is repeated after a read index, because this member may be behind.
+/// Rejects callers without the root role before an expensive password hash is computed. This member
+/// may be behind, so if the check fails, it waits for a read index and checks again.
 async fn check_admin(services: &Services, actor: &Actor) -> Result<(), ApiError> {
     let admin = || {
         services

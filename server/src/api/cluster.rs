@@ -20,7 +20,7 @@ pub fn add(methods: Methods, services: &Arc<Services>) -> Methods {
         .with("/etcdserverpb.Cluster/MemberPromote", services, promote)
 }
 
-/// Lists all members by ID. The header has no revision, as in etcd.
+/// Lists all members, sorted by ID. The header has no revision, as in etcd.
 async fn list(
     services: Arc<Services>,
     actor: Actor,

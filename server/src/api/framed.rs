@@ -1,4 +1,4 @@
-//! Encodes the responses of reads as gRPC frames, on the thread that reads the keys. Encoding
+//! Encodes responses to read requests as gRPC frames, on the thread that reads the keys. Encoding
 //! hundreds of megabytes on an RPC thread would block the other connections of that thread.
 
 use crate::{
@@ -57,8 +57,8 @@ fn framed(answer: EncodedResponse) -> (Pieces, u64) {
     (pieces, bytes as u64)
 }
 
-/// Combines an encoded response with its memory reservation `reservation`, which is released once the
-/// response is sent.
+/// Combines an encoded response with its memory reservation, which is released once the response is
+/// sent.
 pub fn into_framed(
     pieces: Pieces,
     reservation: Option<ResponseReservation>,

@@ -1,4 +1,4 @@
-//! Fuzz target: arbitrary bytes as write requests.
+//! A fuzz target that interprets arbitrary bytes as write requests.
 
 use super::validate;
 use bytes::Buf as _;
@@ -16,11 +16,13 @@ use sternpost_storage::{
 /// The default of `--max-txn-ops`.
 const TXN_OPS_MAX: usize = 128;
 
-/// Longer requests are cut, so that the length of the whole command fits into two bytes.
+/// The maximum length of a request. Longer requests are truncated, so that the length of the whole
+/// command fits into two bytes.
 const REQUEST_MAX: usize = 60_000;
 
-/// The input is a list of requests, each with one byte for its kind and two for its length. Valid
-/// requests are applied twice, one by one and as a single batch. The results must agree.
+/// The input is a list of requests, each preceded by one byte for its kind and two bytes for its
+/// length. The valid requests are applied in two ways: one by one, and as a single batch. The
+/// results must agree.
 pub fn fuzz_requests(data: &[u8]) {
     let mut rest = data;
     let mut payloads = Vec::new();

@@ -22,7 +22,7 @@ pub fn add(methods: Methods) -> Methods {
         .with_stream("/grpc.health.v1.Health/Watch", &nothing, watch)
 }
 
-/// The messages of `List`, which tonic-health lacks.
+/// The request of the `List` method. tonic-health lacks the messages of this method.
 #[derive(Clone, PartialEq, prost::Message)]
 struct ListRequest {}
 

@@ -1,6 +1,6 @@
 //! An in-process client for the Lock and Election services. It executes requests on behalf of the
-//! caller through the same functions as the caller's own requests, so the same permissions, quota
-//! and limits apply.
+//! caller. These requests go through the same functions as requests that the caller sends directly,
+//! so the same permissions, quota and limits apply.
 
 use super::{kv, lease, txn, watch::status_of};
 use crate::{
@@ -140,8 +140,8 @@ fn decode_response(framed: Framed) -> Result<pb::WatchResponse, Status> {
     })
 }
 
-/// Converts an error to the one that etcd's Lock and Election services return. etcd builds them on
-/// its Go client, which keeps the text of a known error but drops the gRPC code.
+/// Converts an error to the form in which etcd's Lock and Election services return it. etcd builds
+/// these services on its Go client, which keeps the text of a known error but drops the gRPC code.
 pub fn strip_code(status: Status) -> Status {
     if status.message().starts_with(ETCD_ERROR_PREFIX) {
         Status::unknown(status.message())
