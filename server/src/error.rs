@@ -1,6 +1,6 @@
 //! The table of all API errors with their gRPC codes and texts.
 //!
-//! Clients compare codes and texts, so both equal etcd's byte for byte. Handlers return an
+//! Clients compare codes and texts, so both must match etcd's byte for byte. Handlers return an
 //! [`ApiError`]; errors of the crates `raft` and `storage` are converted here. Other modules write
 //! a status text only for errors that aren't in etcd's table, such as protocol errors.
 
@@ -13,7 +13,8 @@ use tonic::{Code, Status};
 macro_rules! errors {
     ($($(#[$doc:meta])* $name:ident = $code:ident, $text:literal;)+) => {
         /// The reason why a request fails; one variant for each etcd error.
-        // The table is complete. Some errors are never returned by this server, only recognized.
+        // The table lists all of etcd's errors, including some that this server recognizes but
+        // never returns.
         #[allow(dead_code, missing_docs)]
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum ApiError { $($(#[$doc])* $name),+ }
@@ -141,8 +142,8 @@ pub mod cancel_reason {
     /// `start_revision` is negative.
     pub const COMPACTED: &str = crate::error::ApiError::Compacted.text();
 
-    /// The caller lacks permission, or has lost it. The text is a whole gRPC error as Go prints
-    /// it.
+    /// The cancel reason for a caller that lacks permission or has lost it. The text is a whole
+    /// gRPC error, formatted as Go prints it.
     pub fn refused(error: crate::error::ApiError) -> &'static str {
         use crate::error::ApiError::{AuthOldRevision, InvalidAuthToken, UserEmpty};
         match error {
@@ -191,7 +192,8 @@ impl From<Rejection> for ApiError {
             Rejection::NoPasswordUser => Self::NoPasswordUser,
             Rejection::AuthNotEnabled => Self::AuthNotEnabled,
             Rejection::AuthFailed => Self::AuthFailed,
-            // The code that forwards commands and the lease clock normally handle this rejection.
+            // This rejection is normally handled earlier, either by command forwarding or by the
+            // lease clock.
             Rejection::StaleProposal => Self::TimeoutDueToLeaderFail,
         }
     }

@@ -1,5 +1,5 @@
-//! Control of failpoints through the environment and HTTP, compatible with etcd's gofail. Exists
-//! only in builds with the feature `testing`, which `make release` doesn't enable.
+//! Control of failpoints through the environment and HTTP, compatible with etcd's gofail. This
+//! module exists only in builds with the feature `testing`, which `make release` doesn't enable.
 //!
 //! `GOFAIL_FAILPOINTS="name=terms;name=terms"` arms failpoints at startup. `GOFAIL_HTTP` is a
 //! loopback address for HTTP control:
@@ -43,8 +43,8 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 /// Exit code after a panic at a failpoint.
 const EXIT_FATAL: i32 = 1;
 
-/// Arms the failpoints in the environment, and starts HTTP control if an address is set. The error
-/// describes the invalid variable.
+/// Arms the failpoints that the environment lists, and starts HTTP control if an address is set. If
+/// a variable is invalid, the error describes the problem.
 pub fn start(variables: &[(String, String)]) -> Result<(), String> {
     failpoints::on_panic(end);
     let value = |wanted: &str| {

@@ -110,7 +110,8 @@ impl ListenerService {
         })
     }
 
-    /// Whether an HTTP/2 request is for a page. As in etcd, browsers may use HTTP/2 over TLS.
+    /// Whether an HTTP/2 request is for an HTTP page and not for gRPC. As in etcd, browsers may use
+    /// HTTP/2 over TLS.
     fn wants_page<B>(&self, request: &Request<B>, connection: &Connection) -> bool {
         let is_call = |given: &HeaderValue| {
             let grpc = b"application/grpc";

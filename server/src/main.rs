@@ -34,8 +34,8 @@ use sternpost_cli as cli;
 #[cfg(all(feature = "testing", not(debug_assertions)))]
 compile_error!("release builds must not contain failpoints: disable the feature `testing`");
 
-/// jemalloc serves both Rust and RocksDB's C++ code: it limits fragmentation and returns freed
-/// memory to the system.
+/// Both the Rust code and RocksDB's C++ code allocate through jemalloc, which limits fragmentation
+/// and returns freed memory to the system.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

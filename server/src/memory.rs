@@ -1,5 +1,5 @@
-//! Memory limits for client connections: running calls, unfinished requests, unread responses and
-//! watches.
+//! Limits the memory that client connections use for running calls, unfinished requests, unread
+//! responses and watches.
 //!
 //! [`ConnectionMemory`] counts the memory that the server holds for one connection. All connections
 //! share one budget, the [`MemoryBudget`]. For example, a client that requests a range of 10 MiB
@@ -36,7 +36,8 @@ pub const CALL_BYTES: usize = 2 << 10;
 const REPORT_THRESHOLD_BYTES: u64 = 16 << 10;
 /// A connection that holds less than this is never throttled.
 const SMALL_BYTES: u64 = 1 << 20;
-/// The memory watchdog checks for stalled connections once `1 / PRESSURE_DIVISOR` of the budget is in use.
+/// The memory watchdog checks for stalled connections once `1 / PRESSURE_DIVISOR` of the budget is
+/// in use.
 const PRESSURE_DIVISOR: u64 = 2;
 
 /// The memory budget that all connections share.
@@ -93,7 +94,8 @@ impl MemoryBudget {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Adds with wrap-around, so that a negative change is subtracted.
+    /// Adds `change` with wrapping arithmetic, so that a negative change in two's complement is
+    /// subtracted.
     fn add(&self, change: u64) {
         self.bytes.fetch_add(change, Ordering::Relaxed);
         if self.is_under_pressure() {
@@ -256,7 +258,7 @@ mod tests {
         assert_eq!(budget.bytes(), 150_000);
         charge.set(40_000);
         assert_eq!(budget.bytes(), 90_000);
-        // The budget sees small changes later, at the latest when the connection closes.
+        // A small change reaches the budget with a delay, at the latest when the connection closes.
         charge.set(39_999);
         assert_eq!((budget.bytes(), one.load()), (90_000, (39_999, 7)));
         drop((charge, second, one, other));

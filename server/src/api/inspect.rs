@@ -46,7 +46,8 @@ async fn usage(
     Ok(counts(&services, request.recount || !has_census).await?)
 }
 
-/// Traffic statistics plus a census: a new one if `recount` is set, else the last one, if any.
+/// Returns traffic statistics and a census. If `recount` is set, it takes a new census. Otherwise
+/// it returns the most recent census, if there is one.
 async fn counts(services: &Services, recount: bool) -> Result<pb::UsageResponse, ApiError> {
     let new = if recount {
         Some(count(services).await?)
@@ -173,7 +174,7 @@ async fn session(
     })
 }
 
-/// The view for a linearizable read of a range, if the caller may read it.
+/// Returns a view for a linearizable read. Fails if the caller may not read the range.
 async fn permitted_view(
     services: &Services,
     actor: &Actor,

@@ -1,7 +1,7 @@
 //! The LeaseKeepAlive stream. Renewals are answered one at a time, in order.
 //!
-//! Many clients open a stream for a single renewal, so opening one must be cheap: it allocates no
-//! buffers except for responses, and no future unless a renewal has to wait.
+//! Many clients open a stream for a single renewal, so opening a stream must be cheap. A stream
+//! allocates buffers only for responses, and allocates a future only if a renewal has to wait.
 
 use crate::error::ApiError;
 use crate::{
@@ -119,7 +119,7 @@ impl KeepAlive {
         })
     }
 
-    /// Counts a receive failure.
+    /// Counts a failure to receive a request.
     fn failed(&self, status: Status) -> Status {
         let failures = &self.leases.member.metrics.network.stream_failures;
         failures

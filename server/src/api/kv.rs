@@ -116,8 +116,8 @@ pub async fn delete_range(
     Ok(answer)
 }
 
-/// Takes the encoded message, because a transaction with very many operations must not be decoded
-/// on an RPC thread.
+/// Takes the request in encoded form, because a transaction with very many operations must not be
+/// decoded on an RPC thread.
 async fn txn(services: Arc<Services>, actor: Actor, bytes: Bytes) -> Result<Framed, Status> {
     if long_txn::is_long(&bytes) {
         return Box::pin(long_txn::answer(&services, actor, bytes)).await;

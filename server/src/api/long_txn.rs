@@ -1,6 +1,6 @@
 //! Transactions with very many operations. The largest accepted message can hold more than a
-//! hundred thousand. Decoding, checking and encoding them takes tens of milliseconds, so this work
-//! runs on a reader thread instead of an RPC thread.
+//! hundred thousand operations. Decoding, checking and encoding them takes tens of milliseconds, so
+//! this work runs on a reader thread instead of an RPC thread.
 
 use super::{txn, validate};
 use crate::{
@@ -21,13 +21,13 @@ use sternpost_proto::{encode_answer, etcdserverpb as pb, internal::command::Verb
 use sternpost_raft::Prepared;
 use tonic::Status;
 
-/// Transactions up to this size or weight are decoded on the RPC thread. They hold at most a few
-/// thousand operations, which take about half a millisecond.
+/// A transaction is decoded on the RPC thread if its size or its `weight` is within this limit. It
+/// then holds at most a few thousand operations, which take about half a millisecond.
 const SHORT_BYTES_MAX: usize = 16 << 10;
 /// The minimum weight of an operation. A put always has this weight, however large its value.
 const OPERATION_BYTES: usize = 64;
 
-/// Field numbers of a transaction's operations, and the tag of a put in an operation.
+/// The field numbers of a transaction's two branches, and the tag that marks an operation as a put.
 const SUCCESS: u32 = 2;
 const FAILURE: u32 = 3;
 const PUT_KEY: u8 = 2 << 3 | WireType::LengthDelimited as u8;

@@ -5,8 +5,8 @@
 //! the component that does the work, and builds the response. For example, `Put` (`kv.rs`) checks
 //! the quota, validates, proposes the command, and adds the header with the new revision.
 //!
-//! Checks run in etcd's order, so that a request with several errors gets the same error as from
-//! etcd.
+//! Checks run in etcd's order, so that a request with several faults gets the error that etcd would
+//! return.
 
 mod auth;
 mod cluster;

@@ -33,7 +33,7 @@ struct Observer {
     queue: Queue,
     /// The watch on the current leader's key.
     leader: Option<Changes>,
-    /// Values of the leader that are not sent yet.
+    /// Values that the leader has proclaimed and that the stream hasn't sent yet.
     pending: VecDeque<pb::LeaderResponse>,
 }
 
@@ -93,7 +93,8 @@ impl Observer {
                 .find(|event| !is_delete(event))
                 .and_then(|put| put.kv)
             {
-                // The header's revision may belong to a later event of the same response.
+                // Use the revision of this event. The revision in the watch response's header may
+                // belong to a later event.
                 let header = etcd::ResponseHeader {
                     revision: kv.mod_revision,
                     ..response.header.unwrap_or_default()

@@ -85,8 +85,8 @@ impl Queue {
     }
 }
 
-/// A key in a queue. A key with the same name but another creation revision belongs to a
-/// different entry.
+/// A key in a queue. If the key is deleted and created again, it has a new creation revision and
+/// counts as a different entry.
 #[derive(Clone)]
 pub struct QueueEntry {
     caller: InProcessClient,
@@ -157,7 +157,8 @@ impl QueueEntry {
             key,
             revision,
         };
-        // If an earlier request already put the caller first, cancelling this one keeps the entry.
+        // If the caller is already first in the queue because of an earlier request, cancelling the
+        // current request must not remove the entry.
         let was_first = own.is_some() && is_first;
         Ok(EnterResult {
             waiting: LeaveOnDrop((!was_first).then(|| entry.clone())),
@@ -187,8 +188,8 @@ impl QueueEntry {
 
     /// Waits until a key is deleted. Also returns if a compaction may have removed the event.
     async fn wait_deleted(&self, key: Bytes, seen_at: i64) -> Result<(), Status> {
-        // Copied, because the key is a slice of a response that would stay in memory during the
-        // wait.
+        // Copy the key. It is a slice of a response, and would otherwise keep the whole response in
+        // memory during the wait.
         let key = Bytes::copy_from_slice(&key);
         let mut changes = self.caller.watch(key, Bytes::new(), seen_at);
         while let Some(response) = changes.next().await? {
@@ -246,8 +247,8 @@ impl Drop for LeaveOnDrop {
     }
 }
 
-/// A comparison that is true if the key was created at `revision`; 0 means that the key doesn't
-/// exist.
+/// A comparison that is true if the key was created at `revision`. With revision 0, it is true if
+/// the key doesn't exist.
 pub fn created_at(key: Bytes, revision: i64) -> pb::Compare {
     pb::Compare {
         result: CompareResult::Equal.into(),

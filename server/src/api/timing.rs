@@ -4,8 +4,8 @@ use crate::{error::ApiError, member::Member};
 use std::time::Instant;
 use sternpost_metrics::RequestKind;
 
-/// Records the duration of a read, including all waiting. It takes the result, not the future,
-/// because an `async fn` would store a future argument twice in its own state.
+/// Records the duration of a read, including all waiting. This function takes the read's result and
+/// not its future, because an `async fn` would store a future argument twice in its own state.
 pub fn record_duration<T>(
     member: &Member,
     kind: RequestKind,

@@ -16,10 +16,10 @@ use sternpost_proto::{
     every_operation,
 };
 
-/// Maximum depth of nested transactions. The protobuf decoder allows 100 nested messages. Each
-/// nested transaction takes two, and the log wraps the request in two more. A deeper request could
-/// be written to the log but not decoded again, so it is rejected with "too many operations". etcd
-/// limits only the number of operations.
+/// Maximum depth of nested transactions. The protobuf decoder allows 100 levels of nested messages.
+/// Each nested transaction takes two levels, and the log entry around the request adds two more. A
+/// deeper request could be written to the log but not decoded again, so it is rejected with "too
+/// many operations". etcd limits only the number of operations.
 pub const NESTED_TXN_DEPTH_MAX: usize = 46;
 
 /// Validates a range.
@@ -73,8 +73,8 @@ pub fn delete_range(request: &pb::DeleteRangeRequest) -> Result<(), ApiError> {
     }
 }
 
-/// Validates a transaction: first each operation of both branches, including nested ones, then
-/// that no branch writes a key twice.
+/// Validates a transaction. It first validates each operation of both branches, including nested
+/// operations. Then it checks that no branch writes a key twice.
 pub fn txn(request: &pb::TxnRequest, ops_max: usize) -> Result<(), ApiError> {
     txn_shape(request, ops_max, NESTED_TXN_DEPTH_MAX)?;
     if has_no_put_conflicts(request) {
@@ -150,9 +150,9 @@ struct Writes<'a> {
 }
 
 impl<'a> Writes<'a> {
-    /// Collects the writes in etcd's order, which determines what counts as a duplicate: first
-    /// the deletes of this level, then the nested transactions, each checked against everything
-    /// before it, then the puts of this level.
+    /// Collects the writes in etcd's order, which determines what counts as a duplicate. The
+    /// deletes in `ops` come first. The nested transactions follow, and each is checked against the
+    /// writes collected so far. The puts in `ops` come last.
     fn of(ops: &'a [pb::RequestOp]) -> Result<Self, ApiError> {
         let mut writes = Self::default();
         for op in ops {
@@ -162,7 +162,8 @@ impl<'a> Writes<'a> {
         }
         for op in ops {
             if let Some(Request::RequestTxn(nested)) = &op.request {
-                // Only one branch of a nested transaction runs, so both may write the same key.
+                // Only one branch of a nested transaction runs, so the two branches may write the
+                // same key.
                 let mut nested_writes = Self::of(&nested.success)?;
                 nested_writes.join(Self::of(&nested.failure)?);
                 writes.check(&nested_writes.puts)?;
@@ -219,7 +220,7 @@ struct End<'a> {
 }
 
 impl<'a> End<'a> {
-    /// An empty `range_end` means the single key.
+    /// An empty `range_end` means that the range contains only `key`.
     fn of(key: &'a [u8], range_end: &'a [u8]) -> Self {
         let inclusive = range_end.is_empty();
         let key = if inclusive { key } else { range_end };
@@ -236,8 +237,8 @@ impl<'a> Ranges<'a> {
         self.0.len()
     }
 
-    /// Adds a range. An end of `\0` ("all following keys") counts as an empty range here, as in
-    /// etcd's check, so such a delete is accepted together with a put.
+    /// Adds a range. As in etcd's check, a range that ends in `\0` ("all following keys") counts as
+    /// empty here. A delete of such a range therefore never conflicts with a put.
     fn insert(&mut self, begin: &'a [u8], range_end: &'a [u8]) {
         let end = End::of(begin, range_end);
         if end.is_beyond(begin) {

@@ -1,8 +1,8 @@
 //! The Watch service: decodes requests and encodes responses.
 //!
-//! The codec is written by hand instead of generated for two reasons: events are already encoded
-//! and shared between watchers, and the buffers of a stream must start small, because most
-//! streams are idle.
+//! The codec is written by hand instead of generated, for two reasons. First, events are already
+//! encoded and shared between watchers. Second, the buffers of a stream must start small, because
+//! most streams are idle.
 
 use crate::{
     actor::Actor,
@@ -82,14 +82,15 @@ pub fn status_of(ended: Ended<Status>) -> Status {
     }
 }
 
-/// The fields between header and events are shorter than this, unless there is a cancel reason.
+/// An upper bound on the encoded size of the fields between the header and the events. It doesn't
+/// hold if the response has a cancel reason.
 const FIELDS_BYTES_MAX: usize = 64;
 
 /// Field number of `header` in a `WatchResponse`.
 const HEADER_FIELD: u32 = 1;
 
-/// Encodes responses. With hundreds of watchers of one key, this is a hot loop in which all
-/// responses have the same header, so the encoded header is cached.
+/// Encodes responses. When hundreds of watchers watch one key, encoding is a hot loop and all
+/// responses have the same header. The encoded header is therefore cached.
 #[derive(Default)]
 struct ResponseEncoder {
     header: pb::ResponseHeader,

@@ -13,8 +13,9 @@ const OPERATIONS_MAX: usize = 64;
 /// they may hold a hundred thousand operations.
 const TXN_BYTES_MAX: usize = 256 << 10;
 
-/// Describes the request message of a call. Null if the method has no parameters worth logging, or
-/// if the message can't be decoded (the call's status code shows that failure).
+/// Describes the request message of a call. Returns JSON null if the method has no parameters worth
+/// logging, or if the message can't be decoded. In the second case, the call's status code shows
+/// the failure.
 pub fn describe_request(method: &str, message: &Bytes) -> Value {
     let (_, name) = method.rsplit_once('/').unwrap_or(("", method));
     match name {

@@ -1,5 +1,5 @@
-//! The audit log's file: appending, rotation, and counting of dropped lines while the disk is
-//! full or slow.
+//! The audit log's file. This module appends to the file and rotates it. It also counts the lines
+//! that are dropped while the disk is full or slow.
 
 use serde_json::json;
 use std::{
@@ -84,8 +84,8 @@ impl LogFile {
         }
     }
 
-    /// Renames the full file to `.1` and opens a new one with `open`. If that fails, the old file
-    /// stays in use under its name.
+    /// Gives the full file the suffix `.1` and opens a new file with `open`. If either step fails,
+    /// the old file stays in use under its original name.
     fn rotate(&mut self, open: impl Fn(&Path) -> io::Result<File>) {
         for number in (1..KEPT_FILES).rev() {
             // A file with this number may not exist yet.
@@ -116,7 +116,8 @@ impl LogFile {
     }
 }
 
-/// Mode 0600, because the log shows who accesses which keys.
+/// Opens the file for appending. A new file gets mode 0600, because the log shows who accesses
+/// which keys.
 fn append(path: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
     options.create(true).append(true).mode(0o600).open(path)

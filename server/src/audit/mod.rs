@@ -1,9 +1,10 @@
-//! The audit log: one JSON line for each call, with the caller, the method, the keys or names it
-//! concerns, the result and the duration. Values, passwords and tokens are never written.
+//! The audit log, which has one JSON line for each call. A line records the caller, the method, the
+//! affected keys or names, the result and the duration. Values, passwords and tokens are never
+//! written.
 //!
 //! Calls never wait for the audit log. Lines go through a bounded queue to a writer thread. If the
-//! queue or the disk is full, lines are dropped. The server's log reports the loss immediately; the
-//! audit log gets a line with the number of dropped lines as soon as it can be written again.
+//! queue or the disk is full, lines are dropped. The server's log reports the loss immediately. As
+//! soon as the audit log is writable again, it gets a line with the number of dropped lines.
 
 mod context;
 mod describe;
@@ -67,7 +68,8 @@ impl Audit {
         }
     }
 
-    /// Waits until all queued lines are written, but at most [`FLUSH_TIMEOUT`] if the disk hangs.
+    /// Waits until all queued lines are written. Gives up after [`FLUSH_TIMEOUT`], in case the disk
+    /// hangs.
     pub fn finish(&self) {
         let (written, done) = sync_channel(1);
         if self.queue.try_send(Item::Flush(written)).is_ok() {

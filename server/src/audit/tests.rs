@@ -95,7 +95,7 @@ fn full_log_is_rotated() {
         (13.into(), 5.into())
     );
     assert!(!directory.path().join("audit.10").exists());
-    // After a restart the log is continued.
+    // After a restart, new lines are appended to the existing log.
     drop(file);
     LogFile::open(path.clone(), 1000)
         .unwrap()

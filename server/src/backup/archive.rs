@@ -22,8 +22,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How often the current revision is timestamped, and so the precision of these timestamps.
 const RECORD_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Determines up to which revision changes are already archived. Must run before any full backup,
-/// because a full backup records the ID of the history that the archive continues.
+/// Finds the last revision whose changes are already archived. Must run before any full backup,
+/// because this function also determines the archive's history ID, and each full backup records
+/// that ID.
 pub async fn begin(session: &Session<'_>, repository: &Repository, found: &Listing) -> Archived {
     while session.plan.archive_every.is_some() && !session.has_ended() {
         match resume(session, repository, found).await {
@@ -166,7 +167,8 @@ async fn resume(
     Ok(Archived::at(view.revision()))
 }
 
-/// Whether this member's history matches a full backup and has every change since.
+/// Whether this member's history has the hash that a full backup recorded, and still contains every
+/// change made after that backup.
 async fn has_same_hash(
     session: &Session<'_>,
     view: &Arc<ReadView>,
@@ -198,7 +200,8 @@ fn has_same_rows(
     Ok(increment::checksum(&rows) == increment.checksum)
 }
 
-/// Whether the increments up to a revision continue the newest backup without a gap.
+/// Whether the increments cover all revisions from the newest full backup up to `revision`, without
+/// a gap.
 fn follows_backup(found: &Listing, revision: i64) -> bool {
     let Some(newest) = found.complete.last() else {
         return false;

@@ -11,7 +11,8 @@ use sternpost_datadir::snapshot::auth_rows;
 use sternpost_proto::internal::{ArchivedLease, ArchivedRow, Increment, LeaseChanges};
 use sternpost_storage::{Fault, LeaseInfo, ReadView};
 
-/// An increment ends at the first revision boundary after this size, to limit memory use.
+/// Once an increment reaches this size, it ends at the next revision boundary. This limits memory
+/// use.
 const BYTES_MAX: usize = 2 << 20;
 /// How many rows are read in one step. A step takes less than a millisecond.
 const STEP_ROWS: usize = 512;
@@ -82,7 +83,8 @@ pub fn next(
     Ok((increment, archived))
 }
 
-/// Returns the rows of whole revisions from `first` to at most `last`, and the last revision read.
+/// Reads the rows from revision `first` up to at most revision `last`, and never splits a revision.
+/// Returns the rows and the last revision that was read.
 pub fn rows(
     reader: &Reader,
     view: &Arc<ReadView>,
@@ -91,7 +93,8 @@ pub fn rows(
 ) -> Result<(Vec<ArchivedRow>, i64), Fault> {
     let mut history = view.history_rows_from(first);
     let mut throttle = Throttle::new(reader);
-    // All rows share one buffer. Until the buffer is complete, only their lengths are recorded.
+    // All rows share one buffer. While the buffer is being filled, only the lengths of the rows are
+    // recorded.
     let (mut data, mut lengths) = (BytesMut::new(), Vec::new());
     let (mut newest, mut is_full) = (first - 1, false);
     loop {
@@ -131,7 +134,7 @@ pub fn rows(
     Ok((rows.collect(), newest))
 }
 
-/// The IDs and TTLs of leases, sorted by signed ID, which is not the store's order.
+/// Returns the IDs and TTLs of the leases, sorted by signed ID. The store uses a different order.
 fn sorted(leases: &[LeaseInfo]) -> Vec<(i64, i64)> {
     let pairs = leases.iter().map(|lease| (lease.id.0, lease.ttl_secs));
     let mut sorted: Vec<(i64, i64)> = pairs.collect();

@@ -3,8 +3,8 @@
 //! `cluster::backup_duty` selects the one member that does this. The work runs on a dedicated
 //! low-priority thread.
 //!
-//! - `session` lasts while this member is selected: it opens the location and runs the tasks below.
-//!   `failures` reports their errors and delays the next attempts.
+//! - `session` opens the backup location and runs the tasks below for as long as this member is
+//!   selected. `failures` reports the tasks' errors and delays their retries.
 //! - `snapshots` takes full backups. `archive` uploads increments, which `increments` builds from
 //!   the history.
 
@@ -25,7 +25,7 @@ use tokio::time::sleep;
 /// How often to check whether this member should take backups.
 const DUTY_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Takes backups whenever this member is selected to. Blocks until the member stops.
+/// Takes backups whenever this member is the selected one. Blocks until the member stops.
 pub fn run(plan: BackupPlan, reader: Arc<Reader>, prober: Arc<Prober>) {
     Background::Long.apply_to_this_thread();
     let mut builder = tokio::runtime::Builder::new_current_thread();

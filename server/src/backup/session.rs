@@ -33,7 +33,7 @@ pub struct Session<'a> {
     pub failures: Failures,
     /// Cancelled when another member takes over the backups, or when this member stops.
     pub ended: CancellationToken,
-    /// The ID of the history that the archive continues; 0 without an archive.
+    /// The ID of the history whose changes are being archived; 0 if there is no archive.
     pub history_id: AtomicU64,
     /// Whether a new full backup is needed to make the archive restorable.
     pub needs_snapshot: AtomicBool,
@@ -82,7 +82,8 @@ impl<'a> Session<'a> {
             }
             if !prober.backup_duty.is_ours() || ended.is_cancelled() {
                 ended.cancel();
-                // The tasks abort their uploads. Don't wait long for an unresponsive store.
+                // Give the tasks time to abort their uploads, but don't wait long for an
+                // unresponsive object store.
                 let _ = tokio::time::timeout(CLEANUP_TIMEOUT, &mut work).await;
                 break;
             }

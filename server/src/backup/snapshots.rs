@@ -85,7 +85,8 @@ async fn take(session: &Session<'_>, repository: &Repository) -> Result<Backup, 
     Ok(backup)
 }
 
-/// Deletes old backups. A failure must not trigger another backup: some buckets forbid deletions.
+/// Deletes old backups. A failed deletion must not trigger another backup, because some buckets
+/// forbid deletions.
 async fn prune(session: &Session<'_>, repository: &Repository) {
     let pruned = repository.prune(Some(&session.cluster), session.plan.keep, Utc::now());
     match pruned.await {

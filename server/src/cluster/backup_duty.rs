@@ -1,9 +1,9 @@
 //! Decides which member takes the cluster's backups.
 //!
 //! The leader assigns the duty to one member, preferably a follower, and renews the assignment with
-//! each probe. An assignment that isn't renewed expires after [`ASSIGNMENT_TTL`], and only then does the
-//! leader pick another member. So two members take backups at the same time only if their clocks
-//! run at very different speeds. Such an overlap wastes space but loses no backup.
+//! each probe. An assignment that isn't renewed expires after [`ASSIGNMENT_TTL`], and only then
+//! does the leader pick another member. So two members take backups at the same time only if their
+//! clocks run at very different speeds. Such an overlap wastes space but loses no backup.
 
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, time::Duration};
@@ -11,7 +11,8 @@ use tokio::time::Instant;
 
 /// How long an assignment lasts unless it is renewed. Members are probed every two seconds.
 const ASSIGNMENT_TTL: Duration = Duration::from_secs(10);
-/// How long the leader waits before it reassigns the duty: `ASSIGNMENT_TTL` plus a margin for latency.
+/// How long the leader waits before it reassigns the duty: `ASSIGNMENT_TTL` plus a margin for
+/// latency.
 const REASSIGN_DELAY: Duration = Duration::from_secs(12);
 /// Probe responses older than this are ignored.
 const RESPONSE_AGE_MAX: Duration = Duration::from_secs(6);
@@ -65,7 +66,8 @@ impl BackupDuty {
         self.state.lock().is_uploading = is_uploading;
     }
 
-    /// Handles a probe. Returns whether this member is configured for backups and is assigned them.
+    /// Handles a probe. Returns two flags: whether this member is configured for backups, and
+    /// whether it has the backup duty.
     pub fn handle_probe(&self, is_assigned: bool) -> (bool, bool) {
         if is_assigned {
             self.state.lock().until = Some(Instant::now() + ASSIGNMENT_TTL);
@@ -107,8 +109,8 @@ impl BackupDuty {
 }
 
 impl State {
-    /// `own` is this member's ID if it can take backups. `may_choose` is false while the previous
-    /// leader's assignee may still be taking backups.
+    /// `own` is this member's ID, or `None` if this member can't take backups. `may_choose` is
+    /// false while the member that the previous leader assigned may still be taking backups.
     fn choose(&mut self, now: Instant, may_choose: bool, own: Option<u64>, followers: &[u64]) {
         let capable = |id: &u64| {
             let answer = self.answers.get(id);

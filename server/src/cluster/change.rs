@@ -57,8 +57,9 @@ pub enum Change {
 /// The member list of one read view.
 type Members<'a> = &'a [(MemberId, MemberRecord)];
 
-/// Counts the voters other than `except`, and how many of them have started. A member has started
-/// once it has published its name. Members that are about to become voters count, too.
+/// Returns the number of voters other than `except`, and how many of them have started. A member
+/// has started once it has published its name. Members that are about to become voters also count
+/// as voters.
 fn voters(members: Members<'_>, except: Option<u64>) -> (usize, usize) {
     let voters = members
         .iter()
@@ -88,12 +89,12 @@ fn may_promote(members: Members<'_>) -> bool {
     started + 1 >= quorum(voters + 1)
 }
 
-/// Whether a change with an unknown outcome did take effect.
+/// Whether a change has taken effect. Used when the outcome of the request is unknown.
 fn is_applied(change: &Change, members: Members<'_>, is_removed: impl Fn(u64) -> bool) -> bool {
     let find = |id: u64| members.iter().find(|(known, _)| known.0 == id);
     match change {
-        // The ID was generated for this change, so a removed member with that ID also proves that
-        // the change took effect.
+        // The ID was generated for this change. So even if a member with that ID has since been
+        // removed, the change must have taken effect.
         Change::Add { id, .. } => find(*id).is_some() || is_removed(*id),
         Change::Promote { id } => find(*id).is_some_and(|(_, record)| !record.is_learner),
         Change::Remove { id } => is_removed(*id),
@@ -206,8 +207,9 @@ impl Membership {
     }
 
     /// Runs the safety checks on this member if there is no leader. (In etcd, the member that
-    /// received the request runs them with its own view of the connections.) Must not be called
-    /// after the request was sent to a leader, because the change may already have taken effect.
+    /// received the request runs the checks, based on its own connections to the other members.)
+    /// Must not be called after the request was sent to a leader, because the change may already
+    /// have taken effect.
     async fn check_without_leader(&self, change: &Change) -> Result<(), ApiError> {
         if self.member.leadership.has_leader() {
             return Ok(());
@@ -366,8 +368,8 @@ impl Membership {
         Ok(())
     }
 
-    /// Rejects invalid URLs. etcd accepts any string here, and some strings prevent it from
-    /// starting.
+    /// Rejects invalid URLs. etcd accepts any string here, even though some strings prevent etcd
+    /// from starting.
     fn check_update(&self, id: u64, peer_urls: &[String]) -> Result<(), ApiError> {
         let view = self.member.node.reads().view();
         if !view.members().iter().any(|(known, _)| known.0 == id) {

@@ -1,8 +1,9 @@
 //! Compares the data of all members to detect corruption. If a member differs from the majority,
 //! the leader raises the CORRUPT alarm for it through the log, and the cluster rejects writes.
 //!
-//! The state digests are compared continuously, as part of the probes (`probe`). The data on disk
-//! is compared with HashKV. HashKV reads the whole history, so it runs only if a flag enables it.
+//! The digests of the members' states are compared continuously, as part of the probes (`probe`).
+//! The data on disk is compared by means of HashKV. HashKV reads the whole history, so it runs only
+//! if a flag enables it.
 
 use super::probe::Prober;
 use crate::{error::ApiError, read::Reader, write::propose::Proposer};
@@ -126,8 +127,9 @@ impl ConsistencyChecker {
         }
     }
 
-    /// This member's HashKV, and each member's hash at the same revision. Omits members that lack
-    /// that revision, have a different compact revision, or don't answer within `limit`.
+    /// Returns this member's HashKV result, and each member's hash at the same revision. A member
+    /// is omitted if it lacks that revision, has a different compact revision, or doesn't answer
+    /// within `limit`.
     async fn hashes(&self, limit: Duration) -> Result<(HashKv, Vec<(u64, u32)>), ApiError> {
         let own = self.reader.hash_kv(0).await?;
         let revision = own.hash_revision;
@@ -144,8 +146,8 @@ impl ConsistencyChecker {
         Ok((own, found))
     }
 
-    /// etcd's corruption check before a member serves clients. Fails if this member's data differs
-    /// from that of any member that answers.
+    /// Runs etcd's initial corruption check, before this member serves clients. Fails if this
+    /// member's data differs from that of any member that answers.
     pub async fn check_at_start(&self) -> Result<(), String> {
         let member = &self.reader.member;
         tracing::info!("starting initial corruption check");
@@ -214,7 +216,8 @@ impl ConsistencyChecker {
     }
 }
 
-/// Fails if other members' digests differ from the first one, which is this member's.
+/// Fails if another member's digest differs from this member's digest, which is the first in
+/// `found`.
 fn check_digests_match(found: &[(u64, u32)], position: &str) -> Result<(), String> {
     let [(own, digest), others @ ..] = found else {
         return Ok(());
@@ -262,7 +265,7 @@ mod tests {
     fn members_that_differ_from_the_majority_are_flagged() {
         let (divergent, majority) = verdict(&[(1, 8), (2, 7), (3, 7)], &[1, 2, 3]);
         assert_eq!((divergent, majority), (vec![1], vec![2, 3]));
-        // A learner can be corrupt, but doesn't count for the majority.
+        // A learner can be reported as corrupt, but doesn't count toward the majority.
         let (divergent, majority) = verdict(&[(1, 7), (2, 7), (4, 8), (5, 8)], &[1, 2, 3]);
         assert_eq!((divergent, majority), (vec![4, 5], vec![1, 2]));
     }

@@ -206,7 +206,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         dial().dial(&format!("http://u:p@{address}")).await.unwrap();
-        // The member list may contain such a URL from an older version.
+        // An older version may have stored an invalid URL like this one in the member list.
         let refused = dial().dial("http://${IP}:2380").await.err();
         assert!(refused.is_some());
     }

@@ -1,5 +1,5 @@
-//! Reacts to changes of the member list and of authentication: updates this member's role and the
-//! list of members to probe.
+//! Updates this member's role and the list of members to probe. Runs whenever the member list or
+//! the authentication state changes.
 
 use super::probe::Prober;
 use std::sync::Arc;

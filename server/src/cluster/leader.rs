@@ -104,7 +104,7 @@ impl LeaderLink {
             if let Some((_, record)) = known {
                 return Ok(CurrentLeader::Other(leader, record.peer_urls.clone()));
             }
-            // The entry that added the leader to the member list is not applied here yet.
+            // This member hasn't yet applied the entry that added the leader to the member list.
             drop(view);
             self.pause_before_retry(deadline).await?;
         }
@@ -228,7 +228,8 @@ impl LeaderLink {
 
 /// Why a forwarded membership change was not confirmed.
 pub enum ForwardError {
-    /// The change was not made: the target isn't the leader or refused the peer call. Retry.
+    /// The change was not made, because the target isn't the leader or refused the peer call. The
+    /// caller should retry.
     Retry,
     /// The outcome is unknown.
     OutcomeUnknown,

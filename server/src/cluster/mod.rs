@@ -1,5 +1,5 @@
-//! The other members of the cluster: connections to them, their health, membership changes, the
-//! cluster version and corruption checks.
+//! Everything that concerns the other members of the cluster. This includes connections, health
+//! probes, membership changes, the cluster version and corruption checks.
 //!
 //! - `leader` forwards requests to the leader. `dial` opens connections to members.
 //! - `probe` checks periodically which members answer. `consistency` compares their data.

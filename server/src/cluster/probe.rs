@@ -1,11 +1,11 @@
 //! Probes the other members periodically, as etcd does for its metrics.
 //!
 //! A member counts as active from the first contact in either direction. A starting member probes
-//! all others right away, so they notice immediately that it is back. A removed member that doesn't
-//! know of its removal yet learns of it from the probe responses.
+//! all others right away, so they notice immediately that it is back. If a member was removed and
+//! doesn't know that yet, it finds out from the responses to its probes.
 //!
-//! Each response contains the state digest after an entry that both members have applied. So
-//! corruption is detected by the next probe.
+//! Each response contains the responder's state digest as of a log entry that both members have
+//! applied. The next probe therefore detects any corruption of that state.
 
 use super::{
     backup_duty::{BackupDuty, BackupStatus},
@@ -95,7 +95,7 @@ pub struct Prober {
     links: Mutex<BTreeMap<u64, Link>>,
     /// Notified when the member list or a peer URL has changed.
     changed: Notify,
-    /// Notified when another member has a different state after the same entry.
+    /// Notified when another member's state differs from this member's at the same log index.
     differs: Notify,
 }
 
@@ -141,8 +141,9 @@ impl Prober {
         self.leader_link.request(to, message)
     }
 
-    /// The index of the last entry applied on this member, and each member's state digest at that
-    /// index. Omits members that don't answer in time or are too far ahead or behind.
+    /// Returns the index of the last entry applied on this member, and each member's state digest
+    /// at that index. A member is omitted if it doesn't answer in time or is too far ahead or
+    /// behind.
     pub async fn digests(&self) -> Option<(u64, Vec<(u64, u32)>)> {
         let own = self.member.node.reads().digest_at(u64::MAX)?;
         let others = self.others().into_iter();

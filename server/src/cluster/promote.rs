@@ -1,6 +1,6 @@
-//! Promotes learners automatically. By default, this applies only to members that were added as
-//! voters, which start as learners until they have caught up. With `--sternpost-promote-learners`,
-//! it applies to all learners.
+//! Promotes learners automatically. A member that is added as a voter starts as a learner and stays
+//! one until it has caught up. By default, only such members are promoted automatically. With
+//! `--sternpost-promote-learners`, all learners are.
 
 use super::change::{Change, Membership};
 use crate::member::Member;
@@ -30,7 +30,7 @@ pub async fn run(membership: Arc<Membership>) {
     }
 }
 
-/// Learners that may be promoted, have started, and have caught up.
+/// The learners that are eligible for automatic promotion, have started, and have caught up.
 fn ready(member: &Member) -> Vec<u64> {
     let view = member.node.reads().view();
     let learners_too = member.config.sternpost_promote_learners;

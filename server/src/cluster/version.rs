@@ -1,8 +1,9 @@
-//! The cluster version: the version of the features that all members support, or an older version
-//! during a downgrade. The leader sets the cluster version.
+//! The cluster version, which the leader sets. Normally it is the newest version whose features all
+//! members support. During a downgrade, it is an older version.
 //!
-//! The leader also sets the entry from which state digests are comparable. This is needed after a
-//! takeover from etcd, where each member's digest starts at a different entry.
+//! The leader also sets the log entry from which the members' state digests can be compared. This
+//! is needed after Sternpost takes over an etcd cluster, because each member's digest then starts
+//! at a different entry.
 
 use crate::{actor::Actor, error::ApiError, write::propose::Proposer};
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Serves `/console/`: static files, and a second JSON gateway with only the console's methods.
 //!
-//! Unlike `/v3/`, this gateway authenticates users by client certificate. Browsers attach the
-//! certificate to cross-site requests too, so calls need a header that other sites can't set.
+//! Unlike `/v3/`, this gateway authenticates users by client certificate. Browsers also attach the
+//! certificate to cross-site requests, so each call must carry a header that other sites can't set.
 
 use super::{errors, translator::Translator};
 use crate::{
@@ -21,8 +21,8 @@ use tonic::Status;
 pub struct Console {
     translator: Translator,
     hosts: OriginPolicy,
-    /// Whether calls need a client certificate. Otherwise a plaintext metrics URL could bypass the
-    /// certificate check.
+    /// Whether calls need a client certificate. Without this requirement, a client could bypass the
+    /// certificate check by using a plaintext metrics URL.
     needs_certificate: bool,
 }
 

@@ -15,8 +15,8 @@ use sternpost_protojson::{BufferQueue, Escapes, MessageId, Printer, Schema};
 /// Larger than any fuzz input.
 const MESSAGE_MAX: usize = 1 << 20;
 
-/// The first byte selects the method. JSON that is accepted must survive a round trip through the
-/// message. Printing arbitrary bytes as a response must not panic.
+/// The first byte selects the method. Any JSON that is accepted must survive a round trip through
+/// its protobuf message. Printing arbitrary bytes as a response must not panic.
 pub fn fuzz_json(data: &[u8]) {
     static SCHEMA: LazyLock<Arc<Schema>> = LazyLock::new(|| Arc::new(Schema::new(ROUTES)));
     let Some((&kind, data)) = data.split_first() else {

@@ -47,8 +47,8 @@ pub fn grpc_headers(headers: &HeaderMap) -> Result<HeaderMap, Status> {
     Ok(passed)
 }
 
-/// Normalizes a timeout to gRPC's form with at most eight digits. `None` means no deadline; as in
-/// Go, a timeout of 0 also means no deadline.
+/// Normalizes a timeout to gRPC's format, which has at most eight digits. Returns `None` if there
+/// is no deadline. As in Go, a timeout of 0 means no deadline.
 fn timeout(given: &HeaderValue) -> Result<Option<HeaderValue>, Status> {
     let text = String::from_utf8_lossy(given.as_bytes());
     let Some(nanos) = parse(&text) else {

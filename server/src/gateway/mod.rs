@@ -4,8 +4,8 @@
 //!
 //! 1. `translator` finds the gRPC method of the path, `/etcdserverpb.KV/Put`, and encodes the
 //!    JSON as a protobuf message.
-//! 2. The message goes through the same RPC pipeline as a gRPC client's ([`crate::rpc`]), in this
-//!    process.
+//! 2. The message goes through the same RPC pipeline ([`crate::rpc`]) as a request from a gRPC
+//!    client, without leaving this process.
 //! 3. The response is printed as JSON: `{"header":{...}}`.
 //!
 //! The gateway has no code specific to any method or message. The conversion is derived from the
@@ -31,7 +31,8 @@ use std::sync::Arc;
 use sternpost_proto::ROUTES;
 use translator::Translator;
 
-/// etcd's error for a gateway client whose certificate would identify a user over gRPC.
+/// etcd's error for a gateway client that presents a certificate with a user name. Over gRPC, that
+/// certificate would authenticate the user.
 const NO_CERTIFICATE: &str = "CommonName of client sending a request against gateway will be \
     ignored and not used as expected";
 

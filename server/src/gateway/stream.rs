@@ -17,8 +17,8 @@ use sternpost_protojson::{BufferQueue, Escapes, MessageId, Printer, Route, Schem
 use tonic::Status;
 
 impl Translator {
-    /// Executes a method that returns a stream. Its first message or error determines the kind of
-    /// HTTP response.
+    /// Executes a method that returns a stream. The HTTP status depends on whether the stream
+    /// starts with a message or with an error.
     pub(super) async fn stream(
         &self,
         route: &Route,
@@ -69,7 +69,7 @@ fn requests(schema: Arc<Schema>, id: MessageId, values: JsonValues) -> Body {
 struct Lines {
     schema: Arc<Schema>,
     answer: MessageId,
-    /// A received message that is not printed yet.
+    /// A message that has been received but not yet printed.
     next: Option<BufferQueue>,
     /// The remaining messages; `None` after an error.
     answers: Option<ResponseMessages>,

@@ -76,7 +76,7 @@ async fn learner_rejects_gateway_requests() {
     let text = r#"{"code":9,"message":"etcdserver: rpc not supported for learner"}"#;
     let refused = post_json(&gateway, "/v3/kv/put", r#"{"key":"YQ=="}"#).await;
     assert_eq!(refused, (400, text.to_owned()));
-    // A stream that fails immediately has the error as its only line.
+    // If a stream fails immediately, its only line is the error.
     let refused = post_json(&gateway, "/v3/watch", "{}").await;
     assert_eq!(refused, (400, format!("{{\"error\":{text}}}\n")));
     server.stop().await;

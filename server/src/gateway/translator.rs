@@ -1,4 +1,4 @@
-//! Converts JSON requests to gRPC calls and their responses to JSON.
+//! Converts JSON requests to gRPC calls, and converts the gRPC responses back to JSON.
 
 use super::{
     answers::ResponseMessages,

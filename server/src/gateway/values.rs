@@ -15,11 +15,11 @@ use std::{
 use sternpost_protojson::{JsonError, ScanResult, Scanner};
 use tonic::Status;
 
-/// The maximum JSON size per message byte: base64 turns three bytes into four characters, and each
-/// character may be escaped, like `\u0041`.
+/// The maximum number of JSON bytes per byte of a protobuf message. Base64 turns three bytes into
+/// four characters, and each character may be written as a six-byte escape such as `\u0041`.
 const JSON_PER_BYTE: usize = 8;
 
-/// The maximum size of the JSON of a message of `message_max` bytes.
+/// The maximum size of the JSON that represents a message of `message_max` bytes.
 pub fn json_bytes_max(message_max: usize) -> usize {
     message_max.saturating_mul(JSON_PER_BYTE)
 }
@@ -27,7 +27,7 @@ pub fn json_bytes_max(message_max: usize) -> usize {
 /// Reads the JSON values of a body.
 pub struct JsonValues {
     body: Body,
-    /// Received bytes that are not returned yet.
+    /// Bytes that have been received but not yet returned to the caller.
     received: BytesMut,
     /// How many of the received bytes the scanner has processed.
     scanned: usize,
@@ -107,7 +107,7 @@ impl JsonValues {
         }
     }
 
-    /// Returns the first value and reads the rest of the body without using it.
+    /// Returns the first value. The rest of the body is read and discarded.
     pub async fn only(mut self) -> Result<Option<Bytes>, Status> {
         let first = self.next().await.transpose()?;
         self.received = BytesMut::new();
@@ -116,7 +116,8 @@ impl JsonValues {
         Ok(first)
     }
 
-    /// Removes the value that ends at `end`, without leading whitespace.
+    /// Removes the value that ends at `end` from the buffer, and returns it without leading
+    /// whitespace.
     fn take(&mut self, end: usize) -> Bytes {
         let value = self.received.split_to(end).freeze();
         (self.scanned, self.scanner) = (0, Scanner::default());

@@ -1,4 +1,4 @@
-//! `/debug/vars`: the variables of etcd's page, except for Go's memory statistics.
+//! `/debug/vars`: serves the same variables as etcd, except for Go's memory statistics.
 
 use super::reply;
 use crate::services::Services;

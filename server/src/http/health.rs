@@ -12,7 +12,8 @@ use tokio::time::timeout;
 /// How often to check for a stuck disk while a health check waits for a read.
 const STUCK_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A check of `/livez` or `/readyz`. Its name is also its sub-path.
+/// One of the checks that `/livez` or `/readyz` runs. The check's name is also its sub-path under
+/// that endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Check {
     DataCorruption,
@@ -242,8 +243,9 @@ fn alarm(member: &Member, counts: impl Fn(AlarmType) -> bool) -> Option<AlarmTyp
         .find(|kind| counts(*kind))
 }
 
-/// The reason why this follower can't write to its disk, if any. Always `None` on the leader: a
-/// stuck leader transfers leadership if another member can write, and otherwise still serves reads.
+/// The reason why this follower can't write to its disk, if any. Always `None` on the leader. A
+/// stuck leader transfers leadership if another member can write. If no member can, the leader
+/// still serves reads.
 fn write_blocked_reason(member: &Member) -> Option<String> {
     let leads = member.leadership.leading_term().is_some();
     member.node.stuck().filter(|_| !leads)
@@ -262,7 +264,8 @@ async fn linearizable(member: &Member) -> Result<(), String> {
     }
 }
 
-/// Returns once the member can't write. A linearizable read would then just time out.
+/// Returns once the member can't write to its disk. In that state, a linearizable read would only
+/// time out.
 async fn until_stuck(member: &Member) -> String {
     loop {
         if let Some(why) = write_blocked_reason(member) {

@@ -1,5 +1,5 @@
-//! Protection of browser users: cross-origin requests (CORS), and a check of the `Host` header
-//! against DNS rebinding.
+//! Protects browser users. This module restricts cross-origin requests (CORS), and checks the
+//! `Host` header to prevent DNS rebinding.
 
 use axum::body::Body;
 use http::{HeaderMap, HeaderValue, Request, header};
@@ -20,9 +20,9 @@ impl OriginPolicy {
         }
     }
 
-    /// Returns the origin to allow in the response, or an error text if the host is rejected.
-    /// With TLS every host is accepted, because DNS rebinding fails: the certificate doesn't
-    /// match the attacker's host name.
+    /// Returns the origin to allow in the response, or an error text if the host is rejected. With
+    /// TLS, every host is accepted. DNS rebinding can't succeed in that case, because the
+    /// certificate doesn't match the attacker's host name.
     pub fn check(
         &self,
         request: &Request<Body>,

@@ -1,7 +1,7 @@
 //! URL paths as Go's `net/url` and `net/http.ServeMux` interpret them.
 //!
 //! A page is found by its decoded path. As in Go, a path with empty, `.` or `..` elements is
-//! redirected to the clean path, and `/v3` to `/v3/`.
+//! redirected to the same path without those elements. `/v3` is redirected to `/v3/`.
 
 use http::{Method, Uri};
 use std::fmt::Write as _;
@@ -50,8 +50,8 @@ impl Path {
         &self.decoded
     }
 
-    /// Replaces the URI's path with the decoded path, which the router matches on. A path with
-    /// reserved URI characters is left unchanged, because no page has such a path.
+    /// Replaces the URI's path with the decoded path, because the router matches against the URI. A
+    /// path with reserved URI characters is left unchanged, because no page has such a path.
     pub fn put(&self, uri: &mut Uri) {
         let decoded = str::from_utf8(&self.decoded).ok();
         let Some(decoded) = decoded.filter(|path| path.bytes().all(is_safe) && *path != uri.path())
@@ -87,7 +87,8 @@ impl Path {
         has_gateway: bool,
     ) -> Option<String> {
         let clean = match *method {
-            // `*` or the authority of a CONNECT request.
+            // The request target is not a path. It is either `*` or the authority of a CONNECT
+            // request.
             _ if !self.escaped.starts_with('/') => return None,
             Method::CONNECT => self.escaped.clone(),
             _ => clean(&self.escaped),
@@ -95,7 +96,7 @@ impl Path {
         let mut location = if has_gateway && decode(&clean).is_some_and(|path| path == b"/v3") {
             GATEWAY.to_owned()
         } else if clean != self.escaped {
-            // Like Go, escapes the escaped path a second time.
+            // Escape the path again although it is already escaped, because Go does so too.
             escape(clean.as_bytes())
         } else {
             return None;

@@ -14,8 +14,8 @@ use std::{
 };
 use sternpost_metrics::CONTENT_TYPE;
 
-/// Serves a scrape, whatever its HTTP method, as in etcd. The page has thousands of lines, so a
-/// blocking thread generates it instead of the RPC thread.
+/// Serves a scrape. As in etcd, any HTTP method is accepted. The page has thousands of lines, so it
+/// is generated on a blocking thread and not on the RPC thread.
 pub async fn metrics(State(services): State<Arc<Services>>, headers: HeaderMap) -> Response<Body> {
     let use_gzip = wants_gzip(&headers);
     let page = move || {
@@ -60,7 +60,8 @@ fn wants_gzip(headers: &HeaderMap) -> bool {
     weight("gzip") > weight("identity")
 }
 
-/// Parses a content coding and its weight. A malformed one ends the list.
+/// Parses a content coding and its weight. If the coding is malformed, the caller ignores the rest
+/// of the list.
 fn coding(listed: &str) -> Option<(&str, f64)> {
     let (name, weight) = match listed.split_once(';') {
         Some((name, weight)) => (name, weight.trim().strip_prefix("q=")?),

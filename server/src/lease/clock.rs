@@ -1,14 +1,14 @@
 //! The countdown of leases on the leader.
 //!
-//! The countdown itself never ends a lease: for an expired lease, the leader proposes a revocation,
+//! The countdown itself never ends a lease. When a lease expires, the leader proposes a revocation,
 //! and the lease ends when that entry is applied. The caller passes the current time to all
 //! functions, so that tests can control it. Times are in microseconds, so that the reported TTL is
 //! rounded down as in etcd: a lease that was just granted for 60 seconds reports 59.
 //!
 //! Leases are divided into shards, because all RPC threads renew them. Each shard has a heap with
-//! one wake-up per lease. A renewal doesn't touch the heap. It only looks up the lease and stores
-//! the new deadline, under the shard's lock. When a wake-up finds that its lease was renewed, it is
-//! rescheduled to the new deadline.
+//! one wake-up (a timer entry) per lease. A renewal doesn't touch the heap. It only looks up the
+//! lease and stores the new deadline, under the shard's lock. If a wake-up fires for a lease that
+//! has been renewed, the wake-up is rescheduled to the new deadline.
 
 use parking_lot::Mutex;
 use std::{
@@ -19,9 +19,11 @@ use sternpost_storage::LeaseInfo;
 
 /// The number of shards. The lease ID determines the shard.
 const SHARDS: usize = 64;
-/// The interval between checkpoints. Only leases with more time left than this get one.
+/// The interval between checkpoints. A lease gets a checkpoint only if its remaining time exceeds
+/// this interval.
 pub const CHECKPOINT_INTERVAL_US: u64 = 5 * 60 * 1_000_000;
-/// Stale wake-ups are removed when a heap holds more than two entries per lease plus this many.
+/// Stale wake-ups are removed when the size of a heap exceeds twice the number of leases plus this
+/// constant.
 const STALE_MAX: usize = 64;
 
 /// The result of a renewal.
@@ -93,9 +95,9 @@ impl Countdown {
         }
     }
 
-    /// Synchronizes the countdown with the leases in the store. Known leases keep their deadline.
-    /// New leases, including those that reuse an ID, start with the remaining time in the store
-    /// plus `extend_us`.
+    /// Synchronizes the countdown with the leases in the store. Known leases keep their deadline. A
+    /// new lease starts with the remaining time that the store records, plus `extend_us`. A lease
+    /// that reuses an ID counts as new.
     pub fn reconcile(&self, leases: &[LeaseInfo], extend_us: u64, now_us: u64) {
         let listed: std::collections::HashSet<i64> =
             leases.iter().map(|lease| lease.id.0).collect();
@@ -208,8 +210,8 @@ impl Countdown {
         Renewal::Renewed(lease.ttl_secs)
     }
 
-    /// The remaining microseconds, which are negative after the deadline, and the granted TTL in
-    /// seconds.
+    /// Returns the remaining time in microseconds and the granted TTL in seconds. The remaining
+    /// time is negative after the deadline.
     pub fn remaining(&self, id: i64, now_us: u64) -> Option<(i64, i64)> {
         let shard = self.shard(id).lock();
         let lease = shard.leases.get(&id)?;
@@ -268,8 +270,8 @@ impl Countdown {
         }
     }
 
-    /// Takes at most `max` leases that need a checkpoint, with their remaining seconds. They can't
-    /// be renewed until [`Countdown::checkpoint_ended`] is called.
+    /// Takes at most `max` leases that need a checkpoint, and returns their IDs and remaining
+    /// seconds. These leases can't be renewed until [`Countdown::checkpoint_ended`] is called.
     pub fn take_checkpoints(&self, max: usize, now_us: u64) -> Vec<(i64, i64)> {
         let mut due = Vec::new();
         for shard in &self.shards {

@@ -3,8 +3,8 @@
 //! Only the leader tracks lease deadlines. For example, a client grants lease 7 with a TTL of 60
 //! seconds. The grant goes through the log, and all members store the lease, but only the leader's
 //! countdown (`clock`) starts. Each keep-alive resets the countdown in memory, without a log entry.
-//! If 60 seconds pass without one, the leader proposes to revoke the lease. Once that entry is
-//! applied, the lease and its keys are gone on all members.
+//! If 60 seconds pass without a keep-alive, the leader proposes to revoke the lease. Once that
+//! entry is applied, the lease and its keys are gone on all members.
 //!
 //! `renew` handles keep-alives and time-to-live queries, on any member.
 
@@ -60,8 +60,9 @@ pub struct Leases {
     countdown: Countdown,
     /// The term for which all leases are loaded into the countdown; 0 for none.
     term: AtomicU64,
-    /// The raft index up to which the countdown reflects lease changes. To wake waiting requests,
-    /// the channel is also notified when leases are loaded, a term ends or a checkpoint finishes.
+    /// The raft index up to which the countdown reflects lease changes. The channel also wakes
+    /// waiting requests on three other events: the leases have been loaded, a term has ended, or a
+    /// checkpoint has finished.
     followed: watch::Sender<u64>,
     started: Instant,
     ttl_min_secs: i64,
@@ -138,7 +139,7 @@ fn applied_index(view: &ReadView) -> u64 {
     view.applied().map_or(0, |mark| mark.index)
 }
 
-/// The kind of a finished proposal.
+/// The kind of proposal that has finished.
 enum Done {
     Revoke,
     Checkpoint,
@@ -335,7 +336,7 @@ async fn revoke(leases: Arc<Leases>, id: i64, term: u64) -> Done {
 }
 
 /// Writes the remaining time of these leases to the log, so that a new leader doesn't start with
-/// their full TTL. As with a revocation, the entry only takes effect in the same term.
+/// their full TTL. As with a revocation, the entry takes effect only if it is written in `term`.
 async fn checkpoint(leases: Arc<Leases>, due: Vec<(i64, i64)>, term: u64) -> Done {
     let list = due
         .iter()

@@ -24,8 +24,8 @@ use tokio::time::{Instant, timeout_at};
 /// How long the leader waits until committed entries are applied, as in etcd.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Read budget for checking the permissions on a lease's keys on an RPC thread. Larger checks run
-/// on the read pool.
+/// Limits how much an RPC thread may read while it checks the permissions on a lease's keys. Larger
+/// checks run on the read pool.
 const RENEWAL_CHECK_BUDGET: ReadBudget = ReadBudget {
     rows: 64,
     bytes: 64 << 10,
@@ -74,7 +74,7 @@ impl Leases {
         permitted.map(|()| self.try_renew(id))
     }
 
-    /// Checks the permissions for all keys of a lease on the read pool.
+    /// Checks the permissions for all keys of a lease. The check runs on the read pool.
     async fn check_renewal(&self, principal: Principal, id: i64) -> Result<(), ApiError> {
         let view = self.member.node.reads().view();
         if !view.auth().is_enabled() {
@@ -94,9 +94,9 @@ impl Leases {
                 self.member.metrics.lease.renewed.inc();
                 Some(ttl_secs)
             }
-            // In a single-member cluster, a lease missing from the countdown doesn't exist, unless
-            // the term ended meanwhile. With several members, it may have been granted through a
-            // member that is ahead of this one.
+            // In a single-member cluster, a lease that is missing from the countdown doesn't exist,
+            // unless the term has ended meanwhile. In a larger cluster, the lease may have been
+            // granted through a member that is ahead of this one.
             Renewal::Unknown if self.member.node.is_alone() && self.loaded_term() == Some(term) => {
                 Some(0)
             }
@@ -181,8 +181,8 @@ impl Leases {
         self.reader.pool.run(ReadClass::Short, read).await?
     }
 
-    /// The IDs of all leases, sorted by deadline on the leader and by ID on other members. The user
-    /// needs read permission for the keys of all leases.
+    /// The IDs of all leases. The leader sorts them by deadline, and other members sort them by ID.
+    /// The user needs read permission for the keys of all leases.
     pub async fn list(self: &Arc<Self>, actor: &Actor) -> Result<Vec<i64>, ApiError> {
         let (leases, principal) = (self.clone(), actor.principal());
         let read = move || -> Result<_, ApiError> {
@@ -233,8 +233,8 @@ impl Leases {
         }
     }
 
-    /// Whether a lease exists even though it is missing from the countdown. Its grant may be
-    /// committed but not yet applied.
+    /// Whether a lease exists even though it is missing from the countdown. That can happen if its
+    /// grant is committed but not yet applied.
     async fn may_be_granted(&self, id: i64, deadline: Instant) -> Result<bool, ApiError> {
         if self.member.node.is_alone() {
             return Ok(false);

@@ -1,4 +1,4 @@
-//! Tests of the proposals that the countdown makes, in the current and in another term.
+//! Tests of the proposals that the countdown makes, both for the current term and for another term.
 
 use super::*;
 use crate::{
@@ -68,21 +68,22 @@ async fn a_checkpoint_of_an_earlier_term_changes_no_lease() {
     assert_eq!(remaining_secs(leases), Some(0));
     checkpoint(leases.clone(), vec![(ID, 5)], term).await;
     assert_eq!(remaining_secs(leases), Some(5));
-    // A new leader must not use the old checkpoint and shorten the renewed lease.
+    // The renewal must clear the checkpoint. Otherwise a new leader would use the checkpoint and
+    // shorten the renewed lease.
     assert_eq!(leases.renew(&Actor::System, ID).await, Ok(TTL_SECS));
     assert_eq!(remaining_secs(leases), Some(0));
     server.stop().await;
 }
 
-/// A checkpoint gives the next leader the remaining time of a lease. If that leader renews the
-/// lease, the leader after it must not use the checkpoint any more.
+/// A checkpoint tells the next leader the remaining time of a lease. Once that leader has renewed
+/// the lease, later leaders must not use the checkpoint.
 #[tokio::test]
 async fn renewal_after_a_checkpoint_survives_a_leader_change() {
     const US: i64 = 1_000_000;
     let directory = Arc::new(tempfile::tempdir().unwrap());
     let next_leader = || {
         let config = Config {
-            // A new leader extends all leases by this time, because the old one may have renewed
+            // A new leader extends all leases by this time, because the old leader may have renewed
             // them.
             election_timeout: Duration::from_secs(100),
             ..config()
@@ -110,8 +111,8 @@ async fn renewal_after_a_checkpoint_survives_a_leader_change() {
     server.stop().await;
 }
 
-/// Expired leases wait in a queue to be revoked. If such a lease is revoked by a client and its ID
-/// granted again, the queued revocation must not end the new lease.
+/// Expired leases wait in a queue to be revoked. Meanwhile, a client may revoke such a lease and
+/// grant a new one with the same ID. The queued revocation must not end the new lease.
 #[tokio::test]
 async fn queued_revocation_skips_a_regranted_lease() {
     let (server, term) = server().await;
@@ -139,7 +140,7 @@ async fn revoked_lease_is_not_reported_while_the_countdown_lags() {
     let revoked = leases.proposer.propose(&Actor::System, revoked).await;
     leases.wait_followed(&revoked.unwrap()).await;
     assert_eq!(leases.remaining(&Actor::System, ID).await, Ok(None));
-    // Simulates a countdown that has not followed the revocation yet.
+    // Simulate a countdown that has not processed the revocation yet.
     let lease = lease.unwrap().unwrap();
     leases.countdown.granted(&lease, leases.now_us());
     assert_eq!(leases.remaining(&Actor::System, ID).await, Ok(None));

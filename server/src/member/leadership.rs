@@ -49,8 +49,8 @@ impl LeadershipView {
         (now.leads && now.leader == Some(self.member_id)).then_some(now.term)
     }
 
-    /// A token that is cancelled once there has been no leader for three election timeouts.
-    /// Requests that require a leader end then.
+    /// Returns a token that is cancelled once there has been no leader for three election timeouts.
+    /// The cancellation ends the requests that require a leader.
     pub fn leader_loss(&self) -> CancellationToken {
         self.leader_loss.lock().clone()
     }
@@ -116,7 +116,7 @@ impl LeadershipView {
         }
     }
 
-    /// Ends the streams that require a leader when there has been none for too long.
+    /// Ends the streams that require a leader once the member has had no leader for too long.
     pub async fn watch_leader_loss(&self, election_timeout: Duration) {
         let limit = LEADER_LOSS_ELECTIONS * election_timeout;
         let mut leadership = self.receiver.clone();

@@ -1,5 +1,5 @@
-//! The state that all parts of a running member share: its flags, the raft node, the current
-//! leader, its role in the cluster, and the authentication tokens.
+//! The state that all parts of a running member share. It includes the flags, the raft node, the
+//! current leader, the member's role in the cluster, and the authentication tokens.
 
 mod leadership;
 mod observe;
@@ -187,8 +187,8 @@ impl Admission for Member {
         let applied = self.node.status().applied_index;
         let is_ahead = self.tokens.needs_catch_up(token, applied, auth_revision);
         is_ahead.then(|| {
-            // After a read index, this member has applied everything that was committed when the
-            // token was issued.
+            // Once `read_index` returns, this member has applied everything that was committed when
+            // the token was issued.
             Box::pin(async { Ok(self.node.read_index().await?) }) as BoxFuture<'_, _>
         })
     }

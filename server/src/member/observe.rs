@@ -1,5 +1,5 @@
-//! Receives events from the node's threads: updates the metrics, logs with etcd's messages, and
-//! exits the process after a fatal error.
+//! Receives events from the node's threads. The observer updates the metrics, logs the events in
+//! etcd's wording, and exits the process after a fatal error.
 
 use crate::member::{MemberRole, restart};
 use std::{
@@ -21,7 +21,7 @@ const EXIT_FATAL: i32 = 1;
 /// A raft log sync that takes longer is logged as a warning, as in etcd.
 const SYNC_WARNING: Duration = Duration::from_secs(1);
 
-/// Updates metrics and log for the node's events.
+/// Updates the metrics and writes log messages in response to the node's events.
 pub struct NodeObserver {
     metrics: Metrics,
     apply_warning: Duration,
@@ -43,8 +43,8 @@ impl NodeObserver {
         })
     }
 
-    /// Restarts as a new member if the node failed because its data is a stale copy and
-    /// `--sternpost-replace-lost-members` is set. Otherwise it just returns.
+    /// If the node failed because its data is a stale copy, and `--sternpost-replace-lost-members`
+    /// is set, restarts the process as a new member. Otherwise does nothing.
     pub fn replace_older_copy(&self) {
         if let Some(dir) = &self.replaceable
             && sternpost_raft::is_older_copy(dir)

@@ -1,5 +1,5 @@
-//! Re-executes the program in the same process, for automatic membership. Neither a service manager
-//! nor the kubelet sees an exit, so there is no back-off.
+//! Re-executes the program in the same process when automatic membership needs a restart. Neither a
+//! service manager nor the kubelet sees the process exit, so neither applies a restart back-off.
 
 use std::{
     env,
@@ -11,7 +11,8 @@ use sternpost_autojoin::Restart;
 use sternpost_config::Config;
 use sternpost_datadir::bootstrap;
 
-/// Environment variable that overrides `--force-new-cluster`, however it was set, for one start.
+/// An environment variable that overrides `--force-new-cluster` for one start, no matter how the
+/// flag was set.
 const FORCED: &str = "STERNPOST_RESTART_AS_NEW_CLUSTER";
 
 /// After a re-execution, applies the `--force-new-cluster` override from the environment.
@@ -21,7 +22,8 @@ pub fn resume(config: &mut Config) {
     }
 }
 
-/// Restarts the member in `<data-dir>/member`. Returns only on failure.
+/// Restarts the member whose data is in `member`, the directory `<data-dir>/member`. Returns only
+/// on failure.
 pub fn exec(restart: Restart, member: &Path) -> String {
     match restart {
         Restart::Rejoin => match bootstrap::retire(member) {

@@ -18,8 +18,8 @@ impl MemberRole {
         self.learner.load(Relaxed)
     }
 
-    /// Whether requests need authentication: it is enabled, or may have been enabled by an entry
-    /// that this member hasn't applied yet.
+    /// Whether requests need authentication. They do if authentication is enabled, or if an entry
+    /// that this member hasn't applied yet may have enabled it.
     pub fn requires_authentication(&self) -> bool {
         self.requires_auth.load(Relaxed)
     }

@@ -1,4 +1,5 @@
-//! One test for each of etcd's security advisories, named after it: the attack must fail.
+//! One test for each of etcd's security advisories. Each test is named after its advisory and
+//! checks that the attack fails.
 
 use super::{auth::*, *};
 use crate::error::cancel_reason;
@@ -37,7 +38,7 @@ impl Message for Raw {
     }
 }
 
-/// Calls a method and returns code and text of the result. A watch reports errors in its first
+/// Calls a method and returns the status code and message. A watch reports errors in its first
 /// response.
 async fn call_status(caller: &TestUser, path: &str) -> (Code, String) {
     if path.ends_with("Watch/Watch") && path.starts_with("/etcdserverpb") {
@@ -152,7 +153,7 @@ async fn ghsa_rfx7_8w68_q57q_nested_transactions_are_checked_at_every_depth() {
                 .txn(vec![Op::RequestRange(range("a", "")), nested.clone()])
                 .await;
             assert_refused(refused, ApiError::PermissionDenied);
-            // Also denied in the branch that doesn't run.
+            // The operation is also denied if it is in the branch that doesn't run.
             let other = pb::TxnRequest {
                 failure: txn(vec![nested.clone()]).success,
                 ..Default::default()

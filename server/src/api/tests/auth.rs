@@ -34,8 +34,8 @@ impl TestUser {
         }
     }
 
-    /// Sends one message and waits for the first response. `method` is short, such as `KV/Put`,
-    /// or a whole path.
+    /// Sends one message and waits for the first response. `method` is either a short name, such as
+    /// `KV/Put`, or a full path.
     pub(super) async fn call<A: Message + Default>(
         &self,
         method: &str,
@@ -114,7 +114,7 @@ impl TestUser {
         self.call("Auth/UserGrantRole", &request).await
     }
 
-    /// Grants a user a new role for these keys.
+    /// Creates a role with a permission on the given keys, and grants the role to `user`.
     pub(super) async fn permit(&self, user: &str, kind: Type, key: &str, end: &str) {
         let role = format!("{user}{}{key}", kind.as_str_name());
         let name = role.clone();
@@ -369,7 +369,8 @@ async fn unauthorized_user_add_is_refused_before_hashing() {
         ..config()
     })
     .await;
-    // A hash takes an hour at this cost, but the rejection must be quick.
+    // At this bcrypt cost, hashing a password takes an hour. The request must be rejected quickly,
+    // without computing the hash.
     let port = Port::new(&slow.services, &slow.stopping);
     let there = TestUser {
         port,
@@ -485,7 +486,7 @@ pub(super) async fn watch(caller: &TestUser, key: &str, range_end: &str) -> pb::
     caller.call("Watch/Watch", &request).await.unwrap()
 }
 
-/// A request that passes validation, so that authentication is reached.
+/// Returns a request that passes validation, so that the call gets as far as authentication.
 pub(super) fn example(path: &str) -> Bytes {
     // The requests of locks and elections start with a name or a key.
     let named = |name: &str| election::LeaderRequest {

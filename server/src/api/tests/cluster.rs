@@ -1,4 +1,4 @@
-//! Tests membership changes, as far as a single running member allows.
+//! Tests the membership changes that are possible with only one running member.
 
 use super::*;
 use futures_util::poll;
@@ -143,8 +143,8 @@ async fn lists_of_members_and_alarms_wait_for_a_quorum() {
     server.stop().await;
 }
 
-/// The member becomes a learner while it is starting. If it missed that change, it would keep
-/// serving requests as a voter until the next membership change.
+/// The member becomes a learner while it is starting. If the server missed that role change, it
+/// would keep serving requests as a voter until the next membership change.
 #[tokio::test]
 async fn a_learner_answers_serializable_reads_alone() {
     let mut server = TestServer::learner().await;

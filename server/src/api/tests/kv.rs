@@ -155,8 +155,8 @@ async fn compacted_revisions_cannot_be_read() {
     server.stop().await;
 }
 
-/// Some clients send requests up to etcd's limit, which applies to the encoded request and not to
-/// the value. A limit that is a few bytes lower would refuse them.
+/// Some clients send requests as large as etcd's limit, which applies to the encoded request and
+/// not to the value. If our limit were a few bytes lower, those requests would fail.
 #[tokio::test]
 async fn request_size_limit_matches_etcd() {
     let config = Config {
@@ -164,8 +164,8 @@ async fn request_size_limit_matches_etcd() {
         ..config()
     };
     let mut server = TestServer::with(config).await;
-    // At the default limit, etcd counts the value plus 25 bytes for a one-byte key. At this lower
-    // limit, two length fields are each one byte shorter.
+    // For a put with a one-byte key near the default limit, etcd counts the size of the value plus
+    // 25 bytes. Near this test's lower limit, two length fields are each one byte shorter.
     server.put("k", &"x".repeat(10_000 - 25 + 2)).await.unwrap();
     let larger = server.put("k", &"x".repeat(10_000 - 25 + 3)).await;
     assert_refused(larger, ApiError::RequestTooLarge);
@@ -211,8 +211,8 @@ async fn a_full_store_refuses_puts_until_it_is_disarmed() {
     assert_eq!(view.alarms()[0].member_id, MEMBER_ID);
     drop(view);
 
-    // The alarm blocks everything that needs space, even if there is space left. It is checked
-    // before the request is validated.
+    // The alarm blocks every request that needs space, even if there is space left. The alarm is
+    // checked before the request is validated.
     assert_refused(server.put("small", "").await, ApiError::NoSpace);
     let grant = pb::LeaseGrantRequest { ttl: 60, id: 1 };
     assert_refused(server.lease.lease_grant(grant).await, ApiError::NoSpace);
@@ -374,7 +374,8 @@ async fn the_leader_alone_compacts_by_itself() {
     compacted.expect("the period is over");
     server.stop().await;
 
-    // Many compaction periods pass during this time.
+    // Many compaction periods pass while the test waits for the member to report that it has no
+    // leader.
     let server = TestServer::without_quorum_by(config());
     server.leaderless().await;
     let proposed = &server.member.metrics.server.proposals_pending;

@@ -68,7 +68,7 @@ async fn oldest_key_holds_the_lock_even_if_put_directly() {
     for id in [1, 2, 0x7f] {
         server.granted(id).await;
     }
-    // The key that a client creates if it queues without the service.
+    // Create the key directly, as a client does if it joins the queue without the Lock service.
     server.put("jobs/1", "").await.unwrap();
     let second = server.locking(2);
     server.keys(2).await;
@@ -81,12 +81,12 @@ async fn oldest_key_holds_the_lock_even_if_put_directly() {
     let found = server.range(point("jobs/2")).await.unwrap();
     assert_eq!((found.kvs[0].lease, found.kvs[0].value.len()), (2, 0));
     assert!(!third.is_finished());
-    // A client that holds the lock gets it again.
+    // A client that already holds the lock succeeds if it requests the lock again.
     assert_eq!(done(server.locking(2)).await.unwrap().key, "jobs/2");
     server.unlock("jobs/2").await;
     assert_eq!(done(third).await.unwrap().key, "jobs/7f");
     server.unlock("jobs/7f").await;
-    // Unlocking a lock that isn't held is no error.
+    // Unlocking a lock that isn't held is not an error.
     server.unlock("jobs/7f").await;
     server.stop().await;
 }

@@ -1,4 +1,5 @@
-//! Tests of the Maintenance service, and of Cluster and Auth without authentication.
+//! Tests of the Maintenance service. Also tests the Cluster and Auth services while authentication
+//! is disabled.
 
 use super::*;
 use pb::{AlarmType, alarm_request::AlarmAction, downgrade_request::DowngradeAction};

@@ -74,7 +74,7 @@ pub(crate) struct TestServer {
     _directory: Arc<TempDir>,
 }
 
-/// The client port without a network. Calls pass the same pipeline as on a real port.
+/// The client port without a network. Calls go through the same pipeline as on a real port.
 #[derive(Clone)]
 pub(crate) struct Port(Arc<RpcServer>);
 
@@ -183,7 +183,7 @@ impl TestServer {
         server
     }
 
-    /// One of three members, which never reaches the other two.
+    /// Starts one member of a three-member cluster. The other two members are never reachable.
     pub(crate) fn without_quorum() -> Self {
         Self::without_quorum_by(config())
     }

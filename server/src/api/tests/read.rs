@@ -99,8 +99,8 @@ async fn counts_at_old_revisions_run_on_the_pool() {
     server.stop().await;
 }
 
-/// An RPC thread may only run ranges that read few bytes. The number of keys doesn't show that: 64
-/// keys can have values of more than a mebibyte each.
+/// An RPC thread may only run ranges that read few bytes. The number of keys is a poor measure of
+/// the bytes read: 64 keys can have values of more than a mebibyte each.
 #[tokio::test]
 async fn range_weight_ignores_values_outside_the_range() {
     let mut server = TestServer::start().await;

@@ -79,7 +79,7 @@ async fn cve_2021_28235_logs_and_errors_contain_no_secrets() {
         hash.as_str(),
     ];
     for secret in secrets {
-        // As text, and as a list of bytes in debug output.
+        // Look for the secret both as text and as a list of bytes, the form that `Debug` prints.
         let bytes = format!("{:?}", secret.as_bytes());
         assert!(!output.contains(secret) && !output.contains(bytes.trim_matches(['[', ']'])));
     }

@@ -186,8 +186,9 @@ async fn progress_covers_writes_acknowledged_before_the_request() {
     server.stop().await;
 }
 
-/// Watchers start at the current revision and at past revisions during writes. Each must receive
-/// every revision from its start on, once and in order.
+/// While writes are in progress, some watchers start at the current revision and others at past
+/// revisions. Each watcher must receive every revision from its start revision on, once and in
+/// order.
 #[tokio::test]
 async fn no_gap_and_no_repetition_while_others_write() {
     const WRITES: i64 = 600;

@@ -364,8 +364,8 @@ fn nested_writes_count_for_the_branch_they_are_in() {
     );
 }
 
-/// The time must not grow with the nesting depth: a key must not be visited once for each level.
-/// Otherwise a transaction of 1 MB could occupy an RPC thread for seconds.
+/// The validation time must not grow with the nesting depth, so validation must not visit a key
+/// again at each level. Otherwise a transaction of 1 MB could occupy an RPC thread for seconds.
 #[test]
 fn depth_does_not_multiply_the_work() {
     let deletes: Vec<_> = (0..20_000)
@@ -376,7 +376,8 @@ fn depth_does_not_multiply_the_work() {
         assert_eq!(txn(request, usize::MAX), Ok(()));
         started.elapsed()
     };
-    // A put of a key that the other branch deletes forces the full comparison of writes.
+    // One branch puts a key that the other branch deletes. This forces the full comparison of
+    // writes.
     let flat = txn_of(deletes, vec![put_op("0"), put_op("b")]);
     let mut nested = flat.clone();
     for _ in 1..NESTED_TXN_DEPTH_MAX {

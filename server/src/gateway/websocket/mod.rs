@@ -1,5 +1,5 @@
-//! WebSocket access to the gateway, for browsers. Each message of the client is the JSON of a
-//! request; each line of the response becomes a message.
+//! WebSocket access to the gateway, for browsers. Each message from the client contains one request
+//! as JSON. Each line of the response is sent as one message.
 
 use super::{translator::Translator, values::json_bytes_max};
 use crate::{actor::Connection, memory::MemoryReservation};
@@ -128,7 +128,7 @@ fn refused(status: StatusCode) -> Response<Body> {
     response
 }
 
-/// The headers of the call: the token from a cookie or from the list of subprotocols.
+/// Builds the headers of the call. The token comes from a cookie or from the list of subprotocols.
 fn headers(client_headers: &HeaderMap) -> HeaderMap {
     let text = |value: &HeaderValue| value.to_str().unwrap_or_default().to_owned();
     let protocol = client_headers.get(SEC_WEBSOCKET_PROTOCOL).map(text);
@@ -182,8 +182,8 @@ impl WebSocketCall {
         Ok(socket.into_inner().shutdown().await?)
     }
 
-    /// Executes the call and sends each line of its response as a message, regardless of how the
-    /// response is split into parts.
+    /// Executes the call and sends each line of its response as one WebSocket message, regardless
+    /// of how the response body is split into chunks.
     async fn send_responses<W>(&self, to: &mut W, requests: Receiver<Bytes>) -> Result<(), Error>
     where
         W: Sink<Message, Error = Error> + Unpin,

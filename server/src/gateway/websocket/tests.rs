@@ -1,4 +1,4 @@
-//! Tests WebSockets with a real member and the client of tungstenite.
+//! Tests WebSockets with a real member, using tungstenite as the client.
 
 use super::*;
 use crate::{api::tests::TestServer, gateway::tests as gateway, memory::MemoryBudget};
@@ -24,7 +24,7 @@ async fn client(stream: DuplexStream) -> Client {
     WebSocketStream::from_raw_socket(stream, Role::Client, None).await
 }
 
-/// Sends a ping and waits for the pong, so that the server has read all earlier frames.
+/// Sends a ping and waits for the pong, which proves that the server has read all earlier frames.
 async fn ping(client: &mut Client) {
     client.send(Message::Ping("?".into())).await.unwrap();
     let pong = client.next().await.unwrap().unwrap();
