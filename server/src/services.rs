@@ -19,7 +19,7 @@ use sternpost_metrics::Metrics;
 use sternpost_raft::{RaftNode, peer::GrpcTransport};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// All components of a member. Each owns its state; they share the [`Member`].
+/// All components of a member. Each component owns its state, and all of them share the [`Member`].
 pub struct Services {
     /// Configuration, raft node, metrics and role of this member, shared by all components.
     pub member: Arc<Member>,
@@ -51,7 +51,7 @@ pub struct Services {
 
 impl Services {
     /// Builds the components around an open raft node and starts their tasks on the current Tokio
-    /// runtime. `members` connects to the other members.
+    /// runtime. `members` provides the connections to the other members.
     pub fn start(
         config: Config,
         node: RaftNode,

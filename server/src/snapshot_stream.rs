@@ -2,8 +2,8 @@
 //!
 //! Each snapshot has a task. While the client receives one piece, the task creates the next one on
 //! the read pool. The task ends with the stream, or when the client stops reading for several
-//! minutes. This limit matters, because a snapshot pins a view of the store, and deleted rows keep
-//! their disk space until the view is dropped.
+//! minutes. This timeout matters, because a snapshot pins a view of the store, and deleted rows
+//! keep their disk space until the view is dropped.
 
 use crate::{
     actor::Actor,
@@ -111,8 +111,8 @@ impl SnapshotReceiver {
     }
 }
 
-/// The length of the digest, which is the last message's data. All other messages are longer,
-/// because the snapshot file consists of whole pages.
+/// The length of the digest. The last message contains only the digest. All other messages are
+/// longer, because the snapshot file consists of whole pages.
 const DIGEST_BYTES: usize = 32;
 
 /// The sending side: a task that creates the snapshot piece by piece.

@@ -1,5 +1,5 @@
-//! The services for other members, on the peer port: consensus, and `Duties`, which serves probes,
-//! hash checks and the requests that members forward to the leader.
+//! The services that other members call on the peer port: the consensus service and `Duties`.
+//! `Duties` serves probes, hash checks and the requests that members forward to the leader.
 
 mod counted;
 mod duties;

@@ -23,7 +23,7 @@ pub struct PeerServices {
 }
 
 impl PeerServices {
-    /// Combines the consensus service, `Duties` and, with automatic membership, `Join`.
+    /// Combines the consensus service and `Duties`. Adds `Join` if membership is automatic.
     pub fn new(services: &Arc<Services>, supervisor: Option<&Supervisor>) -> Self {
         let member = &services.member;
         let mut services = tonic::service::Routes::new(member.node.peer_service())

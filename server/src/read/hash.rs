@@ -5,7 +5,7 @@ use crate::error::ApiError;
 use std::{sync::Arc, time::Instant};
 use sternpost_storage::{HashKv, ReadError, ReadView};
 
-/// Rows that are hashed in one step, which takes about a millisecond.
+/// The number of rows hashed in one step. A step takes about a millisecond.
 pub const HASH_STEP_ROWS: usize = 1024;
 
 impl Reader {

@@ -29,17 +29,18 @@ use sternpost_raft::{RaftNode, ReadIndexError};
 use sternpost_storage::{ReadBudget, ReadError, ReadView};
 use tokio::time::{Instant, timeout_at};
 
-/// Rows that a range may read on the RPC thread. Reading them takes about as long as encoding and
-/// sending the response.
+/// How many rows a range may read on the RPC thread. Reading them takes about as long as encoding
+/// and sending the response.
 const INLINE_KEYS_MAX: u64 = 64;
-/// Additional rows that the RPC thread may read to count the keys beyond a request's limit. The
-/// count table covers whole blocks of keys, so only the blocks at both ends of the range are read.
+/// How many additional rows the RPC thread may read to count the keys beyond a request's limit. The
+/// count table stores the number of keys in each block, so only the blocks at both ends of the
+/// range are read.
 const INLINE_COUNT_ROWS: u64 = 1024;
-/// Bytes that a range may read on the RPC thread. Reading them takes less than a millisecond, even
-/// if the data is compressed.
+/// How many bytes a range may read on the RPC thread. Reading them takes less than a millisecond,
+/// even if the data is compressed.
 const INLINE_BYTES_MAX: u64 = 512 << 10;
-/// Responses built on the RPC thread that are larger than this are charged to the pool's memory
-/// budget until they are sent.
+/// If a response built on the RPC thread is larger than this, it is charged to the pool's memory
+/// budget until it is sent.
 const UNCHARGED_BYTES_MAX: u64 = 64 << 10;
 /// Ranges that may have more keys than this go directly to the pool. Smaller ranges are first tried
 /// on the RPC thread, where most of them finish.
@@ -65,9 +66,9 @@ type Observe = fn(&Metrics, bool, Duration);
 enum Weight {
     /// A single key, read on the RPC thread.
     Point,
-    /// Tried on the RPC thread within this budget, and repeated on the pool if it exceeds it.
+    /// The read is tried on the RPC thread. If it exceeds this budget, it is repeated on the pool.
     TryInline(u64, ReadBudget),
-    /// On the pool.
+    /// The read goes directly to the pool.
     Long(u64),
 }
 
@@ -87,7 +88,7 @@ impl<T, F: Fn(&ReadView) -> Read<T>> Task<F> {
         result
     }
 
-    /// Runs the read with a limit. `None` if it exceeds the limit.
+    /// Runs the read within `budget`. Returns `None` if the read exceeds the budget.
     fn run_bounded(&self, view: &ReadView, budget: ReadBudget) -> Option<Read<T>> {
         let started = std::time::Instant::now();
         let bounded = view.with_budget(budget);
@@ -183,9 +184,9 @@ impl Reader {
         Ok(answered)
     }
 
-    /// Executes a validated range with the function `read`, which also returns the size of its
-    /// result. A large result is charged to the pool's memory budget until the returned reservation
-    /// is dropped. `read` may be called again after it has exceeded a limit.
+    /// Calls `read` to execute a validated range. `read` returns its result and the result's size.
+    /// A large result is charged to the pool's memory budget until the returned reservation is
+    /// dropped. If `read` exceeds a row or byte limit, it is called again.
     pub async fn range_with<T: Send + 'static>(
         &self,
         actor: &Actor,
@@ -209,7 +210,7 @@ impl Reader {
         self.read_by_weight(actor, view, weight, task).await
     }
 
-    /// Executes a validated transaction that only contains ranges, with the function `read`. See
+    /// Calls `read` to execute a validated transaction that only contains ranges. See
     /// [`Reader::range_with`].
     pub async fn read_txn_with<T: Send + 'static>(
         &self,
@@ -269,7 +270,7 @@ impl Reader {
                 return Ok((result, Some(held)));
             }
         }
-        // A read on the pool takes a new view when it starts, so a waiting read pins no view.
+        // A read on the pool takes a new view when it starts, so don't pin this view while waiting.
         drop(view);
         let (result, held) = Box::pin(self.read_on_pool(actor.account(), keys, task)).await?;
         Ok((result, Some(held)))

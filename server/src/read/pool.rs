@@ -1,17 +1,18 @@
 //! The thread pool for long reads, and the memory budget for their responses.
 //!
-//! Before a read starts, it reserves memory for its response. If the budget is used up, it waits,
-//! and fails after [`BUDGET_WAIT_MAX`]. Short and long reads have separate budgets. A single
+//! Before a read starts, it reserves memory for its response. If the budget is used up, the read
+//! waits, and fails after [`BUDGET_WAIT_MAX`]. Short and long reads have separate budgets. A single
 //! response may be larger than the whole budget.
 //!
 //! The reservation lasts until the client has received the response, but a slow client must not
-//! block other reads. So the reservation is released after [`SLOW_CLIENT_AFTER`], and from then on only
-//! the shared connection budget (`memory.rs`) limits the responses of slow clients. While the
+//! block other reads. So the reservation is released after [`SLOW_CLIENT_AFTER`]. From then on,
+//! only the shared connection budget (`memory.rs`) limits the responses of slow clients. While the
 //! connection budget is exceeded, reservations aren't released early, and further reads wait.
 //!
-//! The connection budget can't replace this pool's budgets: it counts a response only after the
-//! response is built, and can then only reject calls and close connections. The pool makes reads
-//! wait before they allocate: if many clients list everything at once, all of them are served.
+//! The connection budget can't replace this pool's budgets, because it only counts responses that
+//! are already built. At that point, the server can only reject calls and close connections. The
+//! pool instead makes reads wait before they allocate. So even if many clients list everything at
+//! once, all of them are served.
 
 use crate::{error::ApiError, memory::ConnectionMemory};
 use parking_lot::Mutex;
@@ -115,9 +116,9 @@ impl ReadPool {
         })
     }
 
-    /// Runs a read whose result is estimated at `bytes`, for the connection that `memory` tracks.
-    /// The read returns the actual size, which stays reserved until the returned reservation is
-    /// dropped.
+    /// Runs a read for the connection that `memory` tracks. `bytes` is the estimated size of the
+    /// result. The read returns the actual size, and that much memory stays reserved until the
+    /// returned reservation is dropped.
     pub async fn run_reserved<T: Send + 'static>(
         &self,
         memory: &ConnectionMemory,
@@ -225,7 +226,7 @@ impl ResponseBudget {
     }
 }
 
-/// Converts bytes to units of the budget, at most `bytes_max`.
+/// Caps `bytes` at `bytes_max` and converts the result to units of the budget.
 fn units(bytes: u64, bytes_max: u64) -> u32 {
     let units = bytes.min(bytes_max).div_ceil(UNIT_BYTES);
     u32::try_from(units).unwrap_or(u32::MAX)

@@ -197,8 +197,8 @@ async fn sorted(
     })))
 }
 
-/// Splits a response into chunks of about `bytes_max`. The first one has few keys. The last one has
-/// the fields that describe the whole range.
+/// Splits a response into chunks of about `bytes_max`. The first chunk has few keys. The last chunk
+/// carries the fields that describe the whole range.
 fn split_chunks(mut whole: pb::RangeResponse, bytes_max: usize) -> Vec<pb::RangeResponse> {
     let mut parts = Vec::new();
     let (mut part, mut bytes) = (pb::RangeResponse::default(), 0);
@@ -229,7 +229,7 @@ struct ChunkedRange {
     /// The revision that is read.
     revision: i64,
     cursor: Arc<Pinned>,
-    /// The next chunk to send. It is the last one if the cursor returns no chunk after it.
+    /// The next chunk to send. If the cursor has no more keys, this is the last chunk.
     ready: Vec<mvccpb::KeyValue>,
     keys_max: usize,
     bytes_max: usize,
@@ -291,7 +291,8 @@ impl ChunkedRange {
         }
     }
 
-    /// Adapts the number of keys, so that chunks approach the maximum request size.
+    /// Adjusts the number of keys in the next chunk, so that the chunk size approaches the maximum
+    /// request size.
     fn size_next(&mut self, kvs: &[mvccpb::KeyValue]) {
         let bytes = bytes(kvs);
         if bytes > self.bytes_max {

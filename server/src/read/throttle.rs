@@ -24,7 +24,7 @@ pub struct Throttle<'a> {
 }
 
 impl<'a> Throttle<'a> {
-    /// Starts without any knowledge of recent writes.
+    /// Creates a throttle that hasn't seen any writes yet.
     pub fn new(reader: &'a Reader) -> Self {
         Self {
             reader,
@@ -53,8 +53,8 @@ impl<'a> Throttle<'a> {
         self.step = Some(Instant::now());
     }
 
-    /// Like `pause`, for work that a client waits for: it only pauses while the pool uses as many
-    /// threads as there are cores.
+    /// Like `pause`, but for work that a client waits for. Pauses only while the pool uses at least
+    /// as many threads as there are cores.
     pub fn pause_if_saturated(&mut self) {
         if self.reader.pool.is_saturated() {
             self.pause();

@@ -34,8 +34,8 @@ pub struct RequestBody<B> {
 }
 
 impl<B> RequestBody<B> {
-    /// Counts messages for `method` and rejects those above `message_max` bytes. `reservation` accounts
-    /// for the memory of incomplete messages.
+    /// Counts the messages of `method` and rejects any message larger than `message_max` bytes.
+    /// `reservation` accounts for the memory of incomplete messages.
     pub fn new(
         body: B,
         method: Arc<Method>,
@@ -53,13 +53,15 @@ impl<B> RequestBody<B> {
         }
     }
 
-    /// Marks a call that buffers its whole body, so that all received bytes count as held memory.
+    /// Declares that the call buffers its whole body. All received bytes then count as reserved
+    /// memory.
     pub fn buffered(mut self) -> Self {
         self.buffered = Some(0);
         self
     }
 
-    /// Reserves memory for the received bytes. A body in one piece, the usual case, needs none.
+    /// Reserves memory for the received bytes. A body that arrives in one piece needs no
+    /// reservation. This is the usual case.
     fn reserve(&mut self, received: usize, is_last: bool) {
         let kept = match &mut self.buffered {
             Some(_) if is_last => return,
@@ -170,7 +172,7 @@ pub struct StreamLimits<'a> {
     pub deadline: Option<Instant>,
     /// Cancelled at shutdown; ends the streams that would otherwise run forever.
     pub stopping: &'a CancellationToken,
-    /// Cancelled when the leader is lost, if the client requires one.
+    /// Cancelled when the leader is lost, if the client requires a leader.
     pub leader_loss: Option<CancellationToken>,
     /// The memory reserved until the call ends.
     pub charge: MemoryReservation,

@@ -27,7 +27,7 @@ pub struct CallRecorder {
     method: Arc<Method>,
     started: Instant,
     slow: SlowCallLog,
-    /// The request message, kept for the slow-call warning if it is short.
+    /// The request message, kept for the slow-call warning. Only a short message is kept.
     message: Bytes,
     finished: bool,
     /// Data for the audit log, if enabled.
@@ -150,8 +150,8 @@ pub fn count_client(metrics: &Metrics, method: &Method, headers: &HeaderMap) -> 
     Ok(())
 }
 
-/// Whether a learner serves this method. For `Range` this is only a first check: a learner accepts
-/// serializable reads only, which is checked where the read is executed.
+/// Whether a learner serves this method. A learner serves `Range` only if the read is serializable,
+/// but that condition is checked later, when the read is executed.
 pub fn is_for_learners(path: &str) -> bool {
     matches!(
         path,

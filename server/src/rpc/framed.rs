@@ -25,7 +25,7 @@ pub struct Framed {
 }
 
 impl Framed {
-    /// A response of encoded buffers. `held` is dropped after the last one is sent.
+    /// Builds a response from encoded buffers. `held` is dropped after the last buffer is sent.
     pub fn new(pieces: VecDeque<Bytes>, held: Option<Box<dyn Send + Sync>>) -> Self {
         Self {
             pieces,
@@ -77,7 +77,7 @@ impl Framed {
     }
 }
 
-/// Decodes a message, with tonic's error on failure.
+/// Decodes a message. On failure, returns the same error as tonic.
 pub fn decode<Q: Message + Default>(bytes: Bytes) -> Result<Q, Status> {
     Q::decode(bytes).map_err(|error| Status::internal(error.to_string()))
 }
@@ -141,7 +141,7 @@ pub fn encoded<E>(
 where
     E: Encoder<Error = Status> + Send + 'static,
 {
-    // Not compressed. etcd compresses responses only if the request was compressed.
+    // Don't compress the response. etcd compresses responses only if the request was compressed.
     let by_request = SingleMessageCompressionOverride::default();
     Body::new(EncodeBody::new_server(
         encoder, answers, None, by_request, None,

@@ -1,5 +1,5 @@
 //! Tracks gRPC message boundaries in a stream of bytes, for metrics and size limits. A message is a
-//! flag byte, a length of four bytes, and the data.
+//! flag byte, a four-byte length, and the data.
 
 /// Follows a stream of messages without storing the data.
 #[derive(Default)]
@@ -14,7 +14,7 @@ pub struct Frames {
 /// Statistics of one piece of a stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FrameCounts {
-    /// Messages whose prefix was completed.
+    /// The number of messages whose prefix ends in this piece.
     pub messages: u64,
     /// Bytes of message data, without prefixes.
     pub bytes: u64,
@@ -23,7 +23,7 @@ pub struct FrameCounts {
 }
 
 impl Frames {
-    /// Bytes of the current incomplete message that have arrived.
+    /// How many bytes of the current, incomplete message have arrived.
     pub fn unfinished(&self) -> usize {
         match self.rest {
             0 => 0,

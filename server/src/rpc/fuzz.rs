@@ -44,8 +44,8 @@ pub fn fuzz_headers(data: &[u8]) {
 
 const PATH: &str = "/etcdserverpb.KV/Put";
 
-/// The first byte selects where the body is split and whether it may be compressed. The decoded
-/// messages must not depend on the split, for unary and for streaming calls.
+/// The first input byte selects where the body is split and whether it may be compressed. For both
+/// unary and streaming calls, the decoded messages must not depend on the split.
 pub fn fuzz_frames(data: &[u8]) {
     let Some((&kind, data)) = data.split_first() else {
         return;
@@ -80,7 +80,7 @@ fn only(pieces: &[&[u8]], encoding: Option<CompressionEncoding>) -> Result<Bytes
         .map_err(|status| status.message().to_owned())
 }
 
-/// `None` if a message is malformed.
+/// Returns all messages in `pieces`, or `None` if a message is malformed.
 fn all(pieces: &[&[u8]], encoding: Option<CompressionEncoding>) -> Option<Vec<Bytes>> {
     let requests = Requests {
         body: Body::new(body(pieces)),

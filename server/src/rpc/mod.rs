@@ -1,5 +1,5 @@
-//! The gRPC server: the pipeline that every client call goes through, on the client port and from
-//! the JSON gateway.
+//! The gRPC server: the pipeline that every client call goes through, whether it arrives on the
+//! client port or from the JSON gateway.
 //!
 //! hyper and h2 handle HTTP/2. This module does the rest of a gRPC server's work: method lookup,
 //! admission, authentication, deadlines, message sizes, metrics and the audit log. Services in
@@ -74,8 +74,9 @@ pub trait Admission: Send + Sync {
     fn has_leader(&self) -> bool;
     /// A token that is cancelled when there has been no leader for a long time.
     fn leader_loss(&self) -> CancellationToken;
-    /// The credentials of a call. `None` if it has none, or if they will never be checked. Streams
-    /// always keep their credentials, because a permission check may come much later.
+    /// The credentials of a call. `None` if the call has no credentials, or if they will never be
+    /// checked. Streams always keep their credentials, because a permission check may come much
+    /// later.
     fn credentials(
         &self,
         _headers: &HeaderMap,
@@ -116,7 +117,8 @@ pub struct RpcServer {
     pub stopping: CancellationToken,
 }
 
-/// Marks a request from the JSON gateway. It is a request extension, which clients can't set.
+/// Marks a request from the JSON gateway. The marker is a request extension, which clients can't
+/// set.
 #[derive(Clone, Copy)]
 pub struct ByGateway;
 
@@ -279,7 +281,8 @@ impl RpcServer {
         }
     }
 
-    /// Admission for every client call, and the only place that creates a client's [`Actor`].
+    /// Admits or rejects a client call. Every call passes through here, and no other function
+    /// creates a client's [`Actor`].
     fn admit<B>(
         &self,
         method: &Arc<Method>,
@@ -373,7 +376,7 @@ where
     }
 }
 
-/// Runs a call that may wait forever, and fails it at shutdown.
+/// Runs a call that could wait forever. At shutdown, the call fails.
 async fn until_shutdown(
     stopping: CancellationToken,
     answering: ResponseFuture,

@@ -7,7 +7,7 @@
 /// Access policy of a method while authentication is enabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MethodPolicy {
-    /// Depends on the request: the handler checks the permission.
+    /// The required permission depends on the request, so the handler checks it.
     PerRequest,
     /// Any authenticated user.
     AnyUser,
@@ -24,7 +24,7 @@ pub fn method_policy(path: &str) -> MethodPolicy {
         ("/etcdserverpb.Maintenance", "Status") => MethodPolicy::AnyUser,
         ("/etcdserverpb.Maintenance", "Alarm") => MethodPolicy::PerRequest,
         ("/sternpostpb.Inspect", "Browse" | "History" | "Session") => MethodPolicy::AnyUser,
-        // For keys, leases, watches, members and users the permission depends on the request. Some
+        // For keys, leases, watches, members and users, the permission depends on the request. Some
         // of these requests, such as `Authenticate`, come before authentication.
         ("/etcdserverpb.KV" | "/etcdserverpb.Watch" | "/etcdserverpb.Lease", _)
         | ("/etcdserverpb.Cluster" | "/etcdserverpb.Auth", _)

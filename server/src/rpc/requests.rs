@@ -1,5 +1,5 @@
-//! Request messages as bytes: removes gRPC's framing and compression, so that handlers deal with
-//! neither.
+//! Request messages as bytes: removes gRPC's framing and compression, so that handlers don't have
+//! to.
 
 use super::framed::{PREFIX_LEN, announced, next_message, prefix};
 use axum::{BoxError, body::Body};
@@ -65,7 +65,7 @@ async fn decoded(
     let mut messages = Streaming::new_request(Raw, Full::new(bytes), encoding, Some(bytes_max));
     let first = messages.message().await?;
     let first = first.ok_or_else(|| Status::internal("Missing request message."))?;
-    // The rest isn't used, but must be well-formed.
+    // The rest of the body isn't used, but must be well-formed.
     messages.trailers().await?;
     Ok(first)
 }

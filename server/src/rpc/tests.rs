@@ -13,7 +13,7 @@ use std::{
 use sternpost_metrics::Metrics;
 use tonic::Code;
 
-/// Timeout for events that must happen.
+/// How long a test waits for an expected event.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const PUT: &str = "/etcdserverpb.KV/Put";
 
@@ -97,7 +97,8 @@ async fn send_request(
     response
 }
 
-/// The status of a response, in the headers for an error and in the trailers after a message.
+/// Returns the status of a response. If the call failed, the status is in the headers. If it
+/// returned a message, the status is in the trailers.
 async fn status(service: &ListenerService, request: Request<Full<Bytes>>) -> (Code, String) {
     let response = send_request(service, request).await;
     let status = match Status::from_header_map(response.headers()) {

@@ -16,7 +16,7 @@ use sternpost_raft::{Bootstrap, RaftNode};
 use sternpost_tls::Tls;
 use tokio::{runtime::Handle, signal::unix::SignalKind};
 
-/// The state of automatic membership that is needed before the raft node is open.
+/// The state that automatic membership needs before the raft node is open.
 pub struct AutoJoin {
     /// Whether this member may talk to the other members, and at which addresses.
     pub routes: Arc<PeerRoutes>,
@@ -27,7 +27,8 @@ pub struct AutoJoin {
 
 impl AutoJoin {
     /// If the data directory has no usable member, waits until this process is added to the cluster
-    /// or may bootstrap it, or until a signal arrives. `None` without `--sternpost-join`.
+    /// or is allowed to bootstrap the cluster. A signal also ends the wait. The result holds `None`
+    /// if `--sternpost-join` isn't set.
     pub fn start(
         config: &Config,
         tls: &Tls,
@@ -76,7 +77,7 @@ impl AutoJoin {
         sockets: Sockets,
         metrics: &Metrics,
     ) -> io::Result<Option<SignalKind>> {
-        // Clients are refused, so that they try another member at once.
+        // Refuse clients, so that they try another member at once.
         drop((sockets.client, sockets.client_http));
         let mut signals = Signals::new(config.log_level)?;
         let mut listeners = PeerListeners::on(&Handle::current(), Limits::new(config));

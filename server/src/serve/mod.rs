@@ -4,8 +4,8 @@
 //! 2. Open certificates and keys, and bind all sockets, so that most errors appear before any
 //!    data is touched.
 //! 3. Open the data directory and the node (`bootstrap`), then start the services.
-//! 4. Serve peers and metrics while the member catches up, and clients once the member has
-//!    published its name and URLs in the cluster.
+//! 4. Serve peers and metrics while the member catches up. Start serving clients once the member
+//!    has published its name and URLs in the cluster.
 //! 5. On SIGTERM, SIGINT or removal from the cluster, let requests in flight finish, then stop the
 //!    services, the node and the peer connections.
 
@@ -113,9 +113,9 @@ fn with_host(mut config: Config) -> Result<Config, String> {
     Ok(config)
 }
 
-/// Starts logging for a rejected configuration. If the log goes only to a file, stderr is added,
-/// because the operator looks there first. If the log settings themselves are invalid, stderr is
-/// the only output.
+/// Starts logging in order to report that the configuration was rejected. If the log goes only to a
+/// file, stderr is added, because the operator looks there first. If the log settings themselves
+/// are invalid, stderr is the only output.
 fn start_error_log(config: &mut Config) {
     let outputs = &mut config.log_outputs;
     if !outputs
@@ -131,7 +131,7 @@ fn start_error_log(config: &mut Config) {
     }
 }
 
-/// Runs `--check-config`, with errors as console lines on stderr.
+/// Runs `--check-config`. Errors are logged to stderr in the console format.
 fn check_config(loaded: Loaded) -> i32 {
     let mut config = loaded.config;
     (config.log_outputs, config.log_format) = (vec!["stderr".to_owned()], LogFormat::Console);
@@ -156,7 +156,7 @@ fn check_config(loaded: Loaded) -> i32 {
 /// are reserved but unused are not faulted in.
 fn lock_memory(config: &Config) -> Result<(), String> {
     let how = libc::MCL_CURRENT | libc::MCL_FUTURE | libc::MCL_ONFAULT;
-    // SAFETY: the call changes no memory.
+    // SAFETY: the call doesn't modify any memory.
     if !config.memory_mlock || unsafe { libc::mlockall(how) } == 0 {
         return Ok(());
     }

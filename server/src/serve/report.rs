@@ -1,4 +1,4 @@
-//! Startup and shutdown log messages, with etcd's wording, and metrics that never change.
+//! Logs the startup and shutdown messages in etcd's wording. Also sets the constant metrics.
 
 use crate::{member::Member, transport::Listener};
 use sternpost_config::version::{self, ETCD_VERSION};
@@ -141,7 +141,7 @@ pub fn constants(metrics: &Metrics, config: &Config, identity: Identity) {
     );
 }
 
-/// Logs the listeners that serve before there is a leader.
+/// Logs the peer and metrics listeners, which start serving even before there is a leader.
 pub fn serving(member: &Member, peer: &[Listener], metrics: &[Listener]) {
     let config = &member.config;
     tracing::info!(

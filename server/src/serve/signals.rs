@@ -45,14 +45,14 @@ impl Signals {
 const INIT: u32 = 1;
 
 /// Re-raises the signal with its default action, so that the parent sees why the process exited.
-/// Returns an exit code if the signal is blocked. As PID 1, returns 0: the kernel delivers no fatal
-/// signal to PID 1, and a requested shutdown is not an error.
+/// Returns an exit code if the signal is blocked. Returns 0 if the process is PID 1, because the
+/// kernel delivers no fatal signal to PID 1, and a requested shutdown is not an error.
 pub fn exit_by_signal(signal: SignalKind) -> i32 {
     if std::process::id() == INIT {
         return 0;
     }
     let number = signal.as_raw_value();
-    // SAFETY: plain system calls with valid arguments; nothing runs after.
+    // SAFETY: these are plain system calls with valid arguments, and the process exits afterwards.
     unsafe {
         libc::signal(number, libc::SIG_DFL);
         libc::kill(libc::getpid(), number);

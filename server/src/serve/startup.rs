@@ -13,7 +13,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Progress {
     applied: u64,
-    /// Received bytes of a snapshot from another member.
+    /// How many bytes of a snapshot have been received from another member.
     received: u64,
 }
 
@@ -35,8 +35,8 @@ pub async fn report_progress(member: &Member) -> ! {
     }
 }
 
-/// The status line; `None` without progress, so that a stalled member hits the service manager's
-/// timeout.
+/// Returns the status line. Returns `None` if there was no progress, so that a stalled member hits
+/// the service manager's timeout.
 fn status(last: Progress, now: Progress) -> Option<String> {
     if now.received > last.received {
         let mebibytes = now.received >> 20;

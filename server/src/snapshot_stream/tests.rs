@@ -7,7 +7,7 @@ use sternpost_proto::internal::command::Verb;
 use sternpost_storage::Rejection;
 use tonic::Code;
 
-/// A member with some mebibytes of data, partly compacted.
+/// Starts a member with a few MiB of data and a partly compacted history.
 async fn filled() -> TestServer {
     let directory = Arc::new(tempfile::tempdir().unwrap());
     let server = TestServer::on(directory, config()).await;

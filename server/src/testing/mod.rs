@@ -1,5 +1,5 @@
-//! Fuzz tests for all parsers of untrusted or foreign data. Each normal test run repeats the inputs
-//! in the corpus, and damaged variants of them. `make fuzz` searches for new inputs.
+//! Fuzz tests for all parsers of untrusted or foreign data. Each normal test run replays the inputs
+//! in the corpus and also tries damaged variants of them. `make fuzz` searches for new inputs.
 
 #[cfg(feature = "fuzzing")]
 mod search;
@@ -16,7 +16,7 @@ use sternpost_storage::testing::{fuzz, fuzz_import, fuzz_reads};
 /// A fuzz target. It panics if the input violates an invariant.
 type Target = fn(&[u8]);
 
-/// The targets with the directories of their inputs, relative to the root of the repository.
+/// Each target with its corpus directory. The paths are relative to the root of the repository.
 const TARGETS: [(&str, Target); 18] = [
     ("crates/bolt/corpus/file", bolt::fuzz_file),
     ("crates/storage/corpus/commands", fuzz::fuzz_commands),

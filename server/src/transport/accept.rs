@@ -1,5 +1,5 @@
-//! Accept threads, one per listener: each hands new connections to the RPC thread with the fewest
-//! connections, and enforces the file descriptor limits.
+//! Each listener has an accept thread. It hands new connections to the RPC thread with the fewest
+//! connections, and it enforces the file descriptor limits.
 
 use super::{
     socket::Listener,
@@ -18,8 +18,8 @@ use std::{
 };
 use sternpost_process::descriptors::{self, ConnectionSlot, ConnectionSlots, ListenerClass};
 
-/// The pause after a failed `accept`, between checks for a free descriptor, and after closing a
-/// connection (its socket takes a moment to be released).
+/// The pause after a failed `accept` and between checks for a free descriptor. The thread also
+/// pauses this long after closing a connection, because the socket takes a moment to be released.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// How often an idle listener checks whether enough descriptors are left for opening files.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -83,7 +83,8 @@ impl AcceptLoop {
     }
 
     /// Waits for a free connection slot. New clients wait in the backlog meanwhile: as with etcd,
-    /// they are connected but not served. `None` if the listener is closed first.
+    /// they are connected but not served. Returns `None` if the listener is closed before a slot is
+    /// free.
     fn wait_for_slot(&mut self) -> Option<ConnectionSlot> {
         if self
             .warned_at

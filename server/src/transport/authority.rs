@@ -3,7 +3,7 @@
 //! [`AnyAuthority`] sits between a socket and h2 and follows the frames that a client sends. It
 //! passes each header block to [`hpack`], which replaces an `:authority` value that h2 would
 //! reject. All other bytes pass unchanged. HTTP/1 connections are recognised by their first bytes
-//! and then ignored.
+//! and aren't inspected further.
 
 use super::hpack;
 use bytes::{Buf as _, BytesMut};
@@ -25,8 +25,8 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const HEAD_BYTES: usize = 9;
 /// h2 closes connections that send longer frames.
 const PAYLOAD_MAX_BYTES: usize = 16 << 10;
-/// Header blocks with more frames pass unchanged. h2 rejects them anyway, because this many full
-/// frames already reach its size limit for the headers of a request.
+/// A header block with more than this many frames passes unchanged. h2 rejects such a block anyway,
+/// because this many full frames already reach h2's size limit for request headers.
 const BLOCK_FRAMES_MAX: usize = 4;
 
 const HEADERS: u8 = 1;
@@ -131,11 +131,12 @@ fn header_block(bytes: &[u8]) -> Next {
             return replaced.map_or(Next::Pass(length), |new| Next::Replace(length, new));
         }
     }
-    // Malformed or too long: h2 closes the connection.
+    // The block is malformed or too long, so h2 will close the connection.
     Next::Pass(length)
 }
 
-/// The frames of a header block with a valid `:authority`, or `None` if nothing needs to change.
+/// Rewrites the frames of a header block so that its `:authority` is valid. Returns `None` if
+/// nothing needs to change.
 fn repaired(frames: &[u8]) -> Option<Vec<u8>> {
     let mut head = Head::read(frames)?;
     let (first, mut rest) = frames[HEAD_BYTES..].split_at_checked(head.length)?;
@@ -319,7 +320,8 @@ mod tests {
         frames
     }
 
-    /// The bytes that h2 reads for these frames. They must not depend on the size of the reads.
+    /// Returns the bytes that h2 receives when a client sends these frames. The result must not
+    /// depend on the size of the reads.
     fn seen(frames: &[&[u8]]) -> Vec<u8> {
         let sent = [PREFACE, &frames.concat()].concat();
         let whole = passed(&sent, sent.len());

@@ -42,8 +42,8 @@ pub fn passed(sent: &[u8], at_a_time: usize) -> Vec<u8> {
     }
 }
 
-/// The first byte selects the size of the pieces. The output must not depend on that size, and a
-/// second repair must not change it.
+/// The first byte selects the size of the pieces. The output must not depend on that size, and
+/// repairing the output a second time must not change it.
 pub fn fuzz_authority(data: &[u8]) {
     let Some((&pieces, frames)) = data.split_first() else {
         return;

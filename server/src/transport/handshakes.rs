@@ -1,4 +1,5 @@
-//! TLS handshakes of an RPC thread: they turn an accepted socket into an encrypted stream.
+//! The TLS handshakes of an RPC thread. A handshake turns an accepted socket into an encrypted
+//! stream.
 
 use super::socket::Stream;
 use crate::actor::Connection;
@@ -29,8 +30,8 @@ impl Drop for RunningHandshake<'_> {
 }
 
 impl TlsHandshakes {
-    /// Accepts a connection, with or without TLS. If the listener supports both, the first byte
-    /// from the client decides.
+    /// Accepts a connection, with or without TLS. If the listener supports both, the client's first
+    /// byte decides which is used.
     pub async fn open(
         &self,
         number: u64,

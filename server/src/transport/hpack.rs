@@ -1,8 +1,9 @@
 //! Repairs `:authority` in HPACK header blocks (RFC 7541).
 //!
 //! h2 resets every stream whose `:authority` isn't a valid URI authority. gRPC doesn't use the
-//! value, and official clients send a socket path, a list of addresses or `#initially=[...]`.
-//! [`repair`] replaces a value that h2 would reject and leaves the rest of the block unchanged.
+//! value, and official clients send invalid values: a socket path, a list of addresses or
+//! `#initially=[...]`. [`repair`] replaces a value that h2 would reject and leaves the rest of the
+//! block unchanged.
 //!
 //! The repair doesn't need to track the dynamic table. The new value has the same decoded length as
 //! the old one, so both take the same space in the table, and h2's table evicts the same entries as
@@ -25,7 +26,7 @@ const REGULAR: Range<usize> = 15..62;
 /// addresses.
 const VALUE_MAX_BYTES: usize = 4 << 10;
 
-/// The header block with a valid `:authority`, or `None` if nothing needs to change.
+/// Returns the header block with its `:authority` repaired, or `None` if nothing needs to change.
 pub fn repair(block: &[u8]) -> Option<Vec<u8>> {
     let mut reader = Reader { block, at: 0 };
     loop {
@@ -44,9 +45,9 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Reads one field. Returns `Some(Some(..))` for an `:authority` that h2 would reject. `None`
-    /// ends the search: after a valid `:authority`, at a regular field, at the end, and at
-    /// malformed HPACK.
+    /// Reads one field. Returns `Some(Some(..))` for an `:authority` that h2 would reject. Returns
+    /// `None` to end the search if the field is a valid `:authority`, a regular field or malformed,
+    /// or if no field is left.
     fn authority(&mut self) -> Option<Option<Replacement>> {
         let start = self.at;
         let (name_bits, is_stored) = match *self.block.get(start)? {
@@ -127,7 +128,7 @@ fn replacement(value: &[u8], is_stored: bool) -> Option<Vec<u8>> {
     Some(string)
 }
 
-/// Encodes the length of a string without Huffman code.
+/// Encodes the length prefix for a string that isn't Huffman-coded.
 fn length(mut rest: usize) -> Vec<u8> {
     const SHORT: usize = 0x7f;
     if rest < SHORT {

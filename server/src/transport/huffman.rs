@@ -1,7 +1,7 @@
 //! Decoder for the Huffman code of HPACK strings (RFC 7541, appendix B).
 //!
 //! The code is canonical: codes of the same length are assigned in ascending byte order, so a table
-//! of lengths defines it.
+//! of lengths defines the whole code.
 
 const LENGTH_MAX: usize = 30;
 
@@ -26,7 +26,7 @@ const LENGTHS: [u8; 256] = [
     26, 27, 26, 26, 27, 27, 27, 27, 27, 28, 27, 27, 27, 27, 27, 26,
 ];
 
-/// For each code length: the lowest code, and the index in [`BYTES`] of the byte it stands for.
+/// For each code length, holds the lowest code and the position of that code's byte in [`BYTES`].
 const FIRST: [(u32, usize); LENGTH_MAX + 2] = sorted().0;
 /// All bytes in the order of their codes.
 const BYTES: [u8; 256] = sorted().1;
@@ -88,7 +88,8 @@ mod tests {
         ] {
             assert_eq!(decode(code).unwrap(), text.as_bytes());
         }
-        // Too much padding, padding with zeros, and the code that ends a string.
+        // Three invalid strings: one has too much padding, one is padded with zeros, and one
+        // contains the end-of-string code.
         for wrong in [&b"\xff"[..], b"\xf1\xe3\xc2\x00", b"\xff\xff\xff\xff"] {
             assert_eq!(decode(wrong), None);
         }

@@ -25,7 +25,8 @@ const SHRINK_ABOVE: usize = 64 << 10;
 /// Size of a shrunk buffer.
 const SHRINK_TO: usize = 16 << 10;
 /// Time slice for reading. When it is used up, the connection yields to the thread's other
-/// connections. Otherwise a client that sends faster than the server can process would starve them.
+/// connections. Otherwise a client that sends faster than the server can process would starve those
+/// connections.
 const READ_TIME_SLICE: Duration = Duration::from_millis(1);
 
 /// A socket with a write buffer. Clones share the socket.
@@ -58,7 +59,7 @@ struct WriteBuffer<S> {
     is_flushed: bool,
     /// A writer is waiting for buffer space.
     writer_waits: bool,
-    /// Number of clones, without the original.
+    /// The number of clones, not counting the original.
     clones: usize,
     /// The owner no longer calls `push`, so writers send directly.
     is_released: bool,
@@ -169,8 +170,8 @@ impl<S: AsyncWrite + Unpin> DeferredIo<S> {
         })))
     }
 
-    /// Whether a clone exists. Once the HTTP connection has ended, a remaining clone means that it
-    /// was upgraded, for example to a WebSocket.
+    /// Whether a clone exists. Once the HTTP connection has ended, a remaining clone means that the
+    /// connection was upgraded, for example to a WebSocket.
     pub fn is_shared(&self) -> bool {
         self.0.lock().clones > 0
     }
@@ -195,7 +196,7 @@ impl<S: AsyncWrite + Unpin> DeferredIo<S> {
         Poll::Pending
     }
 
-    /// Ends the stream for readers of the clones.
+    /// Makes reads on all clones report the end of the stream.
     pub fn cut(&self) {
         let mut buffered = self.0.lock();
         buffered.is_cut = true;
@@ -399,7 +400,7 @@ mod tests {
     async fn a_slow_reader_stops_the_writer() {
         let (mut near, mut far) = pair().await;
         let piece = vec![7; 8 << 10];
-        // Without a reader, the socket fills up, then the buffer.
+        // Without a reader, the socket fills up first, and then the write buffer does.
         let written = poll_fn(|cx| {
             let mut written = 0;
             loop {
@@ -429,7 +430,7 @@ mod tests {
         assert_eq!(reader.await.unwrap(), written);
     }
 
-    /// A socket that accepts a few bytes at every second attempt.
+    /// A socket that accepts only every other write, and then only a few bytes.
     struct Slow(bool);
 
     impl AsyncWrite for Slow {
@@ -454,7 +455,7 @@ mod tests {
         }
     }
 
-    /// A socket that buffers data until it is flushed, which succeeds at the second attempt.
+    /// A socket that buffers data until it is flushed. A flush succeeds only at the second attempt.
     #[derive(Default)]
     struct Buffering {
         kept: usize,
@@ -522,8 +523,8 @@ mod tests {
         alone.await;
     }
 
-    /// The buffer of a client that reads slowly but steadily is never empty. It must release the
-    /// bytes that were sent, or it grows without a limit.
+    /// If a client reads slowly but steadily, the write buffer is never empty. The buffer must
+    /// still release the bytes that were sent, or it would grow without limit.
     #[test]
     fn buffer_stays_bounded_for_a_slow_reader() {
         let mut cx = Context::from_waker(std::task::Waker::noop());

@@ -17,7 +17,8 @@ use tokio::{
     time::timeout,
 };
 
-/// How long to keep discarding: enough for the longest requests on all but the slowest networks.
+/// How long to keep discarding data. This is enough to receive the longest requests on all but the
+/// slowest networks.
 const LINGER_MAX: Duration = Duration::from_secs(30);
 /// A client that sends nothing for this long has read the response, or never will.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1);

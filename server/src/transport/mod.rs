@@ -10,7 +10,7 @@
 //! - `handshakes`: the TLS handshake, if the listener uses TLS.
 //! - `io`: collects written data and sends it once for each poll of the connection.
 //! - `authority`: repairs `:authority` values that h2 rejects.
-//! - `linger`: reads what an HTTP/1 client still sends after the last response.
+//! - `linger`: discards data that an HTTP/1 client still sends after the last response.
 //!
 //! This module doesn't depend on what is served: the listener service (`ListenerService`) handles
 //! the requests.
@@ -86,7 +86,8 @@ impl Transport {
         })
     }
 
-    /// Starts to accept connections. `share` selects which descriptor reserve they may use.
+    /// Starts to accept connections. `share` selects the reserve of file descriptors that these
+    /// connections may use.
     pub fn listen(
         &mut self,
         listener: Listener,
@@ -112,8 +113,8 @@ impl Transport {
         self.stopping.cancel();
     }
 
-    /// Stops, waits at most `grace` for running requests, then closes the remaining connections.
-    /// Returns how many it had to close.
+    /// Calls `stop`, waits at most `grace` for running requests, then closes the remaining
+    /// connections. Returns the number of connections that it had to close.
     pub fn drain(mut self, grace: Duration) -> usize {
         self.stop();
         let deadline = Instant::now() + grace;
@@ -160,7 +161,7 @@ impl PeerListeners {
         Ok(())
     }
 
-    /// Closes the listeners. Open connections end with the runtime at the latest.
+    /// Closes the listeners. Open connections may stay open until the runtime shuts down.
     pub fn stop(self) {
         for acceptor in self.acceptors {
             acceptor.stop();

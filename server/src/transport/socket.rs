@@ -20,7 +20,7 @@ use tokio::{
 };
 use tokio_rustls::server::TlsStream;
 
-/// Connections that the kernel queues until they are accepted.
+/// How many connections the kernel queues until they are accepted.
 const BACKLOG: i32 = 4096;
 
 /// The kernel closes the connection of an unreachable client after a few unanswered probes.
@@ -37,7 +37,7 @@ pub struct Protocols {
     pub tls: Option<Arc<TlsAcceptor>>,
 }
 
-/// A listening socket for one URL, or for two that differ only in their scheme.
+/// A listening socket for one URL, or for two URLs that differ only in their scheme.
 pub struct Listener {
     /// The URL from the flags.
     pub url: Url,
@@ -118,7 +118,7 @@ fn go_text(error: &io::Error) -> String {
     })
 }
 
-/// Binds the first of the host's addresses that is available on this machine.
+/// Tries the host's addresses in order and binds the first one that is available on this machine.
 fn bind_tcp(url: &Url, config: &Config) -> io::Result<Socket> {
     let mut addresses = addresses(url.host())?.into_iter();
     let bind = |ip| bind_address(SocketAddr::new(ip, url.port()), config);
@@ -141,7 +141,8 @@ fn addresses(host: &str) -> io::Result<Vec<IpAddr>> {
         IpAddr::V6(Ipv6Addr::LOCALHOST),
     ];
     if host == "localhost" {
-        // The system's resolver first, which reads /etc/hosts, then the usual loopback addresses.
+        // Ask the system's resolver first, because it reads /etc/hosts. Then add the usual loopback
+        // addresses.
         let named = (host, 0).to_socket_addrs().into_iter().flatten();
         let mut named: Vec<IpAddr> = named.map(|at| at.ip()).collect();
         named.extend(local);
@@ -164,8 +165,8 @@ fn is_missing(error: &io::Error) -> bool {
     )
 }
 
-/// The address of this machine on its default route, IPv4 before IPv6; `None` without a default
-/// route. No packet is sent.
+/// Returns this machine's address on its default route, preferring IPv4 to IPv6. Returns `None` if
+/// there is no default route. No packet is sent.
 pub fn default_host() -> Option<IpAddr> {
     // These addresses are reserved for documentation, so only the default route covers them.
     // Connecting a UDP socket selects the route.
@@ -350,8 +351,8 @@ mod tests {
         );
     }
 
-    /// Go, and so etcd, listens on both IPv4 and IPv6 for `0.0.0.0` and for `[::]`. Clients that
-    /// resolve `localhost` to `::1` rely on that.
+    /// Given either `0.0.0.0` or `[::]`, Go listens on both IPv4 and IPv6, and so does etcd.
+    /// Clients that resolve `localhost` to `::1` rely on that.
     #[test]
     fn unspecified_address_listens_on_ipv4_and_ipv6() {
         for any in ["0.0.0.0", "[::]"] {

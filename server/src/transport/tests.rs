@@ -59,7 +59,8 @@ fn started() -> (Transport, String) {
     (transport, endpoint)
 }
 
-/// A server with one address for both schemes, and a transport that can call it.
+/// Starts a server that accepts both plaintext and TLS at one address. Also returns a client
+/// transport for calling that server.
 fn started_with_tls(dir: &tempfile::TempDir) -> (Transport, GrpcTransport, [String; 2]) {
     let urls = ["https://127.0.0.1:0", "http://127.0.0.1:0"].map(|url| Url::parse(url).unwrap());
     let config = Config {
@@ -201,7 +202,8 @@ async fn raw_call(endpoint: &str, authority: &str) -> (u8, Vec<u8>) {
         let length = u8::try_from(payload.len()).unwrap();
         [&[0, 0, length, kind, flags, 0, 0, 0, stream], payload].concat()
     };
-    // POST, http, and literals with names from the static table.
+    // The header block starts with `:method: POST` and `:scheme: http`. The other fields have
+    // literal values and take their names from HPACK's static table.
     let mut block = b"\x83\x86\x04\x1c/grpc.health.v1.Health/Check\x01".to_vec();
     block.push(u8::try_from(authority.len()).unwrap());
     block.extend(authority.as_bytes());
@@ -242,7 +244,7 @@ async fn any_authority_is_served() {
         "",
     ] {
         let (kind, payload) = raw_call(&endpoint, authority).await;
-        // A HEADERS frame that begins with the status 200.
+        // The response must be a HEADERS frame that begins with status 200.
         assert_eq!((kind, payload[0]), (1, 0x88), "{authority:?}");
     }
     assert_eq!(drain(transport).await, 0);

@@ -1,7 +1,8 @@
 //! The memory watchdog: closes connections when they hold too much memory in total, starting with
 //! the stalled connections that hold the most.
 //!
-//! It sleeps until half of the shared budget is in use ([`MemoryBudget::wait_for_pressure`]).
+//! The watchdog sleeps until half of the shared budget is in use
+//! ([`MemoryBudget::wait_for_pressure`]).
 
 use super::worker::{OpenConnection, Worker};
 use crate::memory::MemoryBudget;
@@ -12,10 +13,11 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 /// Interval between two checks while memory is short.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A connection is stalled if transferring the bytes it holds would take more than this many check
-/// intervals (five minutes). Slow clients are closed only while the budget is exceeded.
+/// intervals (five minutes). Stalled connections are closed only while the budget is exceeded.
 const STALL_POLLS: u64 = 600;
 
-/// Bytes that each connection had transferred at the last check, by thread and connection number.
+/// Bytes that each connection had transferred at the last check, keyed by thread and connection
+/// number.
 type TransferredBytes = HashMap<(usize, u64), u64>;
 
 /// The watchdog thread, which runs until this value is dropped. It is separate from the RPC

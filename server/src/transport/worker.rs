@@ -50,16 +50,18 @@ const HEADERS_MAX_BYTES: u32 = 64 << 10;
 const STREAM_WINDOW_BYTES: u32 = 512 << 10;
 /// HTTP/2 flow control window of a connection. h2 derives a second limit from it: h2 charges each
 /// unread small frame 256 bytes minus its payload, and closes the connection if the total exceeds
-/// half of the window. A stream window full of the smallest requests is charged 36 times its size.
-/// So with a smaller connection window, h2 would mistake a burst of watch requests for an attack.
+/// half of the window. If the smallest possible requests fill a stream window, the charge is 36
+/// times the size of that window. So with a smaller connection window, h2 would mistake a burst of
+/// watch requests for an attack.
 const CONNECTION_WINDOW_BYTES: u32 = 64 << 20;
 const _: () = assert!(CONNECTION_WINDOW_BYTES / 2 > STREAM_WINDOW_BYTES * 36);
-/// Streams that a client may reset at a time. The limit is high, because clients cancel many
+/// How many streams a client may reset at a time. The limit is high, because clients cancel many
 /// watches at once.
 const RESETS_MAX: usize = 4096;
 
-/// Number of task polls before the runtime checks its sockets again. Each poll may write
-/// `GATHERED_MAX` bytes of a long response, while a short request waits to be read.
+/// Number of task polls before the runtime checks its sockets again. The number is low, because
+/// each poll may write `BUFFERED_MAX` bytes of a long response while a short request waits to be
+/// read.
 const EVENT_INTERVAL: u32 = 13;
 
 /// An accepted socket with the service for its requests.
@@ -190,9 +192,9 @@ impl Drop for ConnectionGuard {
     }
 }
 
-/// Saves a system call per request. Tokio wakes the runtime's thread with a system call when a new
-/// timer is earlier than all others, which on a thread with few timers would happen for every
-/// deadline. This task ensures that an earlier timer is always pending.
+/// Keeps a short timer pending at all times, which saves a system call per request. Tokio wakes the
+/// runtime's thread with a system call whenever a new timer is due before all others. On a thread
+/// with few timers, that would happen for every request deadline.
 async fn keep_short_timer_armed() {
     loop {
         tokio::time::sleep(TIMER_PERIOD).await;
@@ -207,7 +209,7 @@ async fn serve_all(
 ) {
     let builder = Arc::new(builder(limits));
     let handshakes = Arc::<TlsHandshakes>::default();
-    // Each connection has its own task, so that a panic affects only one.
+    // Each connection has its own task, so that a panic affects only that connection.
     let tasks = TaskTracker::new();
     let mut number = 0;
     while let Some(Some(connection)) = stopping.run_until_cancelled(incoming.recv()).await {
@@ -332,7 +334,7 @@ async fn serve(
         // HTTP/2 clients need no lingering close: they have the whole response before the
         // connection closes.
         if matches!(flushed, Ok(Ok(()))) && is_http1.load(Ordering::Relaxed) {
-            // Boxed, because most connections never use it.
+            // Box the future, because most connections never linger.
             stops.this.run_until_cancelled(Box::pin(linger(&io))).await;
         }
     }

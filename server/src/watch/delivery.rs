@@ -1,8 +1,8 @@
 //! Puts events into the queues of watch streams. This is the logic of a hub without tasks, clocks
 //! and locks, so that tests can control each step.
 //!
-//! New events arrive through [`Delivery::publish`], old ones from the history through
-//! [`Delivery::catch_up`]. Each client request has its own method.
+//! New events arrive through [`Delivery::publish`]. Old events are read from the history and arrive
+//! through [`Delivery::catch_up`]. Each kind of client request has its own method.
 //!
 //! `matched` is the last revision whose events were matched against the watchers: every synced
 //! watcher has all its events up to that revision in its queue. A progress notification may promise
@@ -30,8 +30,8 @@ const NO_WATCH: i64 = -1;
 /// Limits for the memory of a hub and its streams.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// The size at which a queue counts as full. It can exceed this by one payload, because the
-    /// events of a revision are never split.
+    /// The size at which a queue counts as full. A queue can exceed this size by one payload,
+    /// because the events of a revision are never split.
     pub queue_bytes: usize,
     /// If all queues together are larger than this, the limit for each queue is much lower, so that
     /// many slow streams can't exhaust the memory.
@@ -43,8 +43,8 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// The production limits. A queue holds as much as a healthy client reads in a few
-    /// milliseconds. All queues of a thread together take only a small part of a machine's memory.
+    /// The production limits. A healthy client can read a full queue in a few milliseconds. All
+    /// queues of a thread together take only a small part of a machine's memory.
     pub const fn new(fragment_bytes: usize) -> Self {
         Self {
             queue_bytes: 1 << 20,
@@ -89,7 +89,7 @@ pub struct Counts {
 pub struct Delivery {
     registry: Registry,
     sessions: Slab<Session>,
-    /// The revision up to which new events were matched.
+    /// The last revision whose events were matched against the watchers.
     matched: i64,
     limits: Limits,
     queued: Load,
@@ -148,7 +148,8 @@ impl Delivery {
     }
 
     /// Returns the next response of a stream and the number of its events, or the reason why the
-    /// server ended the stream. Otherwise returns `None` and wakes `waker` once there is a result.
+    /// server ended the stream. If neither is available yet, returns `None` and wakes `waker` once
+    /// there is a result.
     pub fn poll(&mut self, key: SessionKey, waker: &Waker) -> Option<Result<(Response, u64), End>> {
         let session = &mut self.sessions[key as usize];
         if let Some(end) = session.ended() {
@@ -166,7 +167,7 @@ impl Delivery {
         Some(Ok((response, load.events)))
     }
 
-    /// Whether the client has read enough responses to send another request.
+    /// Whether the client has read enough responses for the server to accept another request.
     pub fn has_capacity(&self, key: SessionKey) -> bool {
         self.sessions[key as usize].queued_bytes() < self.queue_limit()
     }
@@ -192,7 +193,7 @@ impl Delivery {
         }
     }
 
-    /// Ends the streams that have a watcher that is catching up.
+    /// Ends every stream in which a watcher is catching up.
     pub fn end_catching_up(&mut self, end: End) {
         for watcher in self.registry.catching_up_in(i64::MIN, i64::MAX) {
             let session = self.registry.get(watcher).watch.session;
@@ -202,7 +203,7 @@ impl Delivery {
     }
 
     /// Handles a create request. `permission` is the result of the permission check, and `revision`
-    /// the store's current one. Returns whether a watch was created.
+    /// is the store's current revision. Returns whether a watch was created.
     pub fn create(
         &mut self,
         key: SessionKey,
@@ -264,7 +265,7 @@ impl Delivery {
         Ok(id)
     }
 
-    /// Cancels the watches that are no longer permitted, if users or roles have changed in `view`.
+    /// If users or roles have changed in `view`, cancels the watches that are no longer permitted.
     /// The check uses the newest state, because a watch may have been created under permissions
     /// that are newer than `view`.
     pub fn check_permissions(&mut self, view: &ReadView, newest: impl FnOnce() -> Arc<ReadView>) {
@@ -323,8 +324,8 @@ impl Delivery {
         }
     }
 
-    /// Sends the periodic progress notification to the watches of a stream that requested it and
-    /// received no event since the last tick.
+    /// Sends the periodic progress notifications of a stream. A watch gets a notification if it has
+    /// `progress_notify` set and has received no event since the last tick.
     pub fn tick(&mut self, key: SessionKey) {
         let watchers: Vec<_> = self.sessions[key as usize]
             .watches

@@ -15,8 +15,8 @@ use sternpost_storage::{Event, Fault, ReadView};
 /// The number of the field `events` in a `WatchResponse`.
 const EVENTS_FIELD: u32 = 11;
 
-/// The maximum size of the other fields, for deciding where to split a response: IDs, revision and
-/// term in the header, and the watch ID.
+/// The maximum size of the fields before `events`, used to decide where to split a response. These
+/// fields are the watch ID and the header, which holds IDs, the revision and the term.
 const FIELDS_BEFORE_EVENTS_BYTES: usize = 64;
 
 /// A response in the queue of its stream.
@@ -196,7 +196,7 @@ impl<'a> EventBatch<'a> {
     }
 }
 
-/// Encoded events for one watcher, whose bytes other watchers may share.
+/// Encoded events for one watcher. Other watchers may share the same bytes.
 #[derive(Clone, Default)]
 pub struct Payload {
     /// The event list of each response.

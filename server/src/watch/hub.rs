@@ -1,4 +1,5 @@
-//! Follows the feed of applied changes and serves the watch streams, with one task per RPC thread.
+//! A hub is a task that follows the feed of applied changes and serves watch streams. Each RPC
+//! thread has one hub.
 //!
 //! A stream lives on the thread of its connection, and so does its hub. Events therefore don't have
 //! to cross threads for each watcher. The lock around [`Delivery`] is never contended. It only
@@ -30,8 +31,8 @@ const TURN_REVISIONS_MAX: usize = 1000;
 /// The maximum number of bytes in a turn, so that a turn is short and a slow stream costs little.
 const TURN_BYTES_MAX: usize = 1 << 20;
 
-/// A watcher that is fewer revisions behind than this is served on the hub's thread, because recent
-/// revisions are still in memory.
+/// If a watcher is behind by fewer than this many revisions, it is served on the hub's thread,
+/// because recent revisions are still in memory.
 const INLINE_REVISIONS_MAX: i64 = 64;
 
 /// If there is no leader for this many election timeouts, streams that require a leader end.
@@ -249,7 +250,7 @@ impl Hub {
         }
     }
 
-    /// When to end the streams that require a leader, unless one is elected first.
+    /// When to end the streams that require a leader, unless a leader is elected first.
     fn deadline(&self, leadership: &Receiver<Leadership>) -> Option<Instant> {
         let leaderless = leadership.borrow().leader.is_none();
         leaderless

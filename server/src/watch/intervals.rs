@@ -1,4 +1,4 @@
-//! An interval tree that finds all key ranges that contain a key.
+//! An interval tree for finding all key ranges that contain a given key.
 //!
 //! It is a treap, ordered by the start of the ranges. Each node stores the greatest end in its
 //! subtree, so a lookup skips subtrees that end before the key. Insertion and removal take
@@ -41,7 +41,7 @@ struct Node {
     widest: u32,
 }
 
-/// A set of distinct ranges, each with a number that the caller assigns to identify it.
+/// A set of distinct ranges, each identified by a number that the caller assigns.
 pub struct Intervals {
     nodes: Vec<Node>,
     free: Vec<u32>,
@@ -61,7 +61,7 @@ impl Default for Intervals {
 }
 
 impl Intervals {
-    /// The number of a range, if it is in the set.
+    /// The number that identifies a range, if the range is in the set.
     pub fn get(&self, start: &[u8], end: &End) -> Option<u32> {
         let mut at = self.root;
         while at != NIL {
@@ -315,7 +315,8 @@ mod tests {
         }
     }
 
-    /// Ten thousand ranges in ascending order, which is the worst case for an unbalanced tree.
+    /// Inserts ten thousand ranges in ascending order, which is the worst case for an unbalanced
+    /// tree.
     #[test]
     fn tree_stays_shallow_with_sorted_inserts() {
         fn depth(tree: &Intervals, at: u32) -> usize {

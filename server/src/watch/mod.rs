@@ -6,10 +6,10 @@
 //! once, and each stream's [`session`] queues a reference to these bytes. A [`stream`] is the
 //! asynchronous side of a session, and `api/watch.rs` connects it to gRPC.
 //!
-//! Every watcher receives every event of its keys from its start revision on: in order, exactly
-//! once, and all events of a revision together. A watcher that starts in the past, or whose
-//! stream's queue is full, is served from the history until it has caught up. Neither the apply
-//! thread nor a hub ever waits for a client.
+//! Every watcher receives every event of its keys from its start revision on. The events arrive in
+//! order and exactly once, and all events of a revision arrive together. A watcher is behind if it
+//! starts in the past or if its stream's queue fills up. It is then served from the history until
+//! it has caught up. Neither the apply thread nor a hub ever waits for a client.
 
 pub mod delivery;
 pub mod encode;

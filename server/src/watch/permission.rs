@@ -1,5 +1,5 @@
 //! Permissions of watches. A watch is cancelled when its user loses the permission. etcd keeps such
-//! a watch running, so the user would see all changes for as long as the stream lives
+//! a watch running, so with etcd the user sees all changes for as long as the stream lives
 //! (docs/compat.md).
 
 use crate::{

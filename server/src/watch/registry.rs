@@ -1,7 +1,7 @@
 //! A hub's watchers and the index that matches events to them. Uses no clocks or channels.
 //!
-//! Watchers with the same key or range form a group, so an event is matched against distinct ranges
-//! instead of watchers. A watcher is in one of three states:
+//! Watchers with the same key or range form a group, so an event is matched once per distinct range
+//! instead of once per watcher. A watcher is in one of three states:
 //!
 //! - Synced: all events matched so far are in its queue. New events reach it through its group.
 //! - Catching up: it needs events from the history, and takes turns with other watchers.
@@ -60,7 +60,7 @@ impl Selector {
     }
 }
 
-/// The requested form of the events. Watchers of a group with the same form share the encoded
+/// The requested form of the events. Within a group, watchers with the same form share the encoded
 /// bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Form {
@@ -134,7 +134,7 @@ pub struct Registry {
 }
 
 impl Registry {
-    /// Adds a watch, either as synced or to catch up from its `next_revision`.
+    /// Adds a watch. Unless `synced` is set, the watch first catches up from its `next_revision`.
     pub fn insert(&mut self, watch: Watch, synced: bool) -> WatcherKey {
         let slot = self.watchers.insert(Watcher {
             watch,
@@ -161,7 +161,7 @@ impl Registry {
         &self.watchers[key as usize]
     }
 
-    /// Returns a watcher, to update what was sent to it.
+    /// Returns a watcher, so that the caller can record what was sent to it.
     pub fn get_mut(&mut self, key: WatcherKey) -> &mut Watcher {
         &mut self.watchers[key as usize]
     }
@@ -242,8 +242,7 @@ impl Registry {
         !self.turns.is_empty()
     }
 
-    /// The watchers that are catching up and whose next revision is in `from..=to`, in order of
-    /// that revision.
+    /// The watchers that are catching up from a revision in `from..=to`, sorted by that revision.
     pub fn catching_up_in(&self, from: i64, to: i64) -> Vec<WatcherKey> {
         if from > to {
             return Vec::new();
@@ -337,8 +336,8 @@ impl Index {
         GroupSlot { group, position }
     }
 
-    /// Removes a watcher from its group. Returns the watcher that was moved to its position, if
-    /// any.
+    /// Removes a watcher from its group. If another watcher was moved into the vacated position,
+    /// returns that watcher.
     fn leave(&mut self, group_slot: GroupSlot) -> Option<WatcherKey> {
         let group = &mut self.groups[group_slot.group as usize];
         group.members.swap_remove(group_slot.position as usize);
@@ -374,8 +373,9 @@ impl Index {
         group
     }
 
-    /// Returns the matching groups in the order of their first event. For the same event, the group
-    /// of the exact key comes first, then the ranges in order.
+    /// Returns the matching groups in the order of their first event. If several groups have the
+    /// same first event, the group for the exact key comes first, followed by the range groups in
+    /// the order of their ranges.
     fn match_events(&mut self, events: &[&Event]) -> Vec<Hits> {
         let mut touched = Vec::new();
         let Self {

@@ -44,8 +44,8 @@ pub struct Session {
 
 struct Queued {
     response: Response,
-    /// The additional memory that this response needs. Bytes that it shares with the response
-    /// before it count only once.
+    /// The additional memory that this response needs. Bytes that are shared with the previous
+    /// response aren't counted again.
     cost: usize,
     events: u64,
 }
@@ -87,7 +87,7 @@ impl Session {
         self.queued_bytes
     }
 
-    /// The size and the number of events of the queued responses.
+    /// The total size of the queued responses, and how many events they contain.
     pub fn load(&self) -> Load {
         Load {
             bytes: self.queued_bytes,

@@ -1,7 +1,7 @@
 //! The asynchronous side of a watch stream: receives requests, returns responses, and sends
 //! periodic progress notifications.
 //!
-//! There is no task for each stream. The connection polls the stream when it can send a response,
+//! A stream doesn't have its own task. The connection polls the stream when it can send a response,
 //! and each poll also handles requests. So a client that doesn't read its responses can't make the
 //! server work or allocate memory for it.
 
@@ -32,7 +32,8 @@ use pb::{watch_create_request::FilterType, watch_request::RequestUnion};
 /// The stream checks for a new request after this many responses, so that requests don't starve.
 const RESPONSES_PER_REQUEST: u32 = 16;
 
-/// Requests that are handled in one poll, so that other connections aren't delayed.
+/// The maximum number of requests handled in one poll. The limit keeps a stream from delaying other
+/// connections.
 const REQUESTS_PER_POLL: u32 = 64;
 
 /// The approximate memory of a watch.
@@ -299,7 +300,7 @@ impl Ticker {
         ticked
     }
 
-    /// Moves the next tick to the future, and skips those that were missed.
+    /// Skips the missed ticks, so that the next tick lies in the future.
     fn skip_missed(&mut self) {
         let late = Instant::now().saturating_duration_since(self.next);
         if !late.is_zero() {

@@ -1,4 +1,4 @@
-//! Measures how long sending watch responses takes, for etcd's send-loop histograms.
+//! Measures how long it takes to send watch responses, for etcd's send-loop histograms.
 //!
 //! The clock is read once per burst instead of once per response, because hundreds of watchers of
 //! one key get their responses together. As in etcd, the time includes waiting for the client.

@@ -55,8 +55,9 @@ impl Quota {
         }
     }
 
-    /// The members whose alarm can be cleared: this member, if its store is far enough below the
-    /// limit. The leader also returns removed members, which can't clear their own alarms.
+    /// Returns the members whose alarms can be cleared. This member is included if its store is far
+    /// enough below the limit. On the leader, removed members are included too, because they can't
+    /// clear their own alarms.
     fn clearable_alarms(&self) -> Vec<u64> {
         let member = &self.proposer.member;
         let view = member.node.reads().view();
@@ -81,7 +82,7 @@ mod tests {
     use std::sync::Arc;
     use sternpost_config::Config;
 
-    /// The members whose alarms this one would clear.
+    /// The members whose alarms the member under test would clear.
     async fn clearable(quota_backend_bytes: i64) -> Vec<u64> {
         let config = Config {
             quota_backend_bytes,

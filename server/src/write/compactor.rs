@@ -1,4 +1,5 @@
-//! Compactions: on request, and automatically on the leader, either periodic or by revision.
+//! Compacts the store on request. The leader also compacts automatically, in either periodic or
+//! revision mode.
 
 use super::propose::Proposer;
 use crate::{actor::Actor, error::ApiError};
@@ -9,10 +10,10 @@ use tokio::time::Instant;
 
 /// How often the compaction by revision runs.
 const REVISION_INTERVAL: Duration = Duration::from_secs(5 * 60);
-/// The maximum interval of the periodic compaction. With a longer retention period, it still runs
-/// this often.
+/// The maximum interval of the periodic compaction. Even if the retention period is longer, the
+/// compaction runs this often.
 const PERIODIC_INTERVAL_MAX: Duration = Duration::from_secs(60 * 60);
-/// How often the periodic compaction samples the current revision per compaction interval.
+/// How many times per interval the periodic compaction samples the current revision.
 const SAMPLES: u32 = 10;
 
 /// Compacts according to the flags until the server stops.

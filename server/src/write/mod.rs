@@ -1,5 +1,6 @@
-//! Proposing writes to the raft log: request size, deadline and quota. This module also contains
-//! the automatic compaction, and the automatic reset of the NOSPACE alarm.
+//! Proposes writes to the raft log, and enforces their size limit, their deadline and the quota.
+//! This module also contains the automatic compaction, and the automatic reset of the NOSPACE
+//! alarm.
 
 mod auto_disarm;
 pub mod compactor;

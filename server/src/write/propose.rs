@@ -1,5 +1,5 @@
-//! Proposes validated requests and waits until they are applied. This includes the size limit, the
-//! request ID and the deadline.
+//! Proposes validated requests and waits until they are applied. This module also checks the size
+//! limit, assigns the request ID and enforces the deadline.
 //!
 //! The command is encoded once, in [`sternpost_raft::RaftNode::propose`]. Keys and values are not
 //! copied here.
@@ -86,9 +86,9 @@ fn size_in_etcd(id: u64, verb: &Verb) -> usize {
 /// A command, paired with the request kind under which the metrics count it.
 pub type Counted<C> = (RequestKind, C);
 
-/// Records the metrics of a proposal. The proposal counts as pending until this guard is dropped,
-/// and then as failed unless `applied` is set. So a proposal also counts as failed if the client
-/// disconnects and the future is dropped.
+/// Records the metrics of a proposal. The proposal counts as pending until this guard is dropped.
+/// It then counts as failed, unless `applied` is set. So a proposal also counts as failed if the
+/// client disconnects and the future is dropped.
 struct Pending<'a> {
     member: &'a Member,
     kind: RequestKind,
@@ -142,9 +142,9 @@ impl Proposer {
         }
     }
 
-    /// Waits for a permit for a write whose response contains values. The values are copied when
-    /// the command is applied, and their size is not known before. The caller keeps the permit
-    /// until it has the response.
+    /// Waits for a permit. A write needs one if its response contains values. The values are copied
+    /// when the command is applied, and their size is not known in advance. The caller keeps the
+    /// permit until it has the response.
     pub async fn acquire_response_permit(
         &self,
         actor: &Actor,
@@ -313,8 +313,9 @@ mod tests {
 
     #[test]
     fn request_size_matches_etcd_log_entry() {
-        // Measured with etcd 3.7.1 and a member ID that ends in 0xa040: with a key of one byte,
-        // 1,572,839 bytes is the largest value that --max-request-bytes=1572864 accepts.
+        // Measured with etcd 3.7.1 and a member ID that ends in 0xa040: with
+        // --max-request-bytes=1572864 and a one-byte key, the largest accepted value has 1,572,839
+        // bytes.
         let id = 0xa040_u64 << 48;
         let put = |value| {
             Verb::Put(PutRequest {
@@ -335,8 +336,8 @@ mod tests {
         assert_eq!(second, first + 1);
     }
 
-    /// The IDs must be unique even if the clock is the same at each start. Otherwise a command from
-    /// before a restart, applied late, could answer a new request.
+    /// The IDs must be unique even if the clock is the same at each start. Otherwise a command that
+    /// was proposed before a restart and applied after it could be mistaken for a new request.
     #[test]
     fn request_ids_never_repeat() {
         let mut seen = std::collections::HashSet::new();

@@ -1,8 +1,9 @@
 //! The backend quota and the NOSPACE alarm.
 //!
 //! The state machine stores the alarms but doesn't check sizes, because the size of the store
-//! differs between members. So each member checks the quota here: before a proposal, and again
-//! after it was applied. The second check can only replace the response with an error.
+//! differs between members. So each member checks the quota here: before it proposes a command, and
+//! again after the command is applied. The second check can't undo the write. It can only replace
+//! the response with an error.
 
 use super::propose::Proposer;
 use crate::{actor::Actor, error::ApiError};
@@ -76,8 +77,8 @@ impl Quota {
         self.limit.0
     }
 
-    /// Rejects a request that would exceed the quota. In that case, it also raises the NOSPACE
-    /// alarm, which blocks all requests that need space, on every member.
+    /// Rejects a request that would exceed the quota. In that case, also raises the NOSPACE alarm,
+    /// which makes every member reject requests that need space.
     pub async fn check(&self, cost: u64) -> Result<(), ApiError> {
         if cost == 0 || !self.exceeds(cost) {
             return Ok(());

@@ -2,7 +2,7 @@ use super::*;
 use crate::memory::MemoryBudget;
 use tokio::time::timeout;
 
-/// A response of this size that its client doesn't read.
+/// Simulates a response of `bytes` bytes that the client doesn't read.
 async fn unsent_response(pool: &ReadPool, class: ReadClass, bytes: u64) -> ResponseReservation {
     let read = move || ((), bytes);
     let memory = ConnectionMemory::default();
@@ -38,9 +38,9 @@ async fn result_is_charged_until_its_reservation_is_dropped() {
     assert_eq!(free(&pool.long), all);
 }
 
-/// A response that its client doesn't read occupies the budget of its read class until a timeout.
-/// If that timeout restarted for each waiting read, one client could delay all lists. It could also
-/// delay a new leader, which has to read the leases.
+/// If a client doesn't read its response, the response occupies the budget of its read class until
+/// a timeout. If that timeout restarted for each waiting read, one client could delay all list
+/// requests. That client could also delay a new leader, which has to read the leases.
 #[tokio::test]
 async fn stalled_client_does_not_block_other_reads() {
     let pool = ReadPool::new();
@@ -56,7 +56,7 @@ async fn stalled_client_does_not_block_other_reads() {
         begun.elapsed() < SLOW_CLIENT_AFTER,
         "other read classes must not wait for the unread response"
     );
-    // The next long read has to wait once. Those after it don't.
+    // Only the next long read has to wait. Later reads don't.
     unsent_response(&pool, ReadClass::Long, 1 << 20).await;
     let begun = Instant::now();
     for _ in 0..5 {

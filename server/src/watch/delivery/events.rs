@@ -1,5 +1,5 @@
-//! Queues events for watchers: new ones when they are published, old ones in batches from the
-//! history.
+//! Queues events for watchers. New events are queued when they are published, and old events are
+//! read from the history in batches.
 
 use super::Delivery;
 use crate::watch::{
@@ -11,7 +11,8 @@ use std::{collections::HashMap, sync::Arc};
 use sternpost_raft::Published;
 use sternpost_storage::{Event, ReadView, RevisionEvents};
 
-/// A cache of encoded payloads, keyed by form and first event, so that watchers can share them.
+/// A cache of encoded payloads, keyed by form and first event, so that watchers can share the
+/// payloads.
 type Memo = Vec<((Form, usize), Payload)>;
 
 impl Delivery {
@@ -79,8 +80,8 @@ impl Delivery {
         self.members = members;
     }
 
-    /// Queues the events in `hits` that a watcher has not received yet. Returns false if the queue
-    /// is full.
+    /// Queues the events in `hits` for a watcher, except for those that it has already received.
+    /// Returns false if the queue is full.
     fn send(
         &mut self,
         key: WatcherKey,
@@ -149,16 +150,16 @@ impl Delivery {
     }
 
     /// Selects the next watcher to serve from the history, and returns the first revision that it
-    /// needs. Watchers that need compacted revisions must have been cancelled before: see
+    /// needs. Watchers that need compacted revisions must be cancelled first, with
     /// [`Delivery::cancel_compacted`].
     pub fn next_turn(&mut self) -> Option<i64> {
         let watcher = self.registry.next_turn()?;
         Some(self.registry.get(watcher).watch.next_revision)
     }
 
-    /// Delivers events that were read from the history. `history` contains all revisions from
-    /// `from` to its last one. If it is empty, there are no events up to the revision of `view`.
-    /// Watchers that have caught up become synced.
+    /// Delivers events that were read from the history. `history` starts at revision `from` and has
+    /// no gaps. If `history` is empty, there are no events up to the revision of `view`. Watchers
+    /// that have caught up become synced.
     pub fn catch_up(&mut self, from: i64, history: &[RevisionEvents], view: &ReadView) {
         let to = history.last().map_or(view.revision(), |last| last.revision);
         let due = self.registry.catching_up_in(from, to);

@@ -1,5 +1,5 @@
-//! Tests of the delivery on an in-memory state machine. The test controls in which order the hub
-//! and the clients proceed.
+//! Tests of `Delivery` on an in-memory state machine. The test controls in which order the hub and
+//! the clients proceed.
 
 mod golden;
 mod handover;
@@ -109,8 +109,8 @@ impl World {
         self.delivery.skip_to(revision);
     }
 
-    /// Replaces the store by a copy, like a member that installs a snapshot after it has missed
-    /// changes.
+    /// Replaces the store with a copy. This simulates a member that has missed changes and installs
+    /// a snapshot.
     fn install(&mut self) {
         if self.machine.applied().is_none() {
             return;
