@@ -73,7 +73,7 @@ async fn some_are_killed(size: usize, count: usize, test: u64) {
     for round in 0..number("STERNPOST_CLUSTER_ROUNDS", ROUNDS) {
         let leader = cluster.wait_leader().await;
         let mut members: Vec<usize> = (0..size).collect();
-        members.shuffle(&mut StdRng::seed_from_u64(SEED ^ round));
+        members.shuffle(&mut StdRng::seed_from_u64(seed ^ round));
         if run.one_in(2) {
             // Include the leader.
             members.retain(|nth| *nth != leader);

@@ -195,7 +195,12 @@ pub async fn next_piece(
     let own = reader.clone();
     let next = move || -> Result<_, ApiError> {
         let mut throttle = Throttle::new(&own);
-        let piece = export.next(&mut || throttle.pause())?;
+        // The first pass sends nothing, so it keeps only one core busy.
+        let pause = match export.bytes() {
+            0 => Throttle::pause_if_saturated,
+            _ => Throttle::pause,
+        };
+        let piece = export.next(&mut || pause(&mut throttle))?;
         Ok((export, piece))
     };
     reader.pool.run(ReadClass::Snapshots, next).await?

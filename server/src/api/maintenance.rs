@@ -140,7 +140,8 @@ async fn alarm_checked(
     })
 }
 
-/// The active alarms of one type, or of all types for `NONE`, from all members.
+/// Returns the active alarms of all members. Unless `kind` is `NONE`, only alarms of that type are
+/// included.
 async fn active_alarms(services: &Services, kind: i32) -> Result<Vec<pb::AlarmMember>, ApiError> {
     services.reader.read_index().await?;
     let view = services.member.node.reads().view();

@@ -310,8 +310,8 @@ async fn read_leases(leases: &Leases, view: Arc<ReadView>) -> Option<Vec<LeaseIn
     read.and_then(|leases| leases.map_err(ApiError::from)).ok()
 }
 
-/// Proposes to revoke an expired lease. The entry only takes effect in the same term, because the
-/// next leader may have renewed the lease since.
+/// Proposes to revoke an expired lease. The entry takes effect only if it is written in `term`. In
+/// a later term, the new leader may already have renewed the lease.
 async fn revoke(leases: Arc<Leases>, id: i64, term: u64) -> Done {
     let revoke = Verb::LeaseRevoke(LeaseRevoke {
         id,

@@ -107,17 +107,17 @@ impl Leases {
         }
     }
 
-    /// Whether the next leader will respect a renewal that is confirmed now. It will if a quorum
-    /// has confirmed this leader within the last election timeout, because a new leader extends all
-    /// leases by one election timeout from its election.
+    /// Whether the next leader will honor a renewal that succeeds now. A new leader extends all
+    /// leases by one election timeout, counted from its election. So a renewal is safe if a quorum
+    /// has confirmed the current leader within the last election timeout.
     fn is_renewal_safe(&self) -> bool {
         self.member
             .node
             .is_confirmed_within(self.member.config.election_timeout)
     }
 
-    /// The remaining microseconds and the granted TTL in seconds, or `None` if the lease doesn't
-    /// exist. When this function returns a lease, its keys can be read on this member.
+    /// Returns the remaining microseconds and the granted TTL in seconds, or `None` if the lease
+    /// doesn't exist. If the result is `Some`, the lease's keys can already be read on this member.
     pub async fn remaining(&self, actor: &Actor, id: i64) -> Result<Option<(i64, i64)>, ApiError> {
         self.member
             .check_permission(actor, |rights| rights.login())?;
@@ -161,7 +161,7 @@ impl Leases {
             }
             if remaining.is_some() {
                 // A revocation is visible in the store, and to watchers, a moment before the
-                // countdown follows it.
+                // countdown removes the lease.
                 let known = self.member.node.reads().view().lease(LeaseId(id))?;
                 return Ok(known.and(remaining));
             }

@@ -134,7 +134,8 @@ impl LeadershipView {
                 Ok(Err(_)) => return,
                 Err(_elapsed) => {}
             }
-            // Streams get the new token from now on. They only start while there is a leader.
+            // Cancel the old token and install a new one for future streams. Those streams can only
+            // start while there is a leader.
             std::mem::take(&mut *self.leader_loss.lock()).cancel();
             if leadership
                 .wait_for(|now| now.leader.is_some())
