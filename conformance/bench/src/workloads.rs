@@ -131,6 +131,16 @@ pub const WORKLOADS: &[Workload] = &[
         ],
     },
     Workload {
+        name: "range-1",
+        load: "Linearizable gets of a missing key by 1 client",
+        before: None,
+        arguments: "--conns=1 --clients=1 range k --consistency=l --total=10000",
+        operations: 10_000,
+        paced: false,
+        floor: Some(Floor::Answer),
+        limits: HALF_THE_CPU,
+    },
+    Workload {
         name: "range-lin",
         load: "Linearizable gets of a missing key by 1,000 clients",
         before: None,

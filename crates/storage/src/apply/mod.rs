@@ -34,8 +34,8 @@ const FEATURE_LEVEL_MAX: u32 = 1;
 pub(crate) fn entry(writer: &mut Writer, entry: &Entry) -> Result<Applied, Fault> {
     if let EntryPayload::Command(command) = &entry.payload
         && let Some(Verb::Txn(request)) = &command.verb
-        && txn::reads_old_revision(request)
         && writer.overlay.changes().len() > 0
+        && txn::reads_old_revision(request)
     {
         // Reads at an old revision see only the engine, so write the pending changes first.
         writer.write_out()?;

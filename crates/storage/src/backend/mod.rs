@@ -22,13 +22,21 @@ pub(crate) use open::{open, open_read_only};
 pub(crate) use rocks::Rocks;
 pub use rocks_options::start_engine_threads;
 
-use crate::{error::Fault, schema::Family};
+use crate::{
+    error::Fault,
+    schema::{Family, rows::Header},
+};
 use std::{path::Path, sync::Arc};
 
 /// A consistent state of the four column families.
 pub(crate) trait Read: Send + Sync {
     /// Passes the value of `key` to `found`, without copying it. Returns whether the key exists.
     fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, Fault>;
+
+    /// The header of a key's current version, if it is known without a lookup.
+    fn cached_header(&self, _key: &[u8]) -> Option<Header> {
+        None
+    }
 
     /// Returns a scan of the keys in `[from, until)`, positioned at the first
     /// one. `None` means no upper bound.

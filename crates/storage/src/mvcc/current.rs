@@ -24,6 +24,12 @@ pub(crate) fn get<T>(
     values: Values,
     take: impl FnOnce(Version<'_>) -> T,
 ) -> Result<Option<T>, Fault> {
+    if values == Values::Skip
+        && let Some(header) = read.cached_header(key)
+    {
+        let value = &[];
+        return Ok(Some(take(Version { key, header, value })));
+    }
     let mut take = Some(take);
     let mut result = Ok(None);
     let mut in_log = None;

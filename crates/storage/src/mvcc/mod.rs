@@ -10,6 +10,7 @@ pub(crate) mod count;
 pub(crate) mod current;
 pub(crate) mod digest;
 pub(crate) mod hash;
+mod header_cache;
 pub(crate) mod history;
 #[cfg(test)]
 mod metered;

@@ -7,13 +7,13 @@
 //! all `ver` rows are needed only for reads at an old revision. The writer
 //! commits the batch to the engine before it applies an entry with such a read.
 
-use super::prefetched_keys::PrefetchedKeys;
+use super::{header_cache::HeaderCache, prefetched_keys::PrefetchedKeys};
 use crate::{
     backend::{Read, Scan, WriteBatch},
     error::Fault,
     schema::{
         Family,
-        rows::{LARGE_VALUE_BYTES, LOG_KEY_BYTES},
+        rows::{Header, LARGE_VALUE_BYTES, LOG_KEY_BYTES},
     },
 };
 use bytes::Bytes;
@@ -33,14 +33,22 @@ pub(crate) struct Overlay {
     meta: BTreeMap<Bytes, ValuePosition>,
     /// The `log` rows with large values. Used only for lookups: a scan would miss the other rows.
     large: BTreeMap<Bytes, ValuePosition>,
+    /// Unlike the other fields, this one is kept from batch to batch.
+    headers: HeaderCache,
 }
 
 impl Overlay {
-    /// Puts a `cur` row. Returns the size of its value.
-    pub(crate) fn put_current(&mut self, key: &Bytes, value: impl FnOnce(&mut Vec<u8>)) -> usize {
+    /// Puts a `cur` row, whose value starts with `header`. Returns the size of its value.
+    pub(crate) fn put_current(
+        &mut self,
+        key: &Bytes,
+        header: &Header,
+        value: impl FnOnce(&mut Vec<u8>),
+    ) -> usize {
         let position = self
             .batch
             .put_with(Family::Cur, |out| out.extend_from_slice(key), value);
+        self.headers.insert(key, *header);
         let bytes = position.len();
         self.current.insert(key.clone(), Some(position));
         bytes
@@ -49,6 +57,7 @@ impl Overlay {
     /// Deletes a `cur` row.
     pub(crate) fn delete_current(&mut self, key: &Bytes) {
         self.batch.delete(Family::Cur, key);
+        self.headers.remove(key);
         self.current.insert(key.clone(), None);
     }
 
@@ -151,6 +160,10 @@ impl Read for Pending<'_> {
             }
             None => self.base.get(family, key, found),
         }
+    }
+
+    fn cached_header(&self, key: &[u8]) -> Option<Header> {
+        self.overlay.headers.get(key)
     }
 
     fn scan<'a>(

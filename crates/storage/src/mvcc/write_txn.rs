@@ -192,8 +192,7 @@ impl<'w> WriteTxn<'w> {
         header: &Header,
         old: Option<Header>,
     ) {
-        let overlay = &mut self.writer.overlay;
-        let row_bytes = overlay.put_current(key, |out| {
+        let row_bytes = self.writer.overlay.put_current(key, header, |out| {
             rows::encode_current(out, header, CurrentValue::of(value));
         });
         let change = LogChange::Put {

@@ -29,7 +29,7 @@ impl Fixture {
     fn create(&mut self, key: &[u8]) {
         if self.keys.insert(key.to_vec()) {
             let key = &Bytes::copy_from_slice(key);
-            let bytes = self.overlay.put_current(key, |_| {});
+            let bytes = self.overlay.put_current(key, &Default::default(), |_| {});
             self.counts.created(key, bytes);
         }
     }
@@ -182,9 +182,9 @@ impl Fixture {
     fn create_large(&mut self, key: &[u8], bytes: usize) {
         assert!(self.keys.insert(key.to_vec()));
         let key = Bytes::copy_from_slice(key);
-        let bytes = self
-            .overlay
-            .put_current(&key, |row| row.resize(row.len() + bytes, 7));
+        let bytes = self.overlay.put_current(&key, &Default::default(), |row| {
+            row.resize(row.len() + bytes, 7)
+        });
         self.counts.created(&key, bytes);
     }
 
@@ -227,9 +227,9 @@ impl Fixture {
     /// Overwrites a key with a row of `bytes` bytes.
     fn rewrite(&mut self, key: &[u8], bytes: usize) {
         let key = Bytes::copy_from_slice(key);
-        let bytes = self
-            .overlay
-            .put_current(&key, |row| row.resize(row.len() + bytes, 7));
+        let bytes = self.overlay.put_current(&key, &Default::default(), |row| {
+            row.resize(row.len() + bytes, 7)
+        });
         self.counts.rewritten(&key, bytes);
     }
 
