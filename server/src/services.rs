@@ -11,7 +11,7 @@ use crate::{
     watch::hub::{HubOptions, Hubs},
     write::{compactor, propose::Proposer, quota::Quota},
 };
-use futures_util::FutureExt as _;
+use futures_util::{FutureExt as _, future::BoxFuture};
 use std::{panic::AssertUnwindSafe, sync::Arc};
 use sternpost_auth::{Passwords, Tokens};
 use sternpost_config::Config;
@@ -143,6 +143,11 @@ impl Services {
 
     /// Runs a task until the member stops.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        // Boxed, so that Tokio's task code isn't compiled once for each task.
+        self.spawn_boxed(task.boxed());
+    }
+
+    fn spawn_boxed(&self, task: BoxFuture<'static, ()>) {
         let stopping = self.member.stopping.clone();
         self.tasks.spawn(async move {
             let task = AssertUnwindSafe(stopping.run_until_cancelled_owned(task));

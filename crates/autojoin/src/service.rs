@@ -13,7 +13,7 @@ use tokio::{
     sync::{Notify, watch},
     time::Instant,
 };
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, service::Routes};
 
 /// After another process has called this service, surveys include its URL for this long, even if
 /// `--sternpost-join` doesn't list the URL.
@@ -68,9 +68,10 @@ impl JoinService {
         })
     }
 
-    /// The service for the peer listener.
-    pub fn server(self: &Arc<Self>) -> JoinServer<Self> {
-        JoinServer::from_arc(self.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
+    /// Adds this service to the routes of the peer listener.
+    pub fn add_to(self: &Arc<Self>, routes: Routes) -> Routes {
+        let server = JoinServer::from_arc(self.clone());
+        routes.add_service(server.max_decoding_message_size(MESSAGE_BYTES_MAX))
     }
 
     pub(crate) fn status(&self) -> PeerStatus {

@@ -26,10 +26,12 @@ impl PeerServices {
     /// Combines the consensus service and `Duties`. Adds `Join` if membership is automatic.
     pub fn new(services: &Arc<Services>, supervisor: Option<&Supervisor>) -> Self {
         let member = &services.member;
-        let mut services = tonic::service::Routes::new(member.node.peer_service())
+        let mut services = member
+            .node
+            .peer_service()
             .add_service(DutiesServer::new(DutiesService(services.clone())));
         if let Some(supervisor) = supervisor {
-            services = services.add_service(supervisor.service.server());
+            services = supervisor.service.add_to(services);
         }
         Self {
             router: services.into_axum_router(),

@@ -22,7 +22,7 @@ use std::{
     time::Duration,
 };
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
+    sync::{OwnedSemaphorePermit, Semaphore, oneshot},
     task::spawn_blocking,
     time::{Instant, sleep},
 };
@@ -105,13 +105,16 @@ impl ReadPool {
         let thread = self.classes[class as usize].clone().acquire_owned();
         let thread = thread.await.expect(NEVER_CLOSED);
         // If the caller is dropped, the read continues and keeps its permit until the end.
-        let done = spawn_blocking(move || {
+        let (sender, done) = oneshot::channel();
+        // Boxed, so that Tokio's task code isn't compiled once for each kind of read.
+        let task: Box<dyn FnOnce() + Send> = Box::new(move || {
             let result = read();
             drop(thread);
-            result
+            let _ = sender.send(result);
         });
-        done.await.map_err(|error| {
-            tracing::error!(%error, "read task failed");
+        spawn_blocking(task);
+        done.await.map_err(|_| {
+            tracing::error!("read task panicked or was cancelled; the request fails");
             ApiError::Stopped
         })
     }

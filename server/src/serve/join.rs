@@ -81,7 +81,10 @@ impl AutoJoin {
         drop((sockets.client, sockets.client_http));
         let mut signals = Signals::new(config.log_level)?;
         let mut listeners = PeerListeners::on(&Handle::current(), Limits::new(config));
-        let peers = tonic::service::Routes::new(candidate.service.server()).into_axum_router();
+        let peers = candidate
+            .service
+            .add_to(Default::default())
+            .into_axum_router();
         for (sockets, router) in [
             (sockets.peer, peers),
             (sockets.metrics, probes(metrics.clone())),

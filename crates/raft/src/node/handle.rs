@@ -18,12 +18,13 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use parking_lot::Mutex;
 use prost::DecodeError;
 use std::{ops::Range, sync::Arc, time::Duration};
-use sternpost_proto::internal::{Command, peer_server::PeerServer};
+use sternpost_proto::internal::Command;
 use sternpost_storage::{Applied, Fault, ReadHandle};
 use tokio::{
     runtime::Handle,
     sync::{oneshot, watch},
 };
+use tonic::service::Routes;
 
 /// One member's consensus, log and state machine. Cheap to clone. [`RaftNode::shutdown`] stops its
 /// threads.
@@ -252,8 +253,8 @@ impl RaftNode {
 
     /// The gRPC service for the peer listener. Its connections should be served on
     /// [`RaftNode::peer_runtime`].
-    pub fn peer_service(&self) -> PeerServer<PeerService> {
-        PeerService::new(self.inner.endpoint.clone())
+    pub fn peer_service(&self) -> Routes {
+        Routes::new(PeerService::new(self.inner.endpoint.clone()))
     }
 
     /// The runtime of the raft thread. A peer message that is read on it reaches openraft without a

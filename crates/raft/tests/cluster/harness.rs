@@ -267,7 +267,7 @@ impl Cluster {
             let listener = TcpListener::from_std(listener).unwrap();
             let served = tonic::transport::Server::builder()
                 .tcp_nodelay(true)
-                .add_service(service)
+                .add_routes(service)
                 .serve_with_incoming(TcpListenerStream::new(listener));
             served.await.unwrap();
         });

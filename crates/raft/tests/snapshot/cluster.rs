@@ -285,7 +285,7 @@ impl Cluster {
             let server = tonic::transport::Server::builder()
                 .initial_stream_window_size(4 << 20)
                 .initial_connection_window_size(8 << 20)
-                .add_service(service);
+                .add_routes(service);
             tokio::select! {
                 served = server.serve_with_incoming(incoming) => served.unwrap(),
                 _ = stopped => {}
