@@ -1,4 +1,5 @@
-//! The cost of the continuous archive, and the effect of a failing object store on puts.
+//! Measures the cost of the continuous archive, which uploads every change to an object store, and
+//! the effect of a failing object store on puts.
 
 use crate::budget::{Check, Limit};
 use crate::open_loop::{Calls, OpenLoopLoad};

@@ -23,12 +23,13 @@ const COLUMNS: [(&str, ReadValue<Sample>); 7] = [
     ("disk MiB", |sample| sample.disk_mib),
 ];
 
-/// The medians of a workload.
+/// The results of one workload: each server's medians over all rounds.
 struct Measured {
     case: &'static Workload,
     etcd: Sample,
     ours: Sample,
-    /// The medians of the null server, if the workload is also run against it.
+    /// The medians of the null server, which stores nothing and answers with constant bytes. `None`
+    /// if the workload is not run against that server.
     floor: Option<Sample>,
 }
 
@@ -68,8 +69,8 @@ pub fn section(options: &Options) -> Option<Section> {
     })
 }
 
-/// Measures etcd, Sternpost and the null server, whose results are called the floor. The three take
-/// turns, so that other load on the machine affects all of them.
+/// Measures etcd, Sternpost and the null server. The null server's cost is a lower bound, called
+/// the floor. The three servers take turns, so that other load on the machine affects all of them.
 fn measure(case: &'static Workload, rounds: usize) -> Measured {
     let mut samples = [Vec::new(), Vec::new()];
     let mut floors = Vec::new();

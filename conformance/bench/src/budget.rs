@@ -1,4 +1,4 @@
-//! Limits for measured values. A run reports each limit that it misses.
+//! Limits for measured values. A run reports each value that is outside its limit.
 
 /// A limit for a measured value.
 #[derive(Clone, Copy, Debug)]
@@ -10,7 +10,8 @@ pub enum Limit {
 }
 
 impl Limit {
-    /// Whether the value is within the limit. NaN, which stands for a missing value, never is.
+    /// Whether the value is within the limit. Returns false for NaN, which stands for a missing
+    /// value.
     #[must_use]
     pub fn met(self, value: f64) -> bool {
         match self {

@@ -18,14 +18,15 @@ const MISSED: u64 = 200_000;
 const KEYS: u64 = 50_000;
 /// Writes per second before and during the catch-up.
 const RATE: u64 = 2000;
-/// Length of the window before the catch-up. Its latencies are the baseline.
+/// How long writes are measured before the catch-up. Their latencies are the baseline.
 const WINDOW_SECS: u64 = 10;
 /// Time limit for the catch-up.
 const LIMIT: Duration = Duration::from_secs(600);
 /// Connections to the leader.
 const CONNECTIONS: usize = 10;
 
-/// How the follower catches up, and the flag that forces both servers to do it that way.
+/// The two ways in which the follower can catch up: from the log or from a snapshot. Each comes
+/// with the flag that forces etcd and Sternpost to use it.
 const MODES: [(&str, &str); 2] = [
     ("log", "--snapshot-count=10000000"),
     ("snapshot", "--snapshot-count=10000"),
@@ -136,7 +137,8 @@ async fn measure(kind: Kind, flag: &str, options: &Options) -> Sample {
     let follower_sampler = Sampler::start(cluster.member(follower).pid());
     wait_caught_up(&cluster, leader, follower).await;
     let took = begun.elapsed();
-    // After a short catch-up, measure for the rest of the window, to have enough writes.
+    // If the catch-up was shorter than the window, keep measuring until the window ends, so that
+    // there are enough latency samples.
     tokio::time::sleep(window.saturating_sub(took)).await;
     let end = Instant::now();
     let mut meanwhile = paced.window(begun, end).await;

@@ -12,7 +12,7 @@ use sternpost_conformance::target::Kind;
 use sternpost_conformance::usage;
 
 const MEMBERS: usize = 3;
-/// Fills the store before the workloads.
+/// The arguments with which etcd's `benchmark` tool fills the store before the workloads.
 const FILL: &str = "--conns=50 --clients=200 put --key-size=8 --sequential-keys --key-space-size=10000 --total=10000 --val-size=256";
 
 /// A workload of the benchmark tool.

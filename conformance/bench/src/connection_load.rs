@@ -31,8 +31,9 @@ const HANDSHAKES: u64 = 1;
 /// Connections that exchange HTTP/2 settings and then stay idle.
 const IDLE_CONNECTIONS: usize = 10_000;
 /// The number of connections that send garbage, and the interval at which each reconnects. A
-/// connection sends until the server closes it. Without the interval, the section would measure how
-/// the hypervisor throttles a virtual machine that uses its whole CPU share.
+/// connection sends until the server closes it. Without the interval, the reconnects would use the
+/// virtual machine's whole CPU share, and the section would measure only the hypervisor's
+/// throttling.
 const GARBAGE_CONNECTIONS: usize = 200;
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
 /// Bytes of garbage per connection.
@@ -120,8 +121,8 @@ pub async fn idle_and_malformed(options: &Options) -> Section {
     table.section("Effect of idle and malformed connections on other clients")
 }
 
-/// Measures the baseline: one core is kept busy, but sends no requests. Even that affects the
-/// clients, because cores share caches and execution units.
+/// Measures the baseline: a thread keeps one core busy, but sends no requests. Even that affects
+/// the measured clients, because cores share caches and execution units.
 async fn measure_baseline(table: &mut Table, target: &Target, options: &Options) {
     let busy_core_load = async || stop_on_drop(BackgroundLoad::busy_core());
     let pairs = measure_pairs(target, options, busy_core_load).await;
@@ -143,7 +144,7 @@ impl BackgroundLoad {
         // the CPU time that they don't use.
         let lower_priority = || {
             let priority = libc::sched_param { sched_priority: 0 };
-            // SAFETY: the call only reads `priority`; 0 means this thread alone.
+            // SAFETY: the call only reads `priority`; a pid of 0 selects only the calling thread.
             unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &raw const priority) };
         };
         let runtime = runtime

@@ -16,8 +16,8 @@ use sternpost_proto::sternpostpb::{BrowseRequest, UsageRequest, inspect_client::
 
 const KEYS: u64 = 10_000_000;
 const KEYS_PER_TXN: u64 = 125;
-/// Prefixes to browse, starting at the root. `/flat/` has no folders, and `/tree/` has 10,000. Each
-/// of these two is followed by a longer prefix that selects some of its keys.
+/// Prefixes to browse, starting at the root. `/flat/` has no folders, and `/tree/` has 10,000.
+/// `/flat/004` and `/tree/7777/` each select a subset of the keys under these two prefixes.
 const PREFIXES: [&str; 6] = ["", "/", "/flat/", "/flat/004", "/tree/", "/tree/7777/"];
 const RATE: u64 = 1000;
 const WINDOW_SECS: u64 = 5;

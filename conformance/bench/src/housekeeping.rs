@@ -22,9 +22,9 @@ const VALUE_BYTES: usize = 1024;
 /// Puts per second during the operations, well below what the machine can take.
 const RATE: u64 = 500;
 const ALTERNATIONS: usize = 5;
-/// Length of a window for operations that can be repeated.
+/// Length of a measurement window for operations that can be repeated until the window ends.
 const WINDOW_SECS: u64 = 10;
-/// Minimum length of a window, to have enough puts.
+/// Minimum length of a window, so that it contains enough puts for the percentiles.
 const WINDOW_MIN: Duration = Duration::from_secs(3);
 /// Pause before each window.
 const PAUSE: Duration = Duration::from_secs(3);
@@ -124,7 +124,7 @@ pub async fn section(options: &Options) -> Option<Section> {
         return None;
     }
     let alternations = options.rounds.unwrap_or(ALTERNATIONS);
-    // The concurrent lists are skipped on etcd. It holds several copies of each response, so 20
+    // The concurrent lists are skipped on etcd. etcd holds several copies of each response, so 20
     // responses would need too much memory.
     let etcd = if options.reference {
         let works = works
@@ -302,7 +302,7 @@ struct List {
 impl List {
     /// Reads responses on the current thread and returns how many were complete.
     fn read_all(self) -> u64 {
-        // SAFETY: the call takes and returns only integers; 0 means this thread.
+        // SAFETY: the call takes and returns only integers; an id of 0 selects the calling thread.
         let done = unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, LISTING_NICE) };
         assert_eq!(done, 0, "a thread can lower its own priority");
         let runtime = tokio::runtime::Builder::new_current_thread()

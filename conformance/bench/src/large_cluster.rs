@@ -26,7 +26,8 @@ const OBJECTS: u64 = 5_500_000;
 const RATE: u64 = 2000;
 /// Length of the measurement window. Compactions run at 5/11 and 10/11 of the window. As in the
 /// Kubernetes API server, each compaction goes up to the revision that was current one compaction
-/// interval earlier. Therefore only the second compaction removes a full interval of history.
+/// interval earlier. At the first compaction, that revision is from the start of the window, so
+/// only the second compaction removes a full interval of history.
 const WINDOW_SECS: u64 = 660;
 const QUOTA_FLAG: &str = "--quota-backend-bytes=68719476736";
 /// The time limit for etcd's restart, which reads the whole store.
@@ -51,7 +52,8 @@ struct Figures {
     restart_secs: f64,
 }
 
-/// The name of each figure, and the limit for its ratio to etcd's.
+/// The name of each figure, the function that reads it, and the limit for the ratio of Sternpost's
+/// figure to etcd's.
 const FIGURES: [(&str, ReadValue<Figures>, f64); 9] = [
     ("initial load, s", |it| it.load_secs, 1.0),
     ("server CPU per change, µs", |it| it.cpu_us, 1.0),

@@ -21,7 +21,7 @@ use sternpost_proto::etcdserverpb as pb;
 const RATE: u64 = 200;
 const SMALL_KEYS: u64 = 1000;
 const SMALL_BYTES: usize = 100;
-/// Length of a window.
+/// Length of a measurement window, in seconds.
 const SECS: u64 = 8;
 const ROUNDS: usize = 3;
 /// Pause before each server is started: cloud disks are slower for some seconds after heavy writes.
@@ -64,7 +64,7 @@ pub const SIZES: [Size; 3] = [
 /// The name that selects all sizes on the command line.
 pub const ALL: &str = "large-values";
 
-/// Latencies of the small calls of one window, in milliseconds.
+/// Latencies of the small puts or the small gets in one window, in milliseconds.
 #[derive(Clone, Copy, Debug, Default)]
 struct SmallCallLatencies {
     p50: f64,
@@ -191,8 +191,8 @@ impl Size {
     }
 
     async fn round(&self, kind: Kind, options: &Options) -> Round {
-        // Flush the writes of the previous server, so that they don't slow down this one. SAFETY:
-        // the call has no arguments and no result.
+        // Flush the writes of the previous server, so that they don't slow down this one.
+        // SAFETY: the call has no arguments and no result.
         unsafe { libc::sync() };
         tokio::time::sleep(SETTLE).await;
         let target = Plan::new(kind).flag(load::QUOTA_FLAG).start();

@@ -20,14 +20,14 @@ const CONNECTIONS: usize = 50;
 /// A series of puts.
 #[derive(Clone, Copy, Debug)]
 pub struct Load {
-    /// Keys and values.
+    /// Generates the keys and values of the puts.
     pub content: Content,
-    /// Number of the first put.
+    /// The sequence number of the first put. Puts are numbered consecutively.
     pub first: u64,
     /// How many puts.
     pub puts: u64,
-    /// Number of keys; the puts go through them in order and repeat. Equal to `puts` if each key is
-    /// written once.
+    /// The number of distinct keys. The puts cycle through the keys in order. Equal to `puts` if
+    /// each key is written once.
     pub keys: u64,
     /// Concurrent clients, each with one put at a time.
     pub clients: usize,

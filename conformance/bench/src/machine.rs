@@ -67,7 +67,8 @@ fn field(file: &str, name: &str) -> Option<String> {
     Some(line.split_once(':')?.1.trim().to_owned())
 }
 
-/// The type of the file system that holds `path`. For tmpfs the text warns that syncs cost nothing.
+/// The type of the file system that holds `path`. For tmpfs, the returned text also warns that
+/// syncs cost nothing.
 fn file_system(path: &Path) -> String {
     let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
     let mounts = fs::read_to_string("/proc/mounts").unwrap_or_default();

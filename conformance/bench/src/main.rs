@@ -5,14 +5,15 @@
 //!
 //! `--only` selects sections by name: a workload of etcd's benchmark tool (`put-1`, ...) or `lines`
 //! for all of them, `objects`, `load-1m`, `load-1m-json`, `load-10m`, `quota`, `housekeeping`,
-//! `large-values` (or one of `values-1k`, `values-100k`, `values-1m`), `small-lists`, `neighbours`, `logins`,
-//! `handshakes`, `strangers`, `slow-watcher`, `many-watches`, `snapshot`, `cluster`, `catch-up`,
-//! `archive`, `console`, `large-cluster`.
-//! `--keys`, `--secs`, `--rate` and `--rounds` change the size of a run, `--ours` skips etcd.
+//! `large-values` (or one of `values-1k`, `values-100k`, `values-1m`), `small-lists`, `neighbours`,
+//! `logins`, `handshakes`, `strangers`, `slow-watcher`, `many-watches`, `snapshot`, `cluster`,
+//! `catch-up`, `archive`, `console`, `large-cluster`. `--keys`, `--secs`, `--rate` and `--rounds`
+//! change the size of a run. `--ours` skips etcd.
 //!
 //! As soon as a section is measured, its detailed report is printed and appended to the `--details`
-//! file. The section's summary rows replace its old rows in the table of the `--out` page. Missed
-//! limits are listed at the end. With `--assert`, a missed limit makes the exit code 1.
+//! file. The section's summary rows replace its old rows in the table of the `--out` page. Results
+//! that miss their limits are listed at the end. With `--assert`, any such result makes the exit
+//! code 1.
 
 mod archive;
 mod benchmark_tool;
@@ -134,8 +135,8 @@ impl Run<'_> {
         }
     }
 
-    /// Runs a section that checks the `--only` selection internally. Such a section returns `None`
-    /// if it is not selected.
+    /// Runs a section whose function decides whether `--only` selects it. The function returns
+    /// `None` if the section is not selected.
     fn some<F: Future<Output = Option<Section>>>(
         &mut self,
         name: &'static str,

@@ -78,8 +78,8 @@ pub async fn section(options: &Options) -> Section {
 
 async fn measure(kind: Kind, spread: Spread, watches: u64) -> Figures {
     let target = Plan::new(kind).start();
-    // Warm-up on another connection: the first requests allocate memory that the server never
-    // frees.
+    // Warm up on another connection. The first requests allocate memory that the server never
+    // frees, and that memory must not be attributed to the watches.
     put_all(&target, watches).await;
     load::settle(&target).await;
     let before = usage::rss_mib(target.pid());

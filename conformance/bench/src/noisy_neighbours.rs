@@ -20,7 +20,8 @@ use sternpost_proto::etcdserverpb as pb;
 const RATE: u64 = 200;
 const WINDOW_SECS: u64 = 10;
 const ALTERNATIONS: usize = 3;
-/// Pause before each window, and between the first calls and the window.
+/// The pause before the clients of a measurement window start, and again between their first calls
+/// and the start of the window.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// A kind of request that the measured clients send.
@@ -135,7 +136,8 @@ impl Table {
         }
     }
 
-    /// Adds a server's pairs of windows. Sternpost's p99 may grow by a factor of 1.5 at most.
+    /// Adds a server's pairs of windows. Checks that Sternpost's p99 with the background work is at
+    /// most 1.5 times its p99 without that work.
     pub fn add(&mut self, kind: Kind, work: &str, pairs: &[Pair]) {
         self.show(kind, work, pairs);
         self.summarize(kind, work, pairs);

@@ -1,6 +1,6 @@
-//! A server that stores nothing and answers each method with constant bytes. It pays only for
-//! sockets, HTTP/2 and, for writes, the disk. Its cost is therefore the lower bound (the floor) for
-//! a workload.
+//! A server that stores nothing and answers each method with constant bytes. Its only costs are
+//! sockets, HTTP/2 and, for writes, the disk. Its cost for a workload is therefore a lower bound
+//! (the floor) for any real server.
 //!
 //! The benchmark starts it as a separate process: `bench null-server [FILE]`. With a file, it
 //! answers a write only after an fdatasync of that file. All pending writes share one fdatasync.
@@ -23,7 +23,7 @@ use std::thread;
 use sternpost_proto::etcdserverpb as pb;
 use tokio::sync::{mpsc as tasks, oneshot};
 
-/// The first argument of the process.
+/// The subcommand that makes the `bench` executable run as the null server.
 pub const COMMAND: &str = "null-server";
 /// The size of a log record for a put of 256 bytes.
 const RECORD_BYTES: usize = 320;
@@ -195,7 +195,8 @@ fn message(method: &str) -> Bytes {
             id: 1,
             ttl: 60,
         }),
-        // The header is the first field of all other responses.
+        // In the responses of all other methods, the header is field 1, so an encoded `PutResponse`
+        // is also a valid response to those methods.
         _ => framed(&pb::PutResponse {
             header,
             ..Default::default()

@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 
 /// Requests that an API server has in flight at a time.
 const CLIENTS: usize = 20;
-/// Objects of each client.
+/// The number of objects that each client writes.
 const OBJECTS: usize = 500;
 /// The size of a pod in protobuf.
 const OBJECT_BYTES: usize = 1500;

@@ -74,7 +74,7 @@ impl OpenLoopLoad {
     /// Starts calls over the given connections, which are used in turn.
     #[must_use]
     pub fn over(kind: Kind, connections: Vec<Client>, rate: u64, calls: Calls) -> Self {
-        // etcd rejects calls that have waited too long: repeat them.
+        // etcd rejects calls that have waited too long, so failed calls to etcd are retried.
         let shared = Arc::new(SharedResults {
             retries: kind == Kind::Etcd,
             ..SharedResults::default()
@@ -120,7 +120,8 @@ impl OpenLoopLoad {
         move |number| due(start, rate, number)
     }
 
-    /// Latencies of the calls that were due in this window. Waits until all are answered.
+    /// Latencies of the calls that were due between `from` and `to`. Waits until all of these calls
+    /// are answered.
     ///
     /// # Panics
     /// When a call failed or was not answered in time.

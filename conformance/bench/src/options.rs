@@ -14,9 +14,10 @@ pub struct Options {
     pub keys: Option<u64>,
     /// Length of a window in seconds, instead of the section's default.
     pub secs: Option<u64>,
-    /// Puts per second during other work, instead of the section's default.
+    /// The rate of the measured requests, per second, instead of the section's default.
     pub rate: Option<u64>,
-    /// Whether to measure etcd in the sections that can run without it. `--ours` turns this off.
+    /// Whether to also measure etcd, in the sections where that comparison is optional. `--ours`
+    /// turns this off.
     pub reference: bool,
     /// Whether the run fails if a limit is missed.
     pub assert: bool,

@@ -1,4 +1,4 @@
-//! Checks that data that fits within etcd's quota also fits within Sternpost's.
+//! Checks that Sternpost can store at least as much data as etcd under the same quota.
 
 use crate::budget::{Check, Limit, number};
 use crate::load::{self, Load};
@@ -10,8 +10,7 @@ use sternpost_conformance::work::content::{Content, Kind as Values};
 
 const QUOTA_MIB: u64 = 128;
 const CLIENTS: usize = 100;
-/// Limits the puts that are sent to Sternpost, as a multiple of the number of puts that etcd
-/// accepted.
+/// Sternpost is sent at most this many times as many puts as etcd accepted.
 const FILL_FACTOR_MAX: u64 = 2;
 
 /// The data sets. Each is written until a put is rejected. Fields: description, value size, number

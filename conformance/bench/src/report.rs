@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 
-/// The benchmark replaces only the text between these lines.
+/// Marker lines in the Markdown page. The benchmark replaces only the text between them.
 const MARKS: (&str, &str) = ("<!-- bench: begin -->", "<!-- bench: end -->");
 const HEAD: &str = "| section | load | server CPU per operation | throughput | p99 | memory |\n\
                     |---|---|---|---|---|---|\n";
@@ -119,7 +119,8 @@ fn parts(page: &str) -> (String, &str, &str) {
     })
 }
 
-/// Appends a row to the entry `name`, and attributes the whole entry to `run`.
+/// Appends a row to the entry `name`, and records `run` as the run that measured all rows of that
+/// entry.
 fn add(entries: &mut Vec<Entry>, name: &str, run: &str, row: String) {
     if let Some(entry) = entries.iter_mut().find(|entry| entry.name == name) {
         run.clone_into(&mut entry.run);

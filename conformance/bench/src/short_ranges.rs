@@ -1,4 +1,5 @@
-//! Short ranges: next to large values, and over many deleted keys.
+//! Measures range requests that return a few small keys, when those keys are adjacent to large
+//! values, and when many deleted keys lie between them.
 
 use crate::budget::{Check, Limit, number};
 use crate::load;
@@ -26,7 +27,7 @@ const DELETED: u64 = 40_000;
 const TXN_PUTS: u64 = 100;
 /// Gets per second of other clients during the ranges.
 const RATE: u64 = 200;
-/// Number of ranges, one after the other.
+/// Number of range requests in a measurement. They are sent one after the other.
 const LISTS: usize = 200;
 const ROUNDS: usize = 3;
 /// Pause after loading.

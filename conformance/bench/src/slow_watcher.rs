@@ -22,11 +22,12 @@ use sternpost_proto::etcdserverpb as pb;
 const RATE: u64 = 5000;
 const VALUE_BYTES: usize = 1024;
 const KEYS: u64 = 1000;
-/// Length of a phase.
+/// Length of a phase (see `PHASES`), in seconds.
 const SECS: u64 = 60;
 /// The number of other watchers. They receive the same events, and never stop reading.
 const OTHERS: usize = 8;
-/// The watcher has caught up when its last event was due at most this long ago.
+/// The slow watcher has caught up when the put behind its latest event was scheduled at most this
+/// long ago.
 const CAUGHT_UP: Duration = Duration::from_millis(200);
 /// Time limit for the catch-up. If it is exceeded, the watcher reads the remaining events after the
 /// puts have stopped.
@@ -41,7 +42,8 @@ type ByPhase = [Mutex<Latencies>; PHASES.len()];
 #[derive(Default)]
 struct ReaderState {
     phase: AtomicUsize,
-    /// When the put with a given number was due. Set when the puts begin.
+    /// Returns the time at which the put with a given number was scheduled to be sent. Set when the
+    /// puts begin.
     due: OnceLock<Box<dyn Fn(u64) -> Instant + Send + Sync>>,
     latencies: ByPhase,
 }
@@ -207,7 +209,8 @@ impl ReaderState {
     }
 }
 
-/// Records latencies until the last put, which has no value.
+/// Records the latencies of events. Stops at the event of the last put, which is marked by an empty
+/// value.
 async fn record_latencies(mut reader: OrderedWatch, shared: Arc<ReaderState>) -> OrderedWatch {
     loop {
         let answer = reader.next().await;

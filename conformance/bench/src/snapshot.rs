@@ -21,7 +21,7 @@ const VALUE_BYTES: usize = 1024;
 /// Puts per second during the snapshot.
 const RATE: u64 = 500;
 const ROUNDS: usize = 5;
-/// Pause before each window.
+/// Pause before each measurement window.
 const PAUSE: Duration = Duration::from_secs(3);
 /// Niceness of the thread that reads the snapshot. The thread simulates a client on another
 /// machine, so it must not take CPU time from the server.
@@ -173,7 +173,7 @@ async fn round(target: &Target, paced: &OpenLoopLoad) -> Sample {
 
 /// Reads and discards a snapshot, and returns its size in bytes.
 fn save(endpoint: &str) -> u64 {
-    // SAFETY: the call takes and returns only integers; 0 means this thread.
+    // SAFETY: the call takes and returns only integers; an id of 0 selects the calling thread.
     let done = unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, SAVING_NICE) };
     assert_eq!(done, 0, "a thread can lower its own priority");
     let runtime = tokio::runtime::Builder::new_current_thread()

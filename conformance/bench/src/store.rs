@@ -113,7 +113,7 @@ const ROWS: [(&str, ReadValue<Figures>); 20] = [
 ];
 
 impl Store {
-    /// Measures Sternpost, and etcd if it is wanted.
+    /// Measures Sternpost. Also measures etcd, unless the data set or `--ours` excludes it.
     pub async fn section(&self, options: &Options) -> Section {
         let keys = options.keys.unwrap_or(self.keys);
         let content = Content {
@@ -220,7 +220,8 @@ async fn pages(
 ) {
     let mut rng = StdRng::seed_from_u64(2);
     let mut latencies = Latencies::default();
-    // The first page is not measured. Its duration decides how many pages are requested.
+    // The first page is not part of the results. Its duration only tells whether the server is
+    // slow, in which case fewer pages are requested.
     let slow = page(client, content, keys, 0).await > 0.05;
     let pages = PAGES[usize::from(!slow)];
     let before = usage::cpu_secs(target.pid());

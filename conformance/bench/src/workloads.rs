@@ -13,7 +13,8 @@ pub struct Sample {
     pub p50: f64,
     /// 99th percentile.
     pub p99: f64,
-    /// 99.9th percentile, or the slowest operation if there are too few.
+    /// 99.9th percentile, or the latency of the slowest operation if there are too few operations
+    /// for that percentile.
     pub p999: f64,
     /// Server CPU per operation, in microseconds.
     pub cpu_us: f64,
@@ -51,13 +52,14 @@ pub struct Workload {
     /// The tool's arguments for a preparatory run, which is not measured. That run writes the keys
     /// that the workload reads.
     pub before: Option<&'static str>,
-    /// Arguments after the endpoint.
+    /// The tool's arguments for the measured run, without the endpoints.
     pub arguments: &'static str,
     /// Number of operations. The server's CPU time is divided by it.
     pub operations: u32,
     /// Whether the tool sends at a fixed rate. If so, throughput is not reported.
     pub paced: bool,
-    /// How the null server handles requests, or `None` if the workload is not run against it.
+    /// How the null server handles requests, or `None` if the workload is not run against that
+    /// server. The null server stores nothing, so its cost is a lower bound (the floor).
     pub floor: Option<Floor>,
     /// Limits for the ratios to etcd's values.
     limits: &'static [RatioLimit],
@@ -91,8 +93,8 @@ const HALF_THE_CPU: &[RatioLimit] = &[(
 /// Writes every key of the key space that `txn-mixed` reads.
 const FILL: &str = "--conns=50 --clients=200 put --key-size=8 --sequential-keys --key-space-size=10000 --total=10000 --val-size=256";
 
-/// All workloads. By default the tool uses one connection and one constant value, so every workload
-/// sets all options.
+/// All workloads. Each sets the tool's options explicitly, because the tool's defaults are a single
+/// connection and one constant value.
 pub const WORKLOADS: &[Workload] = &[
     Workload {
         name: "put-1",

@@ -45,8 +45,7 @@ impl Kubelet {
         dir
     }
 
-    /// Replaces a file atomically. For example, this updates `etc/hosts`, which pods use to resolve
-    /// names.
+    /// Replaces a file atomically. One such file is `etc/hosts`, which pods use to resolve names.
     pub fn write(&self, dir: &str, file: &str, content: impl AsRef<[u8]>) {
         let dir = self.dir(dir);
         fs::write(dir.join(".new"), content).expect(WRITABLE);
@@ -72,7 +71,8 @@ impl Kubelet {
         fs::read_to_string(self.dir("logs").join(pod)).unwrap_or_default()
     }
 
-    /// Starts the first container, in the caller's network namespace if `network` is `None`.
+    /// Starts the first container of the pod `spec` in the network namespace `network`. If
+    /// `network` is `None`, the container runs in the caller's namespace.
     pub fn start(&self, spec: &Value, pod: &str, address: &str, network: Option<RawFd>) -> Process {
         let container = &spec["containers"][0];
         let user = container["securityContext"]["runAsUser"]

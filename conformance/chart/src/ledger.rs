@@ -1,5 +1,5 @@
-//! Writes unique keys to every address that a pod can have, and checks that acknowledged keys
-//! survive.
+//! Keeps sending puts of unique keys to every IP address that a pod can be given, and checks that
+//! acknowledged keys survive.
 
 use crate::stateful_set::{LIMIT, StatefulSet};
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +19,8 @@ const PUT_LIMIT: Duration = Duration::from_secs(3);
 /// Maps the key of each acknowledged put to the header of its response.
 type Acks = BTreeMap<String, pb::ResponseHeader>;
 
-/// A running load. Dropping it ends the load.
+/// A running load of puts, and the record of which puts were acknowledged. Dropping it ends the
+/// load.
 pub struct Ledger {
     runtime: Runtime,
     acks: Arc<Mutex<Acks>>,

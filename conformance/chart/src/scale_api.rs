@@ -11,7 +11,8 @@ use std::sync::{
 };
 use sternpost_conformance::tls::{authority::Subject, credentials::certified, pki::Pki};
 
-/// Serves `replicas` on `host` until the process ends. Returns a kubelet whose pods use this server.
+/// Starts the mock API server on `host`. It reports the current value of `replicas` as the scale,
+/// and runs until the process ends. Returns a kubelet whose pods use this server.
 pub fn serve(host: &str, replicas: Arc<AtomicUsize>) -> Kubelet {
     let pki = Pki::new();
     let issued = pki.issue("api", &Subject::member("api", &[host.to_owned()]));

@@ -1,5 +1,5 @@
-//! The StatefulSet controller with the policy `Parallel`, and the DNS records of its headless
-//! service.
+//! Simulates the StatefulSet controller with the pod management policy `Parallel`, and the DNS
+//! records of its headless service.
 
 use crate::manifests::{DOMAIN, Manifests, NAME, helm, text};
 use crate::{kubelet::Kubelet, scale_api};
@@ -14,7 +14,8 @@ use std::{fs, path::PathBuf};
 use sternpost_conformance::network::{CLIENTS, Network, Protocol, links::Rule};
 use sternpost_conformance::{http, process::Process, wait};
 
-/// Time limit for steps that take seconds on an idle machine.
+/// How long a test waits for a step such as a rollout. The steps take seconds on an idle machine,
+/// but much longer on a busy one.
 pub const LIMIT: Duration = Duration::from_secs(120);
 /// Number of pod addresses. A new pod gets the address that has been free the longest. With so few
 /// addresses, a pod often gets one that another pod had before.
@@ -284,8 +285,8 @@ impl StatefulSet {
         unsafe { libc::kill(process.pid().cast_signed(), libc::SIGTERM) };
     }
 
-    /// Writes the pods' DNS names to `hosts`. The alias `etcd` is the service name in docker
-    /// compose.
+    /// Writes the pods' DNS names to `hosts`. The file also has the alias `etcd`, because the
+    /// docker compose file uses that service name.
     fn publish_names(&self) {
         let line = |ordinal: &usize| {
             format!(

@@ -94,8 +94,8 @@ pub fn prometheus(name: &str) -> Option<PathBuf> {
     installed("prometheus", name)
 }
 
-/// The path of SeaweedFS, an object store, if it is installed. The search order is the same as for
-/// [`prometheus`].
+/// The path of SeaweedFS, an object store, if it is installed. `conformance/seaweedfs/bin` is
+/// searched before `PATH`.
 #[must_use]
 pub fn seaweedfs() -> Option<PathBuf> {
     installed("seaweedfs", "weed")

@@ -33,8 +33,8 @@ pub struct ProcessIsolation {
 }
 
 impl ProcessIsolation {
-    /// Applies the settings in the new process before it executes the program. Only system calls
-    /// are allowed here.
+    /// Applies the settings in the new process, between `fork` and `exec`. At that point it is only
+    /// safe to make system calls.
     fn enter(self) -> io::Result<()> {
         if let Some(network) = self.network {
             // SAFETY: the call affects only this process.
@@ -54,8 +54,8 @@ fn check_errno(result: libc::c_int) -> io::Result<()> {
     }
 }
 
-/// Makes the next process that the calling thread starts PID 1 of a new namespace. The thread can't
-/// start other threads afterwards.
+/// Creates a PID namespace, in which the next child process of the calling thread will be PID 1.
+/// The thread can't start other threads afterwards.
 ///
 /// # Errors
 /// When the process lacks the privilege. The call requires root.
@@ -196,9 +196,8 @@ impl Process {
         let log = Arc::new((Mutex::new(Log::default()), Condvar::new()));
         let sink = Arc::clone(&log);
         let (started, child) = mpsc::sync_channel(1);
-        // `PR_SET_PDEATHSIG` kills a process when the thread that started it ends. The log reader
-        // thread therefore starts the process, because that thread runs until the process closes
-        // its log.
+        // `PR_SET_PDEATHSIG` kills a process when the thread that started it ends. The process is
+        // therefore started by the log reader thread, which runs until the process closes its log.
         let reader = std::thread::spawn(move || {
             let pids = if isolation.is_pid_one {
                 unshare_pids()
@@ -359,8 +358,8 @@ impl Process {
         }
     }
 
-    /// Checks that other users can't read the data. Skips a server that never became ready, because
-    /// files that etcd created may still have their original permissions.
+    /// Checks that other users can't read the data. Skips a server that never became ready: it may
+    /// have ended before it corrected the permissions of files that etcd created.
     fn check_modes(&mut self) {
         let is_ready = self.log.0.lock().is_ok_and(|log| log.ready);
         let data_dir = self.data_dir.take().filter(|_| is_ready);

@@ -1,4 +1,4 @@
-//! The report of the maintenance operations, and their limits.
+//! Reports the latency of puts during each maintenance operation, and checks it against limits.
 
 use super::{Figures, KEYS, MaintenanceOperation, Pair, RATE, VALUE_BYTES, Window};
 use crate::budget::{Check, Limit, number};
@@ -42,7 +42,8 @@ pub(super) fn section(
     }
 }
 
-/// The pairs of windows measured for an operation. Empty if the operation was not measured.
+/// The pairs of measurement windows for an operation: one window with the operation running, and
+/// one without. Empty if the operation was not measured.
 fn pairs_of(figures: &Figures, work: MaintenanceOperation) -> &[Pair] {
     let found = figures.iter().find(|(other, _)| *other == work);
     found.map_or(&[], |(_, pairs)| pairs)
@@ -90,7 +91,7 @@ fn detail(text: &mut String, server: &str, work: MaintenanceOperation, pairs: &[
     );
 }
 
-/// The median, or NaN without pairs.
+/// The median of the value that `of` reads from each pair, or NaN if there are no pairs.
 fn median_of(pairs: &[Pair], of: fn(&Pair) -> f64) -> f64 {
     match pairs {
         [] => f64::NAN,

@@ -65,7 +65,7 @@ impl Resource {
     }
 
     /// Builds the put for an object. The value begins with the number `change`, from which a
-    /// watcher computes when the put was due.
+    /// watcher computes when the put was scheduled to be sent.
     pub fn put(&self, object: u64, change: u64) -> pb::PutRequest {
         let (namespace, nth) = (object % NAMESPACES, object / NAMESPACES);
         let content = Content {

@@ -13,10 +13,10 @@ use tonic::codegen::tokio_stream;
 
 /// The number of keys per page, which is the page size that the API server requests.
 const PAGE_KEYS: i64 = 500;
-/// The pauses between two pages, and between two streams.
+/// The pause between two pages of a paginated list, and the pause between two streamed lists.
 const PAGE_PAUSE: Duration = Duration::from_millis(500);
 const STREAM_PAUSE: Duration = Duration::from_secs(2);
-/// Number of namespaces whose config maps one stream returns.
+/// Number of namespaces covered by one streamed list of config maps.
 const STREAM_NAMESPACES: u64 = 50;
 
 /// Latencies that a reader task records and the benchmark reads at the end.

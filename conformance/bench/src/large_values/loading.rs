@@ -49,7 +49,8 @@ impl Loading {
         });
         let (endpoint, sharing) = (target.endpoint().to_owned(), Arc::clone(&shared));
         let thread = std::thread::spawn(move || {
-            // SAFETY: the calls take and return only integers; 0 means this thread.
+            // SAFETY: the calls take and return only integers; an id of 0 selects the calling
+            // thread.
             let done = unsafe {
                 let now = libc::getpriority(libc::PRIO_PROCESS, 0);
                 libc::setpriority(libc::PRIO_PROCESS, 0, now + LOADING_NICE)

@@ -46,8 +46,9 @@ fn an_empty_or_older_volume_heals() {
     });
 }
 
-/// The volume is copied while the cluster has only one member. A member that later starts on this
-/// copy therefore forms a quorum alone. Even so, it must not serve the old data.
+/// The volume is copied while the cluster has only one member, and the copy is put back after the
+/// cluster has grown. According to the copy, the member is the only voter, so it forms a quorum
+/// alone. Even so, it must not serve the old data.
 #[test]
 fn a_copy_from_before_the_cluster_grew_serves_nothing() {
     with_release("replicaCount=1", |set, ledger| {
@@ -147,7 +148,7 @@ fn refuses(set: &mut StatefulSet, command: &str, reason: &str) {
     });
 }
 
-/// Wipes the first two pods after the last one has received every acknowledged write.
+/// Deletes pods 0 and 1 with their volumes. Pod 2 has every acknowledged write.
 fn lose_quorum(set: &mut StatefulSet, ledger: &Ledger) {
     set.delay(0, sternpost_chart::LIMIT);
     set.wipe(0);

@@ -51,7 +51,7 @@ fn a_rolling_update_keeps_the_members() {
 }
 
 /// Runs the command line from the docker compose file. Members advertise IP addresses, and have no
-/// API server.
+/// Kubernetes API server to query.
 #[test]
 fn members_outside_of_kubernetes_scale_and_change_all_addresses() {
     // A member normally learns its address from the default route. Test hosts have no such route,

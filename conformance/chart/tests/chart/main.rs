@@ -11,7 +11,8 @@ use std::time::Duration;
 use sternpost_chart::{Ledger, StatefulSet};
 use sternpost_conformance::ledger::restarts::number;
 
-/// The rounds of a scenario, each with its own random number generator.
+/// The rounds of a scenario, each with a separate random number generator. `full` is the number of
+/// rounds when `STERNPOST_CHART_PERCENT` is 100.
 fn rounds(full: u64) -> impl Iterator<Item = (u64, StdRng)> {
     let count = (full * number("STERNPOST_CHART_PERCENT", 3)).div_ceil(100);
     (0..count).map(|round| {

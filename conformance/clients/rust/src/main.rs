@@ -1,5 +1,5 @@
-//! Tests the client `etcd-client` against a server. etcdctl's environment variables select the
-//! server.
+//! Tests the client `etcd-client` against a server. Reads the server's address and credentials from
+//! the same environment variables as etcdctl.
 
 use etcd_client::{
     Certificate, Client, Compare, CompareOp, ConnectOptions, DeleteOptions, Error, EventType,

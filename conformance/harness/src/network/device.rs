@@ -47,7 +47,7 @@ pub fn receiver(packet: &[u8]) -> Option<u8> {
     address.last().copied().filter(|_| ours)
 }
 
-/// The switch's end of a host's TUN device.
+/// A host's TUN device, as seen by the switch (the thread that forwards packets between hosts).
 pub struct Device {
     /// The number of the host.
     pub number: u8,

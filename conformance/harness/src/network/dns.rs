@@ -35,7 +35,8 @@ pub struct DnsServer {
 
 impl DnsServer {
     /// Starts a DNS server with this table. Processes that the calling thread starts afterwards use
-    /// only this server. Call this on an isolated host ([`super::isolate_thread`]).
+    /// only this server. Call this on a thread that is in a separate network namespace
+    /// ([`super::isolate_thread`]).
     ///
     /// # Errors
     /// When the mount fails. Mounting requires root.
