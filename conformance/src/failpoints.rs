@@ -69,7 +69,7 @@ impl Failpoints {
         answer.unwrap_or_else(|error| panic!("{method} {path} at {}: {error}", self.address))
     }
 
-    /// All failpoints with their terms.
+    /// All failpoints, each with its terms (the action that it is armed with).
     ///
     /// # Panics
     /// When the response is not a list of failpoints.

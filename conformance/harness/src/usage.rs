@@ -87,7 +87,8 @@ pub fn disk_mib(dir: &Path) -> f64 {
     blocks * 512.0 / f64::from(1 << 20)
 }
 
-/// Samples the resident memory of a process, and kills the process when it exceeds the limit.
+/// Samples the resident memory of a process, and kills the process when it exceeds
+/// `MEMORY_MAX_MIB`.
 pub struct Sampler {
     stop: Arc<AtomicBool>,
     peak_kib: Arc<AtomicU64>,

@@ -36,7 +36,7 @@ const LEASES: [(i64, Option<&str>); 3] =
 /// A lease TTL in seconds that exceeds the length of every run.
 const LONG_TTL: i64 = 100_000;
 
-/// Creates the users and roles, and enables authentication. No user is logged in afterwards.
+/// Creates the users and roles, and enables authentication. Does not log any user in.
 ///
 /// # Errors
 /// With the server's error.

@@ -9,7 +9,7 @@ use sternpost_conformance::compose;
 use sternpost_conformance::process::Process;
 use sternpost_conformance::target::Kind;
 
-/// Time limit for a started member to become ready, allowing for a busy machine.
+/// How long to wait for a started member to become ready; long enough for a busy machine.
 const READY_LIMIT: Duration = Duration::from_secs(60);
 
 fn main() -> ExitCode {

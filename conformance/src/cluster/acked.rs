@@ -1,5 +1,6 @@
-//! A client that writes consecutive numbers to a key or lease that no other client uses. After the
-//! server restarts, the client checks that the server still has the last acknowledged number.
+//! A client that writes consecutive numbers, either as the value of a key or as part of lease IDs.
+//! No other client uses that key or those leases. After the server restarts, the client checks that
+//! the server still has the last acknowledged number.
 
 use crate::client::Client;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -21,7 +21,7 @@ pub struct FailoverTimes {
 }
 
 impl FailoverTimes {
-    /// Kills the leader, waits for an acknowledged write, and restarts the member.
+    /// Kills the leader, waits for an acknowledged write, and restarts the killed member.
     ///
     /// # Panics
     /// When no write succeeds in time, or the member does not recover.

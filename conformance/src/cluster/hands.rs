@@ -1,7 +1,8 @@
 //! Lets etcd and Sternpost serve the same data directories in turn. Clients write while etcd
 //! serves. Sternpost then takes over the directories and must have all acknowledged writes. Clients
-//! write nothing before Sternpost stops again. From the second takeover on, the directories
-//! therefore contain both Sternpost's older data and etcd's newer data.
+//! write nothing while Sternpost serves, so the data of the two servers never diverges. At each
+//! takeover after the first, the directories contain both Sternpost's older data and etcd's newer
+//! data.
 
 use super::Cluster;
 use super::acked::{Acked, Item};
@@ -17,9 +18,11 @@ use sternpost_proto::etcdserverpb as pb;
 
 /// Number of concurrent clients. Each client has a key or lease that no other client writes.
 const WRITERS: usize = 4;
-/// How often each server runs in the environment [`Condition::ChangedHands`].
+/// How many turns each server gets before a suite whose test environment has
+/// [`Condition::ChangedHands`].
 const TIMES: usize = 2;
-/// Time limit for the writes of one turn, allowing for a very busy machine.
+/// How long to wait for the writes of one turn to be acknowledged; long enough for a very busy
+/// machine.
 const LIMIT: Duration = Duration::from_secs(60);
 
 impl Cluster {
@@ -33,8 +36,9 @@ impl Cluster {
         self.take_turns(times, seed, Item::Key);
     }
 
-    /// Runs the two servers in turn before the suite begins, if the environment requires it.
-    /// Clients write only leases, so that the suite finds an empty store at its first revision.
+    /// Runs the two servers in turn before the suite begins, if the test environment has the
+    /// condition `ChangedHands`. Clients write only leases, so that the suite still begins with no
+    /// keys, at revision 1.
     ///
     /// # Panics
     /// As [`Self::alternate_servers`].

@@ -53,7 +53,7 @@ pub fn name(nth: usize) -> String {
 }
 
 impl Member {
-    /// Creates a member with these addresses for peers and for clients.
+    /// Creates a member that listens on the given peer address and client address.
     pub(super) fn new(
         name: String,
         (peer, endpoint): (String, String),

@@ -7,10 +7,10 @@
 //! cluster.start(0);                          // waits until the member is healthy
 //! ```
 //!
-//! Each cluster reserves loopback addresses that no other cluster uses. Member IDs depend on the
-//! peer URLs, and members always use the same ports. So if a later cluster reuses the same
-//! [`Addresses`], it gets the same member IDs. On a [`Network`], each member runs on a separate
-//! host.
+//! Each cluster reserves loopback addresses that no other cluster uses. A test can pass the same
+//! [`Addresses`] to a later cluster, which then gets the same member IDs: the IDs are derived from
+//! the peer URLs, and the ports in those URLs never change. On a [`Network`], each member runs on a
+//! separate host.
 
 mod acked;
 pub mod failover;
@@ -41,9 +41,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// Time limit from the start of a member to its first response, on a very busy machine.
+/// How long to wait for a started member to respond; long enough for a very busy machine.
 pub const START_LIMIT: Duration = Duration::from_secs(60);
-/// The `--initial-cluster-token`, which is part of the member IDs.
+/// The `--initial-cluster-token`, which is an input to the hash that yields the member IDs.
 const TOKEN: &str = "conformance";
 /// First port of the clusters on `[::1]`, below the ephemeral ports.
 const IPV6_PORTS: u16 = 13_000;
@@ -124,8 +124,8 @@ impl Addresses {
     }
 }
 
-/// All numbers below `end`. The starting point depends on the process ID, so that concurrent suites
-/// rarely try the same number.
+/// Yields all numbers below `end`, as candidates for a cluster's number. The starting point depends
+/// on the process ID, so that concurrent suites rarely try to reserve the same addresses.
 fn numbers(end: u32) -> impl Iterator<Item = u32> {
     let first = std::process::id() * 8;
     (0..end).map(move |nth| (first + nth) % end)
@@ -183,7 +183,7 @@ impl Plan {
         self.flag("--unsafe-no-fsync=true")
     }
 
-    /// Runs this program instead of the default one for the server.
+    /// Runs the members with this executable instead of the default server binary.
     #[must_use]
     pub fn program(mut self, program: PathBuf) -> Self {
         self.program = Some(program);
@@ -204,14 +204,15 @@ impl Plan {
         self
     }
 
-    /// Runs the members in this environment.
+    /// Runs the members in this test environment: a set of conditions such as a slow follower or a
+    /// low descriptor limit.
     #[must_use]
     pub fn inside(mut self, test_env: &Environment) -> Self {
         self.test_env = test_env.clone();
         self
     }
 
-    /// Uses these security settings instead of those of the environment.
+    /// Uses these security settings instead of those of the test environment.
     #[must_use]
     pub fn secured(mut self, security: &Security) -> Self {
         self.security = Some(security.without_token());
@@ -336,7 +337,7 @@ impl Cluster {
         }
     }
 
-    /// The environment of the members.
+    /// The test environment: the conditions that the members run under.
     #[must_use]
     pub fn test_env(&self) -> &Environment {
         &self.test_env
@@ -406,13 +407,15 @@ impl Cluster {
         Client::lazy(self.endpoint(nth), self.credentials())
     }
 
-    /// Makes each member run this server from its next start on. Flags and data stay the same.
+    /// Switches the members to etcd or to Sternpost. This takes effect when each member is next
+    /// started. Flags and data stay the same.
     pub fn switch_to(&mut self, kind: Kind) {
         self.program = kind.program();
         self.kind = kind;
     }
 
-    /// Replaces the environment variables that a member gets, from its next start on.
+    /// Replaces the environment variables that a member gets. This takes effect when the member is
+    /// next started.
     pub fn set_environment(&mut self, nth: usize, variables: Vec<(String, PathBuf)>) {
         self.members[nth].set_environment(variables);
     }

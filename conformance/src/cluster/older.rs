@@ -58,8 +58,9 @@ impl Cluster {
         }
     }
 
-    /// If the environment requires it, starts a follower on an older copy of its data, checks that
-    /// the follower exits, and replaces it with a new member. This writes no keys.
+    /// If the test environment has the condition `OlderCopy`, starts a follower on an older copy of
+    /// its data, checks that the follower exits, and replaces it with a new member. This writes no
+    /// keys.
     ///
     /// # Panics
     /// When the member does not exit, or can't be replaced.
@@ -88,8 +89,8 @@ impl Cluster {
         self.wait_healthy(nth);
     }
 
-    /// Grants and revokes leases, and waits until the member has applied these writes. They don't
-    /// change the revision.
+    /// Grants and revokes leases, and waits until the member has applied these writes. Lease writes
+    /// extend the raft log without changing the store's revision.
     async fn write_leases(&self, nth: usize) {
         let mut client = self.client(self.wait_leader().await).lease;
         for id in 1..=LEASES {

@@ -17,16 +17,16 @@ const DOCUMENTED_DELAY: Duration = Duration::from_secs(5);
 const MEMBERS_MIN: usize = 3;
 
 impl Cluster {
-    /// If the environment requires it, adds a member five seconds after the cluster has started,
-    /// and then removes that member. Neither request is retried.
+    /// If the test environment has the condition `EarlyChanges`, adds a member five seconds after
+    /// the cluster has started, and then removes that member. Neither request is retried.
     ///
     /// # Panics
     /// When a request is rejected.
     pub(super) fn change_members_early(&self) {
         let whole = self.running().len() == self.size();
         // Skip a cluster of three that has a slow member. While the added member exists, a quorum
-        // is three of four members and must include the slow member. But that member's disk is
-        // still busy with the writes from startup.
+        // is three of four members and must include the slow member. That member's disk is still
+        // busy with the writes from startup, so a request could time out.
         let needs_slow = self.size() == MEMBERS_MIN && self.test_env().has(Condition::SlowFollower);
         let has = self.test_env().has(Condition::EarlyChanges);
         if !has || !whole || needs_slow || self.size() < MEMBERS_MIN {

@@ -91,10 +91,10 @@ impl Cluster {
             .map(|(_, nth)| *nth)
     }
 
-    /// Waits for [`Self::leader`].
+    /// Waits until [`Self::leader`] reports a leader, and returns that leader.
     ///
     /// # Panics
-    /// When the members don't agree on one in time.
+    /// When the members don't agree on a leader in time.
     pub async fn wait_leader(&self) -> usize {
         wait::until_async("a leader", START_LIMIT, || self.leader()).await
     }

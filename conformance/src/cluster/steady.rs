@@ -69,20 +69,20 @@ impl SteadyLoad {
         }
     }
 
-    /// Stops the load through a member.
+    /// Stops sending puts to member `nth`.
     pub fn leave(&self, nth: usize) {
         self.clients[nth].abort();
     }
 
-    /// The number of acknowledged puts through a member.
+    /// The number of puts that member `nth` has acknowledged.
     #[must_use]
     pub fn acked_through(&self, nth: usize) -> usize {
         let acks = locked(&self.acks);
         acks.iter().filter(|ack| ack.through == nth).count()
     }
 
-    /// The longest interval since `from` in which no put was acknowledged. Puts through the member
-    /// `without` don't count.
+    /// The longest interval after the time `from` in which no put was acknowledged. Ignores puts
+    /// that were sent to the member with the index `without`.
     #[must_use]
     pub fn longest_gap(&self, from: Instant, without: usize) -> Duration {
         let acks = locked(&self.acks);

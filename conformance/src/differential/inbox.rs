@@ -1,7 +1,8 @@
 //! A watch stream for differential tests.
 //!
-//! A background task reads the stream and separates control responses, progress responses and the
-//! events of each watch. The task also checks the guarantees that etcd documents for every stream.
+//! A background task reads the stream and separates control responses (a watch was created or
+//! canceled), progress responses and the events of each watch. The task also checks the guarantees
+//! that etcd documents for every stream.
 
 use crate::client::Client;
 use crate::history::event::revision as revision_of;
@@ -19,7 +20,7 @@ use pb::watch_request::RequestUnion;
 
 /// How long to wait for a response.
 const LIMIT: Duration = Duration::from_secs(15);
-/// Interval at which a progress request is repeated, because the server may drop it.
+/// Interval at which a progress request is repeated, because the server may ignore the request.
 const RETRY_INTERVAL: Duration = Duration::from_millis(120);
 
 /// An open watch stream. Dropping it closes the stream.
@@ -31,8 +32,8 @@ pub struct WatchStream {
 }
 
 impl WatchStream {
-    /// Opens a stream. The background task makes the call, because a server may delay the response
-    /// headers until the first response.
+    /// Opens a stream. The Watch RPC is started in the background task. Awaiting it here could
+    /// block forever, because a server may send no response headers until it has a first response.
     #[must_use]
     pub fn open(client: &Client) -> Self {
         // Unbounded, because a test queues only a few requests.
@@ -244,8 +245,9 @@ impl InboxState {
             }
             self.controls.push_back(reply);
         } else if reply.events.is_empty() {
-            // Ignore a progress response that has a watch id. It is a periodic notification, so it
-            // depends on the server's clock.
+            // Ignore a progress response that has a watch id. Such a response is a periodic
+            // notification, not the answer to a progress request, so its arrival depends on the
+            // server's clock.
             if id == -1 {
                 self.progress.push_back(reply);
             }

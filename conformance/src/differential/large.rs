@@ -1,5 +1,6 @@
-//! Revisions larger than a gRPC message. Only for such revisions is it specified how events are
-//! split into watch responses, so only here does the run compare that split.
+//! Tests revisions whose events together exceed the size limit of a gRPC message. etcd specifies
+//! how the events of such a revision are split into watch responses, so the run compares that
+//! split. For all other revisions, the split is unspecified and is not compared.
 
 use crate::client::Client;
 use bytes::Bytes;

@@ -7,7 +7,7 @@ use sternpost_proto::etcdserverpb as pb;
 
 /// A permitted difference.
 pub struct Mask {
-    /// The field, and what is still compared.
+    /// Names the field that may differ, and says which of its properties are still compared.
     pub what: &'static str,
     /// The reason why two correct servers can differ.
     pub why: &'static str,

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use sternpost_proto::etcdserverpb as pb;
 use sternpost_proto::mvccpb::Event;
 
-/// One RPC of each kind (unary or streaming). These RPCs test a check that runs before the method's
-/// handler.
+/// One RPC of each kind (unary or streaming). They test the server's check of the
+/// `client-api-version` metadata, which runs before the method's handler.
 #[derive(Clone, Copy, Debug)]
 pub enum RpcKind {
     /// Unary.

@@ -1,4 +1,4 @@
-//! Normalizes the order of key-value pairs with equal sort values, which the reference leaves
+//! Normalizes the order of key-value pairs with equal sort values, because etcd leaves that order
 //! undefined.
 
 use super::op::{Op, Reply};

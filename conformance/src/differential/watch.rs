@@ -19,8 +19,9 @@ use pb::watch_request::RequestUnion;
 /// Number of long-lived streams, not counting the stream that watches all keys.
 ///
 /// Only the last stream has watchers that start at future revisions, because etcd doesn't respond
-/// to progress requests on a stream with such a watcher. That stream has no watchers of past
-/// revisions, so none of its watchers can lag.
+/// to progress requests on a stream with such a watcher. The test therefore can't use progress
+/// requests to wait for that stream's watchers to catch up. It doesn't need to: none of them starts
+/// at a past revision, so none can lag.
 pub const STREAMS: usize = 3;
 /// Index of the stream for watchers that start at future revisions.
 pub const FUTURE_STREAM: usize = STREAMS - 1;
@@ -33,7 +34,8 @@ struct Watcher {
     filters: Vec<i32>,
     /// The watcher has received all events below this revision.
     next: i64,
-    /// The compacted revision, if the watcher starts at it and has not received events yet.
+    /// The watcher's start revision, if that is the revision of the last compaction and the watcher
+    /// has not received events yet.
     from_compacted: Option<i64>,
 }
 
@@ -231,8 +233,8 @@ fn wanted(watcher: &Watcher, history: &[Event], revision: i64) -> Vec<Event> {
         .collect()
 }
 
-/// The events that must remain after a compaction at `revision`: if a key changed several times in
-/// that revision, the server may keep only the last change.
+/// Returns those of `events` that a server must still deliver after a compaction at `revision`. If
+/// a key changed several times in that revision, the server may keep only the last change.
 fn compacted_at(revision: i64, events: &[Event]) -> Vec<Event> {
     let key = |event: &Event| event.kv.as_ref().map(|kv| kv.key.clone());
     let is_replaced = |at: usize| {

@@ -15,7 +15,8 @@ const DAMAGED: &str = "etcdserver: stored data can't be read, see this member's 
 /// machine.
 const WATCH_LIMIT: Duration = Duration::from_secs(60);
 
-/// Responses by request, formatted so that equal data gives equal text.
+/// Maps a description of each request to its response. Responses are formatted so that equal data
+/// gives equal text.
 pub type Answers = BTreeMap<String, Result<String, Status>>;
 
 /// Reads the keys, both at the newest revision and at each of `revisions`. Also reads the event

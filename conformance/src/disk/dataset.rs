@@ -255,7 +255,8 @@ fn plan(data_dir: &Path) -> Plan {
         .flag("--snapshot-count=100")
 }
 
-/// Copies the files that the server will modify later.
+/// Saves the current version of the files that the last server run will modify. `Dataset::older`
+/// returns these copies.
 fn keep_older(data: &Path, older: &Path) {
     for part in ["member/wal", "member/state"] {
         fs::create_dir_all(older.join(part)).expect("the temporary directory is writable");

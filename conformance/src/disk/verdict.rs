@@ -93,7 +93,8 @@ fn judge_answers(
     }))
 }
 
-/// Classifies an error: either the process has exited, or its log explains the error.
+/// Returns the verdict after a failed request: `Stopped` if the process has exited, or `Errors`
+/// with the log line that explains the failure.
 fn faulty(status: &Status, errors: usize, target: &mut Target) -> Verdict {
     if matches!(
         status.code(),

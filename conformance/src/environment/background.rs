@@ -49,8 +49,8 @@ pub struct BackgroundClients {
 }
 
 impl BackgroundClients {
-    /// Starts the clients that the environment requires, for each endpoint. Returns `None` if it
-    /// requires none.
+    /// For each endpoint, starts the clients that the test environment's conditions (such as
+    /// `NeverReads`) call for. Returns `None` if no condition needs a background client.
     #[must_use]
     pub fn start(
         environment: &Environment,
@@ -70,7 +70,8 @@ impl BackgroundClients {
         }
         let (environment, credentials) = (environment.clone(), credentials.clone());
         let (shutdown, dropped) = oneshot::channel();
-        // The clients need a separate thread, because a suite's runtime can end earlier.
+        // The clients need a separate thread, because they may have to outlive the suite's Tokio
+        // runtime.
         let thread = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
@@ -216,7 +217,8 @@ fn is_usable(stream: &mut Stream) -> bool {
     }
 }
 
-/// Connects and sends the HTTP/2 preface. etcd waits for the preface, even during a shutdown.
+/// Connects and sends the HTTP/2 preface. Without the preface, the connection would delay etcd's
+/// shutdown, because etcd keeps waiting for the preface.
 async fn connect_idle(config: &ClientConfig) -> std::io::Result<Stream> {
     let mut stream = config.credentials.dial(&config.endpoint).await?;
     stream.write_all(PREFACE).await?;

@@ -19,8 +19,8 @@ pub struct LogVolume {
 }
 
 impl LogVolume {
-    /// Mounts a volume for a server whose other files are in `dir`. Returns `None` if the
-    /// environment does not require a volume, or if the flags already set `--wal-dir`.
+    /// Mounts a volume for a server whose other files are in `dir`. Returns `None` if the test
+    /// environment lacks the condition `LogVolume`, or if the flags already set `--wal-dir`.
     ///
     /// # Panics
     /// When the volume can't be mounted.

@@ -15,7 +15,8 @@
 //! * [`own_backups`]: the servers take backups;
 //! * [`background`]: background clients that generate interfering load;
 //! * [`security`]: certificates, users and tokens;
-//! * [`values`]: values of any length, and the short forms that suites record for them.
+//! * [`values`]: values of any length, and the short texts that suites record in place of these
+//!   values.
 
 pub mod background;
 pub mod log_volume;
@@ -127,7 +128,8 @@ impl Environment {
     pub fn with(conditions: impl IntoIterator<Item = Condition>) -> Self {
         let mut conditions: BTreeSet<_> = conditions.into_iter().collect();
         if conditions.contains(&Condition::NeverReads) {
-            // With short values, the unread responses would fit into the socket buffers.
+            // `NeverReads` needs long values. With short values, the unread responses would fit
+            // into the socket buffers and put no pressure on the server.
             conditions.insert(Condition::AnyLength);
         }
         Self { conditions }
@@ -270,8 +272,8 @@ impl Condition {
         }
     }
 
-    /// The name of the environment variable that makes this condition mandatory when it is set to
-    /// `required`.
+    /// The name of an environment variable. If that variable is set to `required`, a test fails
+    /// when this condition is impossible, instead of skipping the condition.
     fn required_by(self) -> Option<&'static str> {
         match self {
             Self::LogVolume => Some("STERNPOST_POWER"),

@@ -1,4 +1,5 @@
-//! Servers that archive their changes during a suite. Afterwards the archive must be restorable.
+//! Makes the servers take backups and archive their changes during a suite, and checks afterwards
+//! that the archive can be restored.
 
 use super::{Condition, Environment};
 use crate::backup_tool::BackupTool;
@@ -12,7 +13,8 @@ pub struct OwnBackups {
 }
 
 impl OwnBackups {
-    /// Creates the directory. Returns `None` if the environment does not require it.
+    /// Creates the directory. Returns `None` if the test environment lacks the condition
+    /// `OwnBackups`.
     ///
     /// # Panics
     /// When the directory for temporary files can't be written.

@@ -31,7 +31,8 @@ pub struct Security {
 }
 
 impl Security {
-    /// Security settings with these flags, whose files are in `files`.
+    /// Creates security settings from server flags. `files` holds the certificates and keys that
+    /// the flags refer to.
     #[must_use]
     pub fn by(files: &Arc<Pki>, flags: Vec<String>, credentials: Credentials) -> Self {
         let of_members = |flag: &String| {
@@ -77,7 +78,8 @@ impl Security {
         self
     }
 
-    /// The settings that an environment requires, for servers on these hosts.
+    /// The settings for servers on these hosts: mutual TLS and users if the test environment has
+    /// the condition `Secured`, and otherwise the default.
     #[must_use]
     pub fn of(environment: &Environment, hosts: impl IntoIterator<Item = String>) -> Self {
         if !environment.has(Condition::Secured) {

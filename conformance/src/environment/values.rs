@@ -13,7 +13,8 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use sternpost_proto::mvccpb::Event;
 
-/// The separator between name and length. In the full value, it also follows the length.
+/// The separator between name and length. In the full value, a second separator follows the length,
+/// as in `3f~1400000~...`.
 const MARK: char = '~';
 /// Maximum number of bytes that the name, the length and the separators take at the start of a
 /// value.
@@ -48,8 +49,8 @@ impl Values {
         self.any_length.store(any_length, Ordering::Relaxed);
     }
 
-    /// Draws a value and returns its short form. The result is `usual` unless a value of another
-    /// length is drawn.
+    /// Draws a value and returns its short form. Returns the caller's value `usual` unchanged,
+    /// unless the draw picks a long value or a value of minimal length.
     pub fn draw(&self, rng: &mut StdRng, usual: String) -> String {
         if !self.any_length.load(Ordering::Relaxed) {
             return usual;
@@ -65,7 +66,7 @@ impl Values {
         }
     }
 
-    /// The shortest name that was not drawn yet.
+    /// Returns a unique name for a value: the shortest name that no earlier value has.
     fn name(&self) -> String {
         const DIGITS: &[u8] = b"0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
         let base = DIGITS.len() as u64;

@@ -1,5 +1,5 @@
-//! Runs etcdctl scripts on two clusters. The scripts have the same commands as those for a single
-//! member, plus control commands that start with `@`:
+//! Runs etcdctl scripts on two clusters and compares the output. The scripts have the same commands
+//! as those for a single member, plus control commands that start with `@`:
 //!
 //! | line | meaning |
 //! |---|---|

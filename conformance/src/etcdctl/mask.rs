@@ -110,7 +110,8 @@ impl Identity {
 /// Replaces all values that may differ.
 #[must_use]
 pub fn apply(identity: &Identity, bound: &BTreeMap<String, String>, mut output: Output) -> Output {
-    // This step must run before the masks, which would otherwise replace a part of "took too long".
+    // Rewrite the result of `check perf` before applying the masks. A mask would otherwise alter
+    // its failure message "took too long", and the rewrite would no longer match that message.
     if output.stdout.contains("Throughput") {
         ignore_load_result(&mut output);
     }

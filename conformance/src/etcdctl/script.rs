@@ -55,7 +55,7 @@ fn command(line: usize, text: &str) -> Step {
     step
 }
 
-/// Splits text at spaces, except in single quotes. Quotes can also make an empty word.
+/// Splits text at spaces, except in single quotes. `''` yields an empty word.
 fn split(text: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut word = None;

@@ -32,7 +32,8 @@ impl<T: Read + Write> ReadWrite for T {}
 /// A connection with or without TLS.
 pub type Stream = Box<dyn Duplex>;
 
-/// The credentials of a client. Clones share the token, even if it is set later.
+/// The credentials of a client. Clones share the token: if one clone sets it later, all clones use
+/// it.
 #[derive(Clone, Default)]
 pub struct Credentials {
     secured: Option<Secured>,
@@ -47,7 +48,8 @@ struct Secured {
 }
 
 impl Credentials {
-    /// Trusts these authorities (PEM), and uses a client certificate if there is one.
+    /// Creates TLS credentials that trust the authorities in `trusted` (PEM). The client presents
+    /// the certificate `own`, if one is given.
     ///
     /// # Panics
     /// When a certificate or key is invalid.
@@ -74,8 +76,8 @@ impl Credentials {
         Self::with(config, own)
     }
 
-    /// Accepts every server certificate. The client presents the certificate chain and uses the key
-    /// in `client_key`, even if the key doesn't match the chain.
+    /// Accepts every server certificate. `client_key` holds the client's certificate chain and
+    /// private key. The client uses them even if the key doesn't match the chain.
     #[must_use]
     pub fn with_any_chain(client_key: CertifiedKey) -> Self {
         let config = builder().dangerous();
@@ -203,7 +205,8 @@ impl Credentials {
     /// Opens a connection for HTTP/1.1, with timeouts.
     ///
     /// # Errors
-    /// When the connection fails. An error in the TLS handshake appears on first use.
+    /// When the connection fails. An error in the TLS handshake is returned later, by the first
+    /// read or write.
     pub fn open(&self, endpoint: &str) -> io::Result<Box<dyn ReadWrite>> {
         let stream = http::connect(endpoint)?;
         let Some(secured) = &self.secured else {

@@ -73,8 +73,8 @@ impl Pki {
         self.write(&format!("{name}.crt"), &issued.certificate);
     }
 
-    /// Converts the key in `name.key` to the format that preceded PKCS#8, and writes the result to
-    /// the file `to`.
+    /// Converts the key in `name.key` from PKCS#8 to OpenSSL's traditional format (PKCS#1 for RSA,
+    /// SEC1 for ECDSA), and writes the result to the file `to`.
     ///
     /// # Panics
     /// When openssl is not installed, or fails.
@@ -102,7 +102,7 @@ impl Pki {
         Credentials::secured(&[self.authority.certificate()], Some(&issued))
     }
 
-    /// The flag `--flag=path` for a file.
+    /// Formats `--FLAG=PATH`, where `PATH` is the path of the file `name` in this directory.
     #[must_use]
     pub fn flag(&self, flag: &str, name: &str) -> String {
         format!("--{flag}={}", self.path(name).display())

@@ -12,13 +12,14 @@ use std::collections::HashMap;
 use std::io::BufRead;
 use std::sync::{LazyLock, RwLock};
 
-/// Number of leading bytes of an encoded secret that serve as its key in the hash table.
+/// Encoded secrets are stored in a hash table, which is indexed by this many of their leading
+/// bytes.
 const START: usize = 8;
 /// Secrets are split into parts, and logs are searched for each part. Parts shorter than this are
 /// skipped, because they could match by chance.
 const PIECE_MIN: usize = 12;
-/// Parts are truncated to this length, because a parser's error message may quote only the
-/// beginning of a line.
+/// Parts are truncated to this length, so that a leak is found even if a parser's error message
+/// quotes only the beginning of a line of a key.
 const PIECE_MAX: usize = 24;
 
 /// Every encoding of every part, indexed by its first `START` bytes.
@@ -121,7 +122,8 @@ mod tests {
             let whole = format!("{:?}", secret.as_bytes());
             for shown in [secret, &whole, &whole.replace(',', "")] {
                 let log = format!("all is well\nerror: {shown}\n");
-                // A key has several lines, so the match may be at the start of a log line.
+                // A PEM key spans several lines when it is logged, so the first match may be on a
+                // later line, with no text before it.
                 let is_expected = |before: String| before.is_empty() || before.starts_with("error");
                 assert!(found(&log).is_some_and(is_expected), "{log}");
             }

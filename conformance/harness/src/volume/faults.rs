@@ -18,7 +18,8 @@ const CONTROL_BYTES: usize = 4096;
 const RULE_AT: usize = 4;
 const RULE_BYTES: usize = 1024;
 const HITS_AT: usize = RULE_AT + RULE_BYTES;
-/// Time limit for the server to hit an active fault, allowing for a busy machine.
+/// How long to wait for the server to make the calls that an active fault affects; long enough for
+/// a busy machine.
 const HIT_LIMIT: Duration = Duration::from_secs(60);
 
 /// An effect on system calls.
@@ -56,9 +57,9 @@ impl Faults {
         Self::with_variable("STERNPOST_FAULTS")
     }
 
-    /// Like `new`, but the server reads the path of the control file from this environment
-    /// variable. By using different variables, a test can load several copies of the library into
-    /// one server, each with a different active fault.
+    /// Like `new`, but the library in the server finds the file that backs the control page through
+    /// the environment variable `variable`. By using different variables, a test can load several
+    /// copies of the library into one server, each with a different active fault.
     ///
     /// # Panics
     /// When there is no C compiler.
@@ -148,7 +149,7 @@ impl Faults {
     /// Waits until the fault has affected this many calls.
     ///
     /// # Panics
-    /// When that doesn't happen before the limit.
+    /// When that doesn't happen within `HIT_LIMIT`.
     pub async fn wait_hits(&self, count: u32) {
         wait::until_async("the server hits the fault", HIT_LIMIT, || async {
             (self.hits() >= count).then_some(())
@@ -169,8 +170,8 @@ impl Default for Faults {
     }
 }
 
-// SAFETY: this value owns the mapping. All of its words are atomics except for the rule, which is
-// written before the fault is activated.
+// SAFETY: this value owns the mapping. The text of the rule is written before the fault is
+// activated, and everything else in the mapping is accessed atomically.
 unsafe impl Send for Faults {}
 // SAFETY: as above. Two threads that activate a fault concurrently could only mix up the text of
 // the rule.

@@ -57,9 +57,9 @@ impl Disk {
         self.dir.path().join("disk")
     }
 
-    /// Limits each write request to a single page until the next mount. Without this limit, the
-    /// Linux loop device reports a longer write as successful even if only its first part fit into
-    /// the backing file.
+    /// Limits each write request to a single page. The limit lasts until the disk is mounted again.
+    /// Without this limit, the Linux loop device reports a longer write as successful even if only
+    /// its first part fit into the backing file.
     ///
     /// # Panics
     /// When the device can't be found.
@@ -92,7 +92,7 @@ impl Disk {
     /// When the disk can't be unmounted or mounted.
     pub fn power_on(&self) {
         run("umount", &[&text(&self.mount_point())]).expect("no process uses the disk");
-        // The unmount has discarded data that the disk couldn't store.
+        // The unmount has discarded any cached data that had not reached the disk.
         self.mount().expect("the journal can be replayed");
     }
 

@@ -3,7 +3,7 @@
 use super::faults::{Fault, Faults};
 use std::path::PathBuf;
 
-/// Matches all files.
+/// A path fragment that every absolute path contains, so that the limit applies to all files.
 const ANY_PATH: &str = "/";
 
 /// The disk of one server. Writes go to a small cache, and a sync waits until all earlier writes

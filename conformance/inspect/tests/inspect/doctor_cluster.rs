@@ -72,8 +72,9 @@ async fn a_disk_hangs_and_its_member_lags() {
     let faults = Faults::new();
     restart_last(&mut cluster, faults.environment());
     cluster.make_leader(0).await;
-    // Cause a few slow syncs first. The raft log then moves its writes off the thread that answers
-    // probes, so the member stays reachable when its disk hangs.
+    // Cause a few slow syncs first. While syncs are fast, the raft thread writes the log inline,
+    // and that thread also answers probes. After slow syncs, a separate thread writes the log, so
+    // the member still answers probes when its disk hangs.
     faults.arm(Fault::Slow(Duration::from_millis(500)), "/member/wal/");
     for _ in 0..3 {
         put_all(&cluster.client(2), [("k", 1)]).await;

@@ -13,7 +13,8 @@ use sternpost_conformance::target::{Kind, Plan};
 use sternpost_conformance::{binaries, client::Client, wait};
 use sternpost_proto::etcdserverpb::{self as pb, request_op::Request};
 
-/// Time limit for steps that take seconds on an idle machine.
+/// How long a test waits for an expected state, such as a finding of the doctor; long enough for a
+/// busy machine.
 const LIMIT: Duration = Duration::from_secs(90);
 
 fn server(flags: &str) -> Plan {

@@ -1,5 +1,5 @@
-//! Response classes for the coverage report. Responses are counted too, because a request that
-//! always gets an empty response tests very little.
+//! The classes (kinds) of responses that a differential run should reach. Coverage counts responses
+//! as well as requests, because a request that always gets an empty response tests very little.
 
 use super::tally::{Class, StoreState, Tally};
 use crate::differential::op::{Op, Reply};

@@ -1,5 +1,6 @@
-//! Coverage of etcd's error table. Each message must either be triggered by some operation, or be
-//! listed with the reason why no operation can trigger it.
+//! Tracks which of etcd's error messages a differential run has triggered. Each message in etcd's
+//! error table must either be triggered by some operation, or be listed with the reason why no
+//! operation can trigger it.
 
 use super::tally::Tally;
 use crate::differential::op::Reply;

@@ -1,4 +1,5 @@
-//! Classes of Lease, Maintenance, Cluster and Auth requests.
+//! The classes of Lease, Maintenance, Cluster and Auth requests that a differential run should
+//! reach. A class is a kind of value of a request field.
 
 use super::tally::{Class, StoreState, Tally};
 use crate::differential::op::{Op, RpcKind};

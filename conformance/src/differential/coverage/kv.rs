@@ -1,4 +1,6 @@
-//! Classes of KV requests, whether sent alone or inside a transaction.
+//! The classes of KV requests that a differential run should reach. A class is a kind of value of a
+//! request field, such as a negative limit. A request counts whether it is sent alone or inside a
+//! transaction.
 
 use super::tally::{Class, StoreState, Tally};
 use crate::differential::op::Op;

@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use tally::Tally;
 
-/// Counts for each registered class, and for all operations and errors that occurred.
+/// How often each registered class, each kind of operation and each error occurred.
 pub struct Coverage {
     kinds: BTreeMap<&'static str, (u64, u64)>,
     tally: Tally,

@@ -1,4 +1,5 @@
-//! Counters for registered classes.
+//! Counts how often a differential run reaches each class of messages, such as range requests with
+//! a negative limit.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,7 @@ pub struct StoreState {
 /// that tests whether a message belongs to the class.
 pub type Class<T> = (&'static str, fn(&T, StoreState) -> bool);
 
-/// Counts by message and class.
+/// One counter for each class of each message type.
 #[derive(Default)]
 pub struct Tally {
     messages: BTreeMap<&'static str, Vec<(String, u64)>>,

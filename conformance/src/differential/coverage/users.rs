@@ -1,4 +1,5 @@
-//! Classes of requests about users and roles. The caller of every request is classified here, too.
+//! The classes (kinds of field values) of requests about users and roles that a differential run
+//! should reach. The caller of every request is classified here, too.
 
 use super::tally::{Class, StoreState, Tally};
 use crate::differential::op::{Op, Reply};

@@ -1,4 +1,4 @@
-//! Classes of Watch requests.
+//! The classes (kinds of field values) of Watch requests that a differential run should reach.
 
 use super::tally::{Class, StoreState, Tally};
 use crate::differential::op::Op;

@@ -106,9 +106,9 @@ impl Generator {
             request.min_create_revision = 0;
             request.max_create_revision = 0;
         }
-        // With a sort target but no sort order, the reference sorts and truncates each chunk
-        // separately, and therefore omits or repeats keys. Its result is correct only if the range
-        // fits into the first chunk, so use a small range.
+        // With a sort target but no sort order, etcd sorts and truncates each chunk (one response
+        // message of the stream) separately, and therefore omits or repeats keys. Its result is
+        // correct only if the range fits into the first chunk, so use a small range.
         if request.sort_order == 0 && (1..5).contains(&request.sort_target) {
             request.key = Bytes::from_static(b"a0");
             request.range_end = Bytes::from_static(b"a:");
@@ -135,7 +135,8 @@ impl Generator {
     }
 
     /// Generates a compaction, preceded by a wait for all watch events. Without the wait, timing
-    /// would decide whether a pending event still has its previous value.
+    /// would decide whether an undelivered event still has its `prev_kv`, which the compaction may
+    /// remove.
     pub(super) fn compact(&mut self) -> Op {
         let oldest = self.compacted.max(1);
         let revision = match self.rng.random_range(0..100) {
@@ -164,9 +165,10 @@ impl Generator {
 
     /// Queues a wait until all watchers have caught up, and then a compaction.
     ///
-    /// etcd synchronizes lagging watchers ten times a second, and a compaction cancels a watcher
-    /// that still lags and starts below the compacted revision. A progress response on each stream
-    /// shows that its watchers have caught up.
+    /// The wait is needed because etcd catches lagging watchers up only ten times a second. Until
+    /// then, a compaction would cancel any lagging watcher that starts below the compacted
+    /// revision. The wait ends when each stream has sent a progress response, which shows that its
+    /// watchers have caught up.
     pub(super) fn compact_settled(&mut self, request: pb::CompactionRequest) {
         self.queue.push_back(Op::Settle);
         self.queue.extend((0..FUTURE_STREAM).map(Op::WatchProgress));

@@ -7,7 +7,7 @@ use rand::RngExt;
 use sternpost_proto::etcdserverpb as pb;
 
 const LONG: [i64; 5] = [600, 5000, 86_400, 9_000_000_000, 1_000_000];
-/// TTLs that both servers raise to their minimum.
+/// TTLs that are too short. Both servers grant their minimum TTL instead.
 const SHORT: [i64; 5] = [0, -1, 1, 2, i64::MIN];
 
 impl Generator {

@@ -39,9 +39,9 @@ pub struct Generator {
     /// The revision of the last compaction; -1 before the first.
     compacted: i64,
     compacted_physically: bool,
-    /// Revisions whose hash the reference has cached during a compaction. It returns such a hash
-    /// with an outdated `compact_revision`. Sternpost doesn't imitate this, so these revisions are
-    /// not hashed.
+    /// Revisions whose hash the reference (etcd) has cached during a compaction. etcd returns such
+    /// a hash with an outdated `compact_revision`. Sternpost doesn't imitate this, so these
+    /// revisions are not hashed.
     cached_hashes: BTreeSet<i64>,
     /// Revisions in which one transaction may have deleted a key and written it again. After a
     /// compaction at such a revision, the reference drops the new value and panics later ("range
@@ -115,7 +115,8 @@ impl Generator {
         }
     }
 
-    /// The next queued operation, which completes a group that has already begun.
+    /// The next queued operation. The queue holds the remaining steps of a sequence that has
+    /// already begun, such as a wait for events followed by a compaction.
     pub fn next_queued(&mut self) -> Option<Op> {
         self.queued = true;
         self.queue.pop_front()
@@ -270,8 +271,8 @@ impl Generator {
     }
 }
 
-/// Whether a transaction deletes a range without an upper end. The check for duplicate keys ignores
-/// such a delete, so the transaction can write one of the deleted keys again.
+/// Whether a transaction deletes a range without an upper end. The server's check for duplicate
+/// keys ignores such a delete, so the transaction can write one of the deleted keys again.
 fn deletes_to_the_end(txn: &TxnRequest) -> bool {
     let ops = txn.success.iter().chain(&txn.failure);
     ops.filter_map(|op| op.request.as_ref())

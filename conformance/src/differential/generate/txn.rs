@@ -168,8 +168,9 @@ impl Generator {
     }
 }
 
-/// Clears `ignore_value` and `ignore_lease` in all puts. If the transaction has already deleted the
-/// key, such a put fails halfway through the transaction, and the reference panics.
+/// Clears `ignore_value` and `ignore_lease` in all puts. A put with one of these flags fails if the
+/// same transaction has already deleted its key, and etcd panics on such a failure in the middle of
+/// a transaction.
 fn clear_ignore_flags(txn: &mut pb::TxnRequest) {
     let ops = txn.success.iter_mut().chain(&mut txn.failure);
     for request in ops.filter_map(|op| op.request.as_mut()) {

@@ -19,8 +19,8 @@ impl Generator {
     /// Queues HashKV requests for the newest revision, for some past ones, and for revisions that
     /// must be rejected.
     ///
-    /// The reference's hash can include revisions that a running compaction has yet to delete. So
-    /// if the last compaction was not `physical`, a physical compaction is queued first.
+    /// etcd's hash can include revisions that a running compaction has yet to delete. So if the
+    /// last compaction was not `physical`, a physical compaction is queued first.
     pub(super) fn hashes(&mut self) {
         self.queue.push_back(Op::Settle);
         let mut compacted = self.compacted;

@@ -3,7 +3,8 @@
 //!
 //! Requests that must succeed for the run to continue are sent as root. If root has a certificate,
 //! the run sometimes disables authentication and enables it again. Runs without certificates never
-//! do so, because disabling authentication would invalidate root's token.
+//! disable it, because root relies on a token there, and disabling authentication would invalidate
+//! that token.
 
 use super::Generator;
 use super::auth_state::AuthState;
@@ -21,9 +22,10 @@ const ROLES: [&str; 4] = ["r0", "r1", "r2", "r3"];
 const PASSWORDS: [&str; 3] = ["one", "two", ""];
 /// Number of operations after which disabled authentication is enabled again.
 const AUTH_OFF_OPS: usize = 60;
-/// Maximum number of permissions of a role. etcd sorts permissions by key, and Go's sort is stable
-/// only up to this number of elements. The order of permissions with equal keys matters, because a
-/// later grant changes the first of them.
+/// Maximum number of permissions of a role. etcd sorts a role's permissions by key with Go's sort,
+/// which is stable only up to this number of elements. With more, permissions that have the same
+/// key could be in a different order on the two servers. That would change the results, because a
+/// later grant for that key updates the first of these permissions.
 const PERMISSIONS_MAX: usize = 12;
 /// One in this many operations is about users.
 const AUTH_RATIO: u32 = 4;
@@ -61,7 +63,7 @@ impl Generator {
         generator
     }
 
-    /// Chooses the caller of the last operation.
+    /// Chooses the caller that sends `op`, the most recently generated operation.
     pub fn caller(&mut self, op: &Op) -> CallerIdentity {
         let Some(users) = &self.users else {
             return CallerIdentity::InitialConnection;
@@ -94,8 +96,8 @@ impl Generator {
     }
 
     /// Queues the steps that prepare for enabling authentication: delete root, add root, and grant
-    /// it the root role. Each step is followed by an attempt to enable authentication. All attempts
-    /// before the last step must be rejected.
+    /// it the root role. Each step is followed by an attempt to enable authentication. Only the
+    /// attempt after the last step may succeed.
     fn enable_auth(&mut self) {
         let root = pb::AuthUserDeleteRequest {
             name: ROOT.to_owned(),

@@ -102,8 +102,8 @@ impl Generator {
         self.queue.push_back(Op::WatchCancel(0, SHORT_WATCH));
     }
 
-    /// Generates watches on a separate stream, each with the number of responses that both servers
-    /// must send.
+    /// Generates watch requests for a separate stream. Each request is paired with the number of
+    /// responses that both servers must send for it.
     pub(super) fn watch_once(&mut self) -> Op {
         let request = self.watch_request(self.revision + 1000);
         let requests = match self.rng.random_range(0..6) {
