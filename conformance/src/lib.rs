@@ -23,8 +23,8 @@
 //! Comparison with etcd:
 //!
 //! * [`differential`]: the same random operations against both servers;
-//! * [`etcdctl`]: runs the unmodified etcdctl against both and compares its output;
-//! * [`gateway`]: JSON over HTTP and WebSockets against both;
+//! * [`etcdctl`]: runs the unmodified etcdctl against both servers and compares its output;
+//! * [`gateway`]: JSON over HTTP and WebSockets against both servers;
 //! * [`methods`]: every RPC by name, called over gRPC, compressed gRPC and JSON;
 //! * [`auth`]: users with roles, and a request for each method;
 //! * [`starts`]: whether a server starts with a given command line, environment or config file;
@@ -38,7 +38,8 @@
 //! * [`ledger`]: load with a record of all acknowledged writes, checked after a crash;
 //! * [`robustness`]: concurrent traffic during faults, checked for linearizability;
 //! * [`history`]: recorded watch events, which `ledger` and `robustness` check;
-//! * [`environment`]: the operating conditions of the servers, drawn from the seed of the run;
+//! * [`environment`]: the operating conditions of the servers, chosen at random from the run's
+//!   seed;
 //! * [`network`]: hosts in network namespaces whose links can be cut, slow or lossy;
 //! * [`volume`]: file systems that are full, slow or lose unsynced writes;
 //! * [`disk`]: failed system calls, and damaged copies of a data directory;

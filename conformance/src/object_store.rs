@@ -13,8 +13,8 @@ use tempfile::TempDir;
 
 /// Time limit for a start, which takes three seconds on an idle machine.
 const START_LIMIT: Duration = Duration::from_secs(20);
-/// Number of attempts to start. SeaweedFS 4.18 sometimes never answers if the first request comes
-/// early.
+/// Maximum number of attempts to start SeaweedFS. Version 4.18 sometimes never answers if it
+/// receives its first request too early in its startup.
 const START_TRIES: usize = 6;
 /// Time limit for a response to a readiness check during startup.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -42,7 +42,7 @@ const ACCESS: &str = "conformance-s3-access";
 pub struct ObjectStore {
     process: Child,
     host: String,
-    /// This instance's offset from the first port of each service.
+    /// The offset of this instance's ports within each service's port range.
     number: u16,
     dir: TempDir,
 }

@@ -76,7 +76,7 @@ impl OrderedWatch {
         answer
     }
 
-    /// Reads responses for this long.
+    /// Reads and checks responses until `time` has elapsed.
     pub async fn read_for(&mut self, time: Duration) {
         let end = tokio::time::Instant::now() + time;
         // Cancelling `next` loses nothing, because the stream keeps a partly received message.

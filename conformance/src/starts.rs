@@ -23,10 +23,10 @@ const LIMIT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Name of the config file in the working directory.
 const FILE: &str = "file.yaml";
-/// Placeholders in the table for invisible characters.
+/// Placeholders that the test cases in `starts/table.txt` use for invisible characters.
 const PLACEHOLDERS: [(&str, &str); 3] = [("{BOM}", "\u{feff}"), ("{CR}", "\r"), ("{TAB}", "\t")];
 
-/// A row of the table.
+/// One test case from `starts/table.txt`: a way to start a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Start {
     /// The row's text: variables and flags.
@@ -129,7 +129,8 @@ impl Start {
         let outcome = watch(&mut child, &notified);
         let _ = child.kill();
         let _ = child.wait();
-        // Only Sternpost is checked, because etcd relies on the umask to protect its `.snap` files.
+        // Checks file permissions for Sternpost only, because etcd relies on the umask to protect
+        // its `.snap` files.
         if kind == Kind::Sternpost {
             let readable = readable_by_others(dir.path());
             assert!(readable.is_empty(), "{}: {readable:?}", self.line);

@@ -108,8 +108,8 @@ impl Plan {
         self
     }
 
-    /// Runs the server in this test environment, together with the environment's background
-    /// clients.
+    /// Runs the server under the operating conditions that `test_env` describes, together with any
+    /// background clients that those conditions include.
     #[must_use]
     pub fn inside(mut self, test_env: &Environment) -> Self {
         self.test_env = test_env.clone();
@@ -163,7 +163,8 @@ impl Plan {
             .tempdir()
             .expect("the temporary directory is writable");
         let test_env = match self.data_dir {
-            // A caller that chooses the data directory expects the raft log in it.
+            // A caller that chooses the data directory expects the raft log in that directory, so
+            // the log is not moved to a separate volume.
             Some(_) => self.test_env.without(Condition::LogVolume),
             None => self.test_env,
         };
@@ -219,8 +220,8 @@ impl Plan {
 }
 
 struct Server {
-    // Declared first, because fields are dropped in order: the process must end before its volume
-    // is unmounted.
+    // This field is declared first, because fields are dropped in order and the process must end
+    // before its volume is unmounted.
     process: Option<Process>,
     _volume: Option<LogVolume>,
     _backups: Option<OwnBackups>,
@@ -449,8 +450,8 @@ impl Target {
             .unwrap_or_else(|error| panic!("GET {path} on {}: {error}", self.name()))
     }
 
-    /// Waits until both servers report the same `/version`. A new etcd can raise its storage
-    /// version some seconds after its start.
+    /// Waits until this server and `other` report the same `/version`. A new etcd can raise its
+    /// storage version some seconds after its start.
     ///
     /// # Panics
     /// When the versions still differ after the limit.
@@ -526,7 +527,7 @@ impl Target {
         Err(self.log_tail())
     }
 
-    /// Starts the server again and kills it this long after its first log line.
+    /// Starts the server again and kills it when `after` has elapsed since its first log line.
     ///
     /// # Panics
     /// When this target is a given endpoint.
@@ -549,7 +550,7 @@ impl Target {
     }
 }
 
-/// Two different ports that are free on this host. Both are bound before either is released.
+/// Two ports that are free on this host. Both are bound before either is released, so they differ.
 fn free_ports(host: &str) -> (u16, u16) {
     let port = |listener: &TcpListener| {
         let address = listener

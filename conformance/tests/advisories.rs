@@ -132,8 +132,8 @@ async fn ghsa_q8m4_xhhv_38mg_nobody_is_served_without_a_login() {
     }
 }
 
-/// Listing the keys of a lease needs read permission for them, and revoking it needs write
-/// permission.
+/// Listing the keys of a lease needs read permission for those keys, and revoking the lease needs
+/// write permission for them.
 #[tokio::test]
 async fn cve_2023_32082_a_lease_reveals_no_foreign_keys() {
     let realm = AuthServer::create(plan().start()).await;

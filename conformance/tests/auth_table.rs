@@ -18,7 +18,8 @@ use sternpost_proto::etcdserverpb as pb;
 
 /// Number of differences to print.
 const PRINTED_MAX: usize = 60;
-/// Minimum number of distinct outcomes. Fewer would mean that the table compares next to nothing.
+/// Minimum number of distinct outcomes. With fewer, most requests would be failing in the same way,
+/// and the comparison would prove little.
 const OUTCOMES_MIN: usize = 20;
 
 /// Plain connections with etcd's simple tokens.
@@ -104,8 +105,8 @@ async fn certificate_callers_get_the_same_results_as_on_etcd() {
     .await;
 }
 
-/// Invalid tokens that name root as the user. Those that are invalid because of their claims are
-/// correctly signed.
+/// Invalid variants of root's `token`, each with a description. Variants with an invalid claim are
+/// signed correctly, so that only the claim can cause their rejection.
 fn forged(files: &Pki, token: &str) -> Vec<(&'static str, String)> {
     let good = jwt::claims(token);
     let with = |field: &str, value| {

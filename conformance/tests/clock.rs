@@ -14,7 +14,8 @@ use tempfile::TempDir;
 const TEN_YEARS_SECS: i64 = 10 * 365 * 24 * 3600;
 const LONG_SECS: i64 = 3600;
 const SHORT_SECS: i64 = 3;
-/// Time limit for an expiry. The delay is normally half a second; the margin is for a busy machine.
+/// How long to wait for a lease to expire. Expiry is normally half a second late; the rest is a
+/// margin for a busy machine.
 const EXPIRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[tokio::test]
@@ -118,7 +119,8 @@ impl Clock {
         clock
     }
 
-    /// The command to start the server with.
+    /// The `env` command that goes before the server's path. It preloads the library that shifts
+    /// the clock.
     fn environment(&self) -> [String; 3] {
         [
             "env".to_owned(),

@@ -17,7 +17,8 @@ use sternpost_proto::etcdserverpb as pb;
 use tokio_stream::StreamExt as _;
 use tonic::{Request, Status, Streaming};
 
-/// Seed of the first test's environment. The following tests use the next seeds.
+/// The seed from which the first test draws its environment (the operating conditions of its
+/// servers). The following tests use the next seeds.
 const SEED: u64 = 21;
 /// The default number of leader kills. Failover times are compared with etcd's only if there are at
 /// least `FAILOVERS_LONG` kills.
@@ -28,7 +29,8 @@ const MARGIN: Duration = Duration::from_millis(100);
 /// Client timeout. A member without a quorum rejects writes after five seconds and two election
 /// timeouts, but doesn't reject reads.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(9);
-/// Time limits for a busy machine.
+/// How long a member without a quorum may take to reject requests, and how long a cluster may take
+/// to react to a fault or a restart. Both limits allow for a busy machine.
 const REFUSED_WITHIN: Duration = Duration::from_secs(15);
 const HEALED_WITHIN: Duration = Duration::from_secs(30);
 /// etcd accepts membership changes once all members have been connected for this long.
@@ -66,8 +68,8 @@ async fn failover_is_as_fast_as_etcds() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn responses_without_a_quorum_match_etcd() {
     let mut differences = Vec::new();
-    // Run without background readers: on etcd, a linearizable read would first wait for their
-    // pending read to time out.
+    // Run without background readers. On etcd, the test's linearizable read would first have to
+    // wait until a background reader's pending read timed out.
     let environment = environment(1).without(Condition::NeverReads);
     let environment = environment.without(Condition::ListsAll);
     for leads in [true, false] {
@@ -391,9 +393,10 @@ async fn a_learner_is_promoted_automatically() {
 }
 
 /// etcd accepts a membership change once all members have been connected for five seconds. Scripts
-/// therefore wait that long and don't retry. The change must succeed after a cluster start and
-/// after the restart of a member. The results of the leader's regular probes can be two seconds
-/// old, so a leader that relied on them would refuse the change.
+/// therefore wait that long and don't retry. The change must succeed five seconds after a cluster
+/// start, and five seconds after the restart of a member. The leader probes its peers regularly,
+/// but the results can be two seconds old. A leader that relied only on those results would refuse
+/// the change.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_change_five_seconds_after_a_start() {
     for kind in [Kind::Sternpost, Kind::Etcd] {

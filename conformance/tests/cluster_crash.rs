@@ -64,8 +64,8 @@ async fn all_lose_power() {
     drop(cluster);
 }
 
-/// Kills `count` random members in each round. The tests use consecutive seeds, so that every
-/// environment condition occurs in at least one test.
+/// Kills `count` random members in each round. Each test draws its operating conditions from a
+/// seed. The seeds are consecutive, so that every condition occurs in at least one test.
 async fn some_are_killed(size: usize, count: usize, test: u64) {
     let seed = number("STERNPOST_SEED", SEED) + test;
     let mut cluster = plan(size, seed).start();

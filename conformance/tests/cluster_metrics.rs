@@ -15,9 +15,10 @@ use sternpost_proto::etcdserverpb::{
     request_op::Request::{self, RequestDeleteRange, RequestPut, RequestRange},
 };
 
-/// The number of keys to write. This is more than the number of entries that the log keeps for a
-/// stopped member. It stays below 5,000, because an etcd member that is 5,000 entries behind
-/// retries publishing its attributes without a pause, and may need more than a minute to catch up.
+/// The number of keys to write. It exceeds the number of entries that the log keeps for a stopped
+/// member, so that member needs a snapshot. It stays below 5,000, because an etcd member that is
+/// 5,000 entries behind retries publishing its attributes without a pause, and may need more than a
+/// minute to catch up.
 const KEYS: u64 = 4000;
 /// Time limit for applying `KEYS` entries on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);

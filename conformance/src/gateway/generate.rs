@@ -51,19 +51,19 @@ const RARELY: [&str; 25] = [
     "Auth/RoleList",
     "Auth/RoleGrantPermission",
     "Auth/RoleRevokePermission",
-    // This method is listed twice to keep roles small. If a role has more than twelve permissions,
-    // etcd returns them in an undefined order.
+    // This method is listed twice so that roles are deleted often and stay small. If a role has
+    // more than twelve permissions, etcd returns them in an undefined order.
     "Auth/RoleDelete",
     "Auth/RoleDelete",
 ];
-/// Most requests have no effect without these fields.
+/// Fields that the generator always sets, because most requests have no effect without them.
 const KEYS: [&str; 8] = [
     "key", "compare", "success", "TTL", "name", "user", "role", "perm",
 ];
 /// The depth limit for nested transactions.
 const DEPTH_MAX: u32 = 5;
 
-/// A few keys and values, so that requests refer to the same keys.
+/// The candidates for keys and values. The list is short, so that requests often use the same keys.
 const BYTES: [&str; 10] = [
     "\"\"",
     "\"YQ==\"",
@@ -138,7 +138,7 @@ impl Generator {
         generator
     }
 
-    /// Generates a path and a body.
+    /// Generates a request and returns its URL path and its body.
     ///
     /// # Panics
     /// When a method has no path.
@@ -149,8 +149,8 @@ impl Generator {
         let (path, method) = route.expect("each of them has a path");
         let request = self.methods[*method].input_type().to_owned();
         let mut text = self.message(&request, 0);
-        // Lease grants are never corrupted, because a lease granted without its TTL could expire
-        // during the comparison.
+        // Lease grants are never corrupted. A corrupted grant could lose its TTL field, and the
+        // lease could then expire while the two servers are being compared.
         if !wanted.ends_with("Grant") && self.one_in(40) {
             // Simulates truncated or mistyped JSON.
             let at = self.random.random_range(0..text.len());
@@ -220,15 +220,15 @@ impl Generator {
         let from: &[&str] = match (field.name(), field.r#type()) {
             (_, Type::Message) => return self.message(field.type_name(), depth + 1),
             (_, Type::Enum) => return self.enumeration(field.type_name()),
-            // All TTLs exceed the length of a run.
+            // Every TTL is longer than a test run, so no lease expires during the run.
             ("TTL", _) => &["6000000", "\"7e6\"", "9000000001"],
             (_, Type::Bool) => &BOOLS,
             (_, Type::Bytes) => &BYTES,
             (_, Type::String) => &["\"text\"", "\"\\u00e9\\ud83d\\ude00\"", "\"\\ud83d\"", "1"],
             _ => &NUMBERS,
         };
-        // The last quarter of each list is invalid. It is rarely used, because otherwise nearly
-        // every request would be rejected.
+        // The last quarter of each list holds invalid values. They are rarely chosen, because
+        // otherwise nearly every request would be rejected.
         let right = from.len() - from.len() / 4;
         let from = if self.one_in(30) {
             from

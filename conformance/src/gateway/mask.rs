@@ -18,10 +18,10 @@ const SERVER_SPECIFIC: [&str; 13] = [
     "peerURLs",
     "clientURLs",
 ];
-/// The remaining TTL, which decreases between the request to one server and the request to the
-/// other.
+/// The field that holds a lease's remaining TTL. It is masked because the two servers are asked at
+/// slightly different times.
 const TIME_LEFT: &str = "TTL";
-/// The largest id that tests choose. Larger ids were chosen by a server.
+/// The largest lease id that tests choose. Larger ids were chosen by a server.
 const CHOSEN_MAX: i128 = 1000;
 /// Lists whose order etcd leaves undefined.
 const SETS: [&str; 2] = ["leases", "keys"];

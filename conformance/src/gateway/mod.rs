@@ -1,6 +1,7 @@
 //! A client of the JSON gateway, over HTTP and WebSockets.
 //!
-//! Responses are masked, so that those of two servers can be compared directly.
+//! Server-specific values in responses, such as ids, are replaced with placeholders, so that the
+//! responses of two servers can be compared directly.
 //!
 //! * [`generate`]: random requests;
 //! * [`StreamedResponses`]: streaming calls over HTTP;
@@ -17,7 +18,7 @@ use serde_json::Value;
 
 pub use stream::StreamedResponses;
 
-/// The response headers that are compared.
+/// The response headers that tests compare between two servers.
 const HEADERS: [&str; 4] = [
     "content-type",
     "grpc-metadata-content-type",
@@ -30,7 +31,7 @@ const HEADERS: [&str; 4] = [
 pub struct GatewayResponse {
     /// The HTTP status.
     pub status: u16,
-    /// The compared headers that are present.
+    /// The headers from `HEADERS` that the response contains, with their values.
     pub headers: Vec<(&'static str, String)>,
     /// The body as JSON, or as text if it isn't JSON.
     pub body: Value,

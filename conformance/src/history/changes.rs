@@ -20,8 +20,8 @@ pub type Changes = Vec<Event>;
 #[derive(Clone, Default)]
 pub struct History {
     recorded: Arc<Mutex<BTreeMap<i64, (Changes, Instant)>>>,
-    /// Gaps and differences that `follow` has not returned yet. If a watch fails, they stay here
-    /// for a later call.
+    /// Skipped revisions and conflicting changes that `follow` has found but not yet returned. If
+    /// the watch fails, they stay here until a later call of `follow` returns them.
     violations: Arc<Mutex<Vec<String>>>,
 }
 

@@ -42,7 +42,7 @@ pub fn apply(keys: &mut Keys, event: &Event) {
     }
 }
 
-/// An event without `prev_kv`, which depends on the options of the watch.
+/// Returns a copy of the event without `prev_kv`, because only some watches request that field.
 #[must_use]
 pub fn without_previous(event: &Event) -> Event {
     Event {

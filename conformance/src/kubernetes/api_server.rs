@@ -52,7 +52,8 @@ impl ApiServer {
             "--service-account-issuer=https://kubernetes.default.svc.cluster.local".to_owned(),
             "--service-cluster-ip-range=10.96.0.0/12".to_owned(),
             "--authorization-mode=Node,RBAC".to_owned(),
-            // A loopback address can't be published as an endpoint for other hosts.
+            // The API server listens on a loopback address, which it can't publish as the endpoint
+            // of the `kubernetes` service.
             "--endpoint-reconciler-type=none".to_owned(),
         ];
         flags.extend_from_slice(more);

@@ -49,7 +49,7 @@ impl Pod {
         Self { process, container }
     }
 
-    /// Waits until all three probes pass. They are sent as a kubelet sends them.
+    /// Waits until the startup, liveness and readiness probes pass. Sends them as a kubelet does.
     ///
     /// # Panics
     /// When a probe keeps failing.

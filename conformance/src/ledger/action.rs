@@ -1,5 +1,5 @@
-//! The writes that the load sends. Given the state of the store, this module computes exactly which
-//! changes a write makes.
+//! The writes that clients send in crash tests. Given the state of the store, this module computes
+//! exactly which changes a write makes.
 
 use crate::environment::values;
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ pub type Change = (String, Option<(String, i64)>);
 /// The state of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Row {
-    /// The value in the short form of [`values`].
+    /// The value. A long value is recorded only as a unique name and a length (see [`values`]).
     pub value: String,
     /// The attached lease; 0 for none.
     pub lease: i64,

@@ -1,4 +1,5 @@
-//! Compares a restarted server with the ledger.
+//! Compares a restarted server with the ledger, which is the record of the operations that clients
+//! sent and of their outcomes.
 
 use super::action::Row;
 use super::model::{Model, ReplayStats};
@@ -12,9 +13,10 @@ use sternpost_proto::etcdserverpb as pb;
 use sternpost_proto::mvccpb::KeyValue;
 use tonic::{Code, Status};
 
-/// Time limit for reading the history. A few thousand revisions take much less time.
+/// Time limit for reading the server's history through a watch. The history has a few thousand
+/// revisions, which normally take much less time.
 const WATCH_LIMIT: Duration = Duration::from_secs(30);
-/// Limit of reported violations.
+/// The maximum number of violations that a check reports.
 const REPORTS_MAX: usize = 20;
 /// Number of hashes to compare, newest first. Most older hashes belong to revisions that have been
 /// compacted.
@@ -126,8 +128,8 @@ async fn everything(client: &mut Client) -> Result<(i64, Vec<KeyValue>), Status>
     Ok((reply.header.map_or(0, |header| header.revision), reply.kvs))
 }
 
-/// Watches from the oldest remaining revision. `history` compares the events with those that it
-/// recorded before the crash.
+/// Watches from the oldest uncompacted revision up to `current`, and returns the number of
+/// revisions read. `history` compares the events with those that it recorded before the crash.
 async fn read_back(
     client: &mut Client,
     history: &History,
@@ -230,7 +232,7 @@ async fn leases(
         let mut keys: Vec<String> = keys
             .map(|key| String::from_utf8_lossy(key).into_owned())
             .collect();
-        // The reference returns the keys in random order.
+        // etcd returns the keys in random order.
         keys.sort_unstable();
         let is_valid = response.granted_ttl == lease.ttl && response.ttl <= lease.ttl;
         let ended = response.ttl < 0 && !lease.must_exist;
@@ -245,8 +247,8 @@ async fn leases(
 }
 
 /// Compares each recorded hash with the server's hash of that revision, unless the store has been
-/// compacted since. Skips revisions at which the store was compacted, because the reference returns
-/// their hashes from a cache.
+/// compacted since. Also skips the hash of a revision that was itself the target of a compaction,
+/// because etcd returns that hash from a cache.
 async fn hashes(
     client: &mut Client,
     ledger: &Ledger,

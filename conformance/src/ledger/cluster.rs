@@ -29,8 +29,8 @@ pub struct MemberFault<'a, F> {
 }
 
 impl Rounds {
-    /// Puts load on all members and applies the fault. If a quorum remains, waits until it has
-    /// acknowledged more writes. Then stops the load.
+    /// Puts load on all members and applies the fault. If a quorum remains, waits until the
+    /// remaining members have acknowledged more writes. Then stops the load.
     ///
     /// # Panics
     /// When too few writes are acknowledged.
@@ -42,7 +42,7 @@ impl Rounds {
         let ledger = self.ledger();
         self.configure_values(cluster.test_env());
         let stop = Arc::new(AtomicBool::new(false));
-        // A member that is not affected provides the history.
+        // Records the watch events from a member that the fault does not affect, if there is one.
         let unaffected = (0..cluster.size()).find(|nth| !fault.members.contains(nth));
         let follow = tokio::spawn(self.follow(&clients[unaffected.unwrap_or(0)]));
         let workers: Vec<_> = (0..CLIENTS)

@@ -11,8 +11,8 @@ pub const RESUME_LIMIT: Duration = Duration::from_secs(120);
 
 /// Waits until the server acknowledges puts again.
 ///
-/// If the storage engine can't resume, the server exits. It is then restarted, and its last log
-/// line is returned.
+/// If the storage engine can't resume, the server exits. This function then restarts the server and
+/// returns the last line that it logged before the exit.
 ///
 /// # Panics
 /// When puts still fail after [`RESUME_LIMIT`].

@@ -1,6 +1,6 @@
-//! The load of a crash round. Clients send puts, transactions, conditional writes, deletes,
-//! compactions, hash requests and defragmentations. They also grant leases, renew some of them and
-//! let others expire.
+//! The load that runs until a test crashes the server. Clients send puts, transactions, conditional
+//! writes, deletes, compactions, hash requests and defragmentations. They also grant leases, renew
+//! some of them and let others expire.
 
 use super::action::{Op, Shape, Write};
 use super::model::LONG_TTL;
@@ -27,7 +27,7 @@ const KEEP: i64 = 300;
 /// Pause before a client tries the next member after an error.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// Whether the lease with this id outlives the run.
+/// Whether the lease with this id is a long lease, whose TTL is longer than the test run.
 #[must_use]
 pub fn is_long(id: i64) -> bool {
     id % 2 == 0
@@ -44,7 +44,8 @@ pub enum ConcurrentOperation {
     Compaction,
 }
 
-/// Sends one put outside of the load and records it in the ledger. Values must be unique.
+/// Sends one put outside of the load and records it in the ledger (the record of operations and
+/// their outcomes). `value` must differ from the value of every other put.
 ///
 /// # Errors
 /// When the put is not acknowledged.
@@ -174,7 +175,8 @@ impl Worker {
         let outcome = send::outcome(&answer);
         match (&action, &outcome) {
             (Action::Grant(id, _), Outcome::Acked(_)) => self.leases.push(*id),
-            // Only this client revokes its leases, and long leases don't expire during the run.
+            // The lease must still exist, so a rejection is a violation: only this client revokes
+            // its leases, and long leases don't expire during the run.
             (Action::KeepAlive(id) | Action::Revoke(id), Outcome::Refused(why)) if is_long(*id) => {
                 self.ledger.record_violation(format!("{action:?}: {why}"));
             }
@@ -199,7 +201,8 @@ impl Worker {
             _ => 0,
         };
         if lease != 0 && !is_long(lease) {
-            // No other client writes this key, so that the lease still has a key when it expires.
+            // Uses a key that no other client writes, so that the key is still attached to the
+            // lease when the lease expires.
             key = format!("s{lease}-{nth}");
         }
         let pad = "x".repeat(self.rng.random_range(0..300));

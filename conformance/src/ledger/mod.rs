@@ -109,7 +109,7 @@ pub struct Ledger {
 
 struct State {
     entries: Vec<Entry>,
-    /// The number of the first entry in `entries`.
+    /// The sequence number of `entries[0]`. Operations are numbered across all checks.
     first: usize,
     hashes: Vec<HashSample>,
     compactions: BTreeSet<i64>,
@@ -197,8 +197,8 @@ impl Ledger {
         self.state().broken.clone()
     }
 
-    /// The last `count` hashes. A hash is skipped if the store was compacted at exactly its
-    /// revision.
+    /// The newest `count` hashes. Omits the hash of any revision that was also the target of a
+    /// compaction request.
     #[must_use]
     pub fn hashes(&self, count: usize) -> Vec<HashSample> {
         let state = self.state();

@@ -21,7 +21,7 @@ pub struct Lease {
     /// When the last acknowledged renewal was sent, or when the grant was sent if there was no
     /// renewal.
     pub renewed: Instant,
-    /// Whether the lease must exist. Otherwise it may have expired or been revoked.
+    /// Whether the lease must still exist. If `false`, it may have expired or been revoked.
     pub must_exist: bool,
 }
 
@@ -67,8 +67,8 @@ impl Model {
         }
     }
 
-    /// Removes the leases that no longer exist on the server. The remaining long leases must exist
-    /// from now on.
+    /// Removes the leases that no longer exist on the server. Of the other leases, those with a TTL
+    /// of at least `LONG_TTL` must exist from now on.
     pub fn settle_leases(&mut self, existing: &BTreeSet<i64>) {
         self.leases.retain(|id, _| existing.contains(id));
         for lease in self.leases.values_mut() {
@@ -281,7 +281,8 @@ impl Model {
         }
     }
 
-    /// Removes revoked and expired leases. Each lease ends only once, and doesn't expire early.
+    /// Removes revoked and expired leases from the model. Attributes at most one revision to the
+    /// end of each lease, and reports a lease that expired before its TTL had passed.
     fn end_leases(
         &mut self,
         entries: &[Entry],
@@ -347,8 +348,8 @@ impl Model {
     }
 }
 
-/// Matches each remaining revision with an operation that got no response. Starts with the
-/// revisions that have only one candidate.
+/// Matches each revision that is still unexplained with an operation that got no response. Starts
+/// with the revisions that only one such operation could have created.
 fn assign(mut orphans: Vec<Orphan<'_>>, found: &mut ReplayStats, violations: &mut Vec<String>) {
     for choices in [1, usize::MAX] {
         while let Some(at) = orphans

@@ -19,7 +19,7 @@ impl Restarts {
     /// Records the duration of a restart, and the CPU time of the new process.
     pub fn note(&mut self, took: Duration, pid: u32) {
         self.took.push(took);
-        // CPU time is less affected by other processes on the machine.
+        // Other processes on the machine affect CPU time less than they affect elapsed time.
         self.cpu.push(Duration::from_secs_f64(cpu_secs(pid)));
     }
 

@@ -19,7 +19,7 @@ use tempfile::TempDir;
 
 /// Time limit for a round to collect enough acknowledgements, allowing for a busy machine.
 const LOAD_LIMIT: Duration = Duration::from_secs(60);
-/// Minimum length of long rounds, in which leases expire.
+/// Minimum duration of a long round. Long rounds give leases time to expire under load.
 const LONG_ROUND: Duration = Duration::from_secs(4);
 /// One in this many rounds is a long one.
 const LONG_ROUNDS: u32 = 8;
@@ -45,7 +45,7 @@ pub struct Rounds {
 }
 
 impl Rounds {
-    /// Starts with an empty ledger.
+    /// Creates the sequence with an empty ledger (the record of operations and their outcomes).
     ///
     /// # Panics
     /// When the temporary directory can't be written.
@@ -66,7 +66,8 @@ impl Rounds {
         }
     }
 
-    /// Shortens the load before each crash, for tests with many crashes at known steps.
+    /// Shortens the load before each crash. Meant for tests that crash the server many times, each
+    /// time at a chosen step.
     #[must_use]
     pub fn brief(mut self) -> Self {
         self.brief = true;
@@ -126,7 +127,8 @@ impl Rounds {
         let _ = follow.await;
     }
 
-    /// Configures the values that the load writes to suit this test environment.
+    /// Makes the load write values of any length if `test_env`, the operating conditions of this
+    /// run, includes `Condition::AnyLength`.
     pub(super) fn configure_values(&self, test_env: &Environment) {
         let any_length = test_env.has(Condition::AnyLength);
         self.ledger.values.set_any_length(any_length);
@@ -180,7 +182,7 @@ impl Rounds {
         self.check(target).await
     }
 
-    /// The ledger, for operations outside of the load.
+    /// The ledger, so that a test can record operations that it sends outside of the load.
     #[must_use]
     pub fn ledger(&self) -> Arc<Ledger> {
         Arc::clone(&self.ledger)

@@ -73,8 +73,8 @@ fn ack(header: Option<pb::ResponseHeader>, made: bool, succeeded: bool) -> Ack {
     }
 }
 
-/// Classifies a response. Errors with these codes mean that the operation had no effect; after any
-/// other error, it may have been applied.
+/// Classifies a response. An error with one of the four codes listed in this function means that
+/// the operation had no effect. After any other error, the operation may have been applied.
 pub fn outcome(answer: &Result<Ack, Status>) -> Outcome {
     match answer {
         Ok(ack) => Outcome::Acked(*ack),

@@ -121,8 +121,8 @@ impl Caller {
     }
 }
 
-/// Formats a successful response. This includes a rejected watch, for which the server sends a
-/// response with the reason rather than an error.
+/// Formats a response that has the gRPC status OK. A rejected watch also has that status, because
+/// the server gives the reason in a response message instead of returning an error.
 fn format_response(method: &Method, answer: &Bytes) -> String {
     if method.name == "Watch" {
         let answer = pb::WatchResponse::decode(answer.clone()).expect("an answer to a watch");
@@ -138,7 +138,7 @@ fn format_response(method: &Method, answer: &Bytes) -> String {
 fn format_gateway_response(answer: &HttpResponse) -> String {
     let body = match serde_json::from_str::<Value>(answer.body.trim()) {
         Ok(body) => body,
-        // The first chunk of a large message is not valid JSON.
+        // Only the first chunk of the body is read. For a large response, it is incomplete JSON.
         Err(_) if answer.status == 200 => Value::Null,
         Err(_) => return format!("{} {}", answer.status, answer.body.trim()),
     };

@@ -49,9 +49,10 @@ impl ChangeLog {
         range.into_iter().flatten().flat_map(|(_, events)| events)
     }
 
-    /// The revision of the first write that is not from the workers. Delayed requests may still
-    /// change keys after that revision, but none of the operations passed to the linearizability
-    /// checker can see those changes.
+    /// The revision of the first write to a key outside the prefix that the load's workers use.
+    /// That write marks the end of the traffic. Delayed requests may still change keys after that
+    /// revision, but none of the operations passed to the linearizability checker can see those
+    /// changes.
     #[must_use]
     pub fn traffic_end(&self) -> i64 {
         let is_foreign = |event: &Event| !key(event).starts_with(PREFIX.as_bytes());

@@ -15,13 +15,13 @@ use tokio::time::Instant;
 
 /// Pause between two compactions.
 const PAUSE_MS: std::ops::Range<u64> = 100..200;
-/// Time limit of a request. The workers use the same limit.
+/// Time limit of a request. The workers (the clients that read and write keys) use the same limit.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(600);
 /// A request for an already compacted revision goes at most this far below the last compaction.
 const LOOKBACK_MAX: i64 = 20;
 /// A request to compact a future revision goes this far beyond the current revision. No run gets
-/// that far, so even a delayed request is rejected. Otherwise it could compact revisions before any
-/// watcher has received them.
+/// that far, so even a delayed request is rejected. With a smaller distance, a delayed request
+/// could succeed and compact revisions before any watcher has received them.
 const FUTURE: i64 = 1_000_000;
 /// Time limit for the last compaction, allowing for a very busy machine.
 const LAST_LIMIT: Duration = Duration::from_secs(60);
@@ -64,8 +64,8 @@ impl Compactor {
         self
     }
 
-    /// Compacts above all revisions requested so far, so that a delayed request can't change
-    /// anything afterwards. Returns the compact revision.
+    /// Compacts at a revision above every revision that earlier requests may have compacted, so
+    /// that a delayed request can't change anything afterwards. Returns the compact revision.
     ///
     /// # Errors
     /// When the watchers receive no newer revision, or no member accepts the request in time.

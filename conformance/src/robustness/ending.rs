@@ -1,6 +1,6 @@
-//! Final requests to every member after the traffic. By then the correct responses are known. Each
-//! member must report the newest revision, serve the remaining events and revisions, and reject
-//! requests for compacted revisions.
+//! Final requests to every member after the traffic has stopped, when the correct responses are
+//! known. Each member must report the newest revision, serve the events and revisions that are not
+//! compacted, and reject requests for compacted revisions.
 
 use super::operation::{OpRequest, OpResult, Refusal};
 use super::record::Record;
@@ -20,7 +20,7 @@ use sternpost_proto::etcdserverpb as pb;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for a watch of all remaining events.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(60);
-/// Approximate number of remaining revisions to read.
+/// Approximately how many of the uncompacted revisions are read from each member.
 const READS: usize = 20;
 
 /// The final state of the cluster.

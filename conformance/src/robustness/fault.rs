@@ -69,7 +69,7 @@ const PROCESSES: [Fault; 13] = [
     Fault::FullState,
     Fault::HangingLog,
 ];
-/// Faults of links, which need a test network.
+/// Faults of links. They need a test network, in which members run in network namespaces.
 const LINKS: [Fault; 11] = [
     Fault::LeaderAlone,
     Fault::LeaderUnheard,

@@ -19,7 +19,7 @@ const SLOW_SYNC: Duration = Duration::from_millis(400);
 /// Bytes per second on a slow link.
 const SLOW_BYTES: u64 = 30_000;
 
-/// Injects a fault, waits, and ends it.
+/// Injects a fault, lets it last for a while, and then ends it.
 ///
 /// # Panics
 /// When a member does not recover.
@@ -139,7 +139,8 @@ fn cut(fault: Fault, network: &Arc<Network>, leader: usize, other: usize) {
     }
 }
 
-/// The rule for a fault that affects all links between members.
+/// The network rule (loss, delay, low bandwidth or a cut) for a fault that affects all links
+/// between members.
 fn everywhere(fault: Fault) -> Rule {
     match fault {
         Fault::Loss => Rule {

@@ -36,7 +36,8 @@ fn go(arguments: &[&str]) -> PathBuf {
     dir
 }
 
-/// Checks a history. Leaves the history in `dir` as JSON, with a visualisation of the violation.
+/// Checks a history and saves it in `dir` as JSON. If there is a violation, also saves a
+/// visualisation of it.
 ///
 /// # Errors
 /// With the checker's output, when the history is not linearizable or the check takes too long.

@@ -173,7 +173,7 @@ pub struct Deletion {
     pub revision: i64,
     /// The deleted keys, in the order of the events.
     pub keys: Vec<String>,
-    /// The lease to which exactly these keys were attached, or 0.
+    /// The lease whose attached keys were exactly `keys`, or 0 if there was no such lease.
     pub lease: i64,
 }
 

@@ -16,7 +16,7 @@ pub struct Record {
     begun: Instant,
     clients: AtomicU32,
     newest: AtomicI64,
-    /// Draws the values that clients write.
+    /// Generates the values that clients write.
     pub values: Values,
     /// All operations of the workers.
     pub operations: Mutex<Vec<Operation>>,

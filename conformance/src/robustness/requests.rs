@@ -15,8 +15,8 @@ const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted"
 const FUTURE: &str = "etcdserver: mvcc: required revision is a future revision";
 
 /// Whether an error proves that the request had no effect, for example because its lease no longer
-/// exists. Such a response needs no check. A read of a past revision is an exception: it must not
-/// fail with `InvalidArgument` or `NotFound`, so those errors are recorded and checked.
+/// exists. Such a response needs no check. For a read of a past revision, `InvalidArgument` and
+/// `NotFound` are not valid errors, so this returns `false` and the error is recorded and checked.
 pub fn had_no_effect(ask: &OpRequest, status: &Status) -> bool {
     let is_read = matches!(ask, OpRequest::Past(_));
     let code = status.code();

@@ -30,9 +30,10 @@ use tokio::task::JoinSet;
 
 /// Members of the cluster.
 pub const MEMBERS: usize = 3;
-/// Clients that read and write through each member.
+/// Number of clients per member that read and write.
 const CLIENTS: usize = 3;
-/// Operations that must be answered before the first fault, and after the last one.
+/// Number of operations that must be answered before the first fault, and again after the last
+/// fault.
 const MIN_OPS: usize = 100;
 /// Time limit for [`MIN_OPS`] operations, allowing for a very busy machine.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
@@ -50,11 +51,12 @@ pub struct RunSettings<'a> {
     pub checker: &'a Path,
     /// The addresses of the members.
     pub addresses: Addresses,
-    /// The environment of the members.
+    /// The operating conditions of the members.
     pub environment: &'a Environment,
     /// The faults to inject, in order.
     pub faults: Vec<Fault>,
-    /// Injects disk faults. This works only for servers that use the C library.
+    /// Injects disk faults by replacing C library calls, so it has no effect on a server that makes
+    /// its system calls directly.
     pub disk: &'a Faults,
     /// The directory for the recorded history.
     pub dir: &'a Path,
@@ -136,8 +138,8 @@ pub async fn run(settings: &RunSettings<'_>, seed: u64) -> Result<RunStats, Vec<
         Some(compactor) => Some(compactor.await.expect("the compactor never panics")),
         None => None,
     };
-    // The last compaction needs a revision above those of all earlier requests. This write creates
-    // one.
+    // The last compaction needs a revision above those of all earlier compaction requests. This
+    // write creates such a revision.
     let last = ending::last_write(&cluster).await;
     let compacted = match compactor {
         Some(compactor) => compactor.last().await.map(Some),
@@ -244,8 +246,8 @@ fn plan(settings: &RunSettings<'_>, rng: &mut StdRng) -> Plan {
     let (heartbeat, election) = times[rng.random_range(0..times.len())];
     let entries = [50, 200, 10_000][rng.random_range(0..3)];
     // By default, etcd rejects membership changes until the members have been connected for a
-    // while. Only runs with `EarlyChanges` keep that check. Other runs replace members without the
-    // delay.
+    // while. Only runs with the `EarlyChanges` condition keep that check. Other runs disable it, so
+    // that they can replace members without waiting.
     let strict = settings.environment.has(Condition::EarlyChanges);
     Plan::new(settings.kind, MEMBERS)
         .on(&settings.addresses)

@@ -37,7 +37,7 @@ pub struct Worker {
     rng: StdRng,
     record: Arc<Record>,
     drawn: u32,
-    /// The current lease, or 0.
+    /// The ID of the lease that this client currently uses, or 0 for none.
     lease: i64,
     leases: i64,
     /// The mod revision that this client last read for each key. Conditions of transactions use it.
@@ -45,7 +45,7 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// Creates a client of one member.
+    /// Creates a client that sends all its requests to one member.
     #[must_use]
     pub fn new(client: Client, member: usize, seed: u64, record: Arc<Record>) -> Self {
         let number = record.new_client();

@@ -19,7 +19,7 @@ pub struct WatchOptions {
 }
 
 impl WatchOptions {
-    /// All events of all keys from a revision on, with `prev_kv`.
+    /// Options for a watch of all events of all keys, starting at revision `start`, with `prev_kv`.
     #[must_use]
     pub fn everything(start: i64) -> Self {
         Self {
@@ -54,7 +54,7 @@ pub struct Response {
     pub events: Vec<Event>,
 }
 
-/// The cancellation of a watch that needs compacted events.
+/// The response that cancels a watch because events that it needs were compacted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cancellation {
     /// The compact revision in the response.
@@ -106,8 +106,8 @@ impl Watch {
         revisions.max().unwrap_or(0)
     }
 
-    /// The first revision whose events may be missing: the one after the last event. Progress
-    /// notifications don't count.
+    /// The next revision that the watch needs: the one after its last event. Progress notifications
+    /// don't count.
     #[must_use]
     pub fn due(&self) -> i64 {
         let last = self.events().last().map(revision);
@@ -150,7 +150,7 @@ impl Watch {
 pub fn range(prefix: &str) -> (Vec<u8>, Vec<u8>) {
     let mut end = prefix.as_bytes().to_vec();
     match end.last_mut() {
-        // The prefixes used here end in letters and digits.
+        // The prefixes used here end in a letter or digit, so the increment can't overflow.
         Some(last) => *last += 1,
         None => return (vec![0], vec![0]),
     }

@@ -20,7 +20,8 @@ use pb::watch_request::RequestUnion;
 const PROGRESS_EVERY: Duration = Duration::from_millis(150);
 /// After this time without a response, a watcher closes the stream and creates the watch again.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Pause before a watch is created again, in case the member rejects it at once.
+/// Pause before a watch is created again. It prevents a busy loop if the member rejects every watch
+/// immediately.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Pause between two watches that start at a past revision.
 const PAST_WATCH_INTERVAL: Duration = Duration::from_millis(250);

@@ -7,15 +7,15 @@ use sternpost_proto::etcdserverpb as pb;
 
 /// Number of revisions to compare.
 const SAMPLES: i64 = 20;
-/// Number of keys in a response.
+/// Maximum number of keys that one range request reads.
 const PAGE: i64 = 10_000;
 /// If the store has more keys than this, the keys are compared at only some of the sampled
 /// revisions.
 const MANY: i64 = 100_000;
 
-/// Compares keys, hashes and events from the last compaction up to the newest revision of `copy`,
-/// and returns that revision. The server `one` may have newer revisions, but must have the same
-/// compacted revision.
+/// Compares keys, hashes and events of the servers `one` and `copy`, from the last compaction up to
+/// the newest revision of `copy`. Returns that newest revision. `one` may have newer revisions, but
+/// must have the same compacted revision.
 ///
 /// # Panics
 /// When the servers differ.

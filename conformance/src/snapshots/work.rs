@@ -13,8 +13,8 @@ const KEYS: u32 = 40;
 /// One in this many operations is a compaction.
 const COMPACTS: u32 = 80;
 
-/// Executes this many operations. The final operations include no compaction, so that the snapshot
-/// has a history.
+/// Executes `operations` random operations. The final operations include no compaction, so that the
+/// snapshot contains past revisions.
 ///
 /// # Panics
 /// When an operation fails.

@@ -83,7 +83,8 @@ impl Content {
     }
 }
 
-/// An object of exactly this size, or of the minimum size if that is larger.
+/// A JSON object of exactly `bytes` bytes. It is longer if `bytes` is too small for its fixed
+/// fields.
 fn object(number: u64, bytes: usize, rng: &mut StdRng) -> String {
     let uid: u128 = rng.random();
     let mut text = format!(

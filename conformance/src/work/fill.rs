@@ -11,7 +11,7 @@ pub const VALUE: usize = 1024;
 /// Number of concurrent writes.
 const LOADERS: u64 = 64;
 
-/// Creates the put with this number.
+/// A function that builds a put request from the put's sequence number.
 pub type Make = Arc<dyn Fn(u64) -> pb::PutRequest + Send + Sync>;
 
 /// Sends `count` puts to `keys` different keys at the maximum rate.

@@ -9,12 +9,12 @@ use sternpost_proto::etcdserverpb::{self as pb, kv_client::KvClient};
 
 use pb::request_op::Request;
 
-/// Size of the response that is not read.
+/// Size in MiB of the response that a greedy client leaves unread.
 pub const UNREAD_MIB: u64 = 300;
-/// Number of keys in a short response.
+/// Number of keys in the response to an ordinary client's request.
 pub const LISTED: u64 = 100;
-/// Number of operations on each level of nested transactions, outermost first. Within the limit of
-/// 128 operations, no other nesting fits more deletes into a message.
+/// Number of operations on each level of nested transactions, outermost first. Of all the nestings
+/// that the limit of 128 operations allows, this one fits the most deletes into a message.
 const NESTED: [usize; 43] = {
     let mut widths = [1; 43];
     widths[39] = 16;
@@ -39,7 +39,8 @@ pub async fn unread(target: &Target) -> impl Send + use<> {
     (raw, answer)
 }
 
-/// Writes the large values and the small ones.
+/// Writes the large values that a greedy client requests, and the small values that ordinary
+/// clients read.
 ///
 /// # Panics
 /// When a put fails.

@@ -33,8 +33,8 @@ impl RawGrpcClient {
         }
     }
 
-    /// Sends a range request and returns the response as soon as it starts. The part that the
-    /// caller doesn't read remains with the server.
+    /// Sends a range request and returns the response as soon as it starts. Flow control keeps the
+    /// server from sending the rest until the caller reads it.
     ///
     /// # Errors
     /// With the server's error, or that of the connection.

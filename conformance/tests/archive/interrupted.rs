@@ -61,8 +61,8 @@ async fn during_upload(event: impl AsyncFnOnce(&mut Cluster, usize, &Path)) {
     let names = || BackupTool::default().names(&dir.path().display().to_string());
     assert_eq!(names(), [""; 0], "the upload is still in progress");
     event(&mut cluster, uploading, dir.path()).await;
-    // A leader finishes its upload, then leaves future backups to a follower. That follower must
-    // not repeat the backup that the leader finished.
+    // If the uploading member is the leader, it finishes its upload and then leaves future backups
+    // to a follower. That follower must not repeat the backup that the leader finished.
     let archived = wait::until_async("a follower has the backup", LIMIT, || async {
         let leader = cluster.leader().await?;
         let active = cluster_status(&cluster).into_iter().find(Status::archives);

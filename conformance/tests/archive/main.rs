@@ -2,7 +2,7 @@
 //! in time.
 //!
 //! - `STERNPOST_ARCHIVE_MOMENTS` (default 8): how many revisions and times are restored.
-//! - `STERNPOST_ARCHIVE_ROUNDS` (default 1): how often a whole cluster is lost.
+//! - `STERNPOST_ARCHIVE_ROUNDS` (default 1): how many times a whole cluster is lost and restored.
 
 mod interrupted;
 mod load;
@@ -23,7 +23,7 @@ use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::{binaries, snapshots, wait};
 use tempfile::TempDir;
 
-/// Time limit for steps that take seconds on an idle machine.
+/// How long to wait for a step such as a backup. The steps take seconds on an idle machine.
 const LIMIT: Duration = Duration::from_secs(90);
 /// The archive's interval in these tests.
 const INTERVAL_FLAG: &str = "--sternpost-backup-archive-interval=1s";
@@ -214,8 +214,8 @@ async fn another_member_takes_over_backups_after_a_crash() {
     cluster.kill(first.nth);
     let second = wait::until("another member takes backups", LIMIT, || active(&cluster));
     assert_ne!(first.nth, second.nth);
-    // The member that took over keeps taking the backups after a leader change, unless it becomes
-    // the leader.
+    // Restart the killed member. The member that took over the backups keeps that job even if the
+    // leader changes, unless it becomes the leader itself.
     cluster.start(first.nth);
     let load = load.stop().await;
     wait::until("everything is archived", LIMIT, || {

@@ -17,7 +17,7 @@ const SAVED: &str = "sternpost_backup_last_success_timestamp_seconds";
 /// The metrics of a member's backups.
 #[derive(Clone, Debug)]
 pub struct Status {
-    /// The member's number.
+    /// The member's index in the cluster.
     pub nth: usize,
     /// Whether this member takes the cluster's backups.
     pub is_active: bool,

@@ -5,7 +5,7 @@ use super::super::operation::Operation;
 use super::super::watch::Watch;
 use crate::history::event::revision;
 
-/// The times at which clients received a newer revision.
+/// Points in time, each with the newest revision that any client had received by then.
 pub struct Acknowledged {
     told: Vec<(u64, i64)>,
 }

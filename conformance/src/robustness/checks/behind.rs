@@ -13,8 +13,9 @@ pub fn check(watch: &Watch, compactions: &Compactions<'_>) -> Vec<String> {
     };
     let mut wrong = Vec::new();
     let (who, due) = (&watch.who, watch.due());
-    // `due` ignores progress notifications. As in etcd, a member that installs a snapshot forgets
-    // how far a watch had progressed without receiving events.
+    // `due` is the next revision that the watch needs, judged by its events and not by its progress
+    // notifications. The reason is that, as in etcd, a member that installs a snapshot forgets any
+    // progress that a watch made without receiving events.
     if behind.compacted <= due {
         wrong.push(format!(
             "{who}: cancelled, but all events from {due} on remain: {behind:?}"

@@ -24,7 +24,7 @@ impl<'a> Compactions<'a> {
         }
     }
 
-    /// Finds impossible responses.
+    /// Finds responses to compaction requests that a correct server could not have sent.
     #[must_use]
     pub fn check(&self, acknowledged: &Acknowledged) -> Vec<String> {
         let mut wrong = Vec::new();

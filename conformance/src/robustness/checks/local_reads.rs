@@ -6,7 +6,8 @@ use super::super::operation::{OpRequest, Operation, Row};
 use crate::history::event::Keys;
 use std::collections::BTreeMap;
 
-/// Finds serializable reads whose result matches no revision.
+/// Finds serializable reads whose result differs from the keys at the revision in their response
+/// header, or whose header names a revision that doesn't exist.
 #[must_use]
 pub fn check(operations: &[Operation], change_log: &ChangeLog) -> Vec<String> {
     let mut by_revision: BTreeMap<i64, Vec<&Operation>> = BTreeMap::new();
@@ -31,7 +32,7 @@ pub fn check(operations: &[Operation], change_log: &ChangeLog) -> Vec<String> {
     wrong
 }
 
-/// The expected result of a read in this state.
+/// The result that a read of `key` must return when the store contains `keys`.
 pub(super) fn rows(keys: &Keys, key: &str, prefix: bool) -> Vec<Row> {
     let meant = keys.values().filter(|kv| match prefix {
         true => kv.key.starts_with(key.as_bytes()),

@@ -1,4 +1,4 @@
-//! `prev_kv` is the key as it was before the event's revision. It may be missing only if that
+//! `prev_kv` is the key as it was at the revision before the event. It may be missing only if that
 //! earlier revision was compacted.
 
 use super::super::change_log::ChangeLog;

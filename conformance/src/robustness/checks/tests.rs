@@ -91,7 +91,7 @@ fn found(watch: &Watch) -> Vec<String> {
     found_with(watch, &[])
 }
 
-/// The violated guarantees for a watch and these compactions.
+/// Runs the checks on a watch and these compactions, and returns the guarantees that are violated.
 fn found_with(watch: &Watch, compactions: &[Compaction]) -> Vec<String> {
     let history = History {
         change_log: &change_log(),

@@ -1,12 +1,12 @@
-//! Tests on histories with compactions. A compaction justifies some responses, while others are
-//! still violations.
+//! Tests of the checks on histories with compactions. A compaction makes some responses valid, such
+//! as a cancelled watch, but the checks must still report the responses that it doesn't explain.
 
 use super::super::super::operation::Outcome;
 use super::super::super::operation::Refusal;
 use super::super::super::watch::Cancellation;
 use super::*;
 
-/// A request at time `call`, with a response one nanosecond later.
+/// A compaction request that is sent at time `call` and answered one nanosecond later.
 fn compaction(revision: i64, call: u64, outcome: Outcome) -> Compaction {
     let open = outcome == Outcome::Open;
     Compaction {
