@@ -49,7 +49,8 @@ async fn kill_9_loses_nothing() {
     }
     let seen = check::report("at the end", run.check_expiries(&target).await);
     expired += seen.found.expired;
-    // Crash an idle server, so that there is a hash to compare.
+    // Crash the server once more while it is idle. No compaction follows the hash that the last
+    // check recorded, so the next check can compare that hash.
     target.kill();
     target.restart();
     hashes += check::report("after the last crash", run.check(&target).await).hashes;

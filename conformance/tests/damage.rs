@@ -177,7 +177,7 @@ async fn the_scrub_finds_damage_before_a_client_reads_it() {
 }
 
 /// Starts a server on a copy of the data in which `files` are replaced or deleted, and classifies
-/// its reaction.
+/// how the server reacts.
 async fn with(dataset: &Dataset, what: &str, files: &[(PathBuf, Option<Vec<u8>>)]) -> Verdict {
     let copy = dataset.copy();
     for (file, bytes) in files {
@@ -252,8 +252,8 @@ async fn log_corruption_is_distinguished_from_a_torn_tail() {
     assert_eq!(compare(&found, dataset.expected(), false), Ok(0));
 }
 
-/// RocksDB creates some files again if they are missing, so a store with lost files could be served
-/// as if it were complete.
+/// RocksDB recreates some files if they are missing. Unless the server detects the loss, it could
+/// serve a store with lost files as if it were complete.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn files_that_are_missing_swapped_or_old_are_never_served() {
     let dataset = Dataset::create().await;

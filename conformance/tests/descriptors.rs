@@ -8,12 +8,12 @@ use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::{http, wait};
 use sternpost_proto::etcdserverpb as pb;
 
-/// Number of idle connections above the limit.
+/// How many more idle connections the test opens than the descriptor limit allows.
 const EXCESS: u64 = 500;
 /// The store is flushed after this many puts. Each flush opens files.
 const FLUSH_EVERY: usize = 20;
 const PUTS: usize = 300;
-/// Time limit for operations that normally take about a second.
+/// How long to wait for requests and other steps that normally take about a second.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A server with a descriptor limit and a separate metrics URL.
@@ -42,7 +42,7 @@ impl LimitedServer {
         let page = http::get(&self.metrics, "/metrics").expect("probes are answered");
         let line = page.body.lines().find_map(|line| line.strip_prefix(name));
         let value = line.and_then(|value| value.trim().parse::<f64>().ok());
-        // The metric is a small whole number.
+        // The metric is a small whole number, so the cast is exact.
         value.expect("the metric exists") as u64
     }
 
@@ -53,8 +53,8 @@ impl LimitedServer {
     }
 }
 
-/// Connections must leave some descriptors free. If the store can't open a file for its next flush,
-/// RocksDB treats that as a failed disk, and the process ends.
+/// The server must not use all its descriptors for connections. If the store couldn't open a file
+/// for its next flush, RocksDB would treat that as a failed disk, and the process would end.
 #[tokio::test]
 async fn idle_connections_above_the_limit_do_not_block_writes() {
     // Test with a low limit, and with the default limit of most systems.
@@ -67,7 +67,7 @@ async fn idle_connections_above_the_limit_do_not_block_writes() {
         assert!(server.metric("process_open_fds ") < limit);
         let health = http::get(&server.metrics, "/health").expect("probes are answered");
         assert_eq!(health.status, 200);
-        // New clients wait, as with etcd, until others have disconnected.
+        // As with etcd, new clients have to wait until other clients have disconnected.
         drop(idle);
         put(&mut server.target.client().await, 1).await;
         assert!(!server.target.has_ended());

@@ -18,8 +18,8 @@ use sternpost_conformance::tls::pki::Pki;
 /// Number of seeds that run concurrently. Concurrency helps because many operations only wait for a
 /// timer in a server.
 const WORKERS: usize = 2;
-/// In a run with at least this many operations, every case in the coverage list must occur at least
-/// once.
+/// In a run with at least this many operations, every case that `Coverage` counts must occur at
+/// least once.
 const ONCE_FROM: u64 = 100_000;
 /// In a run with at least this many operations, every case must occur `OFTEN` times.
 const OFTEN_FROM: u64 = 1_000_000;
@@ -56,8 +56,8 @@ fn sternpost_does_not_differ_from_the_reference() {
     });
 }
 
-/// Odd seeds use mutual TLS with certificates and JWTs, which contain the auth revision. Even seeds
-/// use passwords.
+/// Runs the comparison with authentication. Odd seeds use mutual TLS with client certificates, and
+/// JWTs, which contain the auth revision. Even seeds use passwords.
 #[test]
 fn users_of_sternpost_see_no_difference() {
     compare(&Comparison {

@@ -154,7 +154,7 @@ fn srv_discovery_requires_certificates_for_the_domain() {
             certified("good", &[DOMAIN, one, two, three]).form_cluster(HOSTS);
             let strange = certified("strange", &[one, two, three]);
             let processes = [1, 2].map(|number| strange.start(number, HOSTS[number - 1]));
-            // Two of three members would be enough for a quorum if they trusted each other.
+            // These two members would form a quorum if they trusted each other's certificates.
             wait::until("a certificate is refused", LIMIT, || {
                 let log = std::fs::read_to_string(strange.dir.path().join("m1.log"));
                 log.ok().filter(|log| log.contains("valid for"))

@@ -1,5 +1,5 @@
-//! Tests a server under load whose disk fails, is full or is slow. A ledger records every
-//! acknowledged write.
+//! Tests a server under load whose disk fails, is full or is slow. Every acknowledged write is
+//! recorded in a ledger, which the tests compare with the server's data afterwards.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -41,7 +41,7 @@ impl Fixture {
         }
     }
 
-    /// Injects a fault under load. The process must exit; returns its last log line.
+    /// Injects a fault under load, waits for the process to exit, and returns its last log line.
     async fn exits_on(&mut self, fault: Fault, part: &str) -> String {
         let faults = &self.faults;
         let mut last = None;
@@ -108,7 +108,8 @@ async fn a_slow_sync_only_delays() {
     let (faults, ledger) = (&scene.faults, scene.run.ledger());
     let crash = async |target: &mut Target| {
         faults.arm(Fault::Slow(slow), LOG);
-        // One fsync may be in progress, and another may have started before the fault was injected.
+        // Wait until two fsyncs have hit the fault. By then, no fsync that started before the fault
+        // was injected is still in progress.
         faults.wait_hits(2).await;
         let begun = Instant::now();
         put(target, &ledger, "slow")

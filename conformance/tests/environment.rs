@@ -1,5 +1,6 @@
-//! Tests each condition of the simulated environments. The condition must take effect, and both
-//! servers must serve and restart under it.
+//! Other suites run their servers under randomly chosen operating conditions, such as TLS or a
+//! separate log volume. This suite tests each condition: it must take effect, and both Sternpost
+//! and etcd must serve and restart under it.
 
 use std::fs;
 use sternpost_conformance::cluster::{Cluster, Plan, START_LIMIT};
@@ -78,7 +79,8 @@ async fn idle_connections() {
     .await;
 }
 
-/// Starting the cluster already makes the membership changes, so no further check is needed.
+/// With `EarlyChanges`, starting the cluster already includes membership changes, so no further
+/// check is needed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn early_changes() {
     serve_in(Condition::EarlyChanges, |_| {}).await;

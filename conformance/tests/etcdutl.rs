@@ -254,7 +254,8 @@ async fn the_database_of_an_etcd_is_defragmented() {
     compare::check_leases_and_alarms(&mut expected, &mut found).await;
 }
 
-/// Operators run the tool as root, but the server runs as another user.
+/// Operators run the tool as root, but the server runs as another user. All files in the data
+/// directory must still belong to that user afterwards.
 #[test]
 fn root_leaves_no_files_that_the_member_cannot_read() {
     const OWNER: &str = "65534";

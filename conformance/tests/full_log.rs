@@ -19,7 +19,7 @@ const VALUE: usize = 64 << 10;
 const BEFORE: usize = 24 * MIB;
 /// Bytes to write while the volumes are full: more than all segments together.
 const WHILE_FULL: usize = 48 * MIB;
-/// Time limit for these writes on a busy machine.
+/// Time limit for writing `BEFORE` or `WHILE_FULL` bytes; long enough for a busy machine.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(120);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -16,10 +16,12 @@ use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::{binaries, http, wait};
 use sternpost_proto::{ROUTES, etcdserverpb as pb};
 
-/// Time limit, far longer than any request takes.
+/// How long to wait for a client to join a lock's queue or to get the lock; far longer than either
+/// takes.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// The bytes of a snapshot differ between the servers; `snapshots.rs` compares the content.
+/// The path of the snapshot call. Its responses are not compared here, because the bytes of a
+/// snapshot differ between the servers. `snapshots.rs` compares the content.
 const SNAPSHOT: &str = "/v3/maintenance/snapshot";
 /// Calls that may wait, or whose response stream doesn't end.
 const BLOCKING_PATHS: [&str; 5] = [
@@ -153,8 +155,8 @@ fn compare(
     (ours != theirs).then(|| format!("{what}\n  ours:   {ours:?}\n  etcd's: {theirs:?}"))
 }
 
-/// The server responds before it has read the whole body, and the client still receives the
-/// response.
+/// If a body exceeds the size limit, the server responds before it has read the whole body. The
+/// client must still receive that response.
 #[test]
 fn a_body_over_the_limit_is_answered() {
     let body = format!("{{\"key\":\"{}\"}}", "A".repeat(20 << 20));
@@ -186,7 +188,8 @@ fn every_path_responds_like_etcd() {
         if !may_wait || path.starts_with("/v3/lock") || path.ends_with("campaign") {
             BAD.iter().for_each(|body| check("POST", path, &[], body));
         }
-        // After a compaction at revision 0, etcd would return outdated hashes (docs/compat.md).
+        // Skip the compaction path: an empty request compacts at revision 0, after which etcd would
+        // return outdated hashes (docs/compat.md).
         if !may_wait && *path != SNAPSHOT && *path != "/v3/kv/compaction" {
             check("POST", path, &[], "{}");
             check("POST", path, &[], " \n");

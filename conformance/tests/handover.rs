@@ -55,8 +55,8 @@ fn refusal(cluster: &mut Cluster) -> String {
     line
 }
 
-/// Removes the file `member/handover`, as if the takeover had been done by an older Sternpost that
-/// didn't write it.
+/// Removes the file `member/handover`, which Sternpost writes when it takes over etcd's data. The
+/// directory then looks as if an older Sternpost, which didn't write that file, had taken it over.
 fn remove_marker(cluster: &Cluster) {
     let note = cluster.member(0).data_dir().join("member/handover");
     fs::remove_file(note).expect("each takeover leaves a note");
@@ -210,9 +210,10 @@ fn three_members_switch_between_servers_under_load() {
     cluster.alternate_servers(times, seed);
 }
 
-/// Two of three members go back to etcd after a trial of Sternpost. The third member is down
-/// meanwhile, and its log is longer than theirs. When all three run Sternpost again, the third must
-/// neither win an election with its stale trial data nor serve that data.
+/// Two of three members go back to etcd after a trial of Sternpost. The third member stays down
+/// during that time, and its log from the trial is longer than the logs of the other two. When all
+/// three run Sternpost again, the third must neither win an election with its stale trial data nor
+/// serve that data.
 #[test]
 fn a_member_that_missed_the_rollback_to_etcd_exits() {
     let mut cluster = Plan::new(Kind::Etcd, 3).without_fsync().prepare();

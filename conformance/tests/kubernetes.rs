@@ -79,7 +79,8 @@ fn users_of_kubernetes_see_no_difference() {
     }
 }
 
-/// Runs the users' workload with this number of objects, and returns its output.
+/// Runs a workload that acts as Kubernetes users would, with this number of objects. Returns the
+/// workload's output.
 fn run_workload(server: &ApiServer, objects: usize) -> String {
     let program = binaries::kube_apiserver().with_file_name("users");
     let output = Command::new(program)

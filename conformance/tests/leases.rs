@@ -28,7 +28,7 @@ const RENEWED_FOR: Duration = Duration::from_millis(4500);
 const ISOLATED_FOR: Duration = Duration::from_secs(2);
 /// Pause between two renewals of a lease.
 const RENEW_EVERY: Duration = Duration::from_millis(50);
-/// Time limit for a response.
+/// Time limit for the response to a renewal.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time limit for the expiry of a lease.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -95,7 +95,7 @@ impl RenewedLeases {
         futures_util::future::join_all(renewals).await
     }
 
-    /// Waits until a member reports that a lease is gone, and returns the time.
+    /// Waits until a member reports that a lease is gone, and returns the time of that report.
     async fn expiry(&self, nth: usize, id: i64) -> Instant {
         wait::until_async("the end of a lease", LIMIT, || async {
             let request = pb::LeaseTimeToLiveRequest { id, keys: false };
@@ -177,16 +177,17 @@ fn a_new_leader_honours_renewals_by_the_old_one() {
 }
 
 /// The leader is paused, another member takes over, and half of the leases are revoked. Renewals
-/// then queue up at the paused leader. When it resumes, it must answer them with the new leader's
-/// state.
+/// then queue up at the paused leader. When the old leader resumes, its responses must reflect the
+/// new leader's state.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deposed_leader_returns_no_stale_lease_state() {
     const LONG: Duration = Duration::from_secs(600);
     /// The time allowed for the requests to reach the paused member's sockets.
     const SENT_WITHIN: Duration = Duration::from_millis(200);
     let mut cluster = Plan::new(Kind::Sternpost, SIZE).without_fsync().start();
-    // If a leader wrongly trusts its outdated state, only about one round in three detects the bug.
-    // In the other rounds, a message from the new leader arrives before the renewals are answered.
+    // Even if a deposed leader wrongly trusts its outdated state, only about one round in three
+    // detects the bug. In the other rounds, the old leader hears from the new one before it answers
+    // the renewals.
     for round in 0..number("STERNPOST_AWAY", 1) {
         let leader = cluster.wait_leader().await;
         let kept = RenewedLeases::grant(&cluster, 1 + round as i64 * LEASES, LONG).await;

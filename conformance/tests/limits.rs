@@ -17,9 +17,10 @@ use sternpost_conformance::usage::{Sampler, rss_mib};
 use sternpost_conformance::wait::until_async;
 use sternpost_proto::etcdserverpb as pb;
 
-/// Time limit for the requests of well-behaved clients on a very busy machine. A flood lasts until
-/// these requests are answered. If the task of the flooding connection never yielded, it would
-/// therefore block them forever.
+/// Time limit for the requests of well-behaved clients; long enough for a very busy machine. A
+/// flood of frames lasts until these requests are answered. So if the server's task for the
+/// flooding connection never yielded, the requests would never be answered and would exceed any
+/// limit.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 /// The number of connections of well-behaved clients. It is large enough that some of them share a
 /// server thread with the attacker.
@@ -115,9 +116,11 @@ async fn floods_do_not_delay_other_clients() {
     }
 }
 
-/// Memory limit of the server process. Clients may use a quarter of it.
+/// Memory limit of the server process. The server may use a quarter of it for data that it buffers
+/// on behalf of clients.
 const MEMORY_MIB: u64 = 1024;
-/// Limit for the server's peak memory: twice the clients' share, plus the server's own baseline.
+/// Limit for the server's peak memory: twice the quarter of `MEMORY_MIB` that is meant for clients,
+/// plus the server's own baseline.
 const PEAK_MAX_MIB: f64 = 800.0;
 /// Size of all requested responses together.
 const REQUESTED_MIB: usize = 1600;
@@ -176,7 +179,8 @@ async fn memory_held_for_clients_is_bounded() {
             for _ in 0..REQUESTED_MIB / CONNECTION_MIB {
                 let client = Http2Connection::connect(&endpoint, &[(http2::INITIAL_WINDOW, 0)]);
                 let mut client = client.expect("it listens");
-                // The server may close a connection meanwhile.
+                // Errors are ignored, because the server may close the connection during the
+                // attack.
                 let _cut = (0..CONNECTION_MIB).try_for_each(|_| attack(&mut client));
                 connections.push(client);
             }

@@ -5,8 +5,9 @@ use sternpost_conformance::cluster::{Cluster, Plan};
 use sternpost_conformance::target::Kind;
 use sternpost_proto::etcdserverpb as pb;
 
-/// The number of logins through each member. The test needs several, because a follower usually
-/// applies an entry later than the leader does, but not always.
+/// The number of logins through each member. A login tests something only if the token reaches a
+/// follower before that follower has applied the login's log entry. That is usual but not certain,
+/// so the test needs several logins.
 const LOGINS: usize = 20;
 
 async fn log_in(cluster: &Cluster, nth: usize) -> String {

@@ -27,7 +27,7 @@ async fn an_idle_server_is_small() {
 /// the same priority as requests, each of these waits could take milliseconds.
 #[test]
 fn flushes_and_compactions_have_lower_priority_than_requests() {
-    // An operator may have set a niceness, for example with `Nice=` in a systemd unit.
+    // Start from a nonzero niceness, as an operator might with `Nice=` in a systemd unit.
     // SAFETY: `setpriority` takes no pointers. The ID 0 means this thread, whose priority the
     // server inherits.
     assert_eq!(unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, 3) }, 0);

@@ -27,7 +27,8 @@ use tonic::Status;
 const KEYS: u64 = 2_000;
 /// `STERNPOST_MIGRATE_RATE`: writes per second during the whole test.
 const RATE: u64 = 200;
-/// `STERNPOST_MIGRATE_PAUSE_MS`: time limit for the write outage, for a very busy machine.
+/// `STERNPOST_MIGRATE_PAUSE_MS`: how long writes may be interrupted during the switch. The default
+/// allows for a very busy machine.
 const PAUSE_MS: u64 = 20_000;
 /// Time limit until a copy of the default size is ready.
 const LIMIT: Duration = Duration::from_secs(120);
@@ -37,8 +38,8 @@ const QUOTA: &str = "--quota-backend-bytes=8589934592";
 /// Number of values of 1 MiB. With this much data, the migration uses a snapshot of the source to
 /// verify the copy.
 const LARGE_VALUES: u8 = 70;
-/// Number of large values to write while the migration is paused. They exceed the buffers between
-/// the source and the migration.
+/// Number of large values to write while the migration is paused. Together they are more than the
+/// buffers between the source and the migration process can hold.
 const UNREAD: u8 = 250;
 /// The message with which `migrate` announces that the writers may be stopped.
 const READY: &str = "ready to switch";
@@ -163,7 +164,8 @@ fn source(kind: Kind, size: usize) -> Plan {
 }
 
 /// Changes data that watches don't report: users, passwords, and leases without keys. The test
-/// creates such data before the copy starts, and replaces that data before the copy ends.
+/// creates such data before the migration starts to copy, and replaces that data while it is
+/// copying.
 async fn change_unwatched_data(source: &Cluster, leases: [i64; 2], lines: [&str; 3]) {
     let mut client = source.client(0);
     let all = client.lease.lease_leases(pb::LeaseLeasesRequest {}).await;
@@ -310,8 +312,8 @@ async fn an_early_compaction_restarts_the_copy() {
     let (code, _, stderr) = migration.wait_end();
     assert_eq!(code, 0, "{stderr}");
     let ours = serve(&data);
-    // At the compact revision etcd returns a hash from before the compaction, so compare after
-    // another write.
+    // For the compact revision itself, etcd returns a hash from before the compaction. So write
+    // once more, and compare the hashes of the new revision.
     let mut copy = ours.client().await;
     assert_eq!(hash_after(&mut copy).await, hash_after(&mut client).await);
 }
@@ -327,7 +329,7 @@ async fn put_large(client: &mut Client, number: u8, bytes: usize) -> i64 {
     put.header.expect("an answer has a header").revision
 }
 
-/// The HashKV response after another write.
+/// Writes once more and returns the fields of the HashKV response.
 async fn hash_after(client: &mut Client) -> (u32, i64, i64) {
     let put = pb::PutRequest {
         key: "after".into(),

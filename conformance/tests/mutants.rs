@@ -1,6 +1,7 @@
-//! Checks the planted bugs in `mutants/`. Every patch must apply to the current sources, and its
-//! header must say what the patch breaks and which tests must fail. `make planted` runs those
-//! tests. This file also checks the list of mutants that are allowed to survive `make mutants`.
+//! Checks the patches in `mutants/`, each of which plants a deliberate bug. Every patch must apply
+//! to the current sources, and its header must say what the patch breaks and which tests must fail.
+//! `make planted` runs those tests. This file also checks the list of generated mutants that are
+//! allowed to survive mutation testing (`make mutants`).
 
 use std::collections::BTreeSet;
 use std::fs;

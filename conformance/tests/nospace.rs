@@ -69,9 +69,9 @@ async fn recovers_from_nospace(kind: Kind) {
     assert_eq!(target.get("/health").status, 200);
 }
 
-/// The server recovers without an operator's help. Only the usual jobs run: a client compacts, like
-/// the API server of Kubernetes, and a cron job defragments members above 80 % of the quota.
-/// Neither clears alarms.
+/// The server recovers without an operator's help. Only two routine jobs run: a client compacts, as
+/// the Kubernetes API server does, and a cron job defragments any member that uses more than 80 %
+/// of the quota. Neither job clears alarms.
 #[tokio::test]
 async fn sternpost_recovers_with_only_compaction_and_a_defrag_cron_job() {
     let target = Plan::new(Kind::Sternpost)

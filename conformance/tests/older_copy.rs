@@ -10,7 +10,7 @@ use sternpost_conformance::{client::Client, target::Kind, usage, wait};
 use sternpost_proto::etcdserverpb as pb;
 use tokio::task::JoinHandle;
 
-/// Time limit on a very busy machine.
+/// How long to wait for `WRITES` more acknowledged writes; long enough for a very busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The number of writes between two steps of a test.
 const WRITES: u64 = 100;
@@ -111,8 +111,8 @@ fn assert_refuses_to_start(cluster: &mut Cluster, nth: usize, id: u64) {
     }
 }
 
-/// Checks that the other members are idle: none of them may retry replication to the member in a
-/// busy loop.
+/// Checks that the running members are idle: none of them may retry replication to the exited
+/// member in a busy loop.
 async fn are_idle(cluster: &Cluster) {
     let spent = || -> Vec<f64> {
         let running = cluster.running();
@@ -170,8 +170,9 @@ async fn a_leader_on_an_older_copy_of_its_term_exits() {
     writer.check(&cluster, (leader + 1) % 3).await;
 }
 
-/// After all members have restarted, none of them remembers how far the others had replicated. The
-/// members' logs are still enough to recover every acknowledged write.
+/// After all members have restarted, none of them remembers how far the others had replicated, so
+/// none can tell that one member runs on an older copy. The members' logs are still enough to
+/// recover every acknowledged write.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_lost_if_all_start_and_one_of_them_on_an_older_copy() {
     let mut cluster = Plan::new(Kind::Sternpost, 3).start();

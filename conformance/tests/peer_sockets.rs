@@ -18,7 +18,8 @@ use tempfile::TempDir;
 use tokio::task::JoinSet;
 
 const MEMBERS: usize = 3;
-/// Time limit on a very busy machine.
+/// How long to wait for a write to succeed or to reach another member; long enough for a very busy
+/// machine.
 const LIMIT: Duration = Duration::from_secs(60);
 /// The total number of writes, and the number of writes that are sent concurrently. The total
 /// exceeds what the log retains for a member that is down.

@@ -4,12 +4,12 @@ use std::time::{Duration, Instant};
 use sternpost_conformance::target::{Kind, Plan};
 use sternpost_conformance::work::greedy::{fill, huge_txn, small, unread};
 
-/// Time limit for other clients' requests on a busy machine. Without limits in the server, they
-/// would take 2 to 10 s.
+/// Time limit for other clients' requests; long enough for a busy machine. If the server didn't
+/// restrict the greedy client, those requests would take 2 to 10 s.
 const ANSWER_LIMIT: Duration = Duration::from_secs(1);
 
-/// A client that doesn't read its response occupies the memory budget for long reads. Other
-/// clients' short lists must not wait for that budget.
+/// A client that doesn't read its long response occupies the memory that the server sets aside for
+/// long reads. Short range requests from other clients must not wait for that memory.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_long_list_that_is_not_read_delays_no_short_one() {
     let target = Plan::new(Kind::Sternpost).without_fsync().start();

@@ -4,7 +4,8 @@
 //! - `STERNPOST_ROBUSTNESS_SECS` (default 240): no new run starts after this time.
 //! - `STERNPOST_FAULTS` (default 5): either the number of random faults in each run, or the names
 //!   of the faults to inject in every run.
-//! - `STERNPOST_ENVIRONMENT`: the environment of every run. By default each run draws its own.
+//! - `STERNPOST_ENVIRONMENT`: the servers' operating conditions in every run. By default each run
+//!   chooses them at random.
 //! - `STERNPOST_SEED` (default 1): the seed of the first run.
 //!
 //! A failed run prints the settings that reproduce it.
@@ -21,8 +22,8 @@ use sternpost_conformance::robustness::linearizable;
 use sternpost_conformance::robustness::run::{self, MEMBERS, RunSettings, RunStats};
 use sternpost_conformance::target::Kind;
 
-/// The checker has to guess the order of the requests that got no response. With a wrong guess, it
-/// could reject a correct history or miss a lost write.
+/// The linearizability checker has to guess the order of the requests that got no response. With a
+/// wrong guess, it could reject a correct history or miss a lost write, so it has its own tests.
 #[test]
 fn the_linearizability_checker_passes_its_own_tests() {
     linearizable::test();

@@ -13,14 +13,16 @@ use sternpost_conformance::target::Kind;
 use sternpost_conformance::wait;
 use sternpost_proto::etcdserverpb as pb;
 
-/// Time limit on a very busy machine.
+/// How long to wait for a notification from the server, or for the takeover's first flush; long
+/// enough for a very busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
 /// The number of large values. Together they exceed what the storage engine keeps in memory, so the
 /// engine flushes during the takeover.
 const VALUES: u32 = 120;
 const VALUE_BYTES: usize = 1 << 20;
 
-/// More SST files than one flush creates. Once there are this many, the first flush has finished.
+/// A number of SST files that is larger than one flush creates. Once there are this many, the first
+/// flush has finished.
 const TABLES: usize = 8;
 
 /// The service manager's socket, and the environment variable that names it.

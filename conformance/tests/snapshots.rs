@@ -16,7 +16,7 @@ use tempfile::TempDir;
 
 /// `STERNPOST_SNAPSHOT_OPS`: number of operations before a snapshot.
 const OPERATIONS: u64 = 600;
-/// Time limit on a busy machine.
+/// How long to wait for an expected log line or metric value; long enough for a busy machine.
 const LIMIT: Duration = Duration::from_secs(30);
 
 /// Versions of etcd, and the HashKV of their snapshots in `data/`.
@@ -130,7 +130,8 @@ async fn an_etcd_becomes_ours_and_an_etcd_again() {
     compare::check_leases_and_alarms(&mut client, &mut copy).await;
     assert_eq!(users(&again), users(&etcd));
 
-    // The database file of a killed member has no checksum appended.
+    // Unlike a snapshot, the database file of a killed member has no checksum appended, so a plain
+    // restore refuses it.
     etcd.kill(0);
     let database = etcd.member(0).data_dir().join("member/snap/db");
     let refused = tool(

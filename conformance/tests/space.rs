@@ -96,8 +96,9 @@ async fn a_full_state_volume_only_delays_writes() {
     recover(&mut target, &mut run).await;
 }
 
-/// The disk below the file system is full. When the file system can't store a write, the next fsync
-/// fails with an I/O error.
+/// The device that holds the file system runs out of space, although the file system reports free
+/// space. The file system then can't store a write that it has accepted, and the next fsync fails
+/// with an I/O error.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disk_that_loses_writes() {
     let Some(space) = ok_or_skip(Space::create(MORE)) else {

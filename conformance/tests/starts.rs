@@ -14,7 +14,7 @@ use tempfile::TempDir;
 
 /// Number of servers that are started concurrently. They spend most of their time waiting.
 const CONCURRENCY: usize = 12;
-/// Time limit for a log line on a very busy machine.
+/// How long to wait for an expected log line; long enough for a very busy machine.
 const LIMIT: Duration = Duration::from_secs(30);
 
 /// Operators have command lines that work with etcd, although some values are odd: empty lists, a
@@ -93,7 +93,7 @@ fn every_etcd_flag_is_in_the_help_or_documented() {
     );
 }
 
-/// SIGUSR1 and SIGUSR2 change the log level. Either signal would terminate etcd.
+/// SIGUSR1 and SIGUSR2 change Sternpost's log level. In etcd, either signal terminates the process.
 #[test]
 fn signals_change_how_much_is_logged() {
     let target = Target::fresh(Kind::Sternpost);

@@ -20,8 +20,8 @@ use sternpost_conformance::wait;
 use sternpost_proto::etcdserverpb as pb;
 
 const MIB: u64 = 1 << 20;
-/// Size of the store's volume. After the test has freed space on it, 128 MiB must be available:
-/// with less, the server doesn't expect the storage engine to resume.
+/// Size of the store's volume. It must be large enough to have 128 MiB available after the test has
+/// freed space on it. With less, the server still treats the disk as full.
 const STATE_SPACE: u64 = 400 * MIB;
 const VALUE: usize = 1 << 10;
 
@@ -55,8 +55,8 @@ impl FillableDisk for Space {
     }
 }
 
-/// Makes every write to the log fail with ENOSPC. Really filling the disk would not be enough,
-/// because the log would reuse its segments.
+/// Makes every write to the log fail with ENOSPC. On a disk that is really full, log writes would
+/// still succeed, because the log reuses its segments.
 impl FillableDisk for Faults {
     fn fill(&self) {
         self.arm(Fault::Write(libc::ENOSPC), "/member/wal/");
@@ -222,8 +222,9 @@ async fn assert_serves_reads(cluster: &Cluster, nth: usize) {
     assert_eq!(alive.status, 200, "{}", alive.body);
 }
 
-/// The health checks and the log must report the full disk. On a busy machine the member may have
-/// lost the leadership before its disk was full.
+/// The health checks and the log must report the full disk. The function doesn't look for a
+/// leadership transfer, because on a busy machine the member may have lost the leadership before
+/// its disk was full.
 fn assert_reports_reason(cluster: &Cluster, nth: usize) {
     for path in ["/readyz", "/health"] {
         wait::until("a probe that says why", REPLACED_WITHIN, || {

@@ -29,12 +29,13 @@ const ROUNDS: u64 = 2;
 /// Approximate duration of a takeover of the test's small data set. The test kills the server at a
 /// random moment within this time.
 const TAKING_OVER: Duration = Duration::from_millis(400);
-/// Time limit on a busy machine.
+/// How long to wait for an expected log line; long enough for a busy machine.
 const LIMIT: Duration = Duration::from_secs(30);
 
 /// Three etcd members under load are killed together, stopped one by one, or killed one by one.
-/// Sternpost then takes over. The ledger records writes, watches, leases and locks. It is checked
-/// after the takeover, and again after Sternpost was killed.
+/// Sternpost then takes over. A ledger records the clients' writes, watches, leases and locks. The
+/// cluster's data is compared with the ledger after the takeover, and again after Sternpost was
+/// killed and restarted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_members_are_taken_over_under_load() {
     for round in 0..number("STERNPOST_TAKEOVERS", ROUNDS) {

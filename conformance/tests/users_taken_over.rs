@@ -20,7 +20,7 @@ use sternpost_proto::etcdserverpb as pb;
 use tonic::Status;
 
 const SEED: u64 = 53;
-/// Time limit on a very busy machine.
+/// How long to wait for enough acknowledged changes; long enough for a very busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
 /// The users that write, each with the prefix of its keys. A user's password equals its name.
 const WRITERS: [(&str, &str); 3] = [("writer", "k/"), ("owner", "k/"), ("other", "x/")];

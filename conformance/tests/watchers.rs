@@ -20,7 +20,8 @@ const WATCHES: u64 = 3000;
 const REQUESTS: u64 = 60_000;
 /// Time limit, on a busy machine, for the socket buffers to fill up with requests.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// Size of all missed events: far more than the server may buffer for a client that doesn't read.
+/// Total size of the events that the stalled watcher leaves unread: far more than the server may
+/// buffer for one client.
 const MISSED_MIB: u64 = 128;
 const VALUE_BYTES: u64 = 64 << 10;
 /// Limit for the growth of memory. Buffers of connections, RocksDB and the allocator vary by some

@@ -14,8 +14,8 @@ use tonic::Status;
 
 const SEED: u64 = 9;
 const SIZE: usize = 3;
-/// The number of entries to write while a member is down. It exceeds what the log retains plus one
-/// purge batch.
+/// The number of entries to write while a member is down. It exceeds the number of entries that the
+/// log retains plus the number that one purge removes, so the member will need a snapshot.
 const BEHIND: usize = 1_400;
 
 /// Which member reaches a failpoint under load.
@@ -47,7 +47,8 @@ const RECEIVE: [&str; 7] = [
     "applyBeforeOpenSnapshot",
     "raftAfterApplySnap",
 ];
-/// Index of the first failpoint in `RECEIVE` after which the new snapshot is in use.
+/// Index of the first failpoint in `RECEIVE` at which the member has already switched to the new
+/// snapshot.
 const FIRST_IN_USE: usize = 4;
 /// The failpoint that the leader reaches before it sends a snapshot.
 const SEND: &str = "snapBeforeSend";
@@ -156,7 +157,7 @@ impl Fixture {
                 let mut acked = 0;
                 for number in 0..2 * each {
                     let value = format!("{nth} is away: {task}-{number}, {stamp:?}");
-                    // On a busy machine the leader may change meanwhile.
+                    // A put may fail, because on a busy machine the leader may change.
                     acked += usize::from(load::put(&mut client, &ledger, &value).await.is_ok());
                     if acked == each {
                         return;
@@ -197,7 +198,8 @@ async fn a_crash_during_a_snapshot_transfer_loses_nothing() {
     let mut scene = Fixture::new();
     let nth = scene.cluster.follower().await;
     scene.leave_behind(nth).await;
-    // Until the new snapshot is in use, the member must receive it again after every restart.
+    // A member that crashes before it has switched to the new snapshot must receive the snapshot
+    // again after its restart.
     for point in &RECEIVE[..=FIRST_IN_USE] {
         let begun = Instant::now();
         scene.starts_and_dies_at(nth, point);
@@ -227,7 +229,7 @@ async fn delays_at_peer_failpoints_cause_no_errors() {
     let nth = scene.cluster.follower().await;
     scene.leave_behind(nth).await;
     let leader = scene.cluster.wait_leader().await;
-    // The first attempt fails, the second one is slow.
+    // The leader's first attempt to send the snapshot fails, and its second attempt is slow.
     let fails_first = format!("1*return(\"planted here\")->{SHORT_DELAY}");
     scene.points[leader].arm(SEND, &fails_first);
     let armed = RECEIVE

@@ -79,7 +79,8 @@ async fn a_diverged_follower_raises_the_alarm_and_writes_are_refused() {
     }
     refused(&cluster, &mut client).await;
 
-    // Clearing the alarm has no lasting effect while the corrupt member exists.
+    // Clearing the alarm has no lasting effect: it is raised again as long as the corrupt member is
+    // in the cluster.
     let disarmed = command(&cluster, &["alarm", "disarm"]);
     assert!(disarmed.contains("CORRUPT"), "{disarmed}");
     wait_for_corrupt_alarm(&cluster, id).await;

@@ -2,9 +2,9 @@
 //!
 //! On a shared machine, times vary too much for a test. The number of instructions for 500
 //! sequential puts varies by less than one percent, however busy the machine is. The count covers
-//! the whole process: HTTP/2, gRPC, consensus, log, RocksDB and watches. Timer ticks are counted
-//! too, and a slow machine sees more of them per operation. The server therefore runs with a long
-//! heartbeat interval.
+//! the whole process: HTTP/2, gRPC, consensus, log, RocksDB and watches. It also includes the work
+//! done on timer ticks, and on a slow machine more ticks occur per operation. The server therefore
+//! runs with a long heartbeat interval.
 
 use std::fs;
 use std::future::Future;

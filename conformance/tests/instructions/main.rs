@@ -24,8 +24,9 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-/// Tolerated relative difference. Repeated counts differ by 1 to 2 %. Different builds of the same
-/// source differ by a few percent more, because of function order and inlining.
+/// Tolerated relative difference between a count and its value in `instructions.tsv`. Repeated
+/// counts differ by 1 to 2 %. Different builds of the same source differ by a few percent more,
+/// because of function order and inlining.
 const TOLERANCE: f64 = 0.10;
 /// Number of repetitions. The lowest count is used, because disturbances only add instructions.
 const REPEATS: usize = 3;
@@ -122,7 +123,8 @@ async fn count_all() -> BTreeMap<String, f64> {
     counted
 }
 
-/// The minimum number of instructions for an operation, from repeated runs of `n` operations.
+/// Runs a batch of `n` operations several times, and returns the instructions per operation of the
+/// cheapest batch.
 async fn least<F: Future<Output = ()>>(
     counter: &mut Counter,
     n: u32,

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use sternpost_conformance::binaries;
 
-/// Files of etcd's mixin, with the minimum number of expressions in each.
+/// Files of etcd's monitoring mixin (its alerts and dashboards in Jsonnet), with the minimum number
+/// of expressions in each file.
 const OFFICIAL: [(&str, usize); 3] = [
     ("alerts/alerts.libsonnet", 14),
     ("dashboards/targets.libsonnet", 16),
@@ -89,7 +90,8 @@ pub fn own_panels(dashboard: &str) -> Vec<(String, String)> {
 
 /// Shortens time ranges, because the test cluster runs for only a few seconds.
 fn shorten_ranges(expression: &str) -> String {
-    // Ten seconds is more than Grafana would choose for a scrape interval of one second.
+    // With a scrape interval of one second, Grafana would set `$__rate_interval` to less than the
+    // ten seconds used here.
     let expression = expression.replace("$__rate_interval", "10s");
     expression.replace(":1m]", ":1s]")
 }

@@ -21,7 +21,8 @@ use sternpost_conformance::target::{Kind, Target};
 use sternpost_conformance::{binaries, http, wait};
 use sternpost_proto::etcdserverpb as pb;
 
-/// Time limit on a busy machine. A rate needs two scrapes.
+/// How long to wait for a query to return the expected data; long enough for a busy machine. A
+/// `rate()` has no data until Prometheus has scraped twice.
 const TIMEOUT: Duration = Duration::from_secs(90);
 const ALARMS: &str = "etcd_debugging_server_alarms";
 /// Deployment files to test.

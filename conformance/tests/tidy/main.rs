@@ -10,7 +10,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Dependencies that a crate must not have. The compiler rejects cycles between our own crates.
+/// Dependencies that a crate must not have. Dependencies that would form a cycle between our own
+/// crates need no entry, because the compiler rejects them.
 const FORBIDDEN: [(&str, &[&str]); 8] = [
     ("crates/bolt", &["tokio", "rocksdb", "prost"]),
     ("crates/proto", &["tokio", "rocksdb", "openraft"]),
@@ -188,8 +189,9 @@ fn no_file_contains_a_machine_specific_path() {
     none("absolute paths of a machine", &found);
 }
 
-/// All clones of the repository can share compiled tests, so a test must find the sources at run
-/// time. A path that was embedded at compile time may point into another clone.
+/// Several clones of the repository can share one build directory and thus the compiled tests. A
+/// test must therefore find the sources at run time: a path that was embedded at compile time may
+/// point into another clone.
 #[test]
 fn no_source_embeds_the_build_directory() {
     let place = concat!("env!(\"CARGO_", "MANIFEST_DIR");

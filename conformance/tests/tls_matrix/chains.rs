@@ -69,7 +69,8 @@ impl Chains {
     }
 }
 
-/// The certificates to send, with the leaf first.
+/// The certificates to send in a handshake, leaf first. The certificate at index `trusted`, which
+/// the receiver already has, is left out unless it is the leaf.
 fn sent(chain: &[CreatedCertificate], trusted: usize) -> CertifiedKey {
     let leaf = chain.len() - 1;
     let presented = (0..chain.len())

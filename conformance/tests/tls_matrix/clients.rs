@@ -208,7 +208,8 @@ fn accepted_clients(files: &Files, kind: Kind, flags: &str) -> Vec<String> {
     let next = AtomicUsize::new(0);
     let accepted = Mutex::new(Vec::new());
     std::thread::scope(|scope| {
-        // A rejected client may wait for a while before it fails.
+        // Try several clients concurrently, because a rejected client may wait for a while before
+        // it fails.
         for _ in 0..CLIENTS.len() / 4 {
             scope.spawn(|| {
                 while let Some((program, words)) = CLIENTS.get(next.fetch_add(1, Ordering::Relaxed))

@@ -9,7 +9,8 @@ use sternpost_conformance::tls::pki::Pki;
 
 /// The host names and addresses of the servers.
 const HERE: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
-/// An unused address.
+/// An address that no server or client in these tests has, for certificates that name the wrong
+/// host.
 const ELSEWHERE: &str = "10.255.255.1";
 
 /// All files, and a client that every server accepts.

@@ -88,8 +88,8 @@ async fn members_with_auto_tls_form_a_cluster() {
     cluster.wait_equal().await;
 }
 
-/// A member with an untrusted certificate is neither served nor treated as removed. It joins once
-/// it has a trusted certificate.
+/// The other members don't serve a member with an untrusted certificate, but they don't treat it as
+/// removed either. It joins once it has a trusted certificate.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_with_a_foreign_certificate_stays_outside_until_it_has_a_good_one() {
     let files = Arc::new(Pki::new());

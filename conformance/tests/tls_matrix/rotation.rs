@@ -1,5 +1,5 @@
-//! CAs, certificates and revocation lists are replaced under load without a restart. etcd can't
-//! reload a CA.
+//! Sternpost's CAs, certificates and revocation lists are replaced under load without a restart.
+//! There is no comparison with etcd, which can't reload a CA.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -65,7 +65,8 @@ fn no_log_contains_a_key_or_a_password() {
     let mut target = plan.without_fsync().secured(&security).start();
     files.write("server.key", &joined);
     wait::until("a key error in the log", LIMIT, || {
-        // Each handshake checks the files for changes.
+        // Send a request, because each TLS handshake makes the server check its key files for
+        // changes.
         let page = target.credentials().get(target.endpoint(), "/health");
         assert!(page.is_ok(), "the last good key stays: {page:?}");
         target.log_text().contains("can't be used").then_some(())

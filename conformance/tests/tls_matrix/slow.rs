@@ -18,8 +18,8 @@ const BEGINNINGS: [&[u8]; 4] = [
     b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03",
     b"GET / HT",
 ];
-/// Number of other clients, and the time limit for each on a busy machine. If the server waited for
-/// a stalled handshake, these clients would need seconds.
+/// Number of well-behaved clients, and the time limit for each; long enough for a busy machine. If
+/// the server waited for a stalled handshake, these clients would need seconds.
 const CLIENTS: usize = 50;
 const LATENCY_MAX: Duration = Duration::from_secs(1);
 /// Time limit for the server to close all stalled connections.
@@ -53,7 +53,8 @@ fn half_open_handshakes_delay_nobody() {
     wait::until("the end of all half-open handshakes", CLOSE_TIMEOUT, || {
         half_open.retain_mut(|stream| {
             let read = stream.read(&mut [0; 64]);
-            // The server sends an alert before it closes the connection.
+            // Keep waiting if data arrives: the server sends a TLS alert before it closes the
+            // connection.
             matches!(read, Ok(1..))
                 || read.is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
         });

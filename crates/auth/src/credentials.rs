@@ -1,9 +1,10 @@
 //! Credentials of a client: a token, or the common name of a verified certificate.
 //!
-//! The server's admission layer stores the credentials of a call in the call's `Actor`. The
-//! credentials are resolved to a user only when the request checks permissions, for two reasons.
-//! First, etcd validates a request before it authenticates the caller. Second, a follower may not
-//! have applied the token's login yet, and may apply it while the request is waiting.
+//! The server's admission layer stores the credentials of a call in the call's `Actor` (the
+//! description of the caller). The credentials are resolved to a user only when the request checks
+//! permissions, for two reasons. First, etcd validates a request before it authenticates the
+//! caller. Second, a follower may not yet have applied the log entry of the login that issued the
+//! token. It may apply that entry while the request is waiting.
 
 use crate::error::AuthError;
 use std::{

@@ -23,7 +23,7 @@ pub fn extract_credential(
     if let Some(token) = headers.get(TOKEN).or_else(|| headers.get(AUTHORIZATION)) {
         let token = String::from_utf8_lossy(token.as_bytes());
         let token = token.strip_prefix("Bearer ").unwrap_or(&token);
-        // An empty token is invalid, like one that is too long.
+        // Replace a token that is too long with an empty one, which is always invalid.
         let token = if token.len() > TOKEN_BYTES_MAX {
             ""
         } else {

@@ -59,9 +59,9 @@ impl Tokens {
         }
     }
 
-    /// Whether this member must catch up before it can verify the token. That is the case if the
-    /// token may have been issued at a state that this member has not applied yet. `applied` is the
-    /// number of applied entries.
+    /// Whether this member must catch up with the log before it can verify the token. That is the
+    /// case if the token may depend on a log entry that this member has not applied yet. `applied`
+    /// is the number of applied entries.
     pub fn needs_catch_up(
         &self,
         token: &str,

@@ -69,7 +69,8 @@ impl Passwords {
         .await
     }
 
-    /// Runs a job on the thread pool. The job is skipped if the caller is gone before it starts.
+    /// Runs a job on the thread pool. The job is skipped if the caller has stopped waiting before
+    /// the job starts.
     async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -77,7 +78,7 @@ impl Passwords {
         let (sender, done) = oneshot::channel();
         let job = Box::new(move || {
             if !sender.is_closed() {
-                // The caller may have gone while the job was running.
+                // The caller may have stopped waiting while the job was running.
                 let _ = sender.send(work());
             }
         });

@@ -21,8 +21,8 @@ const LETTERS_COUNT: usize = 16;
 /// The lifetime of an unused token if `--auth-token-ttl` is 0, as in etcd.
 const TTL_DEFAULT: Duration = Duration::from_secs(300);
 /// The maximum number of tokens per user. If a user exceeds it, that user's least recently used
-/// token is evicted. At the default lifetime, a script that logs in every second has 300 tokens,
-/// about a third of the limit.
+/// token is evicted. For comparison, a script that logs in every second has 300 unexpired tokens at
+/// the default lifetime, about a third of the limit.
 const USER_TOKENS_MAX: usize = 1000;
 /// Maximum number of tokens across all users. A full table takes a few megabytes.
 const TOKENS_MAX: usize = 64 << 10;

@@ -2,10 +2,11 @@
 //!
 //! A quorum of empty processes is not enough to bootstrap: two of three members may have lost their
 //! volumes while the third, which still has the data, is down. So the founder needs as many
-//! supporters as the intended cluster size, and a response from every address. Each candidate
-//! supports the candidate with the lowest name, and keeps that choice until the chosen candidate
-//! withdraws or restarts. Two founders could therefore only be elected if twice the intended number
-//! of processes were running, in two groups that can't see each other, not even in DNS.
+//! supporters as the intended cluster size, and a response from every address. Each candidate (a
+//! process without data) supports the candidate with the lowest name, and keeps that choice until
+//! the chosen candidate withdraws or restarts. Electing two founders would therefore take twice the
+//! intended number of processes, split into two groups. Each group would have to be invisible to
+//! the other, both on the network and in DNS.
 
 use crate::survey::Survey;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,11 +20,11 @@ pub struct Election {
 }
 
 impl Election {
-    /// Records a survey, and returns the ID of the candidate that this process now supports as
-    /// founder. 0 means that it supports no candidate.
+    /// Records a survey (one round of status requests to the other processes). Returns the ID of
+    /// the candidate that this process now supports as founder, or 0 if it supports no candidate.
     pub fn observe(&mut self, own: &PeerStatus, survey: &Survey) -> u64 {
-        // If two processes share a name, keep the status of the process that has data. If that
-        // doesn't decide it, keep the status with the lower ID.
+        // If two processes share a name, keep the status of the process that has data. If both or
+        // neither have data, keep the status with the lower ID.
         let mut all: Vec<&PeerStatus> = survey.statuses().collect();
         all.sort_by_key(|it| (has_data(it), std::cmp::Reverse(it.member_id)));
         self.seen

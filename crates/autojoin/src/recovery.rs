@@ -18,7 +18,8 @@ pub struct Recovery {
 }
 
 impl Recovery {
-    /// Surveys the processes at these peer URLs, and the members that they list.
+    /// Requests the status of the processes at these peer URLs, and of the members in their member
+    /// lists.
     pub async fn survey(join: Vec<Url>, tls: TlsDialer) -> Self {
         let surveyor = Surveyor::new(join, Arc::new(tls));
         surveyor.survey(None).await;
@@ -26,7 +27,7 @@ impl Recovery {
         Self { surveyor, survey }
     }
 
-    /// A line for each process, and for each address that did not answer.
+    /// A report with one line for each process, and one for each address that did not answer.
     pub fn findings(&self) -> String {
         let lines = self.survey.statuses().map(|it| {
             let data = match &it.last {

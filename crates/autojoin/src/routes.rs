@@ -1,8 +1,9 @@
 //! Controls whether raft may contact the other members, and at which addresses.
 //!
 //! If all members restart with new addresses, they need a leader to publish the addresses, but they
-//! need the addresses to elect a leader. To break this cycle, connections are redirected to the
-//! addresses that surveys have found, until the member list is updated.
+//! need the addresses to elect a leader. To break this cycle, connections are redirected until the
+//! member list is updated. The new addresses come from surveys, in which each process polls the
+//! others for their status.
 
 use crate::survey::Survey;
 use parking_lot::RwLock;
@@ -24,8 +25,8 @@ impl PeerRoutes {
         self.redirects.read().get(listed).cloned()
     }
 
-    /// Whether raft may talk to other members. A sole voter is isolated until the module
-    /// `sole_voter` has confirmed that its data is not stale.
+    /// Whether raft may talk to other members. A member that is the only voter in its member list
+    /// is isolated until the module `sole_voter` has confirmed that its data is not stale.
     pub fn are_open(&self) -> bool {
         self.open.initialized()
     }

@@ -15,8 +15,8 @@ use tokio::{
 };
 use tonic::{Request, Response, Status, service::Routes};
 
-/// After another process has called this service, surveys include its URL for this long, even if
-/// `--sternpost-join` doesn't list the URL.
+/// After another process has called this service, this process includes the caller's URL in its
+/// surveys (status polls) for this long, even if `--sternpost-join` doesn't list the URL.
 const CALLER_TTL: Duration = Duration::from_secs(10);
 /// The maximum number of URLs to track; far above the size of any cluster.
 pub const URLS_MAX: usize = 64;
@@ -39,7 +39,7 @@ pub struct JoinService {
     /// Wakes the supervisor when a process is waiting to join or to leave.
     pub(crate) called: Notify,
     pub(crate) restart: watch::Sender<Option<Restart>>,
-    /// `None` while the process is a candidate.
+    /// `None` while the process is a candidate, which has no data and is not a member yet.
     node: Option<RaftNode>,
     callers: Mutex<BTreeMap<String, Instant>>,
 }

@@ -131,7 +131,7 @@ fn parse_scale(response: &str) -> io::Result<u64> {
     let (_, body) = response.split_once("\r\n\r\n").unwrap_or_default();
     let scale: serde_json::Value = serde_json::from_str(body).unwrap_or_default();
     match scale["kind"] == "Scale" {
-        // The field is omitted if it is 0.
+        // Kubernetes omits `spec.replicas` if it is 0.
         true => Ok(scale["spec"]["replicas"].as_u64().unwrap_or(0)),
         false => Err(io::Error::other(
             response.lines().next().unwrap_or("no response"),

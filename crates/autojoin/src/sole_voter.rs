@@ -1,4 +1,5 @@
-//! Checks whether a member that restarts as sole voter has stale data from before the cluster grew.
+//! Checks whether a member that restarts as the only voter in its member list has stale data from
+//! before the cluster grew.
 //!
 //! Raft can't detect this, because such a member knows no other voter to ask. It elects itself,
 //! possibly in a term that it has led before, and writes different entries under the same term and
@@ -7,7 +8,7 @@
 use crate::survey::Survey;
 use sternpost_proto::internal::PeerStatus;
 
-/// The result of one survey.
+/// The conclusion from one survey (a round of status requests to the other processes).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Current,

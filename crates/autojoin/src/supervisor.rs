@@ -20,11 +20,13 @@ use sternpost_storage::MemberId;
 use sternpost_tls::TlsDialer;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The pause between surveys while nothing changes.
+/// The pause between surveys (rounds of status requests to the other processes) while nothing
+/// changes.
 const IDLE_PAUSE: Duration = Duration::from_secs(5);
-/// A surplus member that has not answered for this long is removed.
+/// A member beyond the intended cluster size is removed if it has not answered for this long.
 const GONE_AFTER: Duration = Duration::from_secs(60);
-/// How long a sole voter waits for unresponsive addresses, if the intended size is above one.
+/// How long a member that restarts as the only voter waits for unresponsive addresses before it
+/// trusts its own data. Applies only if the intended cluster size is above one.
 const PEER_WAIT_MAX: Duration = Duration::from_secs(30);
 /// How long a leaving member waits for its removal. Kubernetes kills a pod after 30 seconds.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(20);

@@ -27,7 +27,7 @@ fn sufficient(provider: Provider) -> &'static [&'static [&'static str]] {
                 "AWS_CONTAINER_CREDENTIALS_FULL_URI",
                 "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
             ],
-            // An explicit opt-in to using the machine's role.
+            // Setting this variable is an explicit opt-in to using the machine's role.
             &["AWS_METADATA_ENDPOINT"],
         ],
         Provider::Google => &[

@@ -23,8 +23,8 @@ pub struct Description {
     pub hash: u32,
     /// The size of the snapshot.
     pub bytes: u64,
-    /// The ID that all increments following this backup share. It is only set if a server took the
-    /// backup.
+    /// The ID shared by all increments (the archived changes) that follow this backup. It is set
+    /// only if a server took the backup, not the command line tool.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history_id: Option<u64>,
 }

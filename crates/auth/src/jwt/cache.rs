@@ -11,7 +11,7 @@ const TOKENS_MAX: usize = 2 << 10;
 /// Longer tokens are not cached.
 const TOKEN_BYTES_MAX: usize = 2 << 10;
 
-/// The claims of at most twice [`TOKENS_MAX`] verified tokens.
+/// A cache of the claims of verified tokens. It holds at most twice [`TOKENS_MAX`] tokens.
 pub(super) struct VerifiedTokens<T>(Mutex<Generations<T>>);
 
 struct Generations<T> {

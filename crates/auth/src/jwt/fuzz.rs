@@ -9,8 +9,8 @@ use base64::Engine as _;
 use std::{sync::LazyLock, time::Duration};
 
 /// If the first byte is even, the remaining bytes are used as a token, which must be rejected. If
-/// it is odd, they are used as the header and claims of a correctly signed token. That case matters
-/// because an attacker may have an old key.
+/// it is odd, they are used as the header and claims of a correctly signed token. The second case
+/// matters because an attacker who has obtained a signing key can sign malformed contents.
 pub fn fuzz_token(data: &[u8]) {
     static JWT: LazyLock<Jwt> = LazyLock::new(|| {
         let method = Method::find("HS256").expect("a method");

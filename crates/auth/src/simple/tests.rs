@@ -184,7 +184,8 @@ fn a_token_is_valid_once_its_login_is_recorded() {
     assert_eq!(verified.revision, users.auth(AuthStore::revision));
 }
 
-/// A sweep reads the whole table while it holds the lock, so most logins must skip it.
+/// Removing expired tokens scans the whole table while holding the lock, so most logins must skip
+/// that step.
 #[test]
 fn logins_remove_expired_tokens_at_most_16_times_per_ttl() {
     let (tokens, start) = (SimpleTokens::new(TTL), Instant::now());
