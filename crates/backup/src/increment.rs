@@ -1,4 +1,5 @@
-//! The files of the continuous archive: each is one compressed `internal::Increment`.
+//! The files of the continuous archive, which records the changes made between full backups. Each
+//! file is an increment: one compressed `internal::Increment` message.
 
 use crate::encryption::{Identities, Recipients};
 use prost::Message as _;
@@ -21,8 +22,8 @@ pub fn checksum(rows: &[ArchivedRow]) -> u32 {
     })
 }
 
-/// Encrypts the changes in an increment. The fields that stay in plaintext are enough to continue
-/// the archive without the secret key.
+/// Encrypts the changes in an increment. The cluster ID, history ID, revision range and checksum
+/// stay in plaintext, so a server can find where to resume archiving without the secret key.
 pub fn seal(increment: Increment, recipients: &Recipients) -> io::Result<Increment> {
     let Increment {
         times,

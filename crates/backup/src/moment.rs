@@ -64,8 +64,8 @@ pub struct RestoreSet {
 }
 
 impl RestoreSet {
-    /// Selects the needed files from a location's listing. Without a cluster ID, uses the cluster
-    /// with the newest backup.
+    /// Selects the needed files from a location's listing. If `cluster` is `None`, uses the cluster
+    /// that has the newest backup.
     pub fn select(found: &Listing, cluster: Option<&str>, moment: Moment) -> Result<Self, String> {
         let of = |backup: &&Backup| cluster.is_none_or(|cluster| backup.cluster == cluster);
         let Some(newest) = found.complete.iter().rfind(of) else {

@@ -26,7 +26,8 @@ impl Name {
         }
     }
 
-    /// Whether keys have changed in this increment. User and role changes don't create revisions.
+    /// Whether this increment contains any revisions. It may contain none, because user and role
+    /// changes don't create revisions.
     #[must_use]
     pub fn has_revisions(&self) -> bool {
         self.first <= self.revision

@@ -13,7 +13,8 @@ pub struct BackupPlan {
     pub schedule: Schedule,
     /// The number of full backups to keep.
     pub keep: usize,
-    /// The maximum delay before a change is archived; `None` disables the archive.
+    /// The maximum delay before a change is written to the continuous archive, which records the
+    /// changes between full backups. `None` disables the archive.
     pub archive_every: Option<Duration>,
     /// The public keys to encrypt for; `None` for no encryption.
     pub recipients: Option<Recipients>,

@@ -1,4 +1,4 @@
-//! Applies increments to a store that was built from a full backup.
+//! Applies increments (archived batches of changes) to a store that was built from a full backup.
 
 use crate::moment::Moment;
 use prost::Message as _;
@@ -10,8 +10,9 @@ use sternpost_proto::{
 };
 use sternpost_storage::{Fault, Importer, LeaseId, LeaseInfo};
 
-/// The TTL assumed for a lease that was granted and ended within one increment. If the restore
-/// stops between the two events, the lease's keys must still expire.
+/// The TTL assumed for a lease that was granted and ended within one increment, so that its real
+/// TTL was never archived. If the restore's target lies between the grant and the end, the lease's
+/// keys are restored and must still expire.
 const SHORT_TTL_SECS: i64 = 60;
 
 /// Tracks how far a restore has advanced through the history after a full backup.
@@ -19,7 +20,8 @@ const SHORT_TTL_SECS: i64 = 60;
 pub struct Position {
     moment: Moment,
     revision: i64,
-    /// The history that the full backup belongs to, if it is known.
+    /// The ID of the history (sequence of revisions) that the full backup belongs to, if it is
+    /// known. Increments with a different history ID are ignored.
     history: Option<u64>,
     is_reached: bool,
     /// Whether an increment is missing: a later increment of this history was seen, but it did not
@@ -122,7 +124,7 @@ impl Replay {
         }
     }
 
-    /// Applies a part of an increment.
+    /// Applies the revisions in `part` of an increment, and the increment's lease and auth changes.
     pub fn apply(
         &mut self,
         increment: &Increment,

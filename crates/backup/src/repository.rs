@@ -1,4 +1,5 @@
-//! Saves, lists, downloads and deletes the backups of a location.
+//! Saves, lists, downloads and deletes the backups in a location (a local directory, or a folder in
+//! an object store).
 
 use crate::{
     description::Description,
@@ -23,7 +24,8 @@ use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
 };
 
-/// The number of concurrent increment downloads. Most are small, so request latency dominates.
+/// How many increments (files with the changes between full backups) are downloaded at once. Most
+/// are small, so request latency dominates.
 const CONCURRENT_DOWNLOADS: usize = 16;
 /// The size of one read from the snapshot file.
 const READ_BYTES: usize = 1 << 20;
@@ -76,7 +78,7 @@ impl Repository {
         })
     }
 
-    /// Encrypts and decrypts with these keys.
+    /// Sets the keys with which backups are encrypted and decrypted.
     #[must_use]
     pub fn with_keys(self, keys: Keys) -> Self {
         Self { keys, ..self }
@@ -127,7 +129,8 @@ impl Repository {
         Ok(found)
     }
 
-    /// Starts the upload of a snapshot. [`Self::describe_upload`] completes the backup.
+    /// Starts the upload of a snapshot. The backup counts as complete only after
+    /// [`Self::describe_upload`] has written its metadata file.
     pub async fn upload(&self, cluster: &str, name: Name) -> Result<Upload, String> {
         let cipher = self.keys.recipients.as_ref().map(Recipients::cipher);
         let cipher = cipher.transpose().map_err(|error| error.to_string())?;
@@ -287,9 +290,9 @@ impl Repository {
     }
 
     /// Deletes all but the newest `keep` backups of `cluster`, or of each cluster if it is `None`.
-    /// At least one backup per cluster is kept. Also deletes increments that no backup needs, and
-    /// leftovers of interrupted uploads that are more than a day older than `now`. Returns the
-    /// deleted backups.
+    /// At least one backup per cluster is kept. Also deletes the increments that no backup needs,
+    /// and the leftovers of interrupted uploads that were more than a day old at time `now`.
+    /// Returns the deleted backups.
     pub async fn prune(
         &self,
         cluster: Option<&str>,
@@ -352,7 +355,7 @@ impl Repository {
         let mut suffixes = [DESCRIPTION, UPLOAD_RECORD, ""].into_iter();
         let (stem, suffix) = suffixes.find_map(|it| Some((name.strip_suffix(it)?, it)))?;
         let parsed: Name = stem.parse().ok()?;
-        // An increment is a single object.
+        // An increment has no metadata file or upload record, so its name takes no suffix.
         (is_cluster && (parsed.is_full() || suffix.is_empty()))
             .then(|| (cluster.to_owned(), parsed, suffix))
     }

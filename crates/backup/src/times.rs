@@ -4,7 +4,8 @@ use parking_lot::Mutex;
 use std::time::SystemTime;
 use sternpost_proto::internal::RevisionTime;
 
-/// When this many timestamps are waiting to be uploaded, every other timestamp is dropped.
+/// The maximum number of timestamps waiting to be uploaded. At this limit, every second timestamp
+/// is dropped.
 const TIMES_MAX: usize = 50_000;
 
 /// The times of the revisions that are not archived yet.

@@ -88,7 +88,8 @@ fn with_advice(error: &str) -> String {
     }
 }
 
-/// The total size of the files in a directory, for messages only.
+/// The total size of the files in a directory. Errors are ignored, because the size is only
+/// displayed.
 fn size_of(dir: &Path) -> u64 {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let lengths = entries.filter_map(|entry| entry.metadata().ok());

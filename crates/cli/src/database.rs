@@ -17,7 +17,7 @@ use sternpost_raft::Stores;
 const PIECE_BYTES: usize = 1 << 20;
 
 /// Returns the path of etcd's database in `data_dir`. Returns `None` if there is no such file, or
-/// if Sternpost has taken the directory over.
+/// if the directory already holds a Sternpost store.
 pub fn of_etcd(data_dir: &Path) -> io::Result<Option<PathBuf>> {
     let member = data_dir.join("member");
     let database = member.join("snap").join("db");
@@ -28,7 +28,7 @@ pub fn of_etcd(data_dir: &Path) -> io::Result<Option<PathBuf>> {
 /// Rewrites a database; returns its file size before and after.
 pub fn defragment(path: &Path) -> Result<(u64, u64), String> {
     let at = |path: &Path, error: io::Error| format!("{}: {error}", path.display());
-    // etcd holds this lock while it is running.
+    // A running etcd holds a lock on its database file, so `try_lock` detects it.
     let original = fs::File::open(path).map_err(|error| at(path, error))?;
     original.try_lock().map_err(|error| match error {
         TryLockError::WouldBlock => format!(
@@ -68,7 +68,7 @@ fn write(rows: &File, copy: &Path) -> Result<(), String> {
     file.sync_all().map_err(at)
 }
 
-/// Feeds all rows to `writer`, and passes the writer's output to `out`.
+/// Feeds all rows to `writer`, and calls `out` with the bytes that the writer produces.
 fn pass(
     rows: &File,
     mut writer: Writer,
@@ -155,8 +155,8 @@ mod tests {
         assert_eq!(fs::read_dir(path.parent().unwrap()).unwrap().count(), 1);
     }
 
-    /// Once a member has installed a snapshot from another member, its store directory is called
-    /// `state.1`, `state.2` and so on.
+    /// A directory named `state.1` also shows that Sternpost has taken over. The store directory
+    /// gets such a numbered name once the member has installed a snapshot from another member.
     #[test]
     fn etcd_database_is_ignored_after_a_takeover() {
         let dir = tempfile::tempdir().unwrap();

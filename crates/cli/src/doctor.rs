@@ -137,8 +137,8 @@ impl Doctor {
                 .report(request)
                 .await
         };
-        // All members have the same keys, so only the first member that answers is asked to count
-        // the keys.
+        // All members store the same keys, so it is enough to have one member count them: the first
+        // that answers.
         let mut urls = urls.iter();
         while diagnosis.reports.is_empty()
             && let Some(url) = urls.next()

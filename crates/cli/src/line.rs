@@ -90,7 +90,8 @@ pub fn selects_tool(first: &str) -> bool {
         || CommandLine::command().get_subcommands().any(is_command)
 }
 
-/// Whether the arguments select the command `name`, even if they are otherwise invalid.
+/// Whether the arguments select the command `name`, even if the rest of the command line is
+/// invalid.
 pub fn names_command(program: &'static str, arguments: &[OsString], name: &str) -> bool {
     let matches = definition(program)
         .ignore_errors(true)

@@ -133,7 +133,8 @@ fn table(columns: &[String], rows: &[Vec<&str>]) -> String {
     format!("{top}{head}│\n{middle}{cells}{bottom}")
 }
 
-/// Formats a size as etcd's tools do: at least two digits, in powers of 1000.
+/// Formats a size as etcd's tools do: in powers of 1000, with one decimal place for values below 10
+/// (`1.5 MB`, but `15 MB`). Sizes in plain bytes have no decimals.
 pub fn length(bytes: u64) -> String {
     const UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
     let mut unit = 0;

@@ -6,8 +6,8 @@ use super::{failure::Failure, line::named};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use std::error::Error as _;
 
-/// For these commands, etcdutl checks the number of arguments only after parsing, so a wrong number
-/// gives exit code 128 instead of 1.
+/// For these commands, a wrong number of arguments gives exit code 128 instead of 1. That matches
+/// etcdutl, which checks their argument count after parsing rather than in the parser.
 const CHECKED_LATE: [&str; 3] = ["snapshot status", "snapshot restore", "check"];
 
 /// Returns the help text if it was requested, and otherwise the reason why the command line is

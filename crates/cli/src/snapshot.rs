@@ -218,7 +218,8 @@ impl Restore {
     }
 }
 
-/// Restores a backup and its increments up to the target point in time.
+/// Restores a full backup, then applies the changes archived after it, up to the target point in
+/// time.
 fn restore_backup(
     mut recovery: Recovery,
     url: &str,

@@ -29,8 +29,8 @@ pub struct SourceFlags {
 }
 
 impl SourceFlags {
-    /// Connection options for comma-separated `endpoints`. `flag` is the flag name that error
-    /// messages show for the endpoints.
+    /// Builds the connection options for the comma-separated `endpoints`. `flag` is the name of the
+    /// flag that supplied them, for use in error messages.
     pub fn options(&self, flag: &str, endpoints: &str) -> Result<SourceOptions, String> {
         let tls = ClientFiles {
             authorities: given(&self.cacert, "ETCDCTL_CACERT"),

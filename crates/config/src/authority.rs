@@ -1,5 +1,6 @@
 //! Parses the authority of a URL, `user:password@host:port`, by the rules of Go's `net/url`, as
-//! etcd does. These rules reject most placeholders that a template has left unfilled.
+//! etcd does. These rules also catch most URLs that still contain a template's unfilled
+//! placeholder.
 
 use std::net::Ipv6Addr;
 
@@ -182,7 +183,8 @@ mod tests {
         for (given, why) in table {
             assert_eq!(parse(given, true), Err(why.to_owned()), "{given}");
         }
-        // Other schemes allow several hosts, as in the URLs of some databases.
+        // With a scheme other than `http`, Go accepts a list of hosts, which some databases use in
+        // their URLs.
         assert!(parse("a:1,b:2", false).is_ok());
     }
 

@@ -39,7 +39,8 @@ impl Format for Cluster {
     }
 }
 
-/// The peer URLs of a member, in the sort order that is used to compute the member ID.
+/// The peer URLs of a member. They are sorted, because the member ID is computed from the sorted
+/// list.
 pub fn urls_of(peers: &[InitialPeer], name: &str) -> Vec<Url> {
     let mut urls: Vec<Url> = peers
         .iter()

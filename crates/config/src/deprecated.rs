@@ -9,8 +9,9 @@ pub enum DeprecatedFlag {
     Gate(&'static str),
     /// It has no effect.
     Ignored,
-    /// The flag is ignored if it has the value in this variant. Any other value is a startup error,
-    /// because ignoring it would make the member join or create the wrong cluster.
+    /// The flag is ignored if it is set to the value stored here, which leaves its feature off. Any
+    /// other value is a startup error, because ignoring that value would make the member join or
+    /// create the wrong cluster.
     Refused(&'static str),
 }
 

@@ -52,8 +52,9 @@ impl Reader {
                 },
             }
         }
-        // On the command line, `--listen-client-urls` requires `--advertise-client-urls`; a config
-        // file may leave `advertise-client-urls` at its default.
+        // Mark `advertise-client-urls` as given, to skip the check that `--listen-client-urls`
+        // comes with `--advertise-client-urls`. That rule applies only to the command line; a
+        // config file may leave `advertise-client-urls` at its default.
         self.given.insert("advertise-client-urls".to_owned());
         Ok(())
     }
@@ -147,8 +148,7 @@ fn find<'a>(tree: &'a Map<String, Value>, key: &str) -> Option<&'a Value> {
     }
 }
 
-/// The value of a case-insensitive key. If several keys differ only in case, the last in sort order
-/// wins.
+/// Looks up `key`, ignoring case. If several keys differ only in case, the last in sort order wins.
 fn entry<'a>(tree: &'a Map<String, Value>, key: &str) -> Option<&'a Value> {
     let entries = tree.iter();
     let found = entries.filter(|(name, _)| name.eq_ignore_ascii_case(key));
@@ -170,8 +170,8 @@ fn to_flag_text(in_file: FileFormat, value: &Value) -> Option<String> {
         (Value::Number(number), FileFormat::Number) => Some(format_integer(number)),
         (Value::Number(number), FileFormat::Nanoseconds) => {
             let number = format_integer(number);
-            // Nanoseconds must be an integer. Add no unit to a fractional number, so that the
-            // duration parser rejects it.
+            // A bare number is a count of nanoseconds, and must be an integer. A fractional number
+            // gets no unit here, so that the duration parser rejects it.
             let unit = if number.contains('.') { "" } else { "ns" };
             Some(number + unit)
         }
@@ -191,7 +191,7 @@ fn switch(text: &str) -> &str {
 /// Formats a whole number without an exponent. Templates often write large numbers with an
 /// exponent, such as `1e+06`.
 fn format_integer(number: &Number) -> String {
-    // Go formats numbers from this size on with an exponent, and then fails to parse them as
+    // Go formats numbers of this size or larger with an exponent, and then fails to parse them as
     // integers.
     const DIGITS_MAX: f64 = 1e21;
     match number.as_f64() {

@@ -10,9 +10,9 @@
 //! This row defines the field [`Config::max_txn_ops`], the flag `--max-txn-ops`, the variable
 //! `ETCD_MAX_TXN_OPS` and the config key `max-txn-ops`. `Size` is the [`Format`] that parses the
 //! value. The doc comment is the text of `--help`, so it must be a single line. `Built` is the
-//! flag's `Status`. If the status is followed by `at "a.b"`, the config key is `a.b` instead, and
-//! `at ""` means that the flag has no config key. Names of flags that etcd lacks begin with
-//! `sternpost_`.
+//! flag's `Status`, and means that the flag is implemented. A row may end in `at "a.b"`, which
+//! changes its config key to `a.b`; `at ""` means that the flag has no config key. Names of flags
+//! that etcd lacks begin with `sternpost_`.
 
 use super::{
     auth_token::AuthToken,
@@ -119,7 +119,7 @@ pub struct BadValue {
     pub late: bool,
 }
 
-/// Go's message "parse error" gives no details, so this adds the expected form of the value.
+/// Appends the expected form of the value to Go's message "parse error", which gives no details.
 fn explained(why: String, placeholder: &str) -> String {
     let form = match placeholder {
         _ if why != PARSE_ERROR => return why,
@@ -150,8 +150,8 @@ macro_rules! flags {
         }
 
         impl Config {
-            /// The defaults in the table. [`Config::derive`] fills in those that depend on other
-            /// flags.
+            /// The defaults exactly as written in the table. [`Config::derive`] later fills in the
+            /// defaults that depend on other flags.
             pub(super) fn bare() -> Self {
                 Self {
                     $($(

@@ -87,7 +87,7 @@ impl Config {
     }
 
     /// Sets `--initial-cluster` to this member alone. If `--name` is empty, the entry is called
-    /// `default`. The member then doesn't find its own name in the list, just as in etcd.
+    /// `default`, so it doesn't match the member's empty name; etcd has the same mismatch.
     fn set_single_member(&mut self) {
         let name = match self.name.as_str() {
             "" => "default",
@@ -102,9 +102,9 @@ impl Config {
             .collect();
     }
 
-    /// Replaces `localhost` in the default advertised URLs with `host` if the member listens on
-    /// 0.0.0.0, as etcd does. Other machines can't reach the member at `localhost`. URLs that the
-    /// operator has set are left unchanged.
+    /// If the member listens on 0.0.0.0, replaces `localhost` in the default advertised URLs with
+    /// `host`, as etcd does, because other machines can't reach the member at `localhost`. URLs
+    /// that the operator has set are left unchanged.
     pub fn replace_localhost(&mut self, host: IpAddr) {
         let defaults = Self::bare();
         let any = |listened: &[Url]| {
@@ -116,7 +116,8 @@ impl Config {
         {
             self.advertise_client_urls = vec![defaults.advertise_client_urls[0].at(address)];
         }
-        // Leave a list of several members unchanged: all members must have the same list.
+        // Change the peer URL only if `--initial-cluster` lists this member alone. A longer list
+        // must stay identical on all members.
         if let Some(address) = any(&self.listen_peer_urls)
             && self.initial_advertise_peer_urls == defaults.initial_advertise_peer_urls
             && let [alone] = self.initial_cluster.as_mut_slice()
@@ -179,8 +180,8 @@ impl Config {
             (Revision, Retention::Count(count)) => Some(AutoCompaction::Revision(
                 i64::try_from(count).unwrap_or(i64::MAX),
             )),
-            // As in etcd, a duration is converted to nanoseconds, and that number is used as the
-            // number of revisions.
+            // The mode is `revision`, but the retention was given as a duration. As in etcd, the
+            // duration's number of nanoseconds is used as the number of revisions to keep.
             (Revision, Retention::Time(time)) => Some(AutoCompaction::Revision(
                 i64::try_from(time.as_nanos()).unwrap_or(i64::MAX),
             )),

@@ -15,8 +15,8 @@ impl Config {
     pub fn lease_ttl_min_secs(&self) -> i64 {
         let heartbeat_ms = self.heartbeat_interval.as_millis().max(1);
         let election_ms = self.election_timeout.as_millis();
-        // Match etcd, which computes 1.5 election timeouts in heartbeat ticks and rounds down
-        // twice.
+        // Match etcd's computation of 1.5 election timeouts: round the election timeout down to
+        // whole heartbeat intervals, multiply by 1.5, and round down again.
         let ttl_min_ms = (3 * (election_ms / heartbeat_ms) / 2) * heartbeat_ms;
         i64::try_from(ttl_min_ms.div_ceil(1000)).unwrap_or(LEASE_TTL_MAX_SECS)
     }

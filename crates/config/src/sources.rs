@@ -271,8 +271,8 @@ impl Reader {
                 self.gates.push(format!("{gate}={value}"));
                 return Ok(());
             }
-            // As in etcd, a refused flag that is set as an environment variable causes a warning,
-            // not an error.
+            // A `Refused` flag is an error on the command line. As in etcd, setting it through an
+            // environment variable causes only a warning.
             Some(DeprecatedFlag::Ignored | DeprecatedFlag::Refused(_)) => {
                 self.notices.push(ConfigMessage::new(format!(
                     "--{name} is ignored: etcd 3.7 has no such flag"

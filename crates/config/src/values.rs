@@ -277,7 +277,7 @@ macro_rules! choice {
 
         impl $name {
             /// The value as the flag spells it.
-            // Some generated enums never use this.
+            // `text` is unused in some of the enums that this macro generates.
             #[allow(dead_code)]
             pub fn text(self) -> &'static str {
                 match self { $(Self::$variant => $text),+ }

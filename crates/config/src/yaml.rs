@@ -83,7 +83,8 @@ impl<'de> Visitor<'de> for TreeVisitor {
     }
 
     fn visit_f64<E>(self, value: f64) -> Result<Value, E> {
-        // JSON has no infinity, so it becomes a string, which every numeric flag rejects.
+        // The tree holds JSON values, and JSON has no infinity. An infinite number therefore
+        // becomes a string, which every numeric flag rejects.
         let number = Value::from(value);
         Ok(if number.is_null() {
             value.to_string().into()

@@ -119,7 +119,8 @@ impl Extract {
     }
 }
 
-/// Applies one history row to `keys`, if the row's key starts with `prefix`.
+/// Applies one row of etcd's `key` bucket (a put or a deletion) to `keys`, if the changed key
+/// starts with `prefix`.
 fn apply(
     keys: &mut BTreeMap<Vec<u8>, KeyValue>,
     prefix: &[u8],
@@ -177,7 +178,8 @@ fn quoted(key: &[u8]) -> String {
         Ok(text) if !text.contains(char::is_control) => {
             format!("'{}'", text.replace('\'', r"'\''"))
         }
-        // Only bash and zsh understand `$'...'`, but plain quotes can't express these bytes.
+        // Use `$'...'` only for control characters and invalid UTF-8, which plain quotes can't
+        // express, because that syntax needs bash or zsh.
         _ => {
             let bytes = key.iter().map(|byte| format!("\\x{byte:02x}"));
             format!("$'{}'", bytes.collect::<String>())
@@ -195,8 +197,8 @@ fn printable(key: &[u8]) -> String {
     escaped.collect()
 }
 
-/// Writes each value to a file. The file name is the key without the prefix, with all unusual
-/// characters percent-encoded.
+/// Writes each value to a file. The file name is the key without the prefix. All bytes except ASCII
+/// letters, digits, `-`, `_` and non-leading dots are percent-encoded.
 fn write_files(directory: &Path, prefix: &str, keys: &[KeyValue]) -> Result<(), String> {
     let path_error = |path: &Path, error: io::Error| format!("{}: {error}", path.display());
     fs::create_dir_all(directory).map_err(|error| path_error(directory, error))?;

@@ -69,7 +69,7 @@ impl IdentityFlag {
     }
 }
 
-/// A downloaded full backup, and the increments that follow it.
+/// A downloaded full backup, and the increments (files of archived changes) that follow it.
 pub struct Recovery {
     /// The snapshot.
     pub file: File,

@@ -24,15 +24,16 @@ pub(super) const RESTORING: &str = "restoring";
 pub struct DataDir {
     /// The raft log.
     pub wal: PathBuf,
-    /// The directory of the first store. A snapshot from another member is installed next to it
-    /// ([`Stores`]).
+    /// The directory of the member's original store. A snapshot received from another member is
+    /// installed in a numbered sibling directory ([`Stores`]).
     pub state: PathBuf,
     /// `<data-dir>/member`.
     pub member: PathBuf,
     /// Whether the member has run before: its log has entries.
     pub initialized: bool,
     _lock: File,
-    /// Locks etcd's database, so that etcd can't run on the data that was taken over.
+    /// Holds the lock on etcd's database file, so that etcd can't be started on its old data after
+    /// Sternpost has taken that data over.
     _etcd_lock: Option<etcd::EtcdLock>,
 }
 
@@ -107,8 +108,8 @@ mod tests {
     }
 
     /// New volumes contain `lost+found` or `.snapshot`. If these entries counted as a raft log, a
-    /// member that has lost its data would vote again, and the cluster could lose an acknowledged
-    /// write.
+    /// member that has lost its data would be treated as intact and would vote again. The cluster
+    /// could then lose an acknowledged write.
     #[test]
     fn files_of_a_new_volume_do_not_count_as_data() {
         let dir = tempfile::tempdir().unwrap();

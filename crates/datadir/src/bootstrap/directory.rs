@@ -14,8 +14,8 @@ const SHARED: u32 = 0o077;
 /// The name of the lock file.
 const LOCK: &str = "lock";
 
-/// Whether a directory contains a store. Other files don't count: the directory may be a volume,
-/// which is never completely empty.
+/// Whether a directory contains a store. Other files don't count, because the directory may be the
+/// root of a volume, which has entries such as `lost+found` even when it is new.
 pub(super) fn has_store(dir: &Path) -> bool {
     let is_store_file = |name: &str| name == "CURRENT" || name.ends_with(".sst");
     fs::read_dir(dir).is_ok_and(|entries| {
@@ -60,9 +60,10 @@ pub(super) fn make_dir(dir: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Removes group and other permissions from the member's files in `dir`, including those that etcd
-/// created before a takeover. The operator's files are left alone. If one file's mode can't be
-/// changed, the remaining files are still processed, and the first error is returned.
+/// Removes group and other permissions from the member's files in `dir`, including files that etcd
+/// created before Sternpost took the directory over. The operator's files are left alone. If one
+/// file's mode can't be changed, the remaining files are still processed, and the first error is
+/// returned.
 fn restrict_access(dir: &Path) -> io::Result<()> {
     let is_store = has_store(dir);
     let mut outcome = Ok(());
@@ -109,8 +110,8 @@ fn is_etcd_file(name: &str) -> bool {
 /// Locks a member's directory for this process. Also sets the umask, so that files created from now
 /// on are private.
 ///
-/// The umask is necessary because RocksDB has no option for file modes. Socket files and log files
-/// are created before this call, so they follow the operator's umask.
+/// The umask is necessary because RocksDB has no option for file modes. Socket files and the files
+/// of `--log-outputs` are created before this call, so they follow the operator's umask.
 pub(super) fn lock(member: &Path) -> Result<File, String> {
     // SAFETY: the call changes no memory. All threads share the umask, and the threads that are
     // already running create only files that other users can't access.

@@ -105,7 +105,8 @@ fn check_no_log(source: &Source, database: &Path) -> Result<(), String> {
 }
 
 /// Refuses a first takeover if etcd's log is missing, or if there is a Sternpost log without its
-/// store. `has_begun` means that an earlier takeover was interrupted and may have left such a log.
+/// store. Such a log is allowed if `has_begun` is set, which means that an earlier takeover was
+/// interrupted and may have left the log behind.
 fn check_first(source: &Source, state: &Path, has_begun: bool) -> Result<(), String> {
     let wal = &source.wal;
     let log = takeover::log_files(wal).map_err(|error| path_error(wal, &error))?;
@@ -129,9 +130,10 @@ fn check_first(source: &Source, state: &Path, has_begun: bool) -> Result<(), Str
 }
 
 /// Checks whether etcd has written to its data since the takeover. If the data must be taken over
-/// again, returns the term, the vote and the end position of our current log. The takeover needs
-/// these values to choose the vote and the first entry of the new log. Fails if another takeover
-/// would lose writes.
+/// again, returns the term, the vote and the end position of the current Sternpost log. The
+/// takeover needs these values to choose the vote and the first entry of the new log. Fails if both
+/// etcd and Sternpost have accepted client writes, because another takeover would lose Sternpost's
+/// writes.
 fn check_retakeover(
     source: &Source,
     state: &Path,
@@ -170,8 +172,8 @@ fn check_retakeover(
     if let Some(new) = new
         && let Err(error) = new.write(&note)
     {
-        // The takeover note is only an optimisation: without it, the next start compares etcd's log
-        // with ours again.
+        // A failed write only causes a warning. The takeover note caches the result of comparing
+        // etcd's log with ours; without the note, the next start repeats the comparison.
         tracing::warn!(%error, file = %note.display(), "takeover: failed to write the takeover note; the next start compares the logs again");
     }
     Ok(None)

@@ -17,9 +17,9 @@ use sternpost_raft::{Bootstrap, Identity, peer::GrpcTransport};
 /// How long to wait for responses from members that are already running, as in etcd.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Returns the bootstrap options for a restart. The flags are not checked, because the log contains
-/// the member's identity and the member list. For the same reason, the identity in the result is
-/// never used.
+/// Returns the bootstrap options for a restart. On a restart, the member's identity and the member
+/// list come from the raft log. The flags are therefore not checked, and the identity that this
+/// function derives from them is only a placeholder that is never used.
 pub fn restart(config: &Config) -> Bootstrap {
     let (members, cluster_id) =
         ids::initial_members(&config.initial_cluster, &config.initial_cluster_token);
@@ -46,8 +46,8 @@ pub(super) fn initial_identity(config: &Config) -> Result<(Identity, Vec<Initial
     Ok((identity, members))
 }
 
-/// Checks the flags, and asks the other members whether this member has been started before. If so,
-/// this member must have lost its data, and the start is refused.
+/// Checks the flags, and asks the other members whether this member has been started before. If it
+/// has, its empty data directory means that it has lost its data, and the start is refused.
 pub fn new_cluster(config: &Config, transport: &GrpcTransport) -> Result<Bootstrap, String> {
     let (identity, members) = initial_identity(config)?;
     let own = identity.member_id;
@@ -62,8 +62,9 @@ pub fn new_cluster(config: &Config, transport: &GrpcTransport) -> Result<Bootstr
     }
     let mut members = nodes(&members);
     if !config.discovery_srv.is_empty() {
-        // SRV records contain no member names, and all initial members must write the same first
-        // entry. Each member publishes its name once there is a leader.
+        // SRV records contain no member names, so each member knows only its own. Clear all names,
+        // because every initial member must write the same first log entry. Each member publishes
+        // its name once there is a leader.
         members.iter_mut().for_each(|member| member.name.clear());
     }
     Ok(Bootstrap::New { identity, members })

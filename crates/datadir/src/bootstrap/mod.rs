@@ -10,7 +10,8 @@
 //!   members for its ID.
 //! - The directory holds etcd's data: take the data over, then continue as for a restart.
 //!
-//! A member that has lost its data must never start under its old ID, because it may have voted.
+//! A member that has lost its data must never start under its old ID: it has forgotten its votes,
+//! so it could vote twice in one term.
 
 mod data_dir;
 mod directory;

@@ -1,4 +1,5 @@
-//! The steps of a takeover on disk: building a new store and a new log, and putting them in place.
+//! The on-disk steps of a takeover, which converts a stopped etcd's data to Sternpost's format:
+//! building a new store and a new log, and putting them in place.
 //!
 //! The store is built in `member/takeover`. The log is built in the subdirectory `takeover` of the
 //! log directory, which may be on another volume. The file `built` marks both as complete and
@@ -27,7 +28,8 @@ const BEGUN: &str = "begun";
 const BUILT: &str = "built";
 /// The directory into which the old store or log is moved while it is being replaced.
 const PREVIOUS: &str = "previous";
-/// The file that holds the `TakeoverNote` of the last completed takeover.
+/// The file that holds the `TakeoverNote` of the last completed takeover. Later starts use the note
+/// to tell whether etcd has run since.
 const HANDOVER: &str = "handover";
 
 /// A takeover in progress.
@@ -121,8 +123,8 @@ impl<'a> PendingTakeover<'a> {
             .map_err(|error| path_error(&self.dir(), &error))
     }
 
-    /// Moves the old log aside, then the old store. As long as an old store is in place, the log
-    /// directory never contains the new log.
+    /// Moves the old log aside, then the old store. The new log is installed only afterwards, so a
+    /// crash can never leave the old store paired with the new log.
     fn set_aside(&self) -> io::Result<()> {
         let (log, store) = (self.log().join(PREVIOUS), self.dir().join(PREVIOUS));
         let stores = Stores::new(self.member.join("state"));

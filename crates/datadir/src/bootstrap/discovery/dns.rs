@@ -107,7 +107,7 @@ fn name(answer: &[u8], start: usize) -> Option<(String, usize)> {
             }
             1..0x40 => {
                 let label = answer.get(at + 1..=at + usize::from(length))?;
-                // Other characters could not be used in the host of a URL.
+                // Accept only the characters that can be used in the host of a URL.
                 let is_host = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_".contains(byte);
                 if !label.iter().all(is_host) || text.len() + label.len() >= NAME_MAX {
                     return None;
@@ -133,8 +133,9 @@ mod tests {
     fn answer() -> Vec<u8> {
         let mut answer = vec![0, 1, 0x81, 0x80, 0, 1, 0, 1, 0, 0, 0, 0];
         answer.extend(b"\x05_etcd\x04_tcp\x01x\x00\x00\x21\x00\x01");
-        // The record has a pointer as its name, type SRV, class IN and a TTL of one minute. Its 10
-        // bytes of data hold priority 0, weight 0, port 2380 and the target `a.x`.
+        // The record's name is a compression pointer. Its type is SRV, its class is IN, and its TTL
+        // is one minute. Its 10 bytes of data hold priority 0, weight 0, port 2380 and the target
+        // `a.x`.
         answer.extend(b"\xc0\x0c\x00\x21\x00\x01\x00\x00\x00\x3c\x00\x0a");
         answer.extend(b"\x00\x00\x00\x00\x09\x4c\x01a\xc0\x17");
         answer

@@ -1,8 +1,8 @@
 //! Discovery: finds the initial members of a new cluster if `--initial-cluster` doesn't list them.
 //!
-//! The module `srv` reads the members from DNS SRV records (`--discovery-srv`). With the module
-//! `registry`, the members register in another etcd cluster, called the discovery service
-//! (`--discovery-token`).
+//! There are two methods. In the module `srv`, the members are read from DNS SRV records
+//! (`--discovery-srv`). In the module `registry`, the members register in another etcd cluster,
+//! called the discovery service (`--discovery-token`).
 
 mod dns;
 mod registry;

@@ -3,9 +3,9 @@
 //!
 //! The operator first stores the cluster size in the key `/_etcd/registry/TOKEN/_config/size`. Each
 //! member then writes a key below `/_etcd/registry/TOKEN/members/`, and waits until the number of
-//! registered members reaches that size. The members whose keys were created first form the
-//! cluster. Keys and values have etcd's format, so that etcd and Sternpost members can use the same
-//! service.
+//! registered members reaches that size. If more members register, the cluster consists of those
+//! that registered first. Keys and values have etcd's format, so that etcd and Sternpost members
+//! can use the same service.
 
 use super::super::ids;
 use super::service::Service;

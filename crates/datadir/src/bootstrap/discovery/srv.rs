@@ -11,9 +11,9 @@ use sternpost_config::{Config, InitialPeer, Url, join_urls};
 /// Each peer URL scheme, with the SRV service name that lists the members using it.
 const SERVICES: [(&str, &str); 2] = [("https", "etcd-server-ssl"), ("http", "etcd-server")];
 
-/// Finds the members in the SRV records of both service names. This member's record is the one that
-/// resolves to the address of one of its peer URLs. The names of the other members are not known
-/// yet.
+/// Finds the members in the SRV records of both names in `SERVICES`. This member recognizes its own
+/// record because the target resolves to the address of one of its peer URLs. SRV records contain
+/// no member names, so the other members get placeholder names.
 pub fn find_members(config: &Config) -> Result<Vec<InitialPeer>, String> {
     let own = own_addresses(config)?;
     let mut peers = Vec::new();
