@@ -6,7 +6,7 @@
 //! - [`migrate`] copies a running etcd cluster and follows its changes.
 //! - [`snapshot`] reads and writes snapshots in etcd's file format.
 //!
-//! A directory is always complete or absent: new data is built next to its final path, and one
+//! A data directory is never left half-built: new data is built next to its final path, and one
 //! rename installs it.
 
 pub mod bootstrap;

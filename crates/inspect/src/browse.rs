@@ -1,6 +1,6 @@
-//! Paginated listings of the key tree and of a key's history. Their cost doesn't depend on the
-//! number of keys. A listing skips all keys of a folder with one seek, and gets their number from
-//! the store's count table.
+//! Paginated listings of the key tree and of a key's history. The cost of a page doesn't depend on
+//! the total number of keys. A listing skips all keys of a folder (a common prefix that ends in
+//! `/`) with one seek, and gets the folder's key count from the counts that the store maintains.
 
 use crate::prefix::range_of;
 use bytes::Bytes;

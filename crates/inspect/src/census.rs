@@ -1,9 +1,10 @@
-//! Counts keys, revisions and bytes by prefix, in short steps.
+//! The census: counts keys, revisions and bytes by prefix, in short steps.
 //!
-//! A first pass over the history selects the largest prefixes. If that pass had to drop some
-//! prefixes, a second pass counts the selected prefixes exactly. The last pass counts the current
-//! keys. The result is exact if all steps get the same view. A caller can instead pass a new view
-//! to each step, which is less exact but avoids pinning old data.
+//! A first pass over the history selects the largest prefixes. Its table has a bounded size; if the
+//! table overflowed, its counts are too low, and a second pass counts the selected prefixes
+//! exactly. The last pass counts the current keys. The result is exact if all steps get the same
+//! read view of the store. A caller can instead pass a new view to each step, which is less exact
+//! but avoids pinning old data.
 
 use crate::{frequent::FrequentPrefixes, prefix, unix_millis};
 use bytes::Bytes;
@@ -14,7 +15,7 @@ use sternpost_proto::{
 };
 use sternpost_storage::{Fault, ReadError, ReadView, Revision};
 
-/// A step ends at one of these limits, after less than a millisecond.
+/// A step ends after `STEP_ROWS` rows or `STEP_BYTES` bytes, which takes less than a millisecond.
 const STEP_ROWS: usize = 1000;
 const STEP_BYTES: usize = 512 << 10;
 /// How many of the largest keys to report.

@@ -9,7 +9,8 @@ const PREFIXES_MAX: usize = 4096;
 /// Counts and weights by prefix.
 #[derive(Default)]
 pub struct FrequentPrefixes {
-    /// The number of keys, and their weight. Both are underestimates if `is_truncated`.
+    /// For each prefix, the number of keys and their total weight. Both numbers are underestimates
+    /// if `is_truncated` is set.
     pub totals: HashMap<Box<[u8]>, (u64, u64)>,
     pub is_truncated: bool,
 }

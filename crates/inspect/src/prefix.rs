@@ -51,8 +51,9 @@ pub(crate) fn resource(prefix: &[u8]) -> Option<String> {
     })
 }
 
-/// Whether a prefix is a group. Under `/registry/`, each Kubernetes resource is a group. Elsewhere,
-/// each first path segment is a group. Groups never overlap.
+/// Whether a prefix is a group, the unit by which usage metrics are reported. Under `/registry/`,
+/// each Kubernetes resource is a group. Elsewhere, each first path segment is a group. Groups never
+/// overlap.
 pub(crate) fn is_group(prefix: &[u8]) -> bool {
     match prefix.starts_with(b"/registry/") {
         true => resource(prefix).is_some(),

@@ -1,5 +1,6 @@
-//! Collects usage statistics continuously (`--sternpost-usage`). It runs a throttled census in the
-//! background, and counts the traffic by prefix and by client.
+//! Collects usage statistics continuously (`--sternpost-usage`). It runs a throttled census (a
+//! count of keys, revisions and bytes by prefix) in the background, and counts the traffic by
+//! prefix and by client.
 
 use crate::{
     census::{Census, changes},
@@ -28,7 +29,8 @@ const PAUSE_FACTOR: u32 = 200;
 const CENSUS_PAUSE: Duration = Duration::from_secs(30);
 /// Rates are measured over this time.
 const WINDOW: Duration = Duration::from_secs(5);
-/// New changes are counted at least this often, while they are still in memory.
+/// How often new writes are read from the store and counted. The interval is short, so that the
+/// writes are still in memory when they are read.
 const TICK: Duration = Duration::from_millis(200);
 
 /// The traffic of the last complete window.
@@ -96,7 +98,7 @@ impl Usage {
         }
     }
 
-    /// Adds the rates and the clients to a census.
+    /// Adds the request rates and the per-client statistics to a census result.
     pub fn with_traffic(&self, mut census: UsageResponse) -> UsageResponse {
         let window = self.window.lock();
         for it in &mut census.prefixes {

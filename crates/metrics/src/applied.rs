@@ -168,8 +168,8 @@ impl ApplyDurations {
         }))
     }
 
-    /// Records the same duration, `each`, for every command. `kinds` holds the number of commands
-    /// by kind and outcome.
+    /// Records the same duration, `each`, for every command of a batch. `kinds` holds the number of
+    /// commands by kind and outcome.
     fn observe(&self, kinds: &[[u64; 2]; KINDS.len()], each: Duration) {
         let seconds = each.as_secs_f64();
         let at = self.0.bounds.partition_point(|bound| *bound < seconds);

@@ -1,5 +1,5 @@
-//! Creates and registers metrics. Every name appears once in the program, so a failed registration
-//! is a bug, and causes a panic at startup.
+//! Creates and registers metrics. Each metric name is registered only once, so a failed
+//! registration is a bug, and causes a panic at startup.
 
 use prometheus::{
     Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts,
@@ -67,7 +67,8 @@ impl Builder<'_> {
 /// Upper bounds of a histogram.
 #[derive(Clone, Copy)]
 pub enum Buckets {
-    /// `count` bounds from `start` on, each twice the previous one.
+    /// `Doubling(start, count)`: `count` bounds; the first is `start`, and each later one is twice
+    /// the previous one.
     Doubling(f64, usize),
     /// Prometheus's default buckets.
     Default,

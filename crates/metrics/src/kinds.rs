@@ -90,7 +90,8 @@ impl RequestKind {
             Verb::LeaseCheckpoints(_) => Self::LeaseCheckpoint,
             Verb::Alarm(_) => Self::Alarm,
             Verb::MemberAttributes(_) => Self::ClusterMemberAttrSet,
-            // Both are cluster-wide settings that the leader proposes. etcd has no `DigestBase`.
+            // etcd has no label for `DigestBase`, so it is counted with `ClusterVersion`: both are
+            // cluster-wide settings that the leader proposes.
             Verb::ClusterVersion(_) | Verb::DigestBase(_) => Self::ClusterVersionSet,
             Verb::Downgrade(_) => Self::DowngradeInfoSet,
             Verb::Login(_) => Self::Authenticate,

@@ -181,7 +181,7 @@ mod tests {
         let metrics = Metrics::new(MetricsLevel::Extensive);
         for name in include_str!("../testdata/metrics-0.1.txt").lines() {
             let other = IntGauge::new(name, "A second metric with this name.").unwrap();
-            // The registry refuses a name that is taken.
+            // Registering a duplicate name fails, so an error proves that the metric exists.
             let added = metrics.registry.register(Box::new(other));
             assert!(added.is_err(), "{name}");
         }

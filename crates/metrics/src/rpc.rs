@@ -54,7 +54,8 @@ pub struct Method {
     pub received_bytes: IntCounter,
     /// Sent bytes of gRPC messages, shared by all methods.
     pub sent_bytes: IntCounter,
-    /// Slow reads and applies, shared by all methods.
+    /// `etcd_server_slow_apply_total`, shared by all methods. Slow reads are counted in it, along
+    /// with slow applies.
     pub slow_reads: IntCounter,
 }
 

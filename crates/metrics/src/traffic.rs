@@ -10,9 +10,10 @@ use std::{
     },
 };
 
-/// The maximum number of tracked remote ends. A cluster needs one per member and one per peer URL.
-/// The limit exists because a caller could invent member IDs. Once it is reached, the traffic of
-/// new remote ends is not counted.
+/// The maximum number of tracked remote ends. A cluster needs one for each member ID (incoming
+/// connections) and one for each peer URL (outgoing connections). Without a limit, a caller could
+/// grow the table forever by inventing member IDs. Once the limit is reached, the traffic of new
+/// remote ends is not counted.
 const ENDS_MAX: usize = 256;
 
 /// The bytes exchanged with a remote end.

@@ -8,10 +8,11 @@
 //! a broken disk and rejects all further writes. So connections never get the last descriptors, and
 //! this module replaces libc's `open` with a version that retries while no descriptor is free.
 //!
-//! A reserve alone is not enough, whatever its size. An operator can lower the limit below the
-//! number of open descriptors (`prlimit`), and other processes can use up the system's file table.
-//! Without retries, the next flush would then make the process exit, even though the server frees
-//! descriptors within a second by closing client connections.
+//! The retries are needed because no reserve, however large, is always enough. An operator can
+//! lower the limit below the number of open descriptors (`prlimit`), and other processes can use up
+//! the system's file table. The server then frees descriptors within a second by closing client
+//! connections. Without retries, a RocksDB flush during that second would fail and make the process
+//! exit.
 
 use rlimit::Resource;
 use std::{
@@ -35,11 +36,11 @@ const RESERVED_PEERS: usize = 24;
 const RESERVED_PROBES: usize = 8;
 /// If fewer than this many descriptors are free, client connections are closed.
 const FREE_MIN: u64 = 8;
-/// The number of descriptors that must be free in addition to `FREE_MIN`. One is not enough,
-/// because a thread that waits in `accept` occupies the lowest free descriptor even before a
-/// connection arrives.
+/// The number of descriptors that `has_reserve` opens as a test. They must be free in addition to
+/// `FREE_MIN`. Testing with one is not enough, because a thread that waits in `accept` occupies the
+/// lowest free descriptor even before a connection arrives.
 const SPARES: usize = 4;
-/// RocksDB may keep `1 / TABLES_SHARE` of the descriptor limit open as tables. That number is
+/// RocksDB may use `1 / TABLES_SHARE` of the descriptor limit for open table files. That number is
 /// clamped between `TABLES_MIN` and `TABLES_MAX`.
 const TABLES_SHARE: u64 = 8;
 const TABLES_MAX: u64 = 1000;
@@ -134,8 +135,9 @@ impl ConnectionSlots {
         if leaves_free(descriptor, reserved, limit) {
             return Some(slot(None));
         }
-        // A high descriptor number can also mean that open files have used up the file reserve. So
-        // don't rely on that number here: count the slots that this class has taken.
+        // The clients' share is used up, so try this class's reserve. The descriptor's number
+        // doesn't show how much of that reserve is left, because open files raise the number too.
+        // So count the reserved slots that this class has taken.
         let is_free = Arc::strong_count(&self.taken) <= self.share.reserved();
         let place = || slot(Some(self.taken.clone()));
         (is_free && leaves_free(descriptor, FREE_MIN, limit)).then(place)
@@ -246,7 +248,7 @@ mod tests {
             let mut numbers = 0..RawFd::try_from(limit).unwrap();
             let full = numbers.find(|number| clients.take_below(*number, limit).is_none());
             let full = full.unwrap();
-            // Clients still get most of the descriptors.
+            // Despite the reserves, clients get more than 40 % of the descriptors.
             assert!(full as u64 > limit * 2 / 5, "{limit}: {full}");
             let files = RESERVED_FILES + tables(limit);
             let mut next = full + i32::try_from(files - FREE_MIN).unwrap();

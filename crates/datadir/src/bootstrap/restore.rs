@@ -25,9 +25,9 @@ const LOST_AND_FOUND: &str = "lost+found";
 /// The directory for temporary files.
 const SCRATCH: &str = "scratch";
 
-/// Builds the data directory of the member that the flags describe. `fill` writes the rows of the
-/// store, and returns the revisions of the last finished and the last scheduled compaction. Its
-/// second argument is a directory for temporary files.
+/// Builds the data directory of the member that the flags describe. `fill` receives the store and a
+/// directory for temporary files. It writes the store's rows, and returns the revisions of the last
+/// finished and the last scheduled compaction.
 pub fn restore(
     config: &Config,
     fill: impl FnOnce(&mut Importer, &Path) -> Result<(i64, i64), String>,

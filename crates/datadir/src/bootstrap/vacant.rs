@@ -18,8 +18,8 @@ use sternpost_config::Config;
 use sternpost_raft::wal::{Contents, move_log};
 
 const RETIRED: &str = "retired";
-/// The directory to which an empty log is moved. A start that is interrupted early leaves such a
-/// log behind.
+/// The directory into which a raft log without entries is moved. A first start leaves such a log
+/// behind if it is interrupted early.
 const UNFINISHED: &str = "unfinished";
 
 /// Marks the data in `<data-dir>/member` as retired.
@@ -67,8 +67,8 @@ impl VacantDir {
         }
         let name = if self.is_retired { RETIRED } else { UNFINISHED };
         if has_separate_log {
-            // Write the marker first. Otherwise, after a crash here, the next start would find a
-            // store without its log and fail.
+            // Write the `retired` marker before moving the log. Without the marker, a crash after
+            // the move would leave a store without its log, and the next start would fail.
             retire(&self.member)?;
             let (wal, aside) = (&config.wal_dir, config.wal_dir.join(name));
             remove(&aside).map_err(failed)?;

@@ -1,5 +1,5 @@
-//! Proves that the copy is equal to the source by comparing their HashKV values. If the hashes
-//! differ, the keys are compared one by one.
+//! Proves that a migration's copy is equal to the source cluster by comparing their HashKV values.
+//! If the hashes differ, the keys are compared one by one.
 
 use super::{errors::MigrateError, fetch, replica::Replica, source::ALL};
 use crate::snapshot;
@@ -77,8 +77,8 @@ pub fn compare(replica: &mut Replica<'_>, scratch: &Path) -> Result<Equal, Migra
     ))
 }
 
-/// The source's hash. `None` if the member that responded is behind, or if the source was
-/// compacted.
+/// The source's hash at `revision`. Returns `None` if the member that responded hasn't reached that
+/// revision yet, or if the revision has been compacted.
 fn source_hash(
     replica: &Replica<'_>,
     revision: i64,

@@ -1,5 +1,5 @@
-//! Copies the source's changes from a watch into the journal, across lost connections and changes
-//! of leader.
+//! Copies the source cluster's changes from a watch into the journal (a file-backed queue of
+//! changes waiting to be applied). The watch is resumed after lost connections and leader changes.
 
 use super::{errors::MigrateError, journal::Journal, source::Source};
 use std::{convert::Infallible, sync::Arc, time::Duration};

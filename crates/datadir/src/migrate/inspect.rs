@@ -10,7 +10,8 @@ use sternpost_proto::sternpostpb::{self as pb, inspect_client::InspectClient};
 use sternpost_tls::TlsDialer;
 use tonic::{Code, Status};
 
-/// Retries are kept short, because finding that a member is down is a valid result here.
+/// How long a failing request is retried. It is short, because "this member is down" is a useful
+/// result for a diagnostic command.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A client for `sternpost usage` and `sternpost doctor`.

@@ -1,8 +1,8 @@
 //! A queue of the source's changes that still have to be applied to the copy.
 //!
-//! The queue is a file, because the source may write more than fits into memory while the snapshot
-//! is downloaded. The watch has to be read continuously. Otherwise a compaction could remove
-//! changes before they are received.
+//! The watch on the source has to be read continuously, or a compaction could remove changes before
+//! they are received. Changes therefore pile up while the snapshot is downloaded. They may not fit
+//! into memory, so the queue is a file.
 
 use super::errors::MigrateError;
 use parking_lot::{Condvar, Mutex};

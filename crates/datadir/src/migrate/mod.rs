@@ -3,7 +3,7 @@
 //!
 //! The command `sternpost migrate` calls [`migrate`]. The copy is made like this:
 //!
-//! 1. Open a watch for all changes from the current revision on.
+//! 1. Open a watch for all changes, starting at the current revision.
 //! 2. Download a snapshot and import it.
 //! 3. Apply the changes from the watch until the copy has caught up, and keep following the source.
 //! 4. Compare the copy with the source.
@@ -14,7 +14,8 @@
 //! - `follow` receives the changes from the watch and writes them to the `journal`. It starts
 //!   before the snapshot, so no change is missed, however long the download (`fetch`) takes.
 //! - `replica` builds the store from the snapshot and the changes.
-//! - `put_back` writes keys of a backup to a running cluster.
+//! - `put_back` isn't part of a migration: it uses the same client to write keys from a backup to a
+//!   running cluster.
 //! - `compare` proves that the copy is equal to the source. `session` runs the steps in order.
 //!
 //! Nothing is served during the migration, and no server starts on an incomplete directory.

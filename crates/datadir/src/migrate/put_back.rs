@@ -53,7 +53,8 @@ pub fn put_back(
     changed.map_err(|error: MigrateError| error.text().to_owned())
 }
 
-/// Puts a key, unless it has this value already or changes in the meantime.
+/// Puts a key, unless the key already has this value, or another client changes it between our read
+/// and our write.
 async fn put(
     cluster: &Source,
     kv: &KeyValue,

@@ -1,4 +1,5 @@
-//! The copy while it is being built. Each revision of the source gets the same number in the copy.
+//! A migration's copy of the source cluster, while it is being built. Each revision of the source
+//! gets the same number in the copy.
 
 use super::{errors::MigrateError, fetch, source::Source};
 use crate::snapshot::{self, Compactions, File};
@@ -30,8 +31,8 @@ pub struct Replica<'a> {
     compactions: Compactions,
     /// The granted TTL of each lease, in seconds.
     leases: BTreeMap<i64, i64>,
-    /// The result of [`Source::users`], fetched just before users and roles were last copied. A
-    /// different result means that they have changed since then.
+    /// The result of [`Source::users`], fetched just before users and roles were last copied. If a
+    /// later call returns something else, users or roles have changed and must be copied again.
     users: String,
 }
 
@@ -146,8 +147,8 @@ impl<'a> Replica<'a> {
         let source_ids: BTreeSet<i64> = source_ids.into_iter().collect();
         let gone: Vec<i64> = self.leases.keys().copied().collect();
         for id in gone.into_iter().filter(|id| !source_ids.contains(id)) {
-            // If the lease still has keys in the copy, the watch has yet to deliver their
-            // deletions.
+            // The lease is gone from the source. If it still has keys in the copy, keep it for now:
+            // the watch has yet to deliver the deletions of those keys.
             if self.store.end_lease(LeaseId(id))? {
                 self.leases.remove(&id);
             }

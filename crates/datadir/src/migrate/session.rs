@@ -29,8 +29,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const SYNC_INTERVAL: Duration = Duration::from_secs(10);
 /// The interval between comparisons. For a large source, each comparison downloads a new snapshot.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(600);
-/// The final comparison is skipped if the previous comparison took longer than this, because writes
-/// are stopped while the final one runs.
+/// The final comparison is skipped if the previous comparison took longer than this. Writes are
+/// stopped during the final comparison, so a slow one would prolong the outage.
 const FINAL_COMPARE_MAX: Duration = Duration::from_millis(300);
 /// The source counts as idle after this long without a write. The wait is skipped if this migration
 /// has blocked writes on the source.
@@ -75,12 +75,12 @@ pub struct Report {
     pub ending: Duration,
     /// The time since the first request.
     pub took: Duration,
-    /// The number of revisions that the source has created since the copy was finished, which the
-    /// copy therefore lacks. `None` if the source no longer responds.
+    /// The number of revisions that the source has created since the copy was finished. These
+    /// revisions are missing from the copy. `None` if the source no longer responds.
     pub missed: Option<i64>,
 }
 
-/// The state of a migration. It is kept across attempts, when the copy has to start again.
+/// The state of a migration. It is kept if the copy has to start again from a new snapshot.
 pub struct Session<'a> {
     source: Arc<Source>,
     runtime: &'a Runtime,
@@ -306,7 +306,8 @@ impl<'a> Session<'a> {
         if self.write_block != WriteBlock::On {
             std::thread::sleep(QUIET_PERIOD);
         }
-        // Changes to users, and turning authentication on or off, don't create a revision.
+        // Sync users and the auth status explicitly: changes to them create no revision, so the
+        // revision check below would miss them.
         replica.sync_metadata(false, scratch)?;
         let newest = self.runtime.block_on(self.source.revision())?;
         Ok(newest - replica.revision())

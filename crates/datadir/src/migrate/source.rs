@@ -40,7 +40,8 @@ pub const SLOW_RPC_TIMEOUT: Duration = Duration::from_secs(1800);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 /// The pause between two attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
-/// The size limit for responses. A single revision may change any number of keys.
+/// The size limit for responses. It is this high because a single revision may change any number of
+/// keys, which makes for very large responses.
 const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 /// Part of the error message that a login returns when authentication is disabled.
 const NOT_ENABLED: &str = "authentication is not enabled";
@@ -383,8 +384,9 @@ impl Source {
         }
     }
 
-    /// Whether logging in may fix this error. Without a token, etcd uses the name in the client
-    /// certificate, and that user may have fewer permissions.
+    /// Whether logging in may fix this error. That can include a permission error: without a token,
+    /// etcd takes the user from the client certificate, and that user may have fewer permissions
+    /// than the configured login.
     fn login_helps(&self, status: &Status) -> bool {
         let has_no_token = || self.active.lock().token.is_none();
         self.login.is_some()

@@ -21,8 +21,8 @@ const SIGNALS_MAX: u32 = 3;
 pub struct StopSignal(Arc<AtomicU32>);
 
 impl StopSignal {
-    /// Counts signals from now on. `is_ready` returns whether the copy is ready to be finished.
-    /// Until the copy is ready, the first signal makes the process exit.
+    /// Starts counting signals. `is_ready` returns whether the migration's copy has caught up and
+    /// can be finished. A signal that arrives before then makes the process exit at once.
     pub fn by_signals(is_ready: impl Fn() -> bool + Send + 'static) -> io::Result<Self> {
         let stop = Self::default();
         let runtime = Builder::new_current_thread().enable_all().build()?;

@@ -1,4 +1,5 @@
-//! Writes the content of one read view as a bbolt file with etcd's buckets, piece by piece.
+//! Writes the content of one read view (a consistent snapshot of the store) as a bbolt file with
+//! etcd's buckets. The caller receives the file as a series of byte chunks, called pieces.
 //!
 //! All rows are read twice. The first pass only computes the layout, because a bbolt file begins
 //! with its total length and the position of its root page. The second pass writes the file. Only
@@ -11,7 +12,8 @@ use std::{ops::ControlFlow, sync::Arc};
 use sternpost_bolt::{Layout, Writer};
 use sternpost_storage::{Fault, HistoryRows, ReadView};
 
-/// A step ends after this many rows or bytes, which takes about a millisecond.
+/// The work is done in steps. A step ends after `STEP_ROWS` rows or `STEP_BYTES` bytes, which takes
+/// about a millisecond.
 const STEP_ROWS: usize = 1024;
 const STEP_BYTES: usize = 256 << 10;
 /// The maximum number of steps in one call of `Export::next`. If the values are large, this many
@@ -142,7 +144,8 @@ fn put_all(
     Ok(())
 }
 
-/// Both passes see the same sorted rows, so any error from the writer is a fault.
+/// Converts an error of the bbolt writer to a `Fault`. Such an error is never expected, because
+/// both passes give the writer the same sorted rows.
 fn write_error(error: sternpost_bolt::Error) -> Fault {
     Fault::Backend(format!("the snapshot can't be written: {error}"))
 }

@@ -4,8 +4,8 @@ use aws_lc_rs::digest;
 use std::{fs, io::Read as _, path::Path};
 use sternpost_bolt::{Reader, Value};
 
-/// The length of the SHA-256 at the end of a snapshot. A database file without a digest can be
-/// recognized by its length, which is a multiple of the sector size.
+/// The length of the SHA-256 at the end of a snapshot. The database itself is a whole number of
+/// sectors long, so the file's length shows whether a digest is appended.
 const DIGEST_BYTES: u64 = 32;
 const SECTOR_BYTES: u64 = 512;
 /// Size of the read buffer for verifying the digest.

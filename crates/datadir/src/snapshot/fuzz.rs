@@ -19,8 +19,8 @@ const BUCKETS: [&str; 8] = [
 ];
 
 /// Builds a snapshot file from the input. Each row in the input begins with three bytes: the
-/// bucket, the key length and the value length. The key and the value follow. Every such file must
-/// either be read to its end or be rejected.
+/// bucket, the key length and the value length. The key and the value follow. The snapshot readers
+/// must either read the whole file or return an error; they must not panic.
 pub fn fuzz_snapshot(data: &[u8]) {
     thread_local! {
         static TEMP_DIR: TempDir = TempDir::new().expect("a temporary directory");

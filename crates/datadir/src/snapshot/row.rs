@@ -1,4 +1,4 @@
-//! Parses rows of the history without decoding the whole value.
+//! Parses rows of the history (etcd's bucket `key`) without decoding the whole value.
 
 /// The byte that follows the revision in the row key of a deletion.
 const DELETION: u8 = b't';
@@ -15,7 +15,8 @@ pub struct Row<'r> {
     pub main: i64,
     /// Whether the row is a tombstone.
     pub is_deletion: bool,
-    /// The user's key. It is empty if the row exists only to raise the revision.
+    /// The user's key. It is empty in a placeholder row, which changes no key and only advances the
+    /// store's revision.
     pub key: &'r [u8],
 }
 

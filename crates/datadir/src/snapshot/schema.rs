@@ -9,7 +9,7 @@ use sternpost_proto::{
 };
 use sternpost_storage::{LeaseId, LeaseInfo, MemberId, ReadView};
 
-/// The history.
+/// The history: one row for each change of a key, in revision order.
 pub const KEY: &str = "key";
 /// Leases by ID.
 pub const LEASE: &str = "lease";

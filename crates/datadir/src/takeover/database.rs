@@ -81,7 +81,7 @@ impl Database {
     }
 }
 
-/// The v2 store as of one entry.
+/// The content of etcd's v2 store after a given log entry was applied.
 pub struct V2Store {
     /// The index of that entry.
     pub index: u64,
@@ -90,7 +90,7 @@ pub struct V2Store {
 }
 
 /// Reads the v2 store from the newest readable snapshot file in `dir` that is not newer than the
-/// entry `index`. The file name begins with term and index.
+/// entry `index`. Each file's name begins with the term and index of its last entry.
 pub fn v2_store(dir: &Path, index: u64) -> Result<Option<V2Store>, String> {
     let names = fs::read_dir(dir).map_err(|error| format!("{}: {error}", dir.display()))?;
     let mut found: Vec<_> = names

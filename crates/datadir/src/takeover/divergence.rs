@@ -1,4 +1,5 @@
-//! Finds out what etcd and Sternpost have each written to a directory since the takeover.
+//! Finds out what etcd and Sternpost have each written to a data directory since the takeover (the
+//! conversion of etcd's data to Sternpost's format).
 //!
 //! The two logs begin with the same entries and diverge at some index. After that index, each log's
 //! entries are missing from the other.
@@ -43,8 +44,8 @@ pub struct Divergence {
     pub etcd: WrittenEntries,
     /// The changes that Sternpost has written. Only valid if etcd has written something.
     pub ours: WrittenEntries,
-    /// The updated takeover note. The caller writes it if the member continues with Sternpost's
-    /// data.
+    /// The updated takeover note, which records the last entry that both logs have in common. The
+    /// caller writes it if the member continues with Sternpost's data.
     pub note: Option<TakeoverNote>,
     /// The state of our log, which is needed if a new takeover replaces the log.
     pub replaced: ReplacedLog,
@@ -66,8 +67,8 @@ impl Divergence {
 }
 
 /// Compares etcd's files with our log and our store. Our log is in the same directory as etcd's
-/// log, and the store is in `state`. `known` is the takeover note; older versions of Sternpost
-/// didn't write one.
+/// log, and the store is in `state`. `known` is the saved takeover note. It may be missing, because
+/// older versions of Sternpost didn't write one.
 pub fn find_divergence(
     source: &Source,
     state: &Path,
@@ -165,7 +166,7 @@ fn check_database(source: &Source, last: EntryId) -> Result<(), String> {
     ))
 }
 
-/// The entries of a log without their requests.
+/// A summary of each entry in a log: its term, its request ID and whether it is a write.
 #[derive(Debug)]
 struct Traces {
     /// The index of the first entry.
@@ -209,8 +210,8 @@ impl Traces {
                 .is_some_and(|trace| trace.term == last.term)
     }
 
-    /// The index of the last entry that both logs contain. `None` if no client request proves that
-    /// the logs have a common beginning.
+    /// The index of the last entry that both logs contain. Returns `None` unless the logs share an
+    /// entry with a request ID, because entries without an ID can look alike in unrelated logs.
     fn shared(&self, other: &Self) -> Option<u64> {
         let both = |index| Some((self.at(index)?, other.at(index)?));
         let is_same = |index| both(index).is_some_and(|(one, other)| one.is_same_entry(other));
@@ -289,7 +290,8 @@ mod tests {
             (later.written_after(7), ours.written_after(4)),
             (WrittenEntries::Writes, WrittenEntries::Writes)
         );
-        // No request proves that the logs belong together.
+        // The logs share no entry with a request ID, so nothing proves that they have a common
+        // beginning.
         let other = traces(6, &[(2, 13), (3, 0)]);
         assert_eq!(ours.shared(&other), None);
     }

@@ -194,8 +194,8 @@ impl Frames {
     }
 
     /// Whether the damaged record had been synced and acknowledged. `entry` is the index of the
-    /// last entry before the damage. If a later record has a higher commit index, the damaged
-    /// record must have been synced.
+    /// last entry before the damage. If a later record has a commit index above `entry`, the
+    /// damaged record must have been synced.
     fn was_synced(&mut self, entry: u64) -> io::Result<bool> {
         let mut at = self.offset;
         while let Some(word_at) = self.skip_zeros(at + LENGTH_BYTES)? {
@@ -322,7 +322,8 @@ impl Frames {
 /// The record at the current offset is damaged.
 struct Damaged;
 
-/// The offset and the length of a record's data, according to the record itself.
+/// The offset and the length of a record's data, read from the record's protobuf header rather than
+/// from the frame's length field.
 fn data_of(head: &[u8]) -> Option<(u64, u64)> {
     let mut rest = head;
     for tag in [TAG_TYPE, TAG_CRC, TAG_DATA] {

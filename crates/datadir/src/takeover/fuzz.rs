@@ -9,9 +9,9 @@ use sternpost_config::Config;
 use tempfile::TempDir;
 
 /// Builds a log from the input and damages it. The first two bytes choose the position and the kind
-/// of the damage. The records follow, each as a type byte, a length byte and the data. Every such
-/// log must either be read to its end or be rejected, and each entry that was read must be readable
-/// again.
+/// of the damage. The records follow, each as a type byte, a length byte and the data. The reader
+/// must either read the whole log or return an error. Each entry that it has read must also be
+/// readable a second time, from its recorded position.
 pub fn fuzz_etcd_log(data: &[u8]) {
     thread_local! {
         static TEMP_DIR: TempDir = TempDir::new().expect("a temporary directory");

@@ -146,8 +146,8 @@ struct Scan {
     members_after: u64,
     metadata: Option<Metadata>,
     state: HardState,
-    /// The newest snapshot record. It is kept here until its index is committed. Then the method
-    /// `receive` handles it.
+    /// The newest snapshot record, held here until its index is committed. At that point, if the
+    /// snapshot came from another member, it supersedes the entries that it covers.
     snapshot: Option<LogMark>,
     received: Option<LogMark>,
     positions: Positions,
@@ -178,7 +178,7 @@ impl Scan {
                 self.state = decode("the raft hard state", data)?;
                 self.receive();
                 // The checksum doesn't cover a record's type, so this record may really be an entry
-                // whose type was damaged.
+                // whose type was damaged. Check for that by also decoding it as an entry.
                 let entry = Entry::decode(data).map_or(true, |entry| !entry.data.is_empty());
                 match self.state.term > 0 && !entry {
                     true => Ok(()),
@@ -201,7 +201,8 @@ impl Scan {
 
     fn take_entry(&mut self, entry: Entry, (file, offset): (usize, u64)) -> Result<(), String> {
         let (term, index) = (entry.term, entry.index);
-        // Entries of a new leader replace all older entries from the same index on.
+        // An entry from a new leader replaces all earlier-written entries with the same or a higher
+        // index.
         while self
             .member_entries
             .last()

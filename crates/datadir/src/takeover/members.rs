@@ -45,7 +45,7 @@ fn list<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Err
     Ok(Option::deserialize(from)?.unwrap_or_default())
 }
 
-/// The member list as of one entry.
+/// The member list after a given log entry was applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members {
     known: BTreeMap<u64, Member>,

@@ -7,8 +7,8 @@
 //! uncommitted. etcd's own files are never changed.
 //!
 //! For example, suppose that etcd's database ends with entry 1,000 and its raft log ends with entry
-//! 1,010. The new store then contains entries 1 to 1,000. The new raft log contains 1,001 to 1,010,
-//! and some earlier entries so that lagging members can catch up.
+//! 1,010. The new store then contains the result of applying entries 1 to 1,000. The new raft log
+//! contains 1,001 to 1,010, and some earlier entries so that lagging members can catch up.
 //!
 //! - `frames`, `positions` and `log` read etcd's raft log.
 //! - `database` reads etcd's database and its snapshot files.
@@ -239,10 +239,11 @@ impl EtcdData {
     /// earlier, because other members may be behind. It never begins before the last membership
     /// change, because the member list before that change is unknown.
     ///
-    /// Nor does the log begin before `replaced`, the end of the Sternpost log that is being
-    /// replaced. A member that has been down in the meantime may still have that old log. The old
-    /// entries can differ from the new ones even where their terms and indexes match. Starting the
-    /// log after them forces the leader to send such a member a snapshot.
+    /// The log also never begins before `replaced`, the end of the Sternpost log from an earlier
+    /// takeover that is now being replaced. Another member may still have that old log, if it was
+    /// down while etcd ran again. The old entries can differ from the new ones even where their
+    /// terms and indexes match, so raft would not notice the conflict. Starting the log after them
+    /// forces the leader to send such a member a snapshot.
     fn first_kept(&self, replaced: u64) -> LogMark {
         let positions = &self.log.positions;
         let changes = self.log.member_entries.iter().rev();

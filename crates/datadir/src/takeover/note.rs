@@ -1,6 +1,7 @@
-//! The takeover note records the last entry that etcd's log and ours have in common. It also
-//! records the sizes and modification times of etcd's files. When the member starts again, it uses
-//! the note to tell whether etcd has run since the takeover.
+//! The takeover note: a file that is written when etcd's data is converted to Sternpost's format.
+//! It records the last entry that etcd's log and ours have in common, and the sizes and
+//! modification times of etcd's files. When the member starts again, it uses the note to tell
+//! whether etcd has run since the takeover.
 
 use super::source::{EntryId, FileStamp};
 use serde::{Deserialize, Serialize};

@@ -40,7 +40,7 @@ impl Positions {
         self.first + self.all.len() as u64 - 1
     }
 
-    /// The entries with their indexes, from `index` on.
+    /// The entries at or after `index`, each with its index.
     pub fn from(&self, index: u64) -> impl Iterator<Item = (u64, &Position)> {
         let skipped = usize::try_from(index.saturating_sub(self.first)).unwrap_or(usize::MAX);
         (self.first..).zip(&self.all).skip(skipped)
@@ -74,8 +74,8 @@ impl Positions {
         self.before = Some(before);
     }
 
-    /// Adds an entry, replacing all existing entries from its index on. Returns false if there
-    /// would be a gap before the new entry.
+    /// Adds an entry, replacing all existing entries with the same or a higher index. Returns false
+    /// if there would be a gap before the new entry.
     pub fn push(&mut self, index: u64, position: Position) -> bool {
         if self.before.is_none() && self.all.is_empty() {
             // A file may begin with entries that overwrite entries of the previous file.

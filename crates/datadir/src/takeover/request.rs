@@ -100,9 +100,9 @@ impl Translator {
         })
     }
 
-    /// The change that a request makes to users and roles. Returns `None` for all other requests
-    /// that reach this function. Those requests are either read-only or create an auth token, and
-    /// tokens don't survive a restart.
+    /// The change that a request makes to users and roles, or `None` if it makes none. The only
+    /// other requests that reach this function are reads and logins. Logins can be dropped, because
+    /// auth tokens don't survive a restart.
     fn change(&self, entry: &[u8], request: Request) -> Option<Change> {
         Some(match request {
             Request::AuthEnable(_) => Change::Enabled(true),
@@ -138,7 +138,8 @@ impl Translator {
     }
 
     /// The hash of a password. Old versions of etcd wrote the password itself to the log, and each
-    /// member hashed it with a different salt. Here, all members compute the same hash.
+    /// member hashed it with a different salt. Sternpost derives the salt from the entry, so all
+    /// members compute the same hash.
     fn hash(&self, entry: &[u8], password: &str, hashed: &str) -> Option<Bytes> {
         match password.is_empty() {
             true => STANDARD.decode(hashed).ok().map(Into::into),

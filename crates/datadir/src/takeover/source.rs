@@ -85,7 +85,7 @@ pub fn stamps(source: &Source) -> Result<Vec<FileStamp>, String> {
 
 /// Whether etcd has written to these files since the store in `state` was created. This check is
 /// unreliable, because copying a directory can change modification times. So it is only used for
-/// stores without a takeover note.
+/// stores without a takeover note (the file that records the stamps of etcd's files).
 pub fn are_newer(files: &[FileStamp], state: &Path) -> Result<bool, String> {
     let mut made: Option<(i64, i64)> = None;
     for entry in fs::read_dir(state).map_err(|error| path_error(state, &error))? {

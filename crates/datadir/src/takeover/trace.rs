@@ -59,9 +59,9 @@ impl Trace {
             Some(Payload::Command(encoded)) => match Command::decode(encoded.clone()) {
                 Ok(command) => {
                     let header = command.header.unwrap_or_default();
-                    // Commands converted from etcd's log have no member ID. Such entries are
-                    // replicated between members, so our log may contain some that the local etcd
-                    // log never had.
+                    // Commands converted from etcd's log have no member ID, and don't count as
+                    // Sternpost's writes. The local etcd log may still lack some of them, because
+                    // another member may have converted them and replicated them to this one.
                     let is_etcds = header.member_id == 0;
                     let is_write = command.verb.as_ref().is_none_or(is_client_write);
                     (header.id, is_write && !is_etcds)

@@ -4,10 +4,11 @@ use super::{CLUSTER, Facts, critical, warning};
 use std::time::Duration;
 use sternpost_proto::sternpostpb::{Finding, MemberState};
 
-/// The clock skew at which etcd, too, warns about clock drift.
+/// Clock skew above this limit is reported. etcd uses the same limit for its clock drift warning.
 const SKEW_MILLIS_MAX: u64 = 1000;
 const LAG_MAX: u64 = 1000;
-/// This limit is high enough that a rolling update doesn't trigger the warning about elections.
+/// More elections per hour than this are reported. The limit is high enough that a rolling update
+/// doesn't exceed it.
 const ELECTIONS_PER_HOUR_MAX: f64 = 6.;
 
 pub fn check(facts: &Facts<'_>) -> Vec<Finding> {

@@ -6,8 +6,8 @@ use sternpost_proto::sternpostpb::Finding;
 use sternpost_storage::Fault;
 
 const QUOTA_PERCENT_MAX: u64 = 80;
-/// The growth trend is checked only above this share of the quota. Below it, growth is usually
-/// history that the next compaction removes.
+/// The store's growth trend is checked only once the store uses more than this share of the quota.
+/// In a smaller store, growth is usually history that the next compaction removes.
 const TREND_FROM_PERCENT: u64 = 50;
 const DAY_SECS: f64 = 86_400.;
 const OLD_REVISIONS_MAX: u64 = 100_000;
@@ -108,7 +108,8 @@ fn compaction(facts: &Facts<'_>) -> Option<Finding> {
     let all = facts.usage.prefixes.first()?;
     let old = all.revisions.saturating_sub(all.keys);
     // Even without auto-compaction, a client such as Kubernetes may compact. The member knows the
-    // time of a compaction only if it happened after the member started.
+    // time of a compaction only if it happened after the member started, so an earlier compaction
+    // is treated as if it had happened at startup.
     let since_last = unix_millis() as f64 / 1000.
         - facts
             .now

@@ -1,8 +1,8 @@
 //! Turns the state of a member into findings: the problem, its severity, and what to do.
 //!
-//! A healthy cluster should have no findings, so the thresholds are far from normal values. A
-//! condition that may be transient is reported only if it holds at both the start and the end of
-//! the observation.
+//! A healthy cluster should have no findings, so the thresholds are far from normal values. The
+//! member's state is sampled twice, at the start and the end of an observation period. A problem
+//! that may be transient is reported only if both samples show it.
 
 mod cluster;
 mod data;
@@ -42,7 +42,7 @@ pub struct Facts<'a> {
     pub now: &'a Observation,
     /// The size of the store when the member started.
     pub db_bytes_at_start: u64,
-    /// The usage statistics; empty if no census has been taken.
+    /// The usage statistics; empty if no census (count of keys and bytes by prefix) has been taken.
     pub usage: &'a UsageResponse,
 }
 

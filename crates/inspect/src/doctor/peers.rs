@@ -9,7 +9,7 @@ use sternpost_proto::{
 };
 use sternpost_storage::ReadView;
 
-/// The state and the last backup of each member that answered the most recent probe.
+/// The state and the last backup time of each member that answered the most recent probe.
 #[derive(Default)]
 pub struct PeerStates(Mutex<BTreeMap<u64, (MemberState, i64)>>);
 
@@ -36,7 +36,8 @@ impl PeerStates {
             .insert(id, (state, answer.last_backup_unix_secs));
     }
 
-    /// Adds the members, and their backups, to a member's report.
+    /// Adds the state of every member to `report`, and sets the report's last backup time to the
+    /// newest that any member has reported.
     pub fn describe(&self, view: &ReadView, report: &mut ReportResponse) {
         let states = self.0.lock();
         for (id, record) in view.members() {

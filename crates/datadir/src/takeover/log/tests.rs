@@ -107,7 +107,8 @@ fn only_the_last_write_may_be_torn() {
     assert_eq!(lost(&log, first), Ok((1..=5).collect()));
     let second = log.offsets[at + 1] / 512 + 1;
     assert_eq!(lost(&log, second), Ok((1..=6).collect()));
-    // A later record shows that these entries were committed.
+    // Append records showing that the entries were committed. A lost sector in those entries is
+    // then damage, not a torn write.
     log.entry(2, 8, 10);
     log.state(7);
     for sector in [first, second] {
@@ -134,7 +135,7 @@ fn received_snapshot_supersedes_earlier_entries() {
     );
     log.entry(2, 10, 5);
     assert_eq!(indexes(&log.bytes), Ok(vec![10]));
-    // A snapshot of the member's own entries changes nothing.
+    // A snapshot that the member took itself covers only entries in its log, and changes nothing.
     log.snapshot(2, 10);
     log.state(10);
     let (found, _dir) = open(&log.bytes).unwrap();
