@@ -11,7 +11,8 @@ const SLICE_NANOS: u64 = 100_000;
 /// The lowest priority on Linux.
 const NICE_MAX: i32 = 19;
 
-/// Kinds of background work. Each value is added to the nice value of the process.
+/// Kinds of background work. A thread's nice value is that of the process plus the variant's
+/// number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Background {
     /// Large range reads, hashes, TLS handshakes, flushes and compactions: they get a third of the

@@ -55,8 +55,9 @@ pub fn encode_command(command: &Command) -> Vec<u8> {
         verb: Some(Verb::Txn(TxnRequest::default())),
     };
     let mut bytes = without.encode_to_vec();
-    // The empty transaction is encoded last, so the last byte is its length (0). Replace that byte
-    // with the length and the bytes of the real transaction.
+    // `bytes` holds the command with an empty transaction as a placeholder. That field is encoded
+    // last, so the last byte is its length (0). Replace that byte with the length and the bytes of
+    // the real transaction.
     bytes.pop();
     let txn = encode(txn);
     encode_varint(txn.len() as u64, &mut bytes);

@@ -11,7 +11,7 @@ pub fn digits(number: &str) -> Option<String> {
     };
     let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, ""));
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-    // If the integer part begins with a zero, that is its only digit.
+    // JSON has no leading zeros, so this only removes an integer part that is exactly `0`.
     let whole = whole.strip_prefix('0').unwrap_or(whole);
     let fraction = fraction.trim_end_matches('0');
     if whole.is_empty() && fraction.is_empty() {

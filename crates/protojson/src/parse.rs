@@ -19,8 +19,8 @@ use std::borrow::Cow;
 const DEPTH_MAX: u32 = 200;
 
 /// The number of bytes reserved for the length of a nested message. The length is known only after
-/// the message has been written. The encoded length is always padded to this size, so that the
-/// message doesn't have to be moved.
+/// the message has been written. The length's varint is always padded to this size, so that filling
+/// it in never shifts the message's bytes.
 const LENGTH_BYTES: usize = 5;
 
 /// Parses `json`, which must be a complete value, and appends the encoded message to `target`.

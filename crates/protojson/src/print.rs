@@ -1,5 +1,5 @@
 //! Prints a protobuf message as JSON incrementally. As a result, a long response is never in memory
-//! twice, and printing it doesn't block the thread for long.
+//! in full as both protobuf and JSON, and printing it doesn't block the thread for long.
 
 use crate::{
     pieces::BufferQueue,

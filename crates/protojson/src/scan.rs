@@ -1,5 +1,6 @@
 //! Finds the end of a JSON value that arrives in pieces, and checks its syntax. The error messages
-//! match Go's `encoding/json`, which is the first parser that a request goes through in etcd.
+//! match Go's `encoding/json`, because etcd's gateway parses a request with that package before it
+//! uses `protojson`.
 
 use super::go::JsonError;
 

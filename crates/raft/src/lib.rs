@@ -1,8 +1,9 @@
 //! Consensus: stores the raft log, runs openraft, and applies committed entries to the state
 //! machine of `storage`.
 //!
-//! The server uses [`RaftNode`] to propose commands, to wait for read indexes, to read published
-//! views and to follow the feed of applied changes. No other crate uses openraft.
+//! The server uses [`RaftNode`] to propose commands, to wait for read indexes, to read views
+//! (point-in-time snapshots) of the store and to follow the feed of applied changes. No other crate
+//! uses openraft.
 //!
 //! A put on the leader takes these steps:
 //!

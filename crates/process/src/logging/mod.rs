@@ -57,8 +57,8 @@ pub fn start(config: &Config) -> io::Result<()> {
         fatal_only: is_fatal_only(config.log_level),
         outputs: Arc::new(Mutex::new(open(&config.log_outputs, rotation)?)),
     });
-    // Tests call `start` repeatedly, and so does a process that refuses to start. Later calls keep
-    // the first subscriber.
+    // `start` may be called more than once: by tests, and by a process that has to log why it
+    // refuses to start. Later calls keep the first subscriber.
     let subscriber = tracing_subscriber::registry().with(lines);
     if tracing::subscriber::set_global_default(subscriber).is_ok() {
         let _ = LOG.set(handle);
@@ -205,7 +205,8 @@ impl<S: Subscriber> Layer<S> for LineLayer {
             output.put(level, &caller, &line);
         }
         if fatal {
-            // Later errors from other threads are consequences of the exit, not its cause.
+            // Log nothing after the fatal line. Later errors from other threads are consequences of
+            // the exit, not its cause.
             outputs.clear();
         }
     }
@@ -368,8 +369,8 @@ mod tests {
         assert!(caller.starts_with("logging/mod.rs:"), "{caller}");
     }
 
-    /// Operators read the last line to find out why a process has ended. Other threads notice the
-    /// end microseconds later, and their messages must not follow the line with the cause.
+    /// Operators read the last line to find out why a process has ended. Other threads may log
+    /// errors microseconds after the fatal line, but that line must stay the last one.
     #[test]
     fn levels_are_filtered_and_fatal_is_always_logged_last() {
         let emit = || {

@@ -52,8 +52,8 @@ pub fn redact_value(value: Value) -> Value {
     }
 }
 
-/// Hides passwords in URLs. A password may contain commas and slashes: it ends at the last `@`
-/// before the next space, quote or URL. The password is replaced with `xxxxx`, as in Go.
+/// Hides passwords in URLs. A password may contain commas and slashes, so it is taken to end at the
+/// last `@` before the next space, quote or URL. The password is replaced with `xxxxx`, as in Go.
 fn redact_urls(text: &str) -> String {
     let mut parts = text.split(SCHEME_END);
     let mut shown = parts.next().unwrap_or_default().to_owned();

@@ -1,6 +1,8 @@
-//! The feed of non-key changes: leases, alarms and members.
+//! Broadcasts the applied changes that don't concern keys: changes to leases, alarms and members.
 //!
-//! Readers of this feed are not woken by every put, and they hold no view of the store.
+//! Unlike readers of the main feed (`feed`), which also carries key events, readers of this
+//! broadcast are not woken by every put. They also hold no view (point-in-time snapshot) of the
+//! store.
 
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -26,7 +28,7 @@ pub enum ChangeItem {
     /// The changes of the next chunk that changed a lease, an alarm or a member.
     Next(Arc<Changes>),
     /// The reader fell behind, or a snapshot has replaced the state. The reader continues after the
-    /// missed changes, and must read a view to catch up.
+    /// missed changes, and must read the current state from the store to catch up.
     Lagged,
 }
 

@@ -1,12 +1,14 @@
-//! The feed of applied changes, which watches and the lease clock follow.
+//! The feed: an ordered stream of applied changes. Its readers include the watch service and the
+//! lease clock.
 //!
 //! The changes of each applied batch of entries form a *chunk*. A chunk stays in a ring buffer
 //! until every reader has read it, or until the buffer is full. A reader that misses a chunk is
-//! notified that it lags, and catches up from the history. The apply worker never waits for a
+//! notified that it lags, and catches up from the MVCC history. The apply worker never waits for a
 //! reader.
 //!
-//! Each chunk holds a view of the store, and a view keeps dead rows on disk. So the ring keeps
-//! chunks no longer than necessary.
+//! Each chunk holds a view (point-in-time snapshot) of the store. While a view exists, the storage
+//! engine can't free the rows that were deleted after it was taken. So the ring keeps chunks no
+//! longer than necessary.
 
 use super::changes::{ChangeBroadcast, ChangeReader};
 use parking_lot::Mutex;
@@ -32,8 +34,8 @@ const BYTES_MAX: usize = 32 << 20;
 /// The overhead that is counted for each event and change, in addition to its key and value.
 const ITEM_OVERHEAD_BYTES: usize = 128;
 
-/// One applied chunk. Its view is published first, so that a reader of the chunk can read the
-/// resulting state.
+/// One applied chunk. The store publishes the chunk's view before the chunk enters the feed, so
+/// that a reader of the chunk can read the resulting state.
 pub struct Published {
     /// Grows by one with each chunk.
     pub sequence: u64,
@@ -148,8 +150,8 @@ impl Feed {
         }
     }
 
-    /// Subscribes to non-key changes. Changes that are already in the newest view when this returns
-    /// may or may not be delivered.
+    /// Subscribes to non-key changes. A change that the newest view already contains when this
+    /// method returns may or may not be delivered.
     pub fn changes(&self) -> ChangeReader {
         self.shared.changes.subscribe()
     }

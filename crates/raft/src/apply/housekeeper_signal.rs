@@ -1,5 +1,6 @@
-//! Wakes the housekeeper, and counts how much was applied since the last flush. Also reports
-//! whether there are dead rows to remove.
+//! Wakes the housekeeper (the background thread that flushes and compacts the store), and counts
+//! how much was applied since the last flush. Also reports whether there are dead rows to remove,
+//! that is, rows that a compaction has made obsolete.
 
 use std::{
     sync::{
@@ -57,7 +58,7 @@ impl HousekeeperSignal {
     }
 
     /// A read had to skip a long run of tombstones. A flush, followed by the storage engine's
-    /// compaction, removes them.
+    /// compaction, removes those tombstones.
     pub(crate) fn hit_tombstones(&self) {
         // The housekeeper is not woken: its next regular check is soon enough.
         self.shared.tombstones_hit.store(true, Ordering::Release);

@@ -8,8 +8,8 @@ use sternpost_storage::{Fault, StateMachine, StorageOptions, failpoint};
 impl ApplyWorker {
     /// Replaces this member's store with a received snapshot. Returns false after a fault. If the
     /// process dies before the snapshot's directory is renamed, the member continues with the old
-    /// store. After the rename, it continues with the new store. The log is purged up to the
-    /// snapshot afterwards, or at the next start.
+    /// store. If it dies after the rename, the member continues with the new store. The log is
+    /// purged up to the snapshot afterwards, or at the next start.
     pub(super) fn install(&mut self, received_snapshot: ReceivedSnapshot) -> bool {
         let begun = Instant::now();
         failpoint!("raftBeforeApplySnap");
@@ -79,8 +79,9 @@ impl ApplyWorker {
         if let Some(mark) = view.applied() {
             self.counters.set_applied(mark.index);
         }
-        // The snapshot may cover the entries of forwarded proposals. This member never applies
-        // those entries, so the outcome of the proposals is unknown.
+        // The snapshot may cover the entries of proposals that this member has forwarded to the
+        // leader. This member never applies those entries, so the outcome of the proposals is
+        // unknown.
         self.pending.fail_all(&self.counters);
         if !view.compaction_finished() {
             self.housekeeper_signal.compacted();

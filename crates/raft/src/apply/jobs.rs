@@ -1,7 +1,7 @@
-//! The apply thread and its queue. Chunks of entries have priority. Between chunks, the thread runs
-//! compaction steps, which remove dead rows. A chunk that has only a few short commands is applied
-//! inline (on the caller's thread) if the apply thread is idle and the storage engine is not
-//! stalling writes.
+//! The apply thread and its queue. Chunks (batches of committed entries) have priority over other
+//! work. Between chunks, the thread runs compaction steps, which remove dead rows: rows that a
+//! compaction has made obsolete. A chunk that has only a few short commands is applied inline (on
+//! the caller's thread) if the apply thread is idle and the storage engine is not stalling writes.
 
 use super::{
     views::OldView,
@@ -39,8 +39,8 @@ const JOBS_MAX: usize = 8;
 /// don't pile up.
 const CHUNKS_BEFORE_COMPACTION: Duration = Duration::from_millis(4);
 
-/// A chunk is applied inline only if it accesses at most this many keys. For so few keys, two
-/// thread switches cost more than the work.
+/// A chunk is applied inline only if it accesses at most this many keys. For so few keys, switching
+/// to the apply thread and back costs more than the work.
 const KEYS_INLINE_MAX: usize = 16;
 /// The maximum size of a chunk that is applied inline. Copying this much takes about ten
 /// microseconds.
@@ -134,8 +134,8 @@ impl JobSender {
         progress.recv().ok()
     }
 
-    /// Publishes the newest view to the feed's readers. Returns the older views that are still
-    /// held, or `None` if the apply thread has exited.
+    /// Publishes the newest view of the store to the readers of the change feed. Returns the older
+    /// views that are still in use, or `None` if the apply thread has exited.
     pub(crate) fn publish_view(&self) -> Option<Vec<OldView>> {
         let (done, older) = sync_channel(1);
         self.jobs.send(Job::PublishView(done)).ok()?;
@@ -251,8 +251,9 @@ impl ApplyLoop {
     }
 }
 
-/// An upper bound on the store accesses of some entries. The methods return `None` for an entry
-/// that accesses a range of keys, reads an old revision, or changes anything other than keys.
+/// An upper bound on the store accesses of some entries. The methods return `None` (no bound) for
+/// an entry that accesses a range of keys, reads an old revision, or changes anything other than
+/// keys.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Accesses {
     keys: usize,

@@ -1,5 +1,5 @@
-//! Implements openraft's state machine: collects entries that are ready into chunks, and passes
-//! them to the apply worker.
+//! Implements openraft's state machine: collects committed entries into chunks (batches), and
+//! passes each chunk to the apply worker.
 //!
 //! A chunk is applied only once the local log is durable up to its end. So the store is never ahead
 //! of the local log, even after a crash. A local snapshot is only the position of the last flush;
@@ -24,8 +24,9 @@ use tokio::sync::oneshot;
 /// openraft's handle, with this crate's types.
 pub(crate) type Raft = openraft::Raft<TypeConfig, Applier>;
 
-/// The maximum number of entries in a chunk. A chunk is one write batch and one published view.
-/// openraft merges up to the same number of entries into one append.
+/// The maximum number of entries in a chunk. Each chunk is written to the store as one write batch,
+/// and results in one new view of the store for readers. openraft merges up to the same number of
+/// entries into one append.
 const CHUNK_ENTRIES_MAX: usize = 4096;
 
 /// The maximum size of a chunk. The size is limited because the first entries of a chunk are
@@ -151,8 +152,8 @@ impl RaftStateMachine<TypeConfig> for Applier {
         snapshot: SnapshotData,
     ) -> Result<(), io::Error> {
         let SnapshotData::Received(received_snapshot) = snapshot else {
-            // openraft never installs this member's own snapshot, because that snapshot can't be
-            // ahead of the member's state.
+            // This case should not occur: openraft installs only snapshots that are ahead of the
+            // member's state, and the member's own snapshot never is.
             return Err(io::Error::other(format!(
                 "snapshot {meta}: can't install this member's own snapshot"
             )));

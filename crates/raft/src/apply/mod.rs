@@ -1,11 +1,12 @@
 //! Applies committed entries: updates the state machine, publishes the changes, and
 //! answers the proposals.
 //!
-//! - `machine`: implements openraft's state machine; collects entries into chunks.
+//! - `machine`: implements openraft's state machine; collects entries into chunks (batches).
 //! - `jobs`: the apply thread and its queue. `worker`: applies a chunk. `install`: replaces the
 //!   store by a snapshot from the leader.
-//! - `feed`, `changes`: publish what was applied. `views`: tracks which older views readers still
-//!   hold. `housekeeper_signal`: wakes the housekeeper.
+//! - `feed`, `changes`: publish what was applied. `views`: tracks which older views (point-in-time
+//!   snapshots) of the store are still in use. `housekeeper_signal`: wakes the background thread
+//!   that flushes and compacts the store.
 
 mod changes;
 mod feed;

@@ -1,4 +1,4 @@
-//! Tracks which older views of the state are still in use by readers.
+//! Tracks which older views (point-in-time snapshots) of the state are still in use by readers.
 
 use std::{
     collections::VecDeque,
@@ -6,8 +6,8 @@ use std::{
 };
 use sternpost_storage::ReadView;
 
-/// The number of tracked views that triggers a full sweep: views that no reader holds are dropped
-/// even if an older one is still held.
+/// Once this many views are tracked, the whole list is swept for views that no reader holds. Below
+/// this number, such views are removed only from the front of the list.
 const VIEWS_MAX: usize = 1024;
 
 /// A view of the state that a newer one has replaced.

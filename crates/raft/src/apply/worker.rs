@@ -1,8 +1,9 @@
-//! Applies a chunk of committed entries and publishes the result.
+//! Applies a chunk (a batch of committed entries) and publishes the result.
 //!
-//! Each chunk goes through these steps in order: the store writes it and publishes its view, the
-//! feed gets the events, the applied position advances, and the proposals are answered. So an
-//! entry's changes are readable by the time any component reports the entry as applied.
+//! Each chunk goes through these steps in order: the store writes it and publishes a new view for
+//! readers, the change feed gets the watch events, the applied position advances, and the proposals
+//! are answered. So an entry's changes are readable by the time any component reports the entry as
+//! applied.
 
 use super::{feed::Feed, housekeeper_signal::HousekeeperSignal, views::Views};
 use crate::{
@@ -27,8 +28,8 @@ pub(crate) struct CompactionResult {
     pub(crate) progress: CompactionProgress,
     /// How long the step took.
     pub(crate) took: Duration,
-    /// Once `progress` reports that the compaction is done, all dead rows below this revision are
-    /// gone.
+    /// Once `progress` reports that the compaction is done, all rows that a compaction at this
+    /// revision makes obsolete have been removed.
     pub(crate) compact_revision: i64,
 }
 
@@ -61,8 +62,8 @@ impl ApplyWorker {
         done.unwrap_or(false)
     }
 
-    /// Like `ApplyWorker::apply`, but uses the given function to apply the chunk. `None` if that
-    /// function declines.
+    /// Like `ApplyWorker::apply`, but uses the given function to apply the chunk. Returns `None` if
+    /// that function leaves the chunk unapplied, which it signals with `Ok(None)`.
     pub(super) fn run(
         &mut self,
         entries: &[Entry],

@@ -2,11 +2,11 @@
 //!
 //! A successful proposal is answered by the apply thread, when its entry is applied. This task
 //! responds only to failed proposals, so that no proposal waits forever. Proposals that this member
-//! can't append, because it is not the leader, go to the forwarder.
+//! can't append, because it is not the leader, go to the forwarder, which sends them to the leader.
 //!
 //! The log is totally ordered, so a large entry delays all entries after it. Large proposals
-//! therefore wait in a queue here while small ones go ahead. Proposals that are in flight at the
-//! same time have no guaranteed order.
+//! therefore wait in a queue here while small ones go ahead. This reordering is allowed, because
+//! proposals that are in flight at the same time have no guaranteed order.
 
 use crate::{
     apply::Raft,
@@ -44,8 +44,8 @@ const LARGE_INFLIGHT_MAX: usize = 2 << 20;
 /// throttled before they enter the log, because after that they must be applied regardless.
 const STALL_PAUSE: Duration = Duration::from_millis(10);
 
-/// How long a shutdown waits for proposals in flight. A sole member needs milliseconds; a member
-/// without a quorum would wait forever.
+/// How long a shutdown waits for proposals in flight. In a single-member cluster they finish within
+/// milliseconds. Without this limit, a member that has no quorum would wait forever.
 const DRAIN_MAX: Duration = Duration::from_secs(2);
 
 /// Results of one submission, in order.
@@ -127,8 +127,8 @@ impl Batcher {
     }
 }
 
-/// Large proposals that are waiting to be submitted. The limits on in-flight proposals bound the
-/// queue.
+/// Large proposals that are waiting to be submitted. The queue needs no separate limit, because the
+/// node already limits the proposals in flight.
 #[derive(Default)]
 struct LargeProposals {
     waiting: VecDeque<Data>,

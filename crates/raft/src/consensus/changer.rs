@@ -39,8 +39,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MembershipChange {
     /// Add a member. Its name is unknown until the member publishes it. If the cluster has a single
-    /// voter, a member that is to become a voter joins as a non-voter and is promoted later.
-    /// Otherwise the cluster would have no quorum until the new member is running.
+    /// voter, a member that is to become a voter joins as a non-voter and is promoted later. If it
+    /// were a voter at once, the cluster would have no quorum until the new member is running.
     Add {
         /// Its ID, which no member may have had before.
         id: u64,
@@ -199,8 +199,9 @@ impl Changer {
 }
 
 /// A guard that is held while a member is added to a single-member cluster. It disables the
-/// shortcuts that a leader takes when it is the only member. They stay disabled from before the
-/// change until openraft's metrics show the new membership.
+/// shortcuts that a leader takes when it is the only member, such as reads without a leadership
+/// check. The shortcuts are disabled before the change begins, and stay so until openraft's metrics
+/// show the new membership.
 struct SoleLeaderPause<'a>(&'a NodeCounters);
 
 impl<'a> SoleLeaderPause<'a> {
@@ -225,8 +226,8 @@ impl<'a> SoleLeaderPause<'a> {
     }
 }
 
-/// Allows the shortcuts again, even if the change has failed. `LeadershipTracker` decides from the
-/// metrics whether they apply.
+/// Allows the shortcuts again, even if the change has failed. `LeadershipTracker` enables them only
+/// if openraft's metrics show that this leader is the only member.
 impl Drop for SoleLeaderPause<'_> {
     fn drop(&mut self) {
         self.0.unblock_sole();

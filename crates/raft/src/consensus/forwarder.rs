@@ -4,11 +4,11 @@
 //! entry of another term, it has no effect. The client is answered when this member applies the
 //! command's entry.
 //!
-//! When this member applies an entry of a later term, each command that was sent to T's leader has
-//! either been applied already or never will be. Commands that were not applied can be resent to
-//! the next leader with no risk of being applied twice. Commands that a leader refuses can be
-//! resent, too. A broken stream is no reason to resend, because the leader may have received the
-//! command.
+//! Once this member applies an entry of a term after T, each command that was sent to T's leader
+//! has either been applied already or never will be. Commands that were not applied can be resent
+//! to the next leader with no risk of being applied twice. Commands that a leader refuses can be
+//! resent, too. A command is not resent merely because the stream to the leader broke: the leader
+//! may have received it.
 
 use super::session::{self, Session};
 use crate::{
@@ -22,8 +22,8 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 use sternpost_proto::internal::{ForwardedReason, ForwardedRefusal, ForwardedRefusals};
 use tokio::sync::{mpsc, watch};
 
-/// The maximum number of batches queued for this task. The limits on in-flight proposals bound the
-/// number of commands in them.
+/// The maximum number of batches queued for this task. The number of commands in these batches is
+/// bounded by the node's limits on in-flight proposals.
 pub(crate) const BATCHES_MAX: usize = 1024;
 
 /// The pause before a command is retried. A retry is needed if the leader refused the command, or
@@ -41,7 +41,7 @@ pub(crate) struct Forwarder {
     pub(crate) peers: Peers,
     pub(crate) pending: Arc<Forwarded>,
     pub(crate) leadership: watch::Receiver<Leadership>,
-    /// Proposals from the batcher.
+    /// Proposals from the batcher, the task that passes proposals to the local openraft instance.
     pub(crate) proposals: mpsc::Receiver<Vec<Data>>,
     /// Returns proposals to the batcher once this member is the leader.
     pub(crate) to_batcher: mpsc::Sender<Vec<Data>>,
@@ -56,7 +56,7 @@ struct ForwardQueue {
     /// To be sent after a pause.
     delayed: Vec<Data>,
     session: Option<Session>,
-    /// The session has ended unexpectedly.
+    /// The session (the stream to the leader) has ended unexpectedly.
     lost: bool,
 }
 
@@ -129,7 +129,8 @@ impl Forwarder {
     /// Takes new proposals from the batcher. If this member is the leader, the batcher has just
     /// failed to append them, so they wait before the next attempt.
     fn enqueue(&self, queue: &mut ForwardQueue, proposals: impl Iterator<Item = Data>) {
-        // If a disk has blocked the raft thread, the callers may have stopped waiting.
+        // Refuse the proposals whose callers have stopped waiting. That can happen this early if a
+        // slow disk has blocked the raft thread.
         let (abandoned, proposals): (Vec<Data>, Vec<Data>) =
             proposals.partition(Data::is_abandoned);
         self.refuse(abandoned, ProposeError::NoLeader);

@@ -28,8 +28,9 @@ use tokio::sync::watch;
 const CHECKS_PER_ELECTION: u32 = 8;
 
 /// After this many election timeouts without a leader, a member campaigns even if its store is
-/// stalled, provided that its log is not. The member may be the only one that has all committed
-/// entries. It transfers leadership once another member has those entries.
+/// stalled, provided that its log is not. The reason is that it may be the only member that has all
+/// committed entries, and so the only one that can win. It transfers leadership once another member
+/// has those entries.
 const LEADERLESS_ELECTIONS: u32 = 5;
 
 /// The task that transfers leadership away from a member that can't write.
@@ -95,8 +96,8 @@ impl Handover {
         let stuck = self.disks.stuck().map(|stuck| stuck.part);
         let leaderless = now.duration_since(since);
         let campaigns = is_sole || may_campaign(stuck, leaderless, election_timeout);
-        // The startup check uses the same setting to disable elections. Don't enable them against
-        // its decision just because the disk is healthy.
+        // The startup check for stale data (`startup_check`) also disables elections through this
+        // setting. So enable them only if both the disk's state and that check allow it.
         self.raft
             .runtime_config()
             .elect(campaigns && self.permit.may_campaign());
@@ -119,8 +120,8 @@ impl Handover {
     /// The member to transfer leadership to. `None` if this member is not the leader, or if a
     /// transfer would not help.
     fn transfer_target(&self, part: StalledData) -> Option<u64> {
-        // The other members can only elect a leader if they have a quorum without this member's
-        // log.
+        // A member with a stalled log can't vote, so a transfer works only if the others have a
+        // quorum without it. They do if they have committed entries that are not durable here.
         if part == StalledData::Log && !self.disks.cluster_is_ahead() {
             return None;
         }

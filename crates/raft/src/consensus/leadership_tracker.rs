@@ -68,7 +68,9 @@ impl LeadershipTracker {
     }
 
     /// Publishes the leadership and the role of this member. Returns true if this member is
-    /// elected, but is still waiting to become the active leader or the sole leader.
+    /// elected, but is still waiting to become the active leader (confirmed by a quorum, with an
+    /// entry of its term applied). If it is the only member, also returns true until it has applied
+    /// the membership entry.
     fn publish(&self, data: &DataMetrics, server: &ServerMetrics) -> bool {
         let (raft_status, is_settling) = self.raft_status(data, server);
         self.raft_status
@@ -111,8 +113,9 @@ impl LeadershipTracker {
         let leads = is_leader && confirmed && applied_own;
         let only = is_only_member(&server.membership_config, self.member)
             && is_only_member(&server.committed_membership_config, self.member);
-        // The sole leader's shortcuts may start only once the membership entry is applied. Earlier
-        // entries may have been acknowledged by members that have since been removed.
+        // A leader that is the only member takes shortcuts, such as reads without a leadership
+        // check. They may start only once the membership entry is applied, because earlier entries
+        // may have been acknowledged by members that have since been removed.
         let alone = only && leads && data.last_applied >= *server.membership_config.log_id();
         if self.counters.is_sole_leader() != alone {
             self.counters

@@ -14,9 +14,9 @@ use tokio::sync::watch;
 /// the transfer begins, because no proposals are accepted during a transfer.
 const LAG_MAX: u64 = 1000;
 
-/// A member has caught up if it lags by at most this many entries. Sending them takes about a tenth
-/// of a second. etcd's rule for promotions is not enough, because it accepts a learner that lags by
-/// a tenth of the log.
+/// A member has caught up if it lags by at most this many entries. Sending that many takes about a
+/// tenth of a second. etcd's rule for promoting a learner is too lax on its own, because it accepts
+/// a lag of a tenth of the log.
 const CAUGHT_UP_LAG_MAX: u64 = 5000;
 
 /// How often an unsuccessful transfer is tried again.
@@ -36,7 +36,8 @@ pub struct Progress {
 pub struct MemberProgress {
     /// The last entry that is known to be durable on the member.
     pub matched_index: u64,
-    /// The time since the leader sent the newest of the requests that the member has answered.
+    /// The age of the newest request that the member has answered, measured from when the leader
+    /// sent it.
     pub heard_ago: Option<Duration>,
     /// The member is a voter.
     pub is_voter: bool,

@@ -20,7 +20,8 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-/// The maximum number of read groups that join one round. Further groups join the next round.
+/// The maximum number of read groups (batches of reads from one request thread) that join one
+/// round. Further groups join the next round.
 const JOINED_MAX: usize = 256;
 
 /// If a round served at least this many reads, the task pauses before the next round to batch more
@@ -138,7 +139,8 @@ impl ReadRounds {
                 asked.map_err(|_elapsed| ReadIndexError::TimedOut)??
             }
             Some(_) => self.own_position().await?,
-            // This member may be a leader that has lost its quorum.
+            // No leader is known. This member may still be the leader, but without a recent
+            // confirmation by a quorum, so let the local openraft instance try.
             None => match self.own_position().await {
                 Err(ReadIndexError::LeaderChanged) => return Err(ReadIndexError::NoLeader),
                 read => read?,

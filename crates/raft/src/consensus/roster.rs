@@ -1,4 +1,5 @@
-//! The rules of automatic membership: which change the leader makes next.
+//! The rules of automatic membership, in which the leader adds and replaces members without an
+//! operator. They decide which change the leader makes next.
 //!
 //! A [`Roster`] compares the member list with the running processes. For example, a cluster has the
 //! members `a`, `b` and `c`, and `b` restarts with an empty volume. `b` picks a new random ID and
@@ -111,7 +112,7 @@ pub struct Roster {
     pub surplus: Vec<u64>,
     /// Members that have not responded for a long time.
     pub gone: Vec<u64>,
-    /// Whether voters may be retired.
+    /// Whether the leader may remove a voter that has lost its data or is gone.
     pub replaces_voters: bool,
 }
 

@@ -12,8 +12,8 @@
 //! member does not campaign, and does not vote for a candidate whose log is shorter than that
 //! voter's.
 //!
-//! The responses also show whether etcd has served the cluster again after the takeover, which is
-//! the migration of etcd's data to Sternpost.
+//! The responses also reveal a second kind of stale data: this member's data was migrated from etcd
+//! (a *takeover*), but etcd served the cluster again after that migration.
 
 use crate::{
     apply::Raft,
@@ -187,7 +187,8 @@ impl StartupCheck {
     /// raft can't tell apart.
     fn check_takeover(&self, theirs: u64) -> Result<(), PeerError> {
         let view = self.reads.view();
-        // Until the leader has confirmed the takeover, this member may just be behind.
+        // Skip the check until the leader has confirmed the takeover. Before that, a lower term may
+        // only mean that this member is behind.
         let own = view
             .takeover_terms()
             .filter(|_| view.digest_is_comparable());
@@ -201,12 +202,13 @@ impl StartupCheck {
 
     /// Records the newest vote that the other voters have reported, without sending it to anyone.
     /// This member may have voted in that term before it lost its data, and must not vote twice.
-    /// Recording the vote raises this member's term, so the answers must be compared with its log
-    /// first.
+    /// Recording the vote raises this member's term, so call this only after the answers have been
+    /// compared with this member's log.
     async fn adopt(&self, voters: &[Voter]) -> Option<()> {
         let votes = voters.iter().filter_map(|voter| {
             let vote = voter.first?.vote?;
-            // This member may have campaigned in that term, and must not campaign in it again.
+            // A vote for this member means that it campaigned in that term, and it must not do so
+            // again. So record a vote for the responding voter instead.
             let is_own = vote.node_id == self.member;
             Some((vote.term, if is_own { voter.id } else { vote.node_id }))
         });

@@ -1,4 +1,4 @@
-//! The pace at which compaction removes dead rows.
+//! The pace at which compaction removes obsolete rows from the store.
 
 use std::time::{Duration, Instant};
 
@@ -25,8 +25,8 @@ pub(crate) struct CompactionPace {
 }
 
 impl CompactionPace {
-    /// A step removes up to `batch` rows. The pause after a step is `sleep` per `batch` removed
-    /// rows.
+    /// A step removes up to `batch` rows. The pause after a step is proportional to the rows
+    /// removed, and is `sleep` for a full batch.
     pub(crate) fn new(batch: usize, sleep: Duration) -> Self {
         let rows_max = batch.max(1);
         Self {

@@ -1,8 +1,9 @@
 //! Detects stalled disk writes, both to the log and to the store (during apply).
 //!
-//! A write is stalled once it has waited for an election timeout. For a write to the store, the
-//! limit is five election timeouts as long as the disk has free space. During a stall, this member
-//! gives up its leadership (`handover`), the `watchdog` logs a warning, and the health check fails.
+//! A write is stalled once it has waited for an election timeout. The exception is a write to the
+//! store on a disk that has free space, which is stalled only after five election timeouts. During
+//! a stall, this member gives up its leadership (`handover`), the `watchdog` logs a warning, and
+//! the health check fails.
 
 use crate::{
     status::{NodeCounters, Wait},
@@ -53,7 +54,8 @@ impl Disks {
     }
 
     /// Whether this member is unfit to be the target of a leadership transfer. This becomes true
-    /// earlier than [`Disks::stuck`], so that two members don't transfer leadership back and forth.
+    /// before [`Disks::stuck`] reports a stall, so that two members don't transfer leadership back
+    /// and forth.
     pub(crate) fn may_get_stuck(&self) -> bool {
         let waits = [self.log.writing().waits(), self.counters.applying().waits()];
         let is_long =

@@ -1,6 +1,6 @@
 //! The background thread of a member. It flushes the store, so that a restart has few entries to
-//! replay and the log can be purged. It also paces the removal of dead rows, and returns freed
-//! space to the file system.
+//! replay and the log can be purged. It also paces the removal of dead rows (rows that a compaction
+//! has made obsolete), and returns freed space to the file system.
 //!
 //! The applied position is read before each flush, and the log is purged up to that position only
 //! after the flush has completed. So any change that the store loses in a crash is still in the
@@ -44,11 +44,12 @@ const TOMBSTONE_FLUSH_INTERVAL: Duration = Duration::from_secs(5);
 /// entries are being applied, it checks on every wake-up.
 const IDLE_TICK: Duration = Duration::from_secs(1);
 
-/// How long a defragmentation waits for readers of older views. If a read takes longer, the rows
-/// that it pins keep their space until the next defragmentation.
+/// How long a defragmentation waits for readers of older views (point-in-time snapshots) of the
+/// store. If a read takes longer, the rows that it pins keep their space until the next
+/// defragmentation.
 const OLD_VIEWS_WAIT: Duration = Duration::from_secs(10);
 
-/// How long a defragmentation lets readers of the feed hold an older view.
+/// How long a defragmentation lets readers of the change feed, such as watches, hold an older view.
 const FEED_READERS_WAIT: Duration = Duration::from_millis(500);
 
 /// How often the housekeeper checks whether the older views are released.
@@ -173,7 +174,7 @@ impl HousekeeperLoop {
         self.housekeeper.snapshots.clean_up();
         if self.housekeeper.snapshots.take_installed() {
             // Reset the progress of compaction, because the installed state may contain dead rows.
-            // Only a view of that state can tell whether it does.
+            // -1 means unknown, until a view of that state has been checked.
             self.housekeeper.removed_up_to.send_replace(-1);
         }
     }
@@ -411,7 +412,8 @@ impl HousekeeperLoop {
     }
 
     /// Removes all rows that are dead at the current compact revision. No pauses are needed between
-    /// the steps, because a step takes only a millisecond and chunks of entries have priority.
+    /// the steps, because a step takes only a millisecond and the apply thread gives committed
+    /// entries priority over steps.
     fn finish_compaction(&mut self) -> Result<(), Fault> {
         let target = self.housekeeper.reads.view().compact_revision();
         while !self.housekeeper.reads.view().compaction_finished()
@@ -425,7 +427,8 @@ impl HousekeeperLoop {
     }
 
     /// Waits until no reader holds a view from before the dead rows were removed. After
-    /// `FEED_READERS_WAIT`, the feed drops the chunks of slow readers, which then have to catch up.
+    /// `FEED_READERS_WAIT`, the change feed drops the changes that slow readers have not taken,
+    /// because those changes hold views. Such readers then catch up from the MVCC history.
     fn drop_old_views(&mut self) -> Result<(), Fault> {
         let Some(older) = self.housekeeper.worker.publish_view() else {
             return Ok(());

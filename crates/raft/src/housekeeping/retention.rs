@@ -4,9 +4,9 @@
 /// etcd's default for `--snapshot-catchup-entries`.
 const CATCHUP_ENTRIES_DEFAULT: u64 = 5_000;
 
-/// The log size that is kept with the default number of catch-up entries. It is large enough for a
-/// member that was down for a few seconds, and small enough for a small volume. A higher number of
-/// entries raises the limit in proportion.
+/// How many bytes of log are kept if `--snapshot-catchup-entries` has its default value. It is
+/// large enough for a member that was down for a few seconds, and small enough for a small volume.
+/// A higher number of entries raises the limit in proportion.
 const LOG_BYTES: u64 = 64 << 20;
 
 /// A member that is receiving entries may lag by the number of catch-up entries times this factor.
@@ -18,8 +18,8 @@ const STREAM_FACTOR: u64 = 100;
 const STREAM_ENTRIES_MIN: u64 = 10_000;
 
 /// While a snapshot is being sent, the entries after the snapshot are kept until their size reaches
-/// the state's size divided by this number. A larger state takes longer to send and verify, and
-/// makes a second snapshot more expensive.
+/// the state's size divided by this number. The limit grows with the state, because a larger state
+/// takes longer to send and verify, and makes a second snapshot more expensive.
 const STATE_SIZE_DIVISOR: u64 = 16;
 
 /// The limits that follow from `--snapshot-catchup-entries`.

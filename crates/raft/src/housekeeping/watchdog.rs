@@ -2,8 +2,8 @@
 //! when they have recovered.
 //!
 //! The raft thread writes small appends itself, so a disk that does not respond can block it. The
-//! other members then elect a new leader, but the raft thread can't publish that this member has
-//! lost its leadership. The watchdog does that instead.
+//! other members then elect a new leader, but the blocked thread can't tell the rest of this
+//! process that the leadership is lost. The watchdog does that instead.
 
 use super::disks::Disks;
 use crate::{

@@ -22,8 +22,8 @@ use crate::{
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
 
-/// The maximum number of read groups queued for a read round. A request thread sends one group per
-/// batch, so it has only a few in the queue.
+/// The maximum number of read groups that wait for a read index. A group is one batch of
+/// linearizable reads from a request thread, so each thread has only a few groups in the queue.
 const READ_GROUPS_MAX: usize = 1024;
 
 /// A node whose threads have not been started.

@@ -2,8 +2,8 @@
 //!
 //! The log must start no later than the entry after the last applied one, and must not end before
 //! the last applied entry. There is one exception: a crash may have happened after a snapshot was
-//! installed, but before the log was purged up to it. The store records the installation, and the
-//! purge is completed here.
+//! installed, but before the log was purged up to it. The log may then end too early. The store
+//! records that it came from a snapshot, so this module detects that case and completes the purge.
 
 use super::options::NodeOptions;
 use crate::{

@@ -29,8 +29,8 @@ pub(crate) fn make_sole_member(
 ) -> Result<(), OpenError> {
     let failed = |error: io::Error| OpenError::Log(format!("can't force a new cluster: {error}"));
     let applied = machine.applied().map(|mark| log_id(mark.term, mark.index));
-    // After the installation of a snapshot, the state machine may be ahead of the recovered log.
-    // Then the log continues after the snapshot.
+    // After the installation of a snapshot, the state machine may be ahead of the recovered log. In
+    // that case, the new entry must follow the snapshot's last entry.
     let Some(last) = recovered.last.max(applied) else {
         return Ok(());
     };

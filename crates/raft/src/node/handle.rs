@@ -167,7 +167,8 @@ impl RaftNode {
         if !self.inner.context.counters.is_running() {
             return Err(ReadIndexError::Stopped);
         }
-        // A sole member has applied everything that it has acknowledged.
+        // If this leader is the only member, there is nothing to wait for: it has applied
+        // everything that it has acknowledged.
         if self.inner.context.counters.is_sole_leader() {
             return Ok(());
         }
@@ -193,9 +194,9 @@ impl RaftNode {
     }
 
     /// Whether a quorum has confirmed this leader within the last `time`. For an election timeout
-    /// after a confirmation, the leader can safely make a promise such as a lease renewal. The next
-    /// leader will either find the promise in its state, or be able to honor it anyway: a new
-    /// leader extends all leases. This call is cheap.
+    /// after a confirmation, the leader can safely make a promise such as a lease renewal. Even if
+    /// the next leader never learns of the renewal, it honors it, because a new leader extends all
+    /// leases. This call is cheap.
     pub fn is_confirmed_within(&self, time: Duration) -> bool {
         let counters = &self.inner.context.counters;
         let limit = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
@@ -276,8 +277,8 @@ impl RaftNode {
         )
     }
 
-    /// Reports that a read had to skip a long run of tombstones. The housekeeper then flushes the
-    /// store soon, which is the first step in removing the tombstones. This call is cheap.
+    /// Reports that a read had to skip a long run of tombstones. A background thread then flushes
+    /// the store soon, which is the first step in removing the tombstones. This call is cheap.
     pub fn hit_tombstones(&self) {
         self.inner.context.housekeeper_signal.hit_tombstones();
     }
@@ -322,7 +323,7 @@ impl RaftNode {
         outcome.await.unwrap_or(Err(MembershipError::Stopped))
     }
 
-    /// Waits until all rows that are dead at the current compact revision have been removed.
+    /// Waits until all rows that the current compact revision makes obsolete have been removed.
     /// Returns early only if the node stops.
     pub async fn wait_compacted(&self) {
         let target = self.inner.context.reads.view().compact_revision();
@@ -407,8 +408,9 @@ impl Inner {
                 stopped.send_replace(true);
             });
         if let Err(error) = stopping {
-            // The closure owned the handles of the node's threads and has been dropped. So those
-            // threads run until the process exits.
+            // The failed spawn has dropped the closure, which owned the handles of the node's
+            // threads. So those threads can no longer be joined, and may run until the process
+            // exits.
             tracing::error!("can't start a thread to stop the node: {error}");
             self.stopped.send_replace(true);
         }

@@ -18,8 +18,8 @@ pub struct InitialCluster {
 
 impl InitialCluster {
     /// The log position of the restored state. It is deliberately not index 0, because a log that
-    /// ends at index 0 counts as new. A member with a new log has to ask the other members whether
-    /// they have seen it before.
+    /// ends at index 0 counts as new. A member with a new log might have lost its data, so it would
+    /// first have to ask the other members whether they have seen it before.
     pub const APPLIED: LogMark = LogMark { term: 1, index: 1 };
 
     /// Creates a cluster in which all of these members are voters.

@@ -1,6 +1,6 @@
 //! Reads the log of a member that is not running. Startup uses this if it finds etcd's data next to
-//! the log: it then needs to know which entries the member has accepted since it migrated that
-//! data.
+//! the log: startup then needs to know which entries the member has accepted since it was migrated
+//! from etcd.
 
 use super::log_builder::Silent;
 use crate::{

@@ -11,7 +11,7 @@ pub struct Scrubber {
     reads: ReadHandle,
     segments: LogScrubber,
     rows: RowScrubber,
-    /// The log is done for this round, and the store's rows are being read.
+    /// Whether the current pass has finished the log and is now reading the store's rows.
     at_rows: bool,
 }
 
@@ -28,7 +28,7 @@ impl Scrubber {
     }
 
     /// Reads about `bytes_max` more bytes. Returns the number of bytes read, or `None` at the end
-    /// of a round. Blocks on the disk. The error names the damaged file.
+    /// of a pass over the log and the store. Blocks on the disk. The error names the damaged file.
     pub fn step(&mut self, bytes_max: u64) -> Result<Option<u64>, String> {
         if !self.at_rows {
             match self.segments.step(&self.log, bytes_max)? {

@@ -5,15 +5,16 @@ use crate::{housekeeping::FLUSH_ENTRIES_MAX, status::BACKLOG_MAX};
 use openraft::{Config, SnapshotPolicy};
 use std::time::Duration;
 
-/// The maximum number of entries in one message to a peer. The log store limits the message's size.
+/// The maximum number of entries in one message to a peer. The message's size in bytes is limited
+/// separately, by the log store.
 const PAYLOAD_ENTRIES_MAX: u64 = 1024;
 
 /// The number of entries that openraft purges from the log in one batch.
 const PURGE_BATCH: u64 = 1024;
 
 /// The maximum number of batches of committed entries queued for the apply thread. openraft blocks
-/// when this queue is full, and then sends no heartbeats. So the queue must be longer than the
-/// backlog at which proposals are refused.
+/// when this queue is full, and then sends no heartbeats. So the queue must never fill up: it is
+/// longer than `BACKLOG_MAX`, the number of unapplied entries at which new proposals are refused.
 const APPLIES_MAX: u64 = 2 * BACKLOG_MAX;
 
 /// How long a peer may take to install a snapshot.
@@ -50,8 +51,8 @@ pub(crate) fn config(options: &NodeOptions) -> Config {
         // A leader without a quorum must not keep followers from voting for another member, so it
         // pauses its heartbeats from time to time.
         quorum_loss_probe_interval: Some(election_max * 3),
-        // The housekeeper flushes the store and purges the log. A snapshot only marks the last
-        // flush.
+        // openraft must not schedule snapshots: the housekeeper thread decides when to flush the
+        // store and purge the log. A snapshot only records the position of the last flush.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         purge_batch_size: PURGE_BATCH,

@@ -96,8 +96,8 @@ impl StateThreads {
         })
     }
 
-    /// Stops the housekeeper first, because it waits for steps of the apply worker. Then flushes
-    /// the store one last time, so that the next start replays nothing.
+    /// Stops the housekeeper first, because it may be waiting for a compaction step on the apply
+    /// thread. Then flushes the store one last time, so that the next start replays nothing.
     fn stop(self) {
         self.context.housekeeper_signal.stop();
         // Panics have been reported as faults already.

@@ -60,9 +60,10 @@ impl Acknowledgements {
     }
 }
 
-/// The newest term and entry that this member could have acknowledged. The end of the log is read
-/// before the term. A newer leader can remove entries only after this member has saved that
-/// leader's term. So if entries were removed, the result also contains the newer term.
+/// The newest term and entry that this member could have acknowledged. The order of the two reads
+/// matters: first the end of the log, then the term. A newer leader can truncate the log only after
+/// this member has saved that leader's term. So a result never pairs a truncated log with the older
+/// term, which would look like data loss.
 pub(crate) async fn own(log: &LogStore) -> io::Result<Acknowledged> {
     let mut log = log.clone();
     let last = log.get_log_state().await?.last_log_id;

@@ -10,7 +10,7 @@ use tonic::{
 pub const PROTOCOL_MIN: u32 = 1;
 /// The newest version of the peer protocol that this version supports.
 pub const PROTOCOL_MAX: u32 = 1;
-/// The newest feature level of commands that this version can apply.
+/// The newest feature level (version of the set of log commands) that this version can apply.
 const FEATURE_LEVEL: u32 = 1;
 
 const CLUSTER_ID: &str = "sternpost-cluster-id";

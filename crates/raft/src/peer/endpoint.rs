@@ -39,7 +39,8 @@ use tokio::sync::{Notify, watch};
 #[derive(Clone)]
 pub struct Endpoint {
     parts: Arc<EndpointParts>,
-    /// Notified on each heartbeat, so that the deferred acknowledgements are sent.
+    /// Notified on each heartbeat, so that append responses that were held back (see
+    /// `deferred_acks`) are sent.
     heartbeat: Arc<Notify>,
 }
 
@@ -194,7 +195,8 @@ impl Endpoint {
         ))
     }
 
-    /// Holds back the requests until this member may take part in consensus.
+    /// Holds back the requests until the startup check for stale data lets this member take part in
+    /// consensus.
     fn once_cleared(
         &self,
         requests: Incoming<'static, pb::AppendRequest>,
@@ -209,7 +211,7 @@ impl Endpoint {
     }
 
     /// Handles one heartbeat. The heartbeat names the last entry that this member has acknowledged
-    /// to the leader. If the log lacks that entry, the data is a stale copy.
+    /// to the leader. If the log lacks that entry, this member's data is a stale copy.
     pub async fn append_one(
         &self,
         caller: &Caller,
@@ -281,10 +283,11 @@ impl Endpoint {
     }
 
     /// Stops this member if it has lost its data, because it could otherwise vote twice or cause
-    /// the loss of entries that it has acknowledged. Normally a peer reports at startup that this
-    /// member has run before. If no peer was reachable at startup, a caller may report that later,
-    /// and this check handles the report. The check is skipped once this member has heard from a
-    /// leader, because the caller may then have seen this member during the current run.
+    /// the loss of entries that it has acknowledged. A member has lost its data if its log is new
+    /// but a peer has seen it run before. Normally the member learns this at startup. If no peer
+    /// was reachable then, a caller may report it later, and this check handles that report. The
+    /// check is skipped once this member has heard from a leader, because the caller may then have
+    /// seen this member during the current run.
     fn check_data_loss(&self, caller: &Caller) -> Result<(), PeerError> {
         let EndpointParts {
             log,

@@ -67,7 +67,7 @@ fn apply(roster: &mut Roster, step: &Step) {
     }
 }
 
-/// Takes all steps, and returns them.
+/// Applies the roster's next step until there is none left. Returns the steps.
 fn steps(roster: &mut Roster) -> Vec<Step> {
     let next = || roster.next_step().inspect(|step| apply(roster, step));
     std::iter::from_fn(next).take(20).collect()
@@ -114,7 +114,8 @@ fn a_second_process_with_the_name_of_a_running_member_waits() {
     let mut roster = healthy(3);
     roster.peers.push(peer(20, 2, PeerPhase::Waiting));
     assert_eq!(steps(&mut roster), []);
-    // The member runs without automatic membership.
+    // The second process also waits if the running member doesn't use automatic membership, and so
+    // is missing from `peers`.
     roster.peers.remove(1);
     assert_eq!(steps(&mut roster), []);
 }
