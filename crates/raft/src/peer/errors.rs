@@ -6,7 +6,8 @@ use std::error::Error as _;
 use tonic::{Code, Status, Streaming, metadata::MetadataValue};
 
 /// The metadata key that is set if a call is refused because the caller was permanently removed.
-/// The status code is not sufficient, since a proxy between members may refuse a call, too.
+/// The status code alone can't show this, because a proxy between members may refuse a call with
+/// the same code.
 const REMOVED: &str = "sternpost-removed";
 
 /// Whether another member has refused a call because this member was permanently removed.

@@ -13,9 +13,9 @@ use tokio::sync::watch;
 /// The lag limit. Lag is measured in thousandths of the configured maximum.
 const LIMIT: u64 = 1000;
 
-/// A member whose lag is above the limit must keep reducing it. Because progress comes in steps,
-/// the lag may still rise by this much above the lowest value measured. The unit is the same as for
-/// `LIMIT`.
+/// A member whose lag is above the limit must keep reducing it. But members catch up in bursts, so
+/// the lag is allowed to rise by this much above the lowest value measured. The unit is the same as
+/// for `LIMIT`.
 const SLACK: u64 = LIMIT / 4;
 
 /// The lag limits, and the handles needed to measure a member's lag.
@@ -70,7 +70,7 @@ impl Lag {
 }
 
 /// Whether `lag` is above the limit and is not shrinking. A member that has just installed a large
-/// snapshot may begin far behind, but has to catch up.
+/// snapshot may begin far above the limit; that is tolerated as long as its lag keeps shrinking.
 fn exceeds(allowed: &mut u64, lag: u64) -> bool {
     let is_growing = lag > *allowed;
     *allowed = (*allowed).min(lag.saturating_add(SLACK)).max(LIMIT);

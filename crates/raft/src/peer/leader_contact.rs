@@ -12,7 +12,7 @@ use tokio::{sync::Notify, time::Instant};
 /// The time of the leader's last message.
 pub(crate) struct LeaderContact {
     started: Instant,
-    /// Milliseconds since `started`, plus one; 0 means never.
+    /// When the last message arrived, in milliseconds since `started`, plus one. 0 means never.
     last: AtomicU64,
     /// Whether the leader was reported as lost. If so, its next message must wake the tasks that
     /// wait on `restored`.
@@ -63,7 +63,7 @@ impl LeaderContact {
         let is_recent = last != 0 && silence <= self.silence_max;
         if !is_recent {
             self.lost.store(true, Ordering::Release);
-            // A message may have arrived just now.
+            // Check again: a message may have arrived just before `lost` was set.
             return self.last.load(Ordering::Acquire) > last;
         }
         is_recent

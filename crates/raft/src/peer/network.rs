@@ -256,8 +256,9 @@ impl Peer {
             .within(OPENING_MAX, RPCTypes::AppendEntries, call)
             .await;
         if opened.is_err() {
-            // openraft backs off only at the point where a stream asks it for entries. This stream
-            // failed before that point, so without this pause openraft would retry immediately.
+            // openraft applies its back-off only when a stream asks it for entries. This stream
+            // failed before it asked for any, so without this pause openraft would retry
+            // immediately.
             tokio::time::sleep(REOPEN_AFTER).await;
         }
         let incoming = opened?;

@@ -85,8 +85,9 @@ impl ConsensusPermit {
         }
     }
 
-    /// Checks that this member has not lost data. `own` is the term and last entry in its data. It
-    /// must be at least `acknowledged`, which another member reports having received from this one.
+    /// Checks that this member has not lost data. `own` is the term and last entry in its data.
+    /// `acknowledged` is the term and entry that, according to another member, this member has
+    /// acknowledged. `own` must not be older than `acknowledged`.
     pub(crate) fn compare(
         &self,
         own: Acknowledged,
@@ -136,8 +137,8 @@ impl ConsensusPermit {
     }
 
     /// Whether a running voter has a longer log than `candidate`, whose log ends at `last`. That
-    /// voter's additional entries may be committed, because this member may have acknowledged them
-    /// before it lost data.
+    /// voter is the safer leader, because its additional entries may be committed: this member may
+    /// have acknowledged them and then lost them.
     pub(super) fn prefers_another(&self, candidate: u64, last: Option<LogId>) -> bool {
         let ahead = self.ahead.lock();
         let mut others = ahead.iter().filter(|(id, _)| **id != candidate);

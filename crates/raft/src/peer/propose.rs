@@ -124,7 +124,9 @@ async fn propose(intake: Arc<Intake>, batch: ForwardedProposals) -> Vec<Forwarde
     };
     while let Some(Ok(result)) = results.next().await {
         let Some(id) = ids.next() else { break };
-        // A discarded entry may still be committed. The follower finds out when it applies the log.
+        // Report a refusal only if the command never entered the log. An entry that this member
+        // appended and later discarded may still be committed by another leader; the follower finds
+        // out when it applies the log.
         if let Err(ClientWriteError::ForwardToLeader(_)) = result {
             refusals.extend(all([id].into_iter(), ForwardedReason::NotLeader));
         }

@@ -25,7 +25,8 @@ fn refusal(error: &RaftError<TypeConfig, LinearizableReadError<TypeConfig>>) -> 
         RaftError::Fatal(_) => ReadIndexError::Stopped,
         RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)) => {
             match forward.leader_id {
-                // This member was the leader when the round began, or the leader can't be reached.
+                // openraft knows of a leader, but this member can't confirm the read as that
+                // leader. For example, it has lost the leadership since the read began.
                 Some(_) => ReadIndexError::LeaderChanged,
                 None => ReadIndexError::NoLeader,
             }

@@ -3,9 +3,9 @@
 //! keeps openraft from flooding a member that has lost acknowledged data.
 //!
 //! A member that has lost entries refuses all later entries, and openraft would resend them at
-//! once. openraft does pause after an error, so this transport converts the refusal to an error.
-//! Each heartbeat names the last entry that the member acknowledged. No more entries are sent until
-//! the member accepts such a heartbeat.
+//! once, without a pause. openraft pauses only after an error, so this transport converts the
+//! refusal to an error. Each heartbeat names the last entry that the member acknowledged. No more
+//! entries are sent until the member accepts such a heartbeat.
 
 use super::{
     acknowledged::{Acknowledgements, durable},

@@ -101,7 +101,8 @@ pub enum PeerError {
     /// There was no answer in time.
     #[error("no answer in time")]
     TimedOut,
-    /// The member refuses the call: the cluster, the member or the protocol version does not match.
+    /// The member refuses the call: the cluster ID, the member ID or the protocol version does not
+    /// match.
     #[error("refused: {0}")]
     Refused(String),
     /// The cluster has permanently removed this member.

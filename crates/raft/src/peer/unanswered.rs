@@ -38,10 +38,10 @@ impl Unanswered {
     /// openraft.
     ///
     /// A successful response names the last entry that matches the leader's log. openraft takes it
-    /// as the response to every request that ends at or before that entry, even a later request
-    /// without entries. The peer would then seem to have confirmed the leadership more recently
-    /// than it did. Withholding the response loses nothing, because the response to the later
-    /// request names the same entry.
+    /// as the response to every request that ends at or before that entry. That includes a request
+    /// without entries that was sent later and is still unanswered. The peer would then seem to
+    /// have confirmed the leadership more recently than it did. Withholding the response loses
+    /// nothing, because the response to the later request names the same entry.
     pub(super) fn answered(&self, answer: &StreamAppendResult<TypeConfig>) -> bool {
         let mut sent = self.0.lock();
         sent.answered = true;
@@ -122,7 +122,8 @@ mod tests {
             leader_commit: Some(log_id(1, after)),
             ..request(last, last)
         };
-        // The peer's log is not known yet.
+        // The first response on a stream can't be deferred, because the peer's log is not known
+        // yet.
         assert!(!unanswered.note(&committed(3, 3)));
         unanswered.answered(&Ok(Some(log_id(1, 3))));
         assert!(unanswered.note(&committed(3, 3)));

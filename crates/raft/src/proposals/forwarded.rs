@@ -60,8 +60,9 @@ impl Forwarded {
     }
 
     /// Adds a command before it is sent to the leader of `term`, and returns its ID. Fails if a
-    /// command with the same ID is in flight. Also fails if the command is already fenced to a
-    /// term. This member created such a command while it was the leader, and that term has ended.
+    /// command with the same ID is in flight. Also fails if the command is already fenced (valid in
+    /// one term only): such a command dates from a term in which this member was the leader, and
+    /// that term has ended.
     pub(crate) fn register(&self, data: &Data, term: u64) -> Result<u64, ProposeError> {
         let command = data.command().map_err(|_| ProposeError::TooDeep)?;
         let header = command.header.as_ref();

@@ -2,12 +2,12 @@
 //! batches.
 //!
 //! Waking another thread costs more than the consensus work. So a request thread sends all
-//! proposals from one turn of its scheduler as one message. The outcomes of one applied chunk also
-//! return as one message.
+//! proposals from one turn of its scheduler as one message. The outcomes of one batch of applied
+//! entries also return as one message.
 //!
-//! Each request thread has a queue for each node. Once all ready handlers have run, a task sends
-//! the queued proposals. The outcomes go to a task on the same runtime, which completes the
-//! requests there.
+//! Each request thread has one queue for each raft node in the process (more than one only in
+//! tests). Once all request handlers that are ready have run, a task sends the queued proposals.
+//! The outcomes go to a task on the same runtime, which completes the requests there.
 
 use crate::{
     status::NodeCounters,
@@ -27,8 +27,9 @@ use tokio::{
     sync::{mpsc, oneshot},
 };
 
-/// The maximum number of batches queued for the batcher. A request thread normally has one batch
-/// queued at a time, so reaching this limit means that the raft thread is far behind.
+/// The maximum number of batches queued for the batcher, the task that passes them to openraft. A
+/// request thread normally has one batch queued at a time, so reaching this limit means that the
+/// raft thread is far behind.
 pub(crate) const BATCHES_MAX: usize = 1024;
 
 /// The maximum number of outcome batches queued for a request thread. Above this limit, the thread

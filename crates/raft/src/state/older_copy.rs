@@ -3,9 +3,9 @@
 //!
 //! When a node detects a stale copy, it writes a marker file (the note) that prevents the member
 //! from starting in this directory again. The note contains the member's ID, and the term and entry
-//! that the member had acknowledged. The note is removed once the log reaches that point again,
-//! which means that the newer data was restored. It is also removed if the directory now belongs to
-//! another member.
+//! that the member had acknowledged. The note is removed if a later start finds that the log
+//! reaches that term and entry, which means that the newer data was restored. It is also removed if
+//! the directory now belongs to another member.
 
 use crate::types::{Acknowledged, OpenError, log_id};
 use std::{

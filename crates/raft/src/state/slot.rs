@@ -29,8 +29,8 @@ impl PartialTransfer {
     }
 }
 
-/// Admits one transfer at a time. A new transfer replaces the current one, because the current
-/// transfer's connection must have broken without this member noticing.
+/// Admits one transfer at a time. A new transfer cancels the current one: if the leader starts
+/// over, the current transfer's connection must have broken without this member noticing.
 #[derive(Default)]
 pub(crate) struct Sessions {
     newest: watch::Sender<u64>,
@@ -38,8 +38,8 @@ pub(crate) struct Sessions {
 }
 
 impl Sessions {
-    /// Begins a session after the previous one has ended. The returned channel is notified when a
-    /// newer session begins.
+    /// Begins a transfer after the previous one has ended. The returned channel is notified when a
+    /// newer transfer begins.
     pub(crate) async fn begin(&self) -> (Slot, watch::Receiver<u64>) {
         self.newest.send_modify(|number| *number += 1);
         let newer = self.newest.subscribe();

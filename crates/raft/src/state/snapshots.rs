@@ -39,7 +39,8 @@ pub struct OwnState {
 }
 
 impl OwnState {
-    /// The flag that is set if the log after this state is purged despite the pin.
+    /// The flag that is set if the log entries that follow this state are purged before this value
+    /// is dropped.
     pub(crate) fn purged_flag(&self) -> LogPurgedFlag {
         self.pin.purged_flag()
     }
@@ -96,7 +97,8 @@ pub(crate) struct Snapshots {
     pins: Arc<LogPins>,
     next_send_id: AtomicU64,
     pub(crate) sessions: Sessions,
-    /// Replaced stores that readers may still hold. The housekeeper removes them.
+    /// Replaced stores that readers may still hold. The housekeeper thread removes each one once it
+    /// is no longer in use.
     retired: Mutex<Vec<Retired>>,
     /// A snapshot was installed since the housekeeper last checked.
     installed: AtomicBool,

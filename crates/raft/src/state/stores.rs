@@ -52,8 +52,8 @@ impl Stores {
         Ok(!self.numbers()?.is_empty())
     }
 
-    /// Syncs the parent directory, because the process may have died between the rename and the
-    /// sync in [`Stores::place`].
+    /// Syncs the parent directory at startup, because the previous process may have died between
+    /// the rename and the sync in [`Stores::place`].
     pub(crate) fn sync_dir(&self) -> io::Result<()> {
         File::open(self.parent())?.sync_all()
     }
@@ -221,8 +221,9 @@ mod tests {
         assert_eq!(stores.newest().unwrap(), dir.path().join("state.10"));
     }
 
-    /// The first store may be a mounted volume, and a mount point can't be removed. Once a newer
-    /// store has replaced it, the member must still start.
+    /// The first store may be a mounted volume, and a mount point can't be removed. After a newer
+    /// store has replaced the first, startup cleans up the first store, and must not fail on the
+    /// mount point.
     #[test]
     fn removing_a_store_keeps_its_mount_point() {
         let dir = tempfile::tempdir().unwrap();

@@ -19,7 +19,7 @@ use std::{
 pub(crate) const BACKLOG_MAX: u64 = 5_000;
 
 /// The maximum number of this member's proposals in flight. Without a quorum nothing is committed,
-/// so `BACKLOG_MAX` would not bound them.
+/// so `BACKLOG_MAX`, which counts only committed entries, would not bound the proposals.
 const IN_FLIGHT_MAX: usize = 65_536;
 
 /// The maximum total size of the proposals in flight. With etcd's request limit of 1.5 MiB,
@@ -111,7 +111,8 @@ impl NodeCounters {
 
     /// The number of committed entries.
     pub(crate) fn committed(&self) -> u64 {
-        // A sole member may apply an entry before openraft reports that it is committed.
+        // A leader that is the only member may apply an entry before openraft reports that it is
+        // committed.
         self.committed.load(Ordering::Acquire).max(self.applied())
     }
 
@@ -158,8 +159,8 @@ impl NodeCounters {
     }
 
     /// Disables the shortcuts of a sole leader, such as reads without a barrier. Must be called
-    /// before another member can take part. Calls nest: the shortcuts stay disabled until each call
-    /// is matched by [`NodeCounters::unblock_sole`].
+    /// before a second member is added to the cluster. Calls nest: the shortcuts stay disabled
+    /// until each call is matched by [`NodeCounters::unblock_sole`].
     pub(crate) fn block_sole(&self, on_set: impl FnOnce(bool)) {
         let mut sole_blockers = self.sole_blockers.lock();
         *sole_blockers += 1;

@@ -29,10 +29,11 @@ const ENGINE_RESUME_TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) struct FullDisk {
     dir: PathBuf,
     counters: Arc<NodeCounters>,
-    /// The time at which enough space became free. Set while the engine still reports a full disk.
+    /// The time at which enough space became free. It is `Some` only while there is space but the
+    /// engine has not noticed yet.
     has_space_since: Option<Instant>,
     /// The time of the last wait. If the next wait comes much later, the disk has filled up a
-    /// second time.
+    /// second time, and the engine's time to notice free space starts over.
     waited: Option<Instant>,
 }
 

@@ -157,7 +157,8 @@ impl Opening {
     }
 }
 
-/// A handle that stops a node gracefully. Dropping the handle only ends the raft task.
+/// A handle that stops a node gracefully. Dropping the handle ends the raft task, but does not
+/// flush the state or close the log.
 pub struct Stop {
     stop: watch::Sender<bool>,
     context: Context,

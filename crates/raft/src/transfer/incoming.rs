@@ -1,5 +1,5 @@
-//! The receiver's files. They are kept if the transfer is interrupted, and verified as a whole
-//! before they are used. All functions here are blocking.
+//! Writes the files of a snapshot that is being received. They are kept if the transfer is
+//! interrupted, and verified as a whole before they are used. All functions here are blocking.
 
 use crate::{
     state::{ReceivedSnapshot, Slot, stores},

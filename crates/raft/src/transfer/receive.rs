@@ -31,8 +31,8 @@ const QUEUED_CHUNKS_MAX: usize = 4;
 /// The maximum number of queued progress messages to the sender.
 const STEPS_MAX: usize = 16;
 
-/// How long the sender may be silent. To resume a large file, the sender must first checksum the
-/// part that the receiver already has.
+/// How long the sender may be silent. The limit is long because, to resume a large file, the sender
+/// must first checksum the part that the receiver already has.
 const SILENCE_MAX: Duration = Duration::from_secs(300);
 
 /// Progress messages to the sender. An error says why the transfer has failed.
@@ -49,8 +49,8 @@ pub(super) struct Announced {
 }
 
 impl Announced {
-    /// Validates an offer. A peer may send anything, and openraft must not get values that it
-    /// considers impossible.
+    /// Validates an offer. A peer may send anything, and values that violate openraft's invariants
+    /// must not reach openraft.
     pub(super) fn read(offer: pb::SnapshotOffer, from: u64) -> Result<Self, String> {
         let vote = offer.vote.as_ref().map(codec::vote_from_message);
         let vote = vote
@@ -192,7 +192,7 @@ impl Receiver {
             _ = newer.changed() => return Err("a newer transfer has begun".into()),
             received_snapshot = writing.take(uploads) => received_snapshot?,
         };
-        // The state may have changed during the transfer.
+        // Check again: this member's vote or committed index may have advanced during the transfer.
         if let Some(vote) = self.refusal(announced).await? {
             return Ok(vote);
         }

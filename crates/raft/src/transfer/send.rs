@@ -25,7 +25,8 @@ const OPENING_MAX: Duration = Duration::from_secs(5);
 /// How long the receiver may be silent. It reports its progress while it works.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// The pause after a failed transfer. Each attempt costs a flush and a copy.
+/// The pause after a failed transfer. The pause is needed because each attempt costs a flush and a
+/// checkpoint of the store.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// Why a snapshot was not installed.
@@ -35,8 +36,8 @@ pub(crate) enum SendError {
     #[error("{0}")]
     Failed(String),
     /// All files were sent, but in the meantime heavy write load forced a purge of the log entries
-    /// that follow the snapshot. The next transfer sends only the changes, and should start at
-    /// once.
+    /// that follow the snapshot. The next transfer sends only the files that have changed, and
+    /// should start at once.
     #[error("{0}")]
     LogPurged(String),
 }
@@ -80,8 +81,8 @@ where
         failure = failed(&mut upload) => Err(failure),
         outcome = follow(&mut steps, have) => outcome.map_err(SendError::from),
     };
-    // Dropping `own` releases the pin on the log after the snapshot. Dropping `own` and `steps`
-    // also ends the upload.
+    // Dropping `own` lets the log entries after the snapshot be purged again. Dropping `own` and
+    // `steps` also ends the upload.
     drop((own, steps));
     if let Err(SendError::Failed(_)) = outcome {
         tokio::time::sleep(RETRY_PAUSE).await;

@@ -20,7 +20,7 @@ use tokio::sync::{mpsc, oneshot};
 const CHUNK_BYTES: usize = 256 << 10;
 
 /// The number of bytes that are sent before the rate limit applies. Sending them takes a few
-/// seconds at most, and most stores are smaller.
+/// seconds at most, and most stores are smaller than this, so they are never throttled.
 const BURST_BYTES: u64 = 512 << 20;
 
 /// The rate limit after `BURST_BYTES`, which protects the disk and the network. A store of 8 GiB

@@ -10,10 +10,10 @@ use sternpost_proto::internal as pb;
 /// The newest term that a member has taken part in, and the last entry that its log held durably at
 /// that time.
 ///
-/// Values are ordered by term first. Only the leader of a newer term may have entries removed from
-/// a member's log, and the member saves that term before it removes them. So a member's value never
-/// decreases. If the value computed from its log is lower than one that the member has
-/// acknowledged, the log is a stale copy or has lost entries.
+/// Values are ordered by term first. A member truncates its log only at the request of the leader
+/// of a newer term, and it saves that term first. So a member's value never decreases. If the value
+/// computed from its log is lower than one that the member has acknowledged, the log is a stale
+/// copy or has lost entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Acknowledged {
     /// The term.

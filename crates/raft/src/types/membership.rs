@@ -34,8 +34,9 @@ pub(crate) fn is_only_member(membership: &StoredMembership, member: u64) -> bool
     is_sole_voter(membership, member) && !has_others(membership.membership())
 }
 
-/// Whether `member` is a learner, which can't vote until an operator promotes it. A member that
-/// joins as a voter doesn't count as a learner, even while it is still catching up.
+/// Whether `member` is a learner, which can't vote until an operator promotes it. A member that was
+/// added as a voter doesn't count as a learner, even while it is still catching up and has no vote
+/// yet.
 pub(crate) fn is_learner(membership: &StoredMembership, member: u64) -> bool {
     let membership = membership.membership();
     let joining = membership
@@ -51,8 +52,8 @@ mod tests {
     use std::collections::BTreeMap;
 
     /// A learner can apply and acknowledge a write before the leader has applied it. If the leader
-    /// skipped the read barrier because it is the sole voter, a read could miss that write. So the
-    /// leader may skip the barrier only if there are no learners either.
+    /// skipped the read barrier (the read index step) because it is the only voter, a read could
+    /// miss that write. So the leader may skip the barrier only if there are no learners either.
     #[test]
     fn a_sole_voter_with_a_learner_is_not_the_only_member() {
         let with = |nodes: &[u64]| {

@@ -21,7 +21,8 @@ pub struct Data(pub Arc<Proposal>);
 impl Data {
     /// Creates a local proposal. The command is encoded into a new allocation and decoded from that
     /// copy, so that the proposal does not keep the buffers of the request in memory. Fails if the
-    /// command is nested more deeply than decoding allows: no member could read it from the log.
+    /// command is nested more deeply than decoding allows, because no member could read such a
+    /// command back from the log.
     pub fn propose(command: &Command, reply: Option<Reply>) -> Result<Self, DecodeError> {
         let encoded = Bytes::from(encode_command(command));
         let own = Command::decode(encoded.clone())?;
@@ -33,8 +34,8 @@ impl Data {
     }
 
     /// Decodes a proposal that a follower has forwarded to the leader of `term`. Returns `None` if
-    /// the bytes are not a command, or if the command is not fenced to that term. The fence is the
-    /// field `proposed_in_term` in the command's header.
+    /// the bytes are not a command, or if the command is not fenced to that term. A fenced command
+    /// is valid only in the term given by `proposed_in_term` in its header.
     pub(crate) fn forwarded(encoded: Bytes, term: u64) -> Option<Self> {
         let data = Self::from_encoded(encoded);
         let header = data.command().ok()?.header.as_ref()?;

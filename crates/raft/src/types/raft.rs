@@ -48,8 +48,9 @@ pub struct Node {
     pub peer_urls: Vec<String>,
     /// The URLs for clients.
     pub client_urls: Vec<String>,
-    /// The member joins as a voter but does not vote yet: it is promoted as soon as its log has
-    /// caught up. The flag remains set afterwards, and has no meaning for a voter.
+    /// The member was added as a voter, but starts as a non-voter and is promoted automatically
+    /// once its log has caught up. The flag remains set after the promotion, and is ignored from
+    /// then on.
     pub joining: bool,
 }
 

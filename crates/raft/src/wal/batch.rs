@@ -6,8 +6,9 @@ use openraft::storage::IOFlushed;
 use std::io;
 use tokio::sync::oneshot;
 
-/// The largest append that the caller may write inline. Writing this many entries adds little to
-/// the cost of the fdatasync.
+/// The maximum number of records in an append that the caller may write inline (on its own thread,
+/// instead of the writer thread). Writing this many entries adds little to the cost of the
+/// fdatasync.
 const SMALL_OPS_MAX: usize = 4;
 const SMALL_BYTES_MAX: usize = 64 << 10;
 
@@ -17,8 +18,8 @@ const BUFFER_KEPT_MAX: usize = 4 << 20;
 /// Records that were queued since the last write.
 #[derive(Default)]
 pub struct Batch {
-    /// The bytes to write. They begin with space for a durability mark, which is followed by the
-    /// records. The checksums are not filled in yet.
+    /// The bytes to write. They begin with space for a mark, a record that says how far the log is
+    /// durable. The queued records follow. The checksums are not filled in yet.
     pub bytes: Vec<u8>,
     /// The changes that the records make, each with the length of its record.
     pub ops: Vec<(Op, u32)>,

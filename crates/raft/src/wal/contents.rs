@@ -59,7 +59,8 @@ impl Contents {
     }
 }
 
-/// Whether a file is one of the log's auxiliary files: the spare segment or a purge note.
+/// Whether a file is one of the log's auxiliary files: the file prepared as the next segment, or a
+/// purge note (a file whose name records a purge).
 fn is_auxiliary(name: &str) -> bool {
     name == SPARE || segment::noted_purge(name).is_some()
 }

@@ -20,9 +20,9 @@ use sternpost_storage::failpoint;
 const LOADED_SEGMENT_BYTES: u64 = 64 << 20;
 
 impl Writer {
-    /// Whether to prepare the next segment now. While the active segment is less than half full, a
-    /// purge may still free an old segment. Reusing that segment is cheaper than creating a new
-    /// one.
+    /// Whether to prepare the next segment now. This is put off while the active segment is less
+    /// than half full, because a purge may still free an old segment, and reusing that one is
+    /// cheaper than creating a new one.
     pub(super) fn wants_spare(&self) -> bool {
         self.spare.is_none() && self.active.remaining() < self.segment_bytes / 2
     }
@@ -65,8 +65,8 @@ impl Writer {
         }
     }
 
-    /// Waits while the disk is full. During an inline write, returns `Halt::Full` instead, because
-    /// the caller's thread must not block.
+    /// Waits while the disk is full. If the write runs inline (on the appending thread instead of
+    /// the writer thread), returns `Halt::Full` instead, because that thread must not block.
     pub(super) fn wait_for_space(&mut self, error: &io::Error) -> Result<(), Halt> {
         let shared = self.shared.clone();
         let dir = shared.files.path_of("");
@@ -107,9 +107,10 @@ impl Writer {
     fn purge_without_record(&mut self, upto: LogId) -> Result<(), Halt> {
         let files = self.shared.files.clone();
         if self.shared.stored_id(upto.index) != Some(upto) {
-            // Skip the purge for now. It follows a snapshot install, and the files still contain
-            // entries that don't match the snapshot. The files will match only once the records
-            // queued ahead of the purge are written.
+            // The files don't contain `upto`, so skip the purge for now. Such a purge follows a
+            // snapshot install, while the files still contain entries that don't match the
+            // snapshot. The files will match only once the records queued ahead of the purge are
+            // written.
             return Ok(());
         }
         let mut inner = self.shared.inner.lock();

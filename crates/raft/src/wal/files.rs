@@ -88,7 +88,8 @@ impl Files for Directory {
     }
 
     fn lock(&self) -> io::Result<Box<dyn Send>> {
-        // Use a separate handle, because closing it releases the lock.
+        // Open a separate handle to serve as the guard: dropping it closes it, which releases the
+        // lock.
         let handle = fs::File::open(&self.path)?;
         handle.try_lock().map_err(|error| match error {
             fs::TryLockError::Error(error) => error,

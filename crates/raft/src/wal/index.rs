@@ -27,7 +27,7 @@ pub struct Index {
     pub marks: Marks,
     /// The segments, oldest first, without a gap.
     pub segments: VecDeque<Arc<Segment>>,
-    /// Positions of the entries from `base` on.
+    /// The positions of consecutive entries, starting with the entry at index `base`.
     positions: VecDeque<Position>,
     base: u64,
     /// Where the last record ends in its segment.
@@ -35,9 +35,9 @@ pub struct Index {
 }
 
 impl Index {
-    /// Creates the index as of the start of the oldest segment. According to that segment's header,
-    /// earlier segments may have held entries that were not yet purged. A later purge record must
-    /// cover those entries.
+    /// Creates the index as of the start of the oldest segment. `marks` comes from that segment's
+    /// header, and may still include entries of earlier segments that have since been removed. A
+    /// later purge record must cover those entries, or `missing` reports them.
     pub fn starting_at(marks: Marks) -> Self {
         Self {
             base: marks.end(),

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 /// The write rate at or above which the load counts as heavy.
 const LOAD_BYTES_PER_SEC: u64 = 16 << 20;
 /// The time over which the load is measured. It is longer than most disk stalls, because everything
-/// that queued up during a stall is written at once.
+/// that queued up during a stall is written at once, and a shorter window would mistake that burst
+/// for heavy load.
 const LOAD_WINDOW: Duration = Duration::from_secs(2);
 
 /// The write load.

@@ -181,8 +181,8 @@ impl Wal {
         pending.callbacks.push(done);
         pending.sync = true;
         if pending.ops.is_empty() {
-            // There is nothing to write, but the callback must wait until all earlier records are
-            // durable.
+            // There are no entries to write, but the callback must wait until all earlier records
+            // are durable. So queue a harmless record that repeats the last committed position.
             let op = Op::Committed(tail.marks.committed);
             tail.apply(&op)?;
             pending.push(op, |buffer| record::push_op(buffer, &op));
@@ -193,9 +193,10 @@ impl Wal {
         self.shared.writing.begin();
         drop(inner);
         // For a small append, two thread switches cost more than the write. So the caller writes
-        // inline if its thread has nothing else to do meanwhile. A sole member has nothing else to
-        // do because it has no peers. Neither does a follower, because it can't respond until the
-        // entry is durable. But a leader with followers has to send them the entry first.
+        // inline (on its own thread) if that thread has nothing else to do meanwhile. That is true
+        // in a single-member cluster, which has no peers. It is also true on a follower, which
+        // can't respond until the entry is durable. But a leader with followers has to send them
+        // the entry first.
         let sent_first = !alone && !follows;
         if small && sent_first && inline_task {
             self.shared.wake_inline.notify_one();
@@ -305,7 +306,8 @@ impl Wal {
         self.shared.inner.lock().follows = follows;
     }
 
-    /// Sets whether the disk counts as fast, regardless of its latency. For simulation.
+    /// Sets whether the disk counts as fast enough for inline writes, regardless of its measured
+    /// latency. For simulation.
     #[cfg(any(test, feature = "testing"))]
     pub fn set_quick(&self, quick: bool) {
         self.writer.lock().set_quick(quick);
@@ -408,8 +410,8 @@ impl Drop for Wal {
 /// After a process crash without a reboot, some records may exist only in the kernel's page cache,
 /// and their last fdatasync may have failed. The kernel then considers the pages clean, and another
 /// fdatasync would succeed without writing them. So this function rewrites every record unless a
-/// durability mark confirms that it is durable. The records are rewritten in place with identical
-/// bytes, because the power may fail at any moment.
+/// mark (a record that says how far the log is durable) covers it. The records are rewritten in
+/// place with identical bytes, so that a power failure during the rewrite can't destroy them.
 ///
 /// The function also writes a new mark, which contains the number of times the log has been opened.
 /// That number changes the running checksum, so the checksums of all later records differ from

@@ -27,7 +27,7 @@ pub enum Op {
 pub struct Marks {
     /// The last vote.
     pub vote: Option<Vote>,
-    /// The last committed hint.
+    /// The newest committed hint: the last entry known to be committed.
     pub committed: Option<LogId>,
     /// The last entry that was purged.
     pub purged: Option<LogId>,

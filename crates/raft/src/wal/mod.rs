@@ -29,8 +29,8 @@
 //!
 //! A full disk does not stop the log. The next segment is always prepared in advance. If it can't
 //! be created, the records wait in memory (bounded by admission control), and the writer retries
-//! every second. A purge lets the log reuse the disk space that it already has. A failed write or
-//! fdatasync stops the log at once and permanently.
+//! every second. A purge also unblocks the log, because the log can reuse a purged segment without
+//! needing new disk space. A failed write or fdatasync stops the log at once and permanently.
 
 mod batch;
 mod contents;

@@ -5,9 +5,9 @@
 //!   record is valid only directly after its original predecessor. All numbers are little-endian.
 //! - This checksum chain begins with the segment's header record, which differs from segment to
 //!   segment. So the old content of a recycled file can't be mistaken for records.
-//! - Each write begins with a mark, which records how far the log was durable at that time. Damage
-//!   before that point affects acknowledged data. Damage after it may be a write that a crash
-//!   interrupted.
+//! - Each write begins with a *mark*, a record that says how far the log was durable at that time.
+//!   Damage before that point affects acknowledged data. Damage after it may be a write that a
+//!   crash interrupted.
 
 use super::{files::File, marks::Op};
 use crate::types::{Entry, LogId, codec, log_id};
@@ -38,7 +38,7 @@ pub mod kind {
     pub const TRUNCATE: u8 = 5;
     /// Term and index of the last purged entry.
     pub const PURGE: u8 = 6;
-    /// Term and index of the committed hint; empty if there is no hint.
+    /// Term and index of the last entry known to be committed; empty if none is known.
     pub const COMMITTED: u8 = 7;
     /// Ends a segment, and records that the next segment exists.
     pub const SEAL: u8 = 8;

@@ -3,10 +3,11 @@
 //! - The records must form one chain from the first segment's header to the last record. Each later
 //!   header contains the end offset of the previous segment, and the state of the log at that
 //!   point.
-//! - In the last segment, reading ends at the first bytes that are not a valid record. If a later
-//!   mark says that the log was durable beyond that point, acknowledged data is damaged and the log
-//!   does not open. Otherwise, the bytes come from a write that a crash interrupted, or are the old
-//!   content of a recycled file. New records are then written from that point on.
+//! - In the last segment, reading ends at the first bytes that are not a valid record. Each write
+//!   begins with a *mark*, a record that says how far the log was durable. If a mark after the
+//!   invalid bytes says that they were durable, acknowledged data is damaged and the log does not
+//!   open. Otherwise, the bytes come from a write that a crash interrupted, or are the old content
+//!   of a recycled file. New records then overwrite those bytes.
 //! - Unless a mark confirms that a record is durable, the record may exist only in the kernel's
 //!   page cache. Such records are written again before the log is used (`resume` in `log`).
 //! - Any other inconsistency is an error that names the file and the offset, and says what to do. A
@@ -419,8 +420,9 @@ mod tests {
         assert_eq!((marks.first, marks.end()), (3, 4));
     }
 
-    /// If two openings used the same count, the records left by an interrupted write could become
-    /// valid again.
+    /// Each mark contains the number of times the log has been opened, which affects all later
+    /// checksums. If two openings used the same count, the records left by an interrupted write
+    /// could become valid again.
     #[test]
     fn each_opening_writes_its_marks_with_a_new_count() {
         let mut log = TestLog::new();

@@ -28,8 +28,9 @@ struct Reading {
 
 impl LogScrubber {
     /// Reads about `bytes_max` more bytes. Returns the number of bytes read, or `None` at the end
-    /// of a round. After `None`, the next call begins a new round. An error names the file and the
-    /// damage. After an error, the next call continues with the next segment.
+    /// of a round (one pass over all complete segments). After `None`, the next call begins a new
+    /// round. An error names the file and the damage. After an error, the next call continues with
+    /// the next segment.
     pub(crate) fn step(&mut self, log: &LogStore, bytes_max: u64) -> Result<Option<u64>, String> {
         let (segment, reading) = match self.reading.take() {
             Some(reading) => (reading.segment.clone(), Ok(reading)),

@@ -83,7 +83,8 @@ pub struct Active {
 }
 
 impl Active {
-    /// The bytes that are still free for records and their marks.
+    /// The bytes that are still free for records, including the mark that begins each write and
+    /// says how far the log is durable.
     pub fn remaining(&self) -> u64 {
         self.segment
             .bytes

@@ -36,7 +36,7 @@ pub(super) struct Inner {
     pub(super) index: Index,
     pub(super) pending: Batch,
     /// Whether some records must be written soon. They are either in `pending` or left over from an
-    /// inline write.
+    /// inline write (one made on the appending thread instead of the writer thread).
     pub(super) urgent: bool,
     /// Whether the cluster has only this member: see `Wal::set_alone`.
     pub(super) alone: bool,

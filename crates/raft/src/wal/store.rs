@@ -7,8 +7,8 @@
 //! - All writes reach the disk in the order of the calls.
 //! - The log never has a hole.
 //!
-//! The committed hint is written together with the next records. After an error, nothing is
-//! acknowledged.
+//! The committed hint (the last entry known to be committed) is written together with the next
+//! records. After an error, nothing is acknowledged.
 
 use super::{
     durable::Durable,
@@ -37,9 +37,9 @@ use std::{
 };
 use sternpost_storage::failpoint;
 
-/// The size of a segment. It is small for two reasons. Two segments always take up disk space, one
-/// in use and one spare. Also, the store is flushed at least once per 32 MiB of log, so the log can
-/// be purged in small steps.
+/// The size of a segment. It is small for two reasons. First, even an empty log takes the space of
+/// two segments, one in use and one spare. Second, the store is flushed at least once per 32 MiB of
+/// log, and small segments let each flush free disk space.
 pub const SEGMENT_BYTES: u64 = 8 << 20;
 /// The maximum size of a read for replication or apply, unless a single entry is larger. This much
 /// fits into one message to a peer.
@@ -173,7 +173,8 @@ impl LogStore {
         self.wal.write_inline().await;
     }
 
-    /// Sets whether the disk counts as fast, regardless of its latency.
+    /// Sets whether the disk counts as fast enough to write small appends on the caller's thread,
+    /// regardless of its measured latency.
     #[cfg(any(test, feature = "testing"))]
     pub fn set_quick(&self, quick: bool) {
         self.wal.set_quick(quick);
@@ -312,7 +313,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
 }
 
 /// Reads entries in pieces of limited size. The stream never returns `Pending`, so that the apply
-/// task collects all entries into one chunk.
+/// task collects all entries into one batch.
 struct EntryStream {
     wal: Arc<Wal>,
     rest: Range<u64>,

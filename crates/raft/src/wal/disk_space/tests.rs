@@ -103,7 +103,8 @@ fn a_purge_note_is_kept_until_its_own_purge_record_is_durable() {
     let note = segment::purge_note(&upto);
     log.wal.purge(upto).unwrap();
     wait_for_space(&log);
-    // The files contain only the record of the earlier purge.
+    // Only the first purge's record has been written, so the note file that records the second
+    // purge must stay.
     assert!(log.writer().retire().is_ok());
     assert!(log.disk.file_len(&note).is_some());
     log.append(1, 10);

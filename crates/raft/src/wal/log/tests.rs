@@ -55,7 +55,7 @@ fn the_inline_task_wakes_the_writer_thread_if_it_can_not_write() {
         });
         is_locked.recv().unwrap();
         log.append(1, 10);
-        // The task yields once before it tries to write.
+        // Poll twice, because the task yields once before it tries to write.
         for _ in 0..2 {
             task.as_mut().now_or_never();
         }
