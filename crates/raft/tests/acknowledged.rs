@@ -39,8 +39,8 @@ struct PeerState {
     has_lost_log: AtomicBool,
     /// The number of times that entries were sent to member 2.
     appends: AtomicUsize,
-    /// The last acknowledgement that member 2 has received from member 1. If it is `None`, calls of
-    /// `Members` fail.
+    /// The last acknowledgement that member 2 has received from member 1. Member 2 reports it in
+    /// the `Members` RPC. If it is `None`, that RPC fails.
     last_ack: Mutex<Option<pb::Acknowledged>>,
 }
 
@@ -226,7 +226,8 @@ async fn request_vote(node: &RaftNode) -> Result<pb::VoteResponse, PeerError> {
     node.endpoint().vote(&caller, request).await
 }
 
-/// The store is closed once all handles of the node are dropped.
+/// Shuts the node down and drops this handle. The store is closed only when all handles of the node
+/// are dropped.
 async fn end(node: RaftNode) {
     node.shutdown().await;
 }

@@ -1,4 +1,5 @@
-//! Tests how long a leader's decisions and promises stay valid.
+//! Tests how long a leader's decisions (such as lease expiries) and promises (such as lease
+//! renewals) stay valid.
 #![allow(clippy::unwrap_used)]
 
 #[path = "cluster/harness.rs"]

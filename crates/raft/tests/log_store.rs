@@ -22,7 +22,8 @@ use sternpost_raft::{
 };
 use support::{content, entry, forgetful::FaultyFiles, open, open_in, options, run};
 
-/// Keeps the positions and memberships that openraft's suite asks for.
+/// A minimal state machine. It stores only the applied log positions and the memberships, which
+/// openraft's suite checks.
 #[derive(Clone, Default)]
 struct Positions {
     applied: Option<LogId>,
@@ -247,7 +248,8 @@ fn the_committed_index_is_saved_with_the_next_write() {
             .unwrap();
         let (_, found) = after_power_cut(&files);
         assert_eq!(found.committed, Some(log_id(1, 2)));
-        // If no further write follows, closing the log writes the committed index.
+        // The committed index is normally saved with the next write. No write follows here, so
+        // closing the log must save it.
         log.save_committed(Some(log_id(1, 3))).await.unwrap();
         log.close();
         let (mut log, found) = after_power_cut(&files);
@@ -292,8 +294,8 @@ fn a_sole_member_and_a_follower_sync_small_appends_without_the_writer_thread() {
         for role in roles {
             let (mut log, synced_here) = watched_log().await;
             role(&log);
-            // While the writer thread prepares a segment, it may write an append itself. So repeat
-            // until this thread has synced an append.
+            // If the writer thread is awake to prepare a segment, it may write the append before
+            // this thread can. So repeat until this thread has synced an append inline.
             let mut indexes = 1..1000;
             while !synced_here() {
                 let index = indexes.next().expect("some append is synced inline");

@@ -44,8 +44,8 @@ async fn a_learner_is_added_and_permanently_removed() {
     let node = leading(options(dir.path())).await;
     assert!(node.is_alone());
     let index = node.change_membership(learner(2)).await.unwrap();
-    // The member no longer counts as alone, because a learner answers serializable reads and may
-    // have applied more entries than this member.
+    // Adding a learner makes `is_alone` false, although there is still only one voter. The learner
+    // answers serializable reads, and may have applied more entries than this member.
     assert!(!node.is_alone());
     assert!(node.reads().view().applied().unwrap().index >= index);
     assert_eq!(members(&node), [(1, false), (2, true)]);
@@ -117,7 +117,7 @@ async fn without_its_quorum_a_member_is_stuck_until_a_new_cluster_is_forced() {
         let node = node.clone();
         async move { node.change_membership(vote).await }
     });
-    // There is no quorum left that could confirm this leader.
+    // The second voter is not running, so no quorum can confirm this leader.
     let mut leadership = node.leadership();
     leadership
         .wait_for(|leadership| leadership.leader.is_none())
@@ -171,9 +171,9 @@ async fn a_joining_member_never_bootstraps_a_cluster() {
     node.shutdown().await;
 }
 
-/// A vote request has a flag that says that the candidate has seen the receiver run before. If the
-/// flag is set and the receiver's log is new, the receiver stops, unless a leader has contacted it
-/// since startup.
+/// A flag in a vote request says that the candidate has seen the receiver run before. If the flag
+/// is set but the receiver's log is new, the receiver has lost its log, so it stops. It does not
+/// stop if a leader has contacted it since startup.
 #[tokio::test]
 async fn a_voter_that_lost_its_log_refuses_to_vote() {
     let two = |dir: &Path, faults: &Arc<Faults>| NodeOptions {
@@ -259,7 +259,7 @@ async fn a_change_in_joint_state_is_completed_by_the_next_leader() {
     };
     let caller = Caller::new(nodes::identity().cluster_id, 2, 1);
     node.endpoint().append_one(&caller, append).await.unwrap();
-    // Changes wait until the earlier one is complete.
+    // A new membership change waits until the interrupted change is complete.
     let next = tokio::time::timeout(TIMEOUT, async {
         let mut leadership = node.leadership();
         leadership.wait_for(|now| now.leads).await.unwrap();

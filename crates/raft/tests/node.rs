@@ -181,8 +181,8 @@ async fn a_lagging_feed_reader_resumes_from_a_new_view() {
     let dir = tempfile::tempdir().unwrap();
     let node = leading(options(dir.path())).await;
     let (_, mut reader) = node.feed().subscribe();
-    // Each sequential proposal produces one chunk. The feed's ring buffer holds fewer than 1100
-    // chunks.
+    // Each sequential proposal produces one chunk (a batch of applied entries). The feed, which
+    // passes chunks to subscribers, has a ring buffer for fewer than 1100 chunks.
     for _ in 0..1100 {
         node.propose(put("key", "value")).await.unwrap();
     }
@@ -233,7 +233,7 @@ async fn an_interrupted_compaction_continues_after_the_start() {
         node.propose(put("key", "value")).await.unwrap();
     }
     node.propose(compact(20)).await.unwrap();
-    // The compaction removes one row per hour, so it can't finish before the shutdown.
+    // The compaction is throttled to one row per hour, so it can't finish before the shutdown.
     node.shutdown().await;
     assert!(!node.reads().view().compaction_finished());
     drop(node);
@@ -270,7 +270,8 @@ fn a_thread_may_change_its_runtime() {
 async fn defragmentation_frees_space_on_an_idle_node() {
     let dir = tempfile::tempdir().unwrap();
     let node = leading(options(dir.path())).await;
-    // One reader consumes all chunks, and the other consumes none. Neither may pin an old view.
+    // One reader consumes all chunks, and the other consumes none. Neither reader may keep an old
+    // view (read snapshot) of the store alive.
     let (_, mut reader) = node.feed().subscribe();
     let (_, mut idler) = node.feed().subscribe();
     for round in 0..2000 {
@@ -297,7 +298,8 @@ async fn defragmentation_frees_space_on_an_idle_node() {
 }
 
 /// The log doesn't grow with the data, because it is purged up to the last flush of the store.
-/// Every put must be answered, although each round of puts fills the entry cache of a sole voter.
+/// Every put must be answered, even though each round of puts fills the small entry cache that a
+/// single-member cluster uses.
 #[tokio::test]
 async fn the_log_is_purged_behind_the_flush() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,5 +1,5 @@
 //! Checks the consistency of a whole store. The history must contain every current and earlier
-//! version of each key, and nothing else. The stored counts must be correct.
+//! version of each key, and nothing else. The stored key counts must match the rows.
 //!
 //! These invariants hold at any time, even in the middle of a compaction.
 //! Memory use doesn't grow with the store.
@@ -59,7 +59,8 @@ pub(crate) fn rows(read: &dyn Read, on_row: &mut OnRowRead<'_>) -> Result<Rows, 
     Ok(Rows { keys, events })
 }
 
-/// Checks `cur`. Returns the number of live keys, and how many of them have a lease.
+/// Checks the column family `cur`, which has the current version of each live key. Returns the
+/// number of live keys, and how many of them have a lease.
 fn current(read: &dyn Read, on_row: &mut OnRowRead<'_>) -> Result<(u64, u64), Fault> {
     let (mut keys, mut attached) = (0, 0);
     scan_prefix(read, Family::Cur, &[], &mut |key, row| {
@@ -98,8 +99,8 @@ fn is_put(event: &LogRow<'_>, header: &Header, expected: CurrentValue<'_>) -> bo
     found == *header && is_value
 }
 
-/// Checks `ver`, and returns the number of its rows. `ver` has a row for every key version, except
-/// for the current version of a live key.
+/// Checks the column family `ver`, and returns the number of its rows. `ver` has a row for every
+/// key version, except for the current version of a live key.
 fn versions(read: &dyn Read, on_row: &mut OnRowRead<'_>) -> Result<u64, Fault> {
     let (mut count, mut user_key) = (0, Vec::new());
     scan_prefix(read, Family::Ver, &[], &mut |key, row| {
@@ -130,7 +131,8 @@ fn version_of(event: &LogRow<'_>) -> VerRow {
     }
 }
 
-/// Checks `log`. Returns the number of events, not counting the rows added by `--bump-revision`.
+/// Checks the column family `log`, which holds the history. Returns the number of events, not
+/// counting the rows added by `--bump-revision`.
 fn events(read: &dyn Read, on_row: &mut OnRowRead<'_>) -> Result<u64, Fault> {
     let mut count = 0;
     scan_prefix(read, Family::Log, &[], &mut |key, row| {

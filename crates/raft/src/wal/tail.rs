@@ -9,7 +9,8 @@ use std::{collections::VecDeque, io, ops::Range};
 /// apply. This is enough for a follower that lags by seconds.
 pub const CACHE_BYTES_MAX: usize = 32 << 20;
 
-/// `CACHE_BYTES_MAX` for a sole member: it has no followers, and its entries are applied at once.
+/// The cache limit in a single-member cluster. It is smaller because the member has no followers,
+/// and its entries are applied at once.
 pub const CACHE_BYTES_ALONE_MAX: usize = 1 << 20;
 
 /// The end of the log as callers see it, including entries that are not durable yet.
@@ -21,7 +22,7 @@ pub struct Tail {
     cache: VecDeque<Cached>,
     cache_bytes: usize,
     cache_bytes_max: usize,
-    /// The number of records queued so far.
+    /// The number of records queued for the log writer so far.
     queued: u64,
     /// Appends that are not durable yet. Each pair is the sequence number of a record and the end
     /// of the log after that record.
@@ -51,7 +52,7 @@ impl Tail {
         self.cache_bytes_max = bytes;
     }
 
-    /// The number of records queued so far.
+    /// The number of records queued for the log writer so far.
     pub fn queued(&self) -> u64 {
         self.queued
     }
@@ -92,7 +93,8 @@ impl Tail {
                 for dropped in self.cache.drain(..drop.min(self.cache.len())) {
                     self.cache_bytes -= dropped.bytes;
                 }
-                // Purged entries are in the flushed store, so they count as durable.
+                // The store has already flushed the effects of purged entries to disk, so they
+                // count as durable.
                 self.durable_end = self.durable_end.max(first);
             }
             Op::Append(_) | Op::Vote(_) | Op::Committed(_) => {}

@@ -4,7 +4,8 @@
 //!
 //! A failed write or fdatasync stops the log permanently. The kernel may have dropped the data, so
 //! the write is not retried, and nothing is acknowledged afterwards. A full disk does not stop the
-//! log: the records wait, and the writer tries again each second. `disk_space` handles that case.
+//! log: the records wait, and the writer tries again each second. The `disk_space` module handles a
+//! full disk.
 
 use super::{
     batch::Batch,
@@ -46,7 +47,7 @@ pub(super) enum Halt {
 /// The writer thread. Runs until the log is closed or fails.
 pub fn run(writer: &Mutex<Writer>, shared: &Shared) {
     let mut turn = writer.lock();
-    // Purged segments may be left over from before the restart.
+    // Remove any segments that were purged before the restart but still exist.
     if let Err(halt) = turn.retire() {
         return turn.stop(&halt);
     }
@@ -91,7 +92,7 @@ impl Shared {
 pub struct Opened {
     /// The segment in use.
     pub active: Active,
-    /// The next segment, if it is prepared.
+    /// The spare segment: the next segment file, if it has been created in advance.
     pub spare: Option<Arc<dyn File>>,
     /// The size of new segments.
     pub segment_bytes: u64,
@@ -111,8 +112,8 @@ pub struct Writer {
     pub(super) spare_retry: Option<Instant>,
     pub(super) segment_bytes: u64,
     pub(super) load: Load,
-    /// Purges that are recorded in file names, because the disk was too full for a purge record.
-    /// Each file stays until the purge record is durable.
+    /// Purges that are recorded in file names, because the disk was too full for a purge record. A
+    /// file with such a name is kept until its purge record is durable.
     pub(super) noted: Vec<LogId>,
     /// The last purge that was attempted without a purge record, because the disk was full.
     pub(super) tried: Option<LogId>,
@@ -280,9 +281,10 @@ impl Writer {
     }
 
     fn write_batch(&mut self, batch: &mut Batch) -> Result<(), Halt> {
-        // A batch that spans segments is written in pieces, each starting with a durability mark.
-        // In the buffer, that mark overwrites the end of the previous piece, which is already in
-        // the file.
+        // A batch that spans segments is written in pieces, each starting with a durability mark (a
+        // record of how much of the log is synced). To put the mark in front of a piece, overwrite
+        // the end of the previous piece in the buffer. That is safe, because the previous piece is
+        // already in the file.
         let (mut done, mut start) = (0, 0);
         while done < batch.ops.len() {
             let mut free_bytes = self.active.remaining().saturating_sub(MARK_LEN as u64);

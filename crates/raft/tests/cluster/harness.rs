@@ -134,8 +134,9 @@ impl AsyncWrite for LinkConnection {
 }
 
 /// While the gate is on, it blocks a member's apply thread before that thread responds to the
-/// proposals of the current chunk. Use a [`grant`] to test with the gate, not a put: a put may be
-/// applied by the raft thread, which must not block.
+/// proposals of the current chunk (a batch of entries that are applied together). Tests that use
+/// the gate must propose a [`grant`], not a put: a put may be applied by the raft thread, which
+/// must not block.
 #[derive(Clone, Default)]
 pub struct ApplyGate(Arc<(Mutex<bool>, Condvar)>);
 
@@ -211,7 +212,7 @@ impl Cluster {
         &self.apply_gates[member as usize - 1]
     }
 
-    /// The route from a caller to a member.
+    /// The route that `caller` uses to send peer RPCs to `member`.
     pub fn route(&self, member: u64, caller: Caller) -> Route {
         Route {
             caller,
@@ -390,7 +391,7 @@ pub fn command(member: u64, verb: Verb) -> Command {
     }
 }
 
-/// The value and the version of a key in a member's newest view.
+/// The value and the version of a key in the newest view (read snapshot) of a member's store.
 pub fn value_of(node: &RaftNode, key: &str) -> Option<(String, i64)> {
     let request = pb::RangeRequest {
         key: key.to_owned().into(),

@@ -117,7 +117,7 @@ fn command(verb: Verb) -> Command {
     static NEXT_COMMAND_ID: AtomicU64 = AtomicU64::new(1);
     Command {
         header: Some(CommandHeader {
-            // A member that does not lead identifies its commands by this ID.
+            // A follower uses this ID to recognize its own commands when it applies them.
             id: NEXT_COMMAND_ID.fetch_add(1, Ordering::Relaxed),
             feature_level: 1,
             ..Default::default()

@@ -47,7 +47,8 @@ impl World {
             },
             _ => {
                 self.highest_id = next;
-                // The change that adds a second voter needs that voter's acknowledgement.
+                // With only one voter, always start the new member: the change that adds a second
+                // voter can't commit without that voter's acknowledgement.
                 if voters.len() == 1 || self.chance.permille(500) {
                     self.join(next);
                 }

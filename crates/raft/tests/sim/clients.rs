@@ -241,7 +241,8 @@ impl World {
         if let WriteOutcome::Written(revision) = known {
             self.answers += 1;
             self.linearizable.written(at, floor, revision)?;
-            // The client reads its write on the same member at once, if that member still runs.
+            // The client reads its write on the same member at once, if that member is still
+            // running.
             let member_is = self.members.get(&member);
             let node = member_is.and_then(Member::node);
             let view = node.map(|node| node.reads().view().revision());

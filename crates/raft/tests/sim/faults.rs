@@ -177,7 +177,7 @@ impl World {
         disk(&self.members[&id].stuck).store(millis, Ordering::Relaxed);
     }
 
-    /// Cuts the links between some members and the others.
+    /// Cuts the links between the members for which `one` is true and the other members.
     fn partition(&mut self, ids: &[u64], one: impl Fn(u64) -> bool) {
         let pairs = ids
             .iter()

@@ -3,8 +3,8 @@
 //!
 //! These parts run the real code: the raft log, openraft and all tasks around it, the messages and
 //! their encoding, the forwarding of commands and reads, the apply worker, and the state machine.
-//! The log uses files that lose unsynced data, and the state machine uses the in-memory store.
-//! gRPC, RocksDB and threads are left out; other suites test them.
+//! The log uses simulated files that lose unsynced data in a crash, and the state machine uses the
+//! in-memory store. gRPC, RocksDB and threads are left out; other suites test them.
 //!
 //! - `cargo test -p sternpost-raft --test sim`: runs 200 seeds.
 //! - `SEEDS=1-2000 cargo test ...`: runs these seeds.

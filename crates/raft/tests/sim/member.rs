@@ -1,5 +1,6 @@
 //! One simulated member, which consists of disks and a process. The disks survive crashes. The
-//! process is a runtime with a separate clock, so dropping the runtime ends the process.
+//! process is simulated by a tokio runtime that has a separate clock. Dropping the runtime ends the
+//! process.
 
 use crate::{
     chance::Chance,
@@ -74,12 +75,13 @@ pub struct Member {
     pub left: (u64, Vec<u64>),
     /// The member's term and last entry when the process ended.
     pub held: LogPosition,
-    /// The value of `left` before an older copy replaced the member's data. These entries still
-    /// count as durable until the member has received them again, because the member must not
-    /// participate until then.
+    /// The durable log (the field `left`) as it was before an older copy replaced the member's
+    /// data. The invariants still count these lost entries as durable on this member, because the
+    /// member must not participate until it has received them again.
     pub forgotten: (u64, Vec<u64>),
     pub paused_until: u64,
-    /// The speed of the member's clock, in thousandths of the world's clock.
+    /// The speed of the member's clock, in thousandths of the speed of the world's clock (the
+    /// simulation's global time).
     rate: u64,
     bootstrap: Bootstrap,
 }
@@ -87,7 +89,7 @@ pub struct Member {
 pub struct Process {
     pub log: LogTurns,
     pub recovered: Recovered,
-    /// The last entry in the store when it was opened.
+    /// The index of the last entry that the store had applied when it was opened.
     pub found: Option<u64>,
     slot: Arc<Mutex<Option<Result<RaftNode, String>>>>,
     pub node: Option<RaftNode>,
@@ -362,8 +364,8 @@ fn latency(chance: &mut Chance, max: u64, disk: &plan::Disk) -> Duration {
     Duration::from_millis(usual + stall + 1)
 }
 
-/// Waits while a disk accepts no writes. During the wait, it calls `close` to keep other threads
-/// from writing inline.
+/// Waits while a disk accepts no writes. During the wait, calls `close`, which must mark the disk
+/// as slow or busy. That keeps other tasks from bypassing the wait by writing inline.
 async fn wait_while_stuck(left: &AtomicU64, disk: &plan::Disk, close: impl Fn()) {
     const STEP: u64 = 10;
     while !disk.calm.load(Ordering::Relaxed) {

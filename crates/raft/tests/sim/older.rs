@@ -1,9 +1,9 @@
 //! An operator restores an older copy of a member's data and starts the member with it.
 //!
 //! All other voters are running at that time or start soon after, because only they can detect that
-//! the copy is old. No other fault is injected until the member has either been detected and
-//! removed, or received all of its lost entries again. Only one member at a time runs on an older
-//! copy.
+//! the copy is old. No other fault is injected until one of two things happens: the old copy is
+//! detected and the member is removed, or the member receives all of its lost entries again. Only
+//! one member at a time runs on an older copy.
 
 use crate::{
     member::{LogPosition, Member, held},
@@ -62,8 +62,8 @@ fn has_caught_up(member: &Member, (term, last): LogPosition) -> bool {
 }
 
 impl World {
-    /// Restores the older copy of member `id`, but only if the cluster is in a state in which it is
-    /// guaranteed to survive that.
+    /// Replaces the data of member `id` with its older copy. Does nothing unless the cluster, in
+    /// its current state, is guaranteed to survive that fault.
     pub fn rollback(&mut self, id: u64) {
         let voters = self.committed.membership().map(|membership| {
             let voters: Vec<u64> = membership.voter_ids().collect();
@@ -146,8 +146,9 @@ impl World {
         Ok(true)
     }
 
-    /// Starts a member that has been added but never started. The operator has to do this, because
-    /// a new voter counts for the quorum even before its addition is committed.
+    /// Starts a member that has been added but never started, if there is one. A real operator
+    /// would have to do the same, because a new voter counts for the quorum even before its
+    /// addition is committed.
     fn start_added_members(&mut self) {
         let nodes = self.members.values().filter_map(Member::node);
         let mut listed = nodes.flat_map(|node| node.members()).map(|it| it.id);

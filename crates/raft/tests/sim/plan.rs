@@ -3,7 +3,8 @@
 use crate::chance::Chance;
 use std::sync::{Arc, atomic::AtomicBool};
 
-/// Probabilities in thousandths, and times in microseconds, unless stated otherwise.
+/// The parameters of one run. Probabilities are in thousandths and times are in microseconds,
+/// unless stated otherwise.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub members: u64,
@@ -21,7 +22,7 @@ pub struct Plan {
     pub disk: Disk,
     pub snapshot_entries: u64,
     pub catchup_entries: u64,
-    /// How much faster or slower than the world's clock the members' clocks may be.
+    /// How much faster or slower than the simulation's global clock the members' clocks may be.
     pub skew: u64,
     /// The probability that an unsynced sector survives a power cut.
     pub arrived: u64,
@@ -82,7 +83,8 @@ impl Plan {
                 calm: Arc::default(),
             },
             snapshot_entries: chance.pick(&[20, 100, 1000]),
-            // Purged entries would require a snapshot, which this simulation does not cover.
+            // Never purge the log. A follower that needed purged entries would have to receive a
+            // snapshot, and this simulation does not cover snapshots.
             catchup_entries: u64::MAX,
             skew: chance.pick(&[0, 20, 100]),
             arrived: chance.pick(&[0, 0, 500, 1000]),

@@ -1,4 +1,5 @@
-//! Members restart with empty volumes, and every leader follows the rules of automatic membership.
+//! The fault in which members restart with empty volumes. Every leader applies the rules of
+//! automatic membership, which replace such a member with one that has a new ID.
 //!
 //! If a minority loses its volumes, those members must be replaced while all other faults continue.
 //! If no quorum is left, no leader may retire a member, and the simulation restores the volumes
@@ -15,7 +16,7 @@ use sternpost_raft::{
 const CHANGE_COOLDOWN: u64 = 5_000_000;
 /// How often each leader examines the members to decide on the next step of a replacement.
 const ROUND: u64 = 100_000;
-/// If the lost volumes leave no quorum, they come back after this time.
+/// If no quorum is left without the lost volumes, the simulation restores them after this time.
 const BACK_AFTER: u64 = 4_000_000;
 
 /// Lost members that are not replaced yet.

@@ -60,13 +60,13 @@ pub struct World {
 
 /// The result of a run.
 pub struct Outcome {
-    /// The hash of the run's trace. The next fields count its events and messages.
+    /// The hash of the run's trace. The fields below count the run's events and messages.
     pub trace: u64,
     pub events: u64,
     pub messages: u64,
     pub answers: u64,
     pub entries: usize,
-    /// The first violation.
+    /// The first violation of an invariant, if any.
     pub violation: Option<String>,
 }
 

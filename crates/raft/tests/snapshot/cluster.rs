@@ -36,7 +36,7 @@ pub const CLUSTER: u64 = 7;
 /// One snapshot transfer, as observed on the wire.
 #[derive(Clone, Debug, Default)]
 pub struct Transfer {
-    /// The offered files.
+    /// The files that the sender offered at the start of the transfer.
     pub files: Vec<pb::SnapshotFile>,
     pub last: u64,
     /// The number of bytes of file content that were sent.
@@ -215,8 +215,8 @@ impl Cluster {
 
     /// Prepares `size` members without starting them.
     pub fn new(dir: &Path, size: usize) -> Self {
-        // Open all listeners at the same time, so that their ports differ. Each port is free again
-        // when its member starts.
+        // Open all listeners at the same time, so that their ports differ. The listeners only
+        // reserve the ports, and are closed before the members start.
         let listeners: Vec<TcpListener> = (0..size)
             .map(|_| TcpListener::bind("127.0.0.1:0").unwrap())
             .collect();

@@ -23,7 +23,8 @@ static SYNCED: Mutex<BTreeMap<PathBuf, Synced>> = Mutex::new(BTreeMap::new());
 enum Synced {
     /// The length of a file.
     File(u64),
-    /// The names in a directory at the last sync. The storage engine may have merged files since.
+    /// The names in a directory at the last sync. The directory may differ by now, because the
+    /// storage engine may have compacted files.
     Directory(BTreeSet<String>),
 }
 

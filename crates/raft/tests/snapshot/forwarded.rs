@@ -98,8 +98,9 @@ async fn lead(
     }
 }
 
-/// The commands may or may not be among the entries that the snapshot covers. So their clients get
-/// an "outcome unknown" error at once, and the commands are not sent again.
+/// The member can't tell whether the commands that it forwarded are among the entries that the
+/// snapshot covers. So their clients get an "outcome unknown" error at once, and the commands are
+/// not sent again.
 #[test]
 fn commands_in_flight_fail_as_outcome_unknown_and_are_not_resent() {
     let dir = tempfile::tempdir().unwrap();

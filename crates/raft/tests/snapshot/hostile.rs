@@ -51,7 +51,8 @@ pub fn small(options: NodeOptions) -> NodeOptions {
     }
 }
 
-/// Returns a member that is the leader, and an upload of a snapshot that is ahead of that member.
+/// Returns a running member that leads a single-member cluster, and an upload of a snapshot that is
+/// newer than that member's state.
 pub async fn begin(dir: &Path) -> (RaftNode, Upload) {
     let mut upload = state_of_another(dir).await;
     let node = leading(small(nodes::options(&dir.join("own")))).await;

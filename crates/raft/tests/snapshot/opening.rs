@@ -25,7 +25,7 @@ fn store(dir: &Path) -> StorageOptions {
     }
 }
 
-/// Starts a sole member under `dir`, puts `puts` keys, and stops the member.
+/// Starts a single-member cluster under `dir`, puts `puts` keys, and stops the member.
 async fn filled(dir: &Path, puts: i64) -> NodeOptions {
     let options = NodeOptions {
         storage: store(&dir.join("db")),
@@ -121,7 +121,8 @@ fn a_crash_while_the_old_store_is_removed_is_harmless() {
 fn a_log_that_contradicts_the_installed_state_is_discarded() {
     let dir = tempfile::tempdir().unwrap();
     runtime().block_on(async {
-        // The member's own log is longer, but its entries are not the committed ones.
+        // The member's log has more entries than the installed snapshot covers, but they are from
+        // an older term, so they are not the committed entries.
         let ahead = dir.path().join("ahead");
         filled(&ahead, 3).await;
         filled(&ahead, 3).await;

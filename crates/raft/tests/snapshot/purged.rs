@@ -21,7 +21,8 @@ use tokio::time::sleep;
 
 const TURN: Duration = Duration::from_millis(1);
 
-/// A sole member whose log writer, apply worker and housekeeper are driven by the test.
+/// The only member of a cluster. The test drives its log writer, its apply worker and its
+/// housekeeper (which flushes the store and purges the log).
 struct Member {
     node: RaftNode,
     log: LogTurns,
@@ -95,7 +96,8 @@ fn entries_applied_during_a_flush_stay_in_the_log() {
             let node = member.node.clone();
             async move { node.propose(put("late", "value")).await }
         });
-        // The paused clock advances when no task is ready.
+        // Let the other tasks run until they block: tokio's paused clock advances only when no task
+        // is ready.
         sleep(10 * TURN).await;
         let apply = member.apply.clone();
         disk.while_flushing(move || {

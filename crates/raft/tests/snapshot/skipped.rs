@@ -45,7 +45,7 @@ async fn apply(mut turns: ApplyTurns) {
     }
 }
 
-/// Opens one of two initial members. Its log is only written while `may_write` is set.
+/// Opens one member of a new two-member cluster. Its log is only written while `may_write` is set.
 async fn open(may_write: &Arc<AtomicBool>) -> (RaftNode, LogTurns) {
     let options = NodeOptions {
         bootstrap: Bootstrap::New {
@@ -138,7 +138,8 @@ fn an_unneeded_snapshot_is_acknowledged_only_once_the_log_is_durable() {
                 async move { endpoint.append_one(&caller(), append(id(TERM, 1), 2)).await },
             )
         };
-        // The paused clock advances when no task is ready.
+        // Let the other tasks run until they block: tokio's paused clock advances only when no task
+        // is ready.
         sleep(10 * TURN).await;
         assert_eq!(log.log().range().end, 3);
         assert_eq!(log.log().durable().index(), Some(1));

@@ -9,20 +9,20 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The time limit for the snapshot to begin. A limit on the number of entries would not work: the
-/// leader reacts after a few slow requests, and the number of entries written by then depends on
-/// the machine's speed.
+/// How long the test keeps writing while it waits for the leader to start sending a snapshot.
+/// Writing a fixed number of entries would not work: the leader switches to a snapshot after a few
+/// slow requests, and the number of entries written by then depends on the machine's speed.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Proposals in flight at the same time.
 const BATCH: usize = 3_500;
 
-/// The delay of a request with a thousand entries. The delay is below the request timeout, but long
-/// enough to make the member fall behind.
+/// How long the test delays each append request (about a thousand entries) to the slow member. The
+/// delay is below the request timeout, but long enough to make the member fall behind.
 const APPEND_DELAY_MS: u64 = 2_000;
 
-/// Enough values to exceed the limit on the log that the leader retains while it sends a small
-/// snapshot.
+/// The number of large values to write. While the leader sends a snapshot, it retains only a
+/// limited amount of log. These values exceed the limit that applies to a small snapshot.
 const LARGE_VALUES: u64 = 1_400;
 const LARGE_BYTES: usize = 64 << 10;
 
@@ -56,7 +56,8 @@ fn a_member_that_takes_entries_too_slowly_gets_a_snapshot() {
     });
 }
 
-/// Installing the snapshot would be useless, because the member would need another one at once.
+/// Once the entries after the snapshot are purged, installing the snapshot would be useless: the
+/// member would need another one at once.
 #[test]
 fn a_transfer_is_abandoned_if_the_entries_after_the_snapshot_are_purged() {
     let dir = tempfile::tempdir().unwrap();

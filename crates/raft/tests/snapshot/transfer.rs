@@ -12,8 +12,8 @@ use std::{
 };
 use sternpost_raft::{ChangeItem, FeedItem, RaftNode};
 
-/// More entries than the log keeps. The log keeps one purge batch plus the entries for slow
-/// followers.
+/// The number of entries to write while the member is stopped. It is more than the log keeps, which
+/// is one purge batch plus the entries retained for slow followers.
 const AWAY_ENTRIES: usize = 1600;
 
 /// Proposes puts of incompressible values in batches, and waits until all are applied.
@@ -34,7 +34,8 @@ async fn purge_past(leader: &RaftNode, away: u64, bytes: usize) {
     fill(leader, AWAY_ENTRIES, bytes).await;
     let mut number = 0;
     while leader.log_range().start <= away {
-        // Keep writing, so that the housekeeper finds new entries at each check.
+        // Keep writing, so that the housekeeper (which flushes the store and purges the log) finds
+        // new entries at each check.
         number += 1;
         leader
             .propose(put(&format!("more-{number}"), "value"))
@@ -48,8 +49,8 @@ async fn first_leader(cluster: &Cluster) -> RaftNode {
     cluster.node(1).clone()
 }
 
-/// Three members. The third was stopped while the log still contained everything. Since then, the
-/// first entry that it lacks has been purged on the leader.
+/// Returns a three-member cluster in which member 3 needs a snapshot. Member 3 was stopped before
+/// any entry was purged. Since then, the leader has purged the first entry that member 3 lacks.
 async fn with_one_away(dir: &Path, value_bytes: usize) -> (Cluster, RaftNode, u64) {
     let mut cluster = Cluster::start(dir, 3);
     let leader = first_leader(&cluster).await;
@@ -192,7 +193,8 @@ fn feed_readers_are_notified_of_an_installed_snapshot() {
             }
         }
         while let ChangeItem::Next(_) = changes.next().await.unwrap() {}
-        // Changes after the snapshot arrive on the feed again, without a gap.
+        // After the installation, the feed (the stream of applied changes) resumes with the first
+        // change after the snapshot.
         leader.propose(put("after", "value")).await.unwrap();
         let last = leader.reads().view().revision();
         while seen < last {

@@ -132,8 +132,8 @@ impl FaultyFiles {
         *self.disk.watcher.lock() = Some(Arc::new(watcher));
     }
 
-    /// Calls `before` once, in the middle of the next read: after its offset is known and before
-    /// its bytes are read.
+    /// Calls `before` once, in the middle of the next read: after the reader has chosen the offset
+    /// and before the bytes are read.
     pub fn before_next_read(&self, before: impl FnOnce() + Send + 'static) {
         *self.disk.before_read.lock() = Some(Box::new(before));
     }

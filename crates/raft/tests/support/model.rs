@@ -12,7 +12,7 @@ use sternpost_raft::{
     types::{LogId, TypeConfig, Vote, log_id},
 };
 
-/// Reports when a call is durable.
+/// Reports when the changes made by a `Call` are durable.
 pub type Receiver = OneshotReceiverOf<TypeConfig, io::Result<()>>;
 
 /// One call on the log.

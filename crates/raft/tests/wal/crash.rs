@@ -229,8 +229,8 @@ proptest! {
     }
 }
 
-/// After an interrupted write, the same entry is sent again and written to the same place. The file
-/// still has intact records from the first attempt after that place, and they must not become valid
+/// After an interrupted write, the same entry is sent again and written to the same place. Further
+/// on, the file still has intact records from the interrupted write, and they must not become valid
 /// again. The test covers both a new log and a log that was reopened.
 #[test]
 fn rewriting_an_entry_does_not_revive_later_records() {
@@ -243,8 +243,8 @@ fn rewriting_an_entry_does_not_revive_later_records() {
             let now = scenario.states[1].clone();
             let (_, done) = now.call(&mut scenario.log, &some(3, 300)).await;
             done.unwrap().await.unwrap().unwrap();
-            // Simulate an interrupted write: damage either the durability mark or the first of the
-            // three records after it.
+            // Simulate an interrupted write: damage either the durability mark (the record that
+            // starts each write) or the first of the three records after that mark.
             let name = files_of(&files)[0].clone();
             let mut bytes = files.read(&name);
             let start = first_difference(&before.read(&name), &bytes);
@@ -267,8 +267,8 @@ fn rewriting_an_entry_does_not_revive_later_records() {
 /// A write is interrupted, because the process ends or because the sync fails. Then the power is
 /// cut at each possible moment of the next open, and again during the open after that. The log must
 /// not report any of these cases as damage. Once the log has opened successfully, everything in it
-/// must be durable. The risk is that the kernel considers the data written after a failed
-/// fdatasync, so a restart could mistake entries that are only in memory for durable ones.
+/// must be durable. The risk is that a failed fdatasync leaves the data in the page cache, marked
+/// as clean, so a restart could mistake entries that are only in memory for durable ones.
 #[test]
 fn a_power_cut_while_the_log_is_opened_again() {
     for bytes in [40, 900, 3000] {

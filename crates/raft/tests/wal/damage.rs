@@ -10,7 +10,8 @@ use crate::support::{
 use std::sync::Arc;
 use sternpost_raft::{Identity, LogStore, OpenError, WalOptions, wal::files::Files as _};
 
-/// The length of a segment's seal. `MARK_LEN` is the length of a durability mark.
+/// The length of a seal, the record that ends a segment. `MARK_LEN` is the length of a durability
+/// mark, the record that says how much of the log is synced.
 const SEAL_LEN: usize = 9;
 const MARK_LEN: usize = 37;
 

@@ -19,8 +19,8 @@ use sternpost_raft::{
     wal::files::Files as _,
 };
 
-/// A timeout that exceeds the writer's pause between two attempts on a full disk, even on a busy
-/// machine.
+/// How long to wait for the writer to retry on a full disk. This is longer than the writer's pause
+/// between two attempts, even on a busy machine.
 const SPACE_TIMEOUT: Duration = Duration::from_secs(20);
 
 async fn append(log: &mut LogStore, range: Range<u64>, bytes: usize) -> Receiver {
@@ -39,7 +39,8 @@ fn open_with_observer(files: &FaultyFiles) -> (LogStore, Arc<FatalObserver>) {
     (log, observer)
 }
 
-/// Runs a test twice: with the log of a voter that has peers, and with the log of a sole member.
+/// Runs a test twice: with the log of a voter that has peers, and with the log of a single-member
+/// cluster.
 fn with_and_without_peers(test: impl AsyncFn(FaultyFiles, LogStore, Arc<FatalObserver>)) {
     for alone in [false, true] {
         run(async {
@@ -120,7 +121,7 @@ fn a_failed_sync_fails_all_pending_appends() {
     });
 }
 
-/// Waits until this many more operations have failed because the disk is full.
+/// Waits until `more` additional operations have failed because the disk is full.
 fn wait_refused(files: &FaultyFiles, more: u64) {
     let until = files.refused() + more;
     while files.refused() < until {
@@ -158,8 +159,8 @@ fn a_full_disk_delays_appends_without_failing_them() {
     });
 }
 
-/// Fills the disk while the log has several segments, and purges the first ones. The purge record
-/// can't be written, because it is queued behind entries that are waiting for space.
+/// Fills the disk while the log has several segments, and purges the oldest segments. The purge
+/// record can't be written, because it is queued behind entries that are waiting for space.
 async fn purge_on_a_full_disk(files: &FaultyFiles, log: &mut LogStore) {
     append(log, 0..80, 500).await.await.unwrap().unwrap();
     files.set_full(true);

@@ -54,7 +54,8 @@ pub(super) fn change(
     Ok(Response::Empty)
 }
 
-/// Applies a change within the current entry. Every change also writes the status row.
+/// Applies a change within the current entry. Every change also writes the auth status row, which
+/// has the auth revision and the enabled flag.
 struct Edit<'t, 'w> {
     txn: &'t mut WriteTxn<'w>,
     index: u64,
@@ -237,7 +238,8 @@ impl Edit<'_, '_> {
         UserRecord {
             password_hash: match no_password {
                 true => Bytes::new(),
-                // Copies the hash, because the entry's bytes may be a slice of a larger buffer.
+                // Copy the hash. It may be a slice of a larger buffer, which a clone would keep
+                // alive.
                 false => Bytes::copy_from_slice(hash),
             },
             password_index: self.index,
@@ -291,8 +293,8 @@ fn without_role(user: &UserRecord, role: &str) -> Option<UserRecord> {
     Some(user)
 }
 
-/// Whether the range is valid for a permission: a single key, a non-empty
-/// range, or all keys from `key` on.
+/// Whether the range is valid for a permission: a single key, a non-empty range, or an open-ended
+/// range that starts at `key`.
 fn is_range(key: &[u8], range_end: &[u8]) -> bool {
     !key.is_empty() && (range_end.is_empty() || range_end == b"\0" || key < range_end)
 }

@@ -30,7 +30,7 @@ pub(super) fn admit(
         Verb::Put(request) => rights.put(request),
         Verb::DeleteRange(request) => Ok(rights.delete_range(request)?),
         Verb::Txn(request) => rights.txn(request),
-        // An expiry is proposed by the leader, not by a user.
+        // A lease expiry needs no check, because the leader proposes it, not a user.
         Verb::LeaseRevoke(revoke) if revoke.expired_in_term != 0 => Ok(()),
         Verb::LeaseRevoke(revoke) => rights.write_lease(LeaseId(revoke.id)),
         Verb::Auth(_) => Ok(rights.admin()?),

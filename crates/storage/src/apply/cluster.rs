@@ -50,7 +50,7 @@ pub(super) fn membership(
         writer.overlay.put_meta(&meta::removed(id), &[]);
     }
     writer.cluster.members = Arc::new(known);
-    // Copies the bytes, because the entry's buffer may be much larger.
+    // Copy the bytes, because a clone would keep the entry's whole buffer alive.
     writer.cluster.membership = Some(Bytes::copy_from_slice(bytes));
     txn.digest(DigestRecord::Membership(&cluster::without_names(stored)));
     txn.changed(StateChange::Members);
@@ -58,8 +58,8 @@ pub(super) fn membership(
     Ok(Response::Empty)
 }
 
-/// Stores the attributes that a member has published. Has no effect if that
-/// member is not, or no longer, in the cluster.
+/// Stores the attributes that a member has published. Has no effect if that member is not currently
+/// in the cluster.
 pub(super) fn attributes(txn: &mut WriteTxn<'_>, published: &MemberAttributes) -> Response {
     let id = MemberId(published.member_id);
     let writer = txn.writer();

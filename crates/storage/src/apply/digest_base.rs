@@ -1,4 +1,5 @@
-//! Resets the state digest to the same value on all members, so that they can compare it.
+//! Resets the state digest (a rolling checksum of all applied changes) to the same value on all
+//! members, so that they can compare their digests.
 
 use super::Response;
 use crate::{
@@ -14,8 +15,8 @@ use std::sync::Arc;
 /// authentication, because data migrated from etcd doesn't say which entries did that.
 ///
 /// `etcd_term` is the last term of the etcd log from which the leader's data was migrated. All
-/// members store the `etcd_term` of the first `DigestBase` entry, because that term identifies the
-/// etcd run that the data came from.
+/// members store the `etcd_term` of the first `DigestBase` entry, because that term identifies
+/// which run of etcd wrote the data.
 pub(super) fn begin(txn: &mut WriteTxn<'_>, index: u64, etcd_term: u64) -> Response {
     set_credential_indexes(txn, index);
     let revision = txn.revision();
@@ -47,7 +48,8 @@ pub(super) fn begin(txn: &mut WriteTxn<'_>, index: u64, etcd_term: u64) -> Respo
 fn set_credential_indexes(txn: &mut WriteTxn<'_>, index: u64) {
     txn.changed(StateChange::Auth);
     let writer = txn.writer();
-    // The auth revision stays at 1 until the first user or role is created.
+    // There is nothing to update: an auth revision of 1 means that no user or role was ever
+    // created.
     if writer.cluster.auth.status.revision <= 1 {
         return;
     }

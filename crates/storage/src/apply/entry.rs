@@ -21,7 +21,8 @@ pub struct Entry {
 /// The types of log entries.
 #[derive(Clone, Debug)]
 pub enum EntryPayload {
-    /// The first entry that a leader appends in its term. It only advances the applied mark.
+    /// The first entry that a leader appends in its term. Applying it only advances the position of
+    /// the last applied entry.
     Blank,
     /// A decoded command from a client or from the server.
     Command(Arc<Command>),

@@ -27,7 +27,8 @@ use crate::{
 use std::sync::Arc;
 use sternpost_proto::internal::{Command, command::Verb};
 
-/// The newest feature level that this version supports.
+/// The newest feature level that this version supports. A command's feature level is the version of
+/// the rules by which it must be applied.
 const FEATURE_LEVEL_MAX: u32 = 1;
 
 /// Applies one entry. A rejected command changes nothing.
@@ -37,7 +38,8 @@ pub(crate) fn entry(writer: &mut Writer, entry: &Entry) -> Result<Applied, Fault
         && writer.overlay.changes().len() > 0
         && txn::reads_old_revision(request)
     {
-        // Reads at an old revision see only the engine, so write the pending changes first.
+        // Reads at an old revision go straight to the storage engine, and would miss the buffered
+        // changes of earlier entries. So write those changes to the engine first.
         writer.write_out()?;
     }
     let mut txn = WriteTxn::begin(writer);
@@ -81,12 +83,14 @@ fn payload(txn: &mut WriteTxn<'_>, entry: &Entry) -> Result<Response, ReadError>
 }
 
 /// Whether the command is restricted to one term, but its entry belongs to a different term. Such a
-/// command must not be applied. The follower that proposed it may already have retried it. If the
-/// command concerns leases, a later leader may have renewed those leases.
+/// command must not be applied. The follower that proposed it may already have retried it in the
+/// new term, so it could be applied twice. Also, if the command concerns leases, a later leader may
+/// have renewed those leases.
 fn is_stale(command: &Command, term: u64) -> bool {
     let header = command.header.as_ref();
     let proposed = header.map_or(0, |header| header.proposed_in_term);
-    // Leaders running version 0.1 don't set `proposed_in_term` for a lease expiry.
+    // Leaders running version 0.1 don't set `proposed_in_term` for a lease expiry, so check
+    // `expired_in_term` too.
     let expired = match &command.verb {
         Some(Verb::LeaseRevoke(revoke)) => revoke.expired_in_term,
         _ => 0,

@@ -155,8 +155,8 @@ fn deletes_in_key_order_at_one_revision() {
     }
 }
 
-/// A large transaction prefetches the existing keys. Pending changes must take precedence over the
-/// prefetched data.
+/// A large transaction prefetches the existing keys. Pending changes (applied, but not yet written
+/// to the engine) must take precedence over the prefetched data.
 #[test]
 fn a_large_txn_sees_pending_changes_despite_prefetching() {
     let key = |number: usize| format!("key-{number:04}");

@@ -1,6 +1,6 @@
-//! Applies transactions. All conditions and checks use the state before the
-//! transaction. Then the operations of the chosen branches run in order, and
-//! each sees the changes of those before it.
+//! Applies transactions. All comparisons and validity checks use the state before the transaction.
+//! Then the operations of the chosen branches run in order, and each sees the changes of those
+//! before it.
 
 use super::{Response, kv};
 use crate::{

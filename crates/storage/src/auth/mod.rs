@@ -1,8 +1,8 @@
 //! Users, roles and permissions.
 //!
-//! [`AuthStore`] holds the users and roles at one point in time; each view has
-//! an `AuthStore` that is consistent with its data. [`Rights`] decides whether
-//! a user may execute a request. Both the apply code and readers use it.
+//! [`AuthStore`] holds the users and roles at one point in time; each view (read snapshot of the
+//! store) has an `AuthStore` that is consistent with its data. [`Rights`] decides whether a user
+//! may execute a request. Both the apply code and readers use it.
 //!
 //! Authentication is the server's task: it verifies passwords, tokens and
 //! certificates, and passes the result as an [`AuthInfo`]. Password hashes are
@@ -56,7 +56,7 @@ impl Default for AuthStore {
 }
 
 impl AuthStore {
-    /// Loads the users and roles from `meta`.
+    /// Loads the users and roles from the `meta` column family.
     pub(crate) fn load(read: &dyn Read) -> Result<Self, Fault> {
         let mut store = Self::default();
         if let Some(row) = get_owned(read, Family::Meta, meta::AUTH)? {
@@ -82,9 +82,9 @@ impl AuthStore {
         self.status.revision
     }
 
-    /// The index of the entry that last enabled authentication. Simple tokens
-    /// issued before that entry are invalid, and so are tokens issued before
-    /// the `password_index` of their user.
+    /// The index of the entry that last enabled authentication. Simple tokens issued before that
+    /// entry are invalid. So are tokens issued before the entry that last set their user's password
+    /// (`password_index`).
     pub fn enabled_index(&self) -> u64 {
         self.status.enabled_index
     }

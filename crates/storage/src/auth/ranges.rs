@@ -91,8 +91,8 @@ impl RangeEnd {
     }
 }
 
-/// Whether the sets together cover every key of the span. If the span is an empty range, only its
-/// start key must be covered.
+/// Whether the given sets of ranges together cover every key of `span`. If the span is an empty
+/// range, only its start key must be covered.
 pub(super) fn cover<'a>(
     sets: impl Iterator<Item = &'a KeyRanges> + Clone,
     span: KeySpan<'_>,

@@ -34,7 +34,8 @@ pub struct Rights<'a> {
 }
 
 impl<'a> Rights<'a> {
-    /// Creates the permissions from `auth`. `read` must be the state that `auth` belongs to.
+    /// Creates the permissions of `caller`. `read` and `auth` must show the store at the same point
+    /// in time.
     pub(crate) fn new(auth: &'a AuthStore, read: &'a dyn Read, caller: AuthInfo<'a>) -> Self {
         Self { auth, read, caller }
     }
@@ -150,9 +151,9 @@ impl<'a> Rights<'a> {
         }
     }
 
-    /// Checks the auth revision after this member has executed a Range or a
-    /// read-only Txn. As in etcd, the request is rejected if the token has a
-    /// different auth revision, even a newer one.
+    /// Checks the auth revision after this member has executed a Range or a read-only Txn. As in
+    /// etcd, the request is rejected if the token's auth revision differs from the store's, even if
+    /// the token's is newer.
     pub fn check_auth_revision(&self) -> Result<(), Rejection> {
         match self.caller.revision {
             0 => Ok(()),

@@ -49,7 +49,8 @@ impl Role {
             }
             _ => {
                 let insert_at = all.partition_point(|known| known.key <= permission.key);
-                // Copies the keys, because the entry's bytes may be a slice of a larger buffer.
+                // Copy the keys. They may be slices of a larger buffer, which a clone would keep
+                // alive.
                 let permission = Permission {
                     perm_type: permission.perm_type,
                     key: Bytes::copy_from_slice(&permission.key),

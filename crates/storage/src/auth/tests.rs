@@ -55,7 +55,8 @@ fn format(store: &Store) -> Option<Vec<u8>> {
     get_owned(store.view().snapshot(), Family::Meta, meta::FORMAT).unwrap()
 }
 
-/// An older version without authentication would ignore the users and give everyone access.
+/// If an older version that doesn't implement authentication could open the store, it would ignore
+/// the users and give everyone access.
 #[test]
 fn older_versions_refuse_a_store_with_users() {
     for mut store in Store::both() {

@@ -3,7 +3,7 @@
 use crate::schema::Family;
 use std::ops::Range;
 
-/// Puts and deletes in order, with all bytes in one buffer. The buffer is
+/// An ordered list of puts and deletes, whose keys and values share one buffer. The buffer is
 /// reused, so that a batch of log entries needs no allocation per row.
 #[derive(Debug, Default)]
 pub(crate) struct WriteBatch {

@@ -1,5 +1,5 @@
-//! An in-memory engine for simulations and for the model tests. Its ordered
-//! maps share their nodes with their snapshots. All data is lost when the
+//! An in-memory engine for simulations and for the model tests. It stores rows in copy-on-write
+//! ordered maps, so a snapshot shares tree nodes with the live data. All data is lost when the
 //! engine is dropped.
 
 use super::{Backend, EngineSizes, Read, Scan, WriteBatch};
@@ -43,7 +43,7 @@ struct State {
     families: [Rows; 4],
 }
 
-/// A snapshot, counted by its clone of `held`.
+/// A snapshot. It holds a clone of `Memory::held`, so that the engine can count its snapshots.
 struct MemorySnapshot {
     state: State,
     _held: Arc<()>,
@@ -293,8 +293,8 @@ impl Backend for Memory {
     }
 }
 
-/// A scan that looks up each row as the successor of the previous key. That is
-/// slower than an iterator, but the scan can own its map.
+/// A scan that looks up each row as the successor of the previous key. That is slower than an
+/// iterator, but it lets the scan own its map instead of borrowing it.
 struct MemoryScan {
     rows: Rows,
     until: Option<Vec<u8>>,

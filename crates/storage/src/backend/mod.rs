@@ -33,13 +33,14 @@ pub(crate) trait Read: Send + Sync {
     /// Passes the value of `key` to `found`, without copying it. Returns whether the key exists.
     fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, Fault>;
 
-    /// The header of a key's current version, if it is known without a lookup.
+    /// The header (revisions, version and lease) of a key's current version, if it is cached.
+    /// `None` means that the caller has to look the key up.
     fn cached_header(&self, _key: &[u8]) -> Option<Header> {
         None
     }
 
-    /// Returns a scan of the keys in `[from, until)`, positioned at the first
-    /// one. `None` means no upper bound.
+    /// Returns a scan of the keys in `[from, until)`, positioned at the first key. If `until` is
+    /// `None`, there is no upper bound.
     fn scan<'a>(
         &'a self,
         family: Family,
@@ -59,8 +60,8 @@ pub(crate) trait Read: Send + Sync {
         self.scan(family, from, until)
     }
 
-    /// Like [`Self::scan`], but doesn't evict other data from the block cache. Use it to read all
-    /// data once.
+    /// Like [`Self::scan`], but doesn't evict other data from the block cache. Use it for a single
+    /// pass over all data.
     fn scan_uncached<'a>(
         &'a self,
         family: Family,
@@ -143,11 +144,13 @@ pub(crate) trait Backend: Read {
 /// The sizes that an engine reports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct EngineSizes {
-    /// Live bytes of the column families `log`, `ver` and `meta`, including memtables.
+    /// Live bytes of the column families `log` (the history of events), `ver` (the index of older
+    /// versions) and `meta`, including memtables.
     pub data_bytes: u64,
     /// An estimate of `data_bytes` without the deleted rows.
     pub data_in_use_bytes: u64,
-    /// Live bytes of the column family `cur`, including memtables.
+    /// Live bytes of the column family `cur` (a copy of each key's current version), including
+    /// memtables.
     pub current_copy_bytes: u64,
     /// The total size of all files.
     pub disk_bytes: u64,

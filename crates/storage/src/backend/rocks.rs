@@ -314,9 +314,9 @@ impl Backend for Rocks {
     fn sizes(&self) -> Result<EngineSizes, Fault> {
         let database = &self.database;
         let memtables = database.sum(&DATA, properties::CUR_SIZE_ALL_MEM_TABLES)?;
-        // Counts only live files, because the total size would include files
-        // that only old views use. Garbage in blob files isn't counted, because
-        // it is reclaimed automatically.
+        // Count only live files, because the total size would include files that are kept only for
+        // old snapshots. Garbage in blob files isn't counted, because it is reclaimed
+        // automatically.
         let (blobs, dead_blobs) = database.blobs()?;
         let data_bytes = memtables
             + database.sum(&DATA, properties::LIVE_SST_FILES_SIZE)?
@@ -409,7 +409,7 @@ impl Read for RocksSnapshot {
     ) -> Result<Box<dyn Scan + 'a>, Fault> {
         let mut options = ReadOptions::default();
         options.set_snapshot(&self.snapshot);
-        // 0 means no limit.
+        // RocksDB treats a `deleted_max` of 0 as no limit.
         options.set_max_skippable_internal_keys(deleted_max);
         self.database.scan(options, family, from, until)
     }

@@ -16,7 +16,7 @@ const MANIFEST_HINT: (&str, &str) = ("  The file ", " may be corrupted.");
 const ADVICE: &str = "Put the original files back, or restore this member from a snapshot, or remove it \
     from the cluster and add it again with an empty data directory";
 
-/// Converts an error.
+/// Converts a RocksDB error to a `Fault`.
 pub(super) fn fault(error: rocksdb::Error) -> Fault {
     classify(error.into_string())
 }
@@ -38,9 +38,9 @@ fn classify(mut text: String) -> Fault {
     Fault::Backend(text)
 }
 
-/// Like [`fault`], but adds the directory of the store if the error doesn't
-/// name a file in that directory. This happens when a store is opened, and when
-/// RocksDB reports only "a directory".
+/// Like [`fault`], but adds the directory of the store if the error doesn't name a file in that
+/// directory. Errors can lack that path while a store is being opened, and when RocksDB's message
+/// says only "a directory".
 pub(super) fn fault_in(store: &Path, error: rocksdb::Error) -> Fault {
     fault_of_text(store, error.into_string())
 }
@@ -87,8 +87,8 @@ pub(super) fn check_current(store: &Path) -> Result<(), Fault> {
 mod tests {
     use super::*;
 
-    /// When RocksDB opens a damaged store, it blames the manifest, whichever file is damaged. The
-    /// message must name the right file and tell the operator what to do.
+    /// When RocksDB opens a damaged store, it blames the manifest, even if another file is damaged.
+    /// Our message must name the right file and tell the operator what to do.
     #[test]
     fn corruption_errors_name_the_file_and_the_remedy() {
         let mismatch = "Corruption: block checksum mismatch in /d/000102.sst offset 26240";

@@ -18,17 +18,19 @@ const MEMTABLE_BYTES_MAX: usize = 64 << 20;
 /// slows writes down at the second-to-last memtable and stops them at the last. The memtables
 /// before these two must be able to absorb one second of writes while the disk is busy.
 const BUFFERS_MAX: i32 = 6;
-/// `ver` and `meta` have small rows, so their memtable size is the configured size divided by these
-/// numbers.
+/// The families `ver` (the index of older versions) and `meta` have small rows, so their memtable
+/// size is the configured size divided by these numbers.
 const VER_BUFFER_DIVISOR: usize = 2;
 const META_BUFFER_DIVISOR: usize = 4;
 /// Memtables grow in steps of this size, the smallest that RocksDB accepts. The steps must be small
-/// because dbSize includes memtables. In tests, etcd's users configure quotas of only a few pages,
-/// and a new member must accept its first keys even then.
+/// because memtables count towards dbSize, and so towards the quota. Tests written for etcd set
+/// quotas of only a few pages, and a new member must accept its first keys even with such a quota.
 const ARENA_BLOCK_BYTES: usize = 4 << 10;
-/// `cur` isn't part of dbSize, so its memtable may grow in larger steps.
+/// The family `cur` (the current version of each key) isn't part of dbSize, so its memtable may
+/// grow in larger steps.
 const CUR_ARENA_BLOCK_BYTES: usize = 64 << 10;
-/// The history is read sequentially, so its blocks may be large.
+/// The family `log`, which holds the history of events, is read sequentially, so its blocks may be
+/// large.
 const LOG_BLOCK_BYTES: usize = 32 << 10;
 /// The other families are mostly read by point lookups.
 const BLOCK_BYTES: usize = 4 << 10;
@@ -56,10 +58,10 @@ const TRASH_RATIO_MAX: f64 = 2.0;
 const LEVEL_BASE_BYTES: u64 = 128 << 20;
 const BYTES_PER_SYNC: u64 = 1 << 20;
 /// The rate limit for compaction reads, which indirectly limits compaction writes too. Flushes must
-/// not be limited, because puts wait for them. They read nothing, so this limit doesn't affect
+/// not be limited, because puts wait for them. Flushes read no files, so this limit doesn't affect
 /// them. The rate is fixed, because RocksDB's auto-tuned limiter would slow down a defragmentation
-/// and stall a burst of puts. That limiter starts at a twentieth of the maximum, and grows by a
-/// twentieth every ten seconds.
+/// and stall a burst of puts. The auto-tuned limiter starts at a twentieth of the maximum, and
+/// grows by a twentieth every ten seconds.
 const COMPACTION_BYTES_PER_SEC: i64 = 64 << 20;
 /// The limiter is refilled in small increments, so that compactions never occupy the disk for long.
 const COMPACTION_REFILL_US: i64 = 10_000;
@@ -102,7 +104,7 @@ pub(super) fn database(storage: &StorageOptions, cache: &Cache) -> Options {
 /// database is opened.
 pub fn start_engine_threads() {
     let Ok(mut env) = Env::new() else {
-        // The error is reported later, when a database is opened.
+        // Ignore the error. It is reported later, when a database is opened.
         return;
     };
     env.set_high_priority_background_threads(1);
@@ -199,7 +201,8 @@ fn one_family(family: Family, options: &StorageOptions, cache: &Cache) -> Option
             family_options.set_blob_compression_type(DBCompressionType::Lz4);
         }
         Family::Cur => {
-            // Every put looks up its key, and most keys aren't in a memtable.
+            // Add a Bloom filter to the memtable, because every put looks up its key, and most keys
+            // aren't in a memtable.
             family_options.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM_RATIO);
             family_options.set_memtable_whole_key_filtering(true);
         }
@@ -225,7 +228,7 @@ fn table(family: Family, cache: &Cache) -> BlockBasedOptions {
     table.set_cache_index_and_filter_blocks_with_high_priority(true);
     table.set_top_level_index_pinning_tier(BlockBasedTablePinningTier::FlushAndSimilar);
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
-    // Lookups of missing keys are frequent only in `cur`.
+    // Only `cur` gets a filter, because lookups of missing keys are rare in the other families.
     if family == Family::Cur {
         table.set_bloom_filter(BLOOM_BITS_PER_KEY, false);
         table.set_partition_filters(true);

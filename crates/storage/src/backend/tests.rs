@@ -183,8 +183,8 @@ fn a_defragmentation_leaves_files_without_garbage_alone() {
     for family in [Family::Cur, Family::Log, Family::Ver] {
         write_file(&backend, family, 0..1000, Some(1));
     }
-    // Overwrite `cur` so that the defragmentation rewrites it. Only a rewrite moves the files of
-    // `cur` to the bottommost level.
+    // Overwrite the rows of the column family `cur` so that the defragmentation rewrites it. Only a
+    // rewrite moves the files of `cur` to the bottommost level.
     write_file(&backend, Family::Cur, 0..1000, Some(1));
     backend.compact_files().unwrap();
     let before = backend.file_names();
@@ -258,7 +258,7 @@ fn deleted_large_values_are_reclaimed_without_a_defragmentation() {
         write_large(&backend, eight * 8 + 1..eight * 8 + 8, None);
     }
     backend.flush().unwrap();
-    // An automatic compaction detects the garbage.
+    // Wait for an automatic compaction, after which RocksDB counts the deleted values as garbage.
     let has_garbage = (0..3000).any(|_| {
         std::thread::sleep(Duration::from_millis(10));
         backend.needs_blob_gc().unwrap()

@@ -11,8 +11,8 @@ use crate::{
 };
 
 /// Returns two logs with one entry each. The next write of the first log goes to the active
-/// segment, and that of the second begins a new segment. Each log is paired with the name that a
-/// fatal error would use for that write.
+/// segment, and the next write of the second log begins a new segment. Each log is paired with the
+/// operation name that the error message contains if that write fails.
 fn logs_before_each_kind_of_write() -> [(TestLog, &'static str); 2] {
     [(SEGMENT_BYTES / 2, "write"), (0, "begin")].map(|(remaining, operation)| {
         let log = TestLog::new();
@@ -28,7 +28,8 @@ fn a_write_is_retried_if_the_disk_or_a_quota_is_full() {
         for (log, operation) in logs_before_each_kind_of_write() {
             log.disk.state().write_error = Some(kind);
             log.append(1, 10);
-            // A new purge makes the writer try again without a pause.
+            // Queue a purge, so that the writer retries the failed write at once instead of
+            // waiting.
             log.wal.purge(log_id(1, 0)).unwrap();
             assert!(log.wal.turn(), "{operation}: {kind}");
             assert_eq!(log.disk.state().write_error, None);
@@ -143,7 +144,8 @@ fn the_unwritten_part_of_a_batch_stays_in_the_cache() {
     shared.inner.lock().tail.set_cache_bytes_max(0);
     log.disk.state().free_bytes = Some(0);
     log.append(10, 500);
-    // A closing log stops after the first segment, instead of waiting for space.
+    // Because the log is closing, the writer stops when the first segment is full, instead of
+    // waiting for disk space.
     log.wal.close();
     assert!(!log.wal.turn());
     let written = shared.inner.lock().index.marks.end();
@@ -155,7 +157,7 @@ fn the_unwritten_part_of_a_batch_stays_in_the_cache() {
 #[test]
 fn damage_to_the_last_entry_of_a_closed_log_is_not_mistaken_for_a_torn_write() {
     let log = TestLog::new();
-    // Leave just enough space in the segment for the final durability mark.
+    // Leave just enough space in the segment for the durability mark that is written at close.
     log.append_leaving(MARK_LEN as u64);
     assert!(log.wal.turn());
     log.wal.close();

@@ -35,7 +35,7 @@ impl Committed {
         &self.log
     }
 
-    /// The membership in force at the entry.
+    /// The membership that is in effect at log index `index`.
     pub fn membership_at(&self, index: u64) -> Option<&Membership> {
         let (_, membership) = self.memberships.range(..=index).next_back()?;
         Some(membership)
@@ -70,7 +70,8 @@ impl Committed {
             return Ok(before..before);
         }
         if from > before {
-            // The log begins after all entries seen so far, so there is nothing to compare with.
+            // This member's log starts after the end of the recorded log, so the two logs have no
+            // entries in common to compare.
             return Ok(before..before);
         }
         *seen = committed;

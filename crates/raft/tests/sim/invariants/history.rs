@@ -1,5 +1,6 @@
-//! All members write the same history of keys. Each value is written at most once, which shows that
-//! no command is applied twice.
+//! All members write the same history of keys. Clients never put the same value twice, so the
+//! checker also requires that each value appears at most once. A repeated value would mean that a
+//! command was applied twice.
 
 use super::Checked;
 use std::collections::BTreeMap;

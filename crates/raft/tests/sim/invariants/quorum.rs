@@ -22,8 +22,8 @@ pub fn check(members: &Members, committed: &Committed, fresh: Range<u64>) -> Che
         // Every initial member has the bootstrap entry from the start.
         let sound = index == 0
             || committed.membership_at(index).is_some_and(majority)
-            // A membership takes effect once it is in the leader's log, so a majority of a later
-            // membership is also enough.
+            // A membership takes effect once it is in the leader's log, so it is also enough if the
+            // entry is durable on a majority of the voters of a later membership.
             || committed.membership().is_some_and(majority)
             || uncommitted_memberships(members, committed).iter().any(majority);
         if !sound {

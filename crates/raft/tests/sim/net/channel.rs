@@ -159,7 +159,7 @@ impl Channel {
     }
 }
 
-/// Sends requests while the window has space.
+/// Sends a stream's requests. Waits whenever `WINDOW` messages are in flight.
 async fn pump<A: Message>(
     net: Net,
     caller: Caller,

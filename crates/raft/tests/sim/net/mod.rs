@@ -28,7 +28,7 @@ const STUCK_TIMEOUT: u64 = 2_000_000;
 /// How often a stuck stream tries again, in microseconds.
 const STUCK_RETRY_INTERVAL: u64 = 50_000;
 
-/// The calls of the service `Peer` that are simulated.
+/// The simulated methods of the gRPC service `Peer`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Method {
     Append,
@@ -58,7 +58,8 @@ enum Content {
 
 #[derive(Clone, Debug)]
 struct Packet {
-    /// Identifies the caller and the callee. A response packet has the same value as its request.
+    /// Identifies the caller and the callee. The two are not swapped in a response: it has the same
+    /// value as its request.
     caller: Caller,
     call: u64,
     content: Content,

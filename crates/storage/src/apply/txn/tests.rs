@@ -16,7 +16,8 @@ use std::{
 };
 use sternpost_proto::internal::command::Verb;
 
-/// An in-memory engine that counts all writes, and the lookups in the column family `cur`.
+/// An in-memory engine that counts all writes, and the lookups in the column family `cur` (the
+/// current version of each key).
 #[derive(Default)]
 struct CountingBackend {
     memory: Memory,

@@ -1,19 +1,20 @@
 //! Reclaims the space of deleted rows on request.
 //!
-//! Compactions are rate-limited, so the duration of a defragmentation depends on how many files it
-//! reads. It removes all garbage from the column families that count towards the quota. Of these,
-//! `meta` is small and is always rewritten, while `log` and `ver` are rewritten only if they
-//! contain garbage. `cur` doesn't count towards the quota, and is rewritten only if much of it is
-//! garbage.
+//! RocksDB's compactions are rate-limited, so a defragmentation is faster the fewer files it reads.
+//! A defragmentation removes all garbage from the three column families that count towards the
+//! quota. `meta` is small and is always rewritten. `log` (the history of events) and `ver` (the
+//! index of older versions) are rewritten only if they contain garbage. The fourth family, `cur`
+//! (the current version of each key), doesn't count towards the quota, and is rewritten only if
+//! much of it is garbage.
 
 use super::{Database, fault};
 use crate::{error::Fault, schema::Family};
 use rocksdb::{BottommostLevelCompaction, CompactOptions, properties};
 
-/// `cur` is rewritten if at least 1/N of its bytes are in files that overlap older files. After
-/// automatic compactions, that share is about 1/10.
+/// `cur` is rewritten if at least 1/N of its bytes are in files that overlap older files, where N
+/// is this constant. After automatic compactions, that share is about 1/10.
 const REPLACED_BYTES_DIVISOR: u64 = 4;
-/// `cur` is also rewritten if at least 1/N of its rows are tombstones.
+/// `cur` is also rewritten if at least 1/N of its rows are tombstones, where N is this constant.
 const TOMBSTONE_DIVISOR: u64 = 64;
 
 /// The number of rows in the files of a family.
@@ -46,8 +47,8 @@ impl Database {
         self.reporting_errors(|| self.rewrite_large_values())
     }
 
-    /// Runs `compact`, and fails if RocksDB has counted a background error in the meantime. Manual
-    /// compactions don't return their errors.
+    /// Runs `compact`, and fails if RocksDB has counted a background error in the meantime. This
+    /// check is needed because manual compactions don't return their errors.
     fn reporting_errors(&self, compact: impl FnOnce() -> Result<(), Fault>) -> Result<(), Fault> {
         // RocksDB counts background errors for the whole database, under its default family.
         let errors = || {

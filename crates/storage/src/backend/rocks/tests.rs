@@ -165,7 +165,8 @@ fn a_limited_scan_reports_that_it_stopped_among_deleted_rows() {
     }
 }
 
-/// Stalls writes by lowering a limit on the number of level-0 files to one.
+/// Returns a database whose writes are stalled. `limit` names a RocksDB option that limits the
+/// number of level-0 files; this function sets it to one.
 fn stalled_by(limit: &str) -> Manual {
     let manual = Manual::new();
     // RocksDB ignores the limits while automatic compactions are disabled. One file is too few to
@@ -211,8 +212,8 @@ fn try_write_does_not_mistake_an_error_for_a_stall() {
     assert!(matches!(written, Err(Fault::Backend(_))), "{written:?}");
 }
 
-/// The housekeeper uses `unflushed_bytes` to decide when to flush, in order to limit memory use.
-/// Small rows take several times their own size in a memtable.
+/// The raft node's housekeeper task uses `unflushed_bytes` to decide when to flush, in order to
+/// limit memory use. Small rows take several times their own size in a memtable.
 #[test]
 fn unflushed_bytes_approximate_the_memory_of_small_rows() {
     let manual = Manual::new();
@@ -242,7 +243,8 @@ fn a_little_garbage_needs_no_blob_gc_but_can_be_reclaimed() {
     assert_eq!(kept, Some(noise(LARGE_VALUE_BYTES, 1)));
 }
 
-/// Blob garbage collection copies all live values, so it must free at least as much as it copies.
+/// Blob garbage collection copies all live values, so it runs only when it would free at least as
+/// many bytes as it copies.
 #[test]
 fn blob_gc_waits_until_half_of_the_large_values_are_garbage() {
     let manual = Manual::new();
@@ -346,7 +348,8 @@ fn families_with_small_rows_have_smaller_memtables() {
         memtable_capacity(&options(directory.path()), family)
     });
     assert!(log > ver && ver > meta, "{log} {ver} {meta}");
-    // When one memtable is full, all families are flushed, so no memtable may be tiny.
+    // When one memtable is full, all families are flushed, so a tiny memtable for one family would
+    // cause frequent flushes of all families.
     assert!(meta > log / 8, "{log} {meta}");
 }
 
