@@ -75,7 +75,7 @@ impl Bundle {
         &self.subjects
     }
 
-    /// The certificates with one of these subjects.
+    /// The trusted certificates whose subject is one of `subjects`.
     pub fn named(&self, subjects: &[&[u8]]) -> Vec<Certificate<'_>> {
         let named = self.all.iter();
         let named = named.filter(|one| subjects.contains(&one.subject.as_slice()));

@@ -1,5 +1,5 @@
 //! Buffers a client's first TLS records, so that an invalid server name in them can be masked
-//! before rustls reads them (see `hello`).
+//! (hidden from rustls, which would reject it). The module `hello` does the masking.
 
 use super::hello::{HANDSHAKE, RECORD_HEADER_BYTES, mask};
 use std::{

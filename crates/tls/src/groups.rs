@@ -7,9 +7,10 @@ use rustls::{
     ffdhe_groups::FfdheGroup,
 };
 
-/// Groups for which nearly every client sends a key share in its first message. `FALLBACK` is
-/// disabled for these clients, because rustls would otherwise prefer its P-384 to most of the
-/// groups listed here. P-384 takes three times as much CPU time and needs an extra round trip.
+/// Groups for which nearly every client sends a key share in its first message. If a client
+/// supports one of them, the `FALLBACK` groups are disabled for it. Otherwise rustls would choose
+/// P-384, a fallback group, over most of the groups listed here. P-384 takes three times as much
+/// CPU time and needs an extra round trip.
 pub const PREFERRED: [&dyn SupportedKxGroup; 3] = [
     kx_group::X25519MLKEM768,
     kx_group::X25519,

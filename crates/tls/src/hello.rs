@@ -27,8 +27,8 @@ const MESSAGE_HEADER_BYTES: usize = 4;
 /// Length of the version and the random bytes at the start of a `ClientHello`.
 const HELLO_START_BYTES: usize = 34;
 
-/// Masks the server name if the record is one complete `ClientHello` with a name that only rustls
-/// rejects. Returns whether the name was masked.
+/// Masks the server name if the record is one complete `ClientHello` with a name that Go accepts
+/// but rustls rejects. Returns whether the name was masked.
 pub fn mask(record: &mut [u8]) -> bool {
     let found = record
         .get(RECORD_HEADER_BYTES..)
@@ -104,8 +104,8 @@ fn list<const LENGTH_BYTES: usize>(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     rest.split_at_checked(length)
 }
 
-/// The position of the extension type to replace, if the server name is one that only rustls
-/// rejects.
+/// The position of the extension type to replace, if the server name is one that Go accepts but
+/// rustls rejects.
 fn masked_at(message: &[u8]) -> Option<Range<usize>> {
     let mut found = None;
     for extension in extensions(message)? {

@@ -55,12 +55,13 @@ pub struct AcceptedTls<S> {
 }
 
 impl TlsAcceptor {
-    /// Accepts clients.
+    /// Creates an acceptor for connections from clients. If `checks_address` is true, a client
+    /// certificate must be valid for the caller's IP address.
     pub fn of_clients(reloader: Arc<TlsReloader>, checks_address: bool) -> Self {
         Self::of(Side::Clients, reloader, checks_address)
     }
 
-    /// Accepts other members.
+    /// Creates an acceptor for connections from other members.
     pub fn of_members(reloader: Arc<TlsReloader>, checks_address: bool) -> Self {
         Self::of(Side::Members, reloader, checks_address)
     }
@@ -131,7 +132,7 @@ impl TlsAcceptor {
         };
         // The client sends the last message of a handshake, and the server sends no reply that
         // could carry the TCP acknowledgement. Acknowledge the message now, because many clients'
-        // kernels hold back the first request until then.
+        // kernels hold back the first request until the acknowledgement arrives.
         stream.get_ref().0.acknowledge();
         let presented = stream.get_ref().1.peer_certificates();
         let Some(presented) = presented.and_then(<[_]>::first) else {

@@ -20,7 +20,7 @@ pub trait Socket: AsyncRead + AsyncWrite + Send + Unpin + Sized + 'static {
     /// Registers the socket with the current runtime.
     fn moved_here(self) -> io::Result<Self>;
 
-    /// Acknowledges received data immediately.
+    /// Sends the TCP acknowledgement for received data immediately.
     fn acknowledge(&self);
 }
 
@@ -69,7 +69,8 @@ impl<S: Socket> MovableSocket<S> {
         }
     }
 
-    /// Whether the server name in the last `ClientHello` was masked.
+    /// Whether the server name in the last `ClientHello` was masked, which hides it from rustls
+    /// because rustls would reject it.
     pub fn is_masked(&self) -> bool {
         self.first.as_ref().is_some_and(|first| first.is_masked())
     }
@@ -80,7 +81,7 @@ impl<S: Socket> MovableSocket<S> {
         Ok(())
     }
 
-    /// Acknowledges received data immediately.
+    /// Sends the TCP acknowledgement for received data immediately.
     pub fn acknowledge(&self) {
         if let Some(socket) = &self.socket {
             socket.acknowledge();

@@ -36,7 +36,7 @@ pub struct TlsDialer {
     /// Whether to skip ALPN, so that the server speaks HTTP/1.
     is_http1: bool,
     reloader: Arc<TlsReloader>,
-    /// The name that server certificates must have, if it differs from the host in the URL.
+    /// The name that server certificates must be valid for. `None` means the host in the URL.
     name: Option<String>,
     /// The local address; `None` lets the system choose.
     from: Option<IpAddr>,

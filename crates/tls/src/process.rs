@@ -60,8 +60,9 @@ impl Tls {
 /// The dialer for connections to other members.
 ///
 /// If DNS discovery is used with the operating system's CA certificates, every member's certificate
-/// must be valid for the discovery domain, as in etcd. Otherwise, an attacker who can change SRV
-/// records could redirect members to any host for which the attacker holds a valid certificate.
+/// must be valid for the discovery domain, as in etcd. Without this rule, an attacker who can
+/// change SRV records could redirect members to any host for which the attacker holds a valid
+/// certificate.
 fn outgoing(config: &Config, members: Arc<TlsReloader>) -> TlsDialer {
     let outgoing = TlsDialer::new(members).bound_to(config.member_address());
     let domain = &config.discovery_srv;
@@ -75,8 +76,8 @@ fn encrypted(urls: &[Url]) -> Option<&Url> {
     urls.iter().find(|url| url.scheme.is_tls())
 }
 
-/// Opens the TLS files for clients, if a client or metrics URL uses TLS. Otherwise the files aren't
-/// read, so invalid ones cause no error.
+/// Opens the TLS files for clients, if a client or metrics URL uses TLS. If no such URL does, the
+/// files aren't read, so invalid files cause no error.
 fn open_clients(config: &Config, suites: Suites) -> Result<Option<Arc<TlsReloader>>, String> {
     warn_ignored(config);
     let urls = [&config.listen_client_urls, &config.listen_client_http_urls];

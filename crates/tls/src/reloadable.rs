@@ -95,7 +95,8 @@ impl<T> ReloadableFiles<T> {
         let made = read(&self.sources).and_then(|files| {
             seen.digest = digest(&files);
             if seen.digest == self.seen.digest {
-                // The contents haven't changed, so an earlier error still applies.
+                // The files contain what they did at the last read. If parsing failed then, return
+                // that error again.
                 return self.seen.error.clone().map_or(Ok(None), Err);
             }
             (self.make)(&self.sources, &files).map(Some)
@@ -123,8 +124,8 @@ impl<T> ReloadableFiles<T> {
 }
 
 impl LastRead {
-    /// Must be called before the files are read, so that the next check detects a change made
-    /// between this call and the read.
+    /// Records the current metadata of the files. Must be called before the files are read, so that
+    /// the next check detects a change made between this call and the read.
     fn stamped(sources: &[Source]) -> Self {
         let stamps: Vec<_> = sources.iter().map(Stamp::of).collect();
         Self {

@@ -116,8 +116,8 @@ fn reload(
     shared: &ReloaderState,
     expires: Option<&IntGauge>,
 ) {
-    // Generating the first random bytes in a process takes 100 ms. Generate them here, so that the
-    // first handshake doesn't block its thread.
+    // Generating the first random bytes in a process takes 100 ms. Generate them here, so that this
+    // delay doesn't block the thread of the first handshake.
     let _ = aws_lc_rs::rand::fill(&mut [0]);
     while let Ok(first) = receiver.recv() {
         *shared.busy_since.lock() = Some(Instant::now());

@@ -1,9 +1,10 @@
 //! Certificate revocation lists. As in etcd, a certificate is looked up by its serial number alone,
 //! and neither the signature nor the age of the list is checked.
 //!
-//! A chain can include a trusted CA that the client did not send, so the CAs in the bundle are also
-//! checked against the list. Such a CA only counts as revoked if the list comes from the CA's
-//! issuer, because a root may have the same serial number as a revoked leaf.
+//! A chain can include a trusted CA that the client did not send, so the trusted CA certificates
+//! are also checked against the list. Such a CA counts as revoked only if the list comes from the
+//! CA's issuer. Without this condition, a root that has the same serial number as a revoked leaf
+//! would count as revoked too.
 
 use super::{source::Source, x509::Certificate};
 use rustls::pki_types::{CertificateRevocationListDer, pem::PemObject as _};

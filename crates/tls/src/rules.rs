@@ -136,8 +136,8 @@ fn tls13_signature(
     verify_tls13_signature_with_raw_key(message, &key, signed, algorithms)
 }
 
-/// Converts the handshake messages that rustls saw back to those that the client sent (see
-/// `hello`).
+/// Converts the handshake messages that rustls saw back to those that the client sent. They differ
+/// if the module `hello` has hidden a server name that rustls would reject.
 pub type RestoreMessages = fn(&[u8]) -> Cow<'_, [u8]>;
 
 /// Verifies client certificates.
@@ -145,7 +145,8 @@ pub type RestoreMessages = fn(&[u8]) -> Cow<'_, [u8]>;
 pub struct ClientVerifier {
     /// Trust settings.
     pub trust: Trust,
-    /// Restores the messages that a client has signed in TLS 1.2.
+    /// Restores the handshake messages as the client sent them. In TLS 1.2, the client's signature
+    /// covers these messages.
     pub sent: RestoreMessages,
 }
 

@@ -56,8 +56,8 @@ impl Files {
         let (server_cert, mut client_cert) =
             (pair(&settings.server_cert)?, pair(&settings.client_cert)?);
         if settings.side == Side::Clients {
-            // The certificate for outgoing connections is unused, since the server never connects
-            // to clients. Its files must still be valid, as in etcd.
+            // On the client side, the certificate for outgoing connections is unused, since the
+            // server never connects to clients. Its files must still be valid, as in etcd.
             client_cert = None;
         }
         Ok(Self {
@@ -142,8 +142,9 @@ pub struct State {
 const VALIDATED: &str = "versions and suites fit together";
 
 impl State {
-    /// The configuration for a client with this `ClientHello`; `None` without a certificate.
-    /// Clients with a masked server name are rare, so their configuration is built on demand.
+    /// The configuration for a client with this `ClientHello`; `None` if the server has no
+    /// certificate. `is_masked` means that the client's server name was hidden from rustls, which
+    /// would reject it. Such clients are rare, so their configuration is built on demand.
     pub fn incoming(&self, hello: &ClientHello<'_>, is_masked: bool) -> Option<Arc<ServerConfig>> {
         let is_preferred = hello.named_groups().is_none_or(has_preferred);
         if is_masked {

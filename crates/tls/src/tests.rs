@@ -164,7 +164,8 @@ async fn names_must_fit_the_address_on_both_sides() {
     assert!(refused.contains("127.0.0.1"), "{refused}");
     good.peer_skip_client_san_verification = true;
     assert_eq!(outcome(&odd, &good).await, Ok("odd".to_owned()));
-    // A certificate without names is valid for callers, but not for servers.
+    // A certificate without subject alternative names is accepted from a caller, but not from a
+    // server.
     assert!(pki.caller(|params| params.subject_alt_names.clear()).await);
 }
 
@@ -176,7 +177,7 @@ async fn only_allowed_names_are_accepted() {
     let mut strict = two.clone();
     strict.peer_cert_allowed_cn = list(&["one", "three"]);
     assert_eq!(outcome(&one, &strict).await, Ok("one".to_owned()));
-    // The rule applies to outgoing connections, too.
+    // The list of allowed names applies to outgoing connections, too.
     assert!(outcome(&strict, &two).await.is_err());
     strict.peer_cert_allowed_hostname = list(&["localhost"]);
     assert!(
@@ -223,7 +224,8 @@ async fn certificates_that_only_go_accepts_are_accepted() {
     let is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     assert!(pki.caller(|params| params.is_ca = is_ca).await);
     let fixture = |name: &str| Path::new("src/fixtures").join(name);
-    // A certificate of version 1 has no names, so it is valid for callers only.
+    // An X.509 version 1 certificate has no subject alternative names, so it is accepted from a
+    // caller but not from a server.
     let files = [fixture("version1.crt"), fixture("version1.key")];
     let both = pki.path().join("both.crt");
     let old = fs::read_to_string(fixture("version1-ca.crt")).unwrap();

@@ -1,5 +1,6 @@
-//! Dedicated threads for TLS handshakes. A signature takes up to a millisecond. On a shared thread,
-//! it would delay replication and the requests of other connections.
+//! Dedicated threads for TLS handshakes. Computing a handshake's signature takes up to a
+//! millisecond. On a shared thread, that would delay replication and the requests of other
+//! connections.
 
 use super::settings::Side;
 use std::{

@@ -1,6 +1,7 @@
-//! Signatures and hashes for connections whose server name was masked (see `hello`). rustls only
-//! sees the modified message, but the client has signed and hashed the original one. So this module
-//! restores the original message before it is signed or hashed.
+//! Signatures and hashes for connections whose server name was masked: the module `hello` modified
+//! the `ClientHello` to hide a name that rustls would reject. rustls sees only the modified
+//! message, but the client has signed and hashed the original one. So this module restores the
+//! original message before it is signed or hashed.
 
 use super::hello::original;
 use rustls::{

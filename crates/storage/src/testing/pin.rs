@@ -1,4 +1,4 @@
-//! Checks that a view doesn't change while it is in use.
+//! Checks that a view (a read-only snapshot of the store) doesn't change while it is in use.
 
 use super::{auth, wire::no_fault};
 use crate::read::{HashKv, HashTask, ReadView};

@@ -1,4 +1,5 @@
-//! Checks that encoding a response directly gives the same result as building a protobuf message.
+//! Checks direct encoding, in which a read writes the protobuf bytes of its response without
+//! building a message first. The bytes must decode to the message that the ordinary read returns.
 
 use crate::{
     error::{Fault, ReadError, Rejection},
@@ -50,7 +51,7 @@ fn encoded<T: Message + Default>(
     Ok(T::decode(message).expect("an answer can be decoded"))
 }
 
-/// Returns the response or the rejection. A fault fails the test.
+/// Returns the response or the rejection. Panics on a storage fault, which fails the test.
 pub(super) fn answer<T>(result: Result<T, ReadError>) -> Result<T, Rejection> {
     match result {
         Ok(answer) => Ok(answer),
@@ -59,7 +60,7 @@ pub(super) fn answer<T>(result: Result<T, ReadError>) -> Result<T, Rejection> {
     }
 }
 
-/// Returns the result of a read. A fault fails the test.
+/// Returns the result of a read. Panics on a storage fault, which fails the test.
 pub(super) fn no_fault<T>(result: Result<T, Fault>) -> T {
     result.unwrap_or_else(|fault| panic!("the store failed: {fault}"))
 }

@@ -32,7 +32,8 @@ const SETUP: &str = "user add root h; user grant root root; user add a h; role a
     role grant r readwrite a..b; user grant a r; role add s; role grant s read b..\"\\xff\"
     user grant a s; auth enable";
 
-/// Random plans for one run. The last step verifies the whole state.
+/// Random plans (steps whose revisions are filled in later) for one run. The last step verifies the
+/// whole state.
 pub fn plans() -> impl Strategy<Value = Vec<Plan>> {
     let setup = parse(SETUP).expect("the beginning is a script");
     let steps = setup.len();

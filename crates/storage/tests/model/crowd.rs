@@ -1,7 +1,8 @@
 //! Random steps with thousands of keys, and with many versions of the same key.
-//! These steps test behaviour that only appears with a lot of data. The key counter groups keys
-//! into blocks and blocks into runs, and the steps fill several of each. They also create keys with
-//! several versions and ranges with several pages.
+//! These steps test behaviour that only appears with a lot of data. To count keys quickly, the
+//! store groups adjacent keys into blocks, and blocks into runs. The steps fill several blocks and
+//! several runs. They also create keys with several versions, and ranges that take several pages to
+//! read.
 
 use crate::generate::{Plan, raw};
 use bytes::Bytes;
@@ -19,7 +20,7 @@ use sternpost_storage::{EntryPayload, testing::script::Step};
 /// Enough keys to fill more than one run of blocks in the key counter.
 const KEYS: u32 = 24_000;
 
-/// Random plans for one run.
+/// Random plans (steps whose revisions are filled in later) for one test case.
 pub fn plans() -> impl Strategy<Value = Vec<Plan>> {
     let everything = Bytes::from_static(b"\0");
     let last = [

@@ -358,8 +358,8 @@ pub fn put() -> impl Strategy<Value = pb::PutRequest> {
     )
 }
 
-/// Generates a put whose value is close to 16 KiB. Values of 16 KiB or more are stored only in the
-/// `log` table.
+/// Generates a put whose value is close to 16 KiB. That size is a threshold: values of 16 KiB or
+/// more are stored only in the `log` table, which holds the history by revision.
 fn large_put() -> impl Strategy<Value = pb::PutRequest> {
     let length = (16 << 10) - 2..(16 << 10) + 2_usize;
     (put(), length).prop_map(|(put, length)| pb::PutRequest {

@@ -28,13 +28,15 @@ use sternpost_storage::testing::{
 use tempfile::TempDir;
 
 const CASES: u32 = 400;
-/// Opening a RocksDB database takes as long as a whole run in memory.
+/// RocksDB gets fewer cases, because opening a database takes as long as a whole run in memory.
 const CASES_PER_ROCKSDB_CASE: u32 = 10;
-/// Runs with thousands of keys take a hundred times as long as those with a dozen.
+/// Large cases are rarer, because a run with thousands of keys takes a hundred times as long as a
+/// run with a dozen keys.
 const CASES_PER_LARGE_CASE: u32 = 40;
 const CASES_PER_LARGE_ROCKSDB_CASE: u32 = 130;
 
-/// A store under test. Each store has a separate session, so all stores get the same log entries.
+/// A store under test. A session numbers the log entries of a script. Each store has a separate
+/// session, so all stores get the same entries.
 struct Candidate {
     name: &'static str,
     engine: Machine,
@@ -234,8 +236,9 @@ fn rocksdb_counts_match_model() {
 #[test]
 fn counts_span_many_runs_of_blocks() {
     const KEYS: u32 = 90_000;
-    // Use small batches. Count blocks are only split after a batch, so one large batch would create
-    // few runs of blocks.
+    // The store keeps key counts for blocks of adjacent keys, and groups the blocks into runs. It
+    // splits blocks only after a batch, so one large batch would create few runs. Use small batches
+    // instead.
     let mut store = Machine::in_memory(4);
     let entries = Session::default().entries(&crowd::all_puts(KEYS));
     store.apply(&entries);

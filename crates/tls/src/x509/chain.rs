@@ -1,9 +1,9 @@
 //! Searches for a chain from a certificate to a trusted one, by the rules of Go's `Verify`.
 //!
 //! Some rules differ from RFC 5280 and from OpenSSL, and existing certificates depend on the
-//! differences. A trusted certificate must be within its validity period. Its extended key usages
-//! and name constraints apply to the whole chain. A CA certificate is valid as a leaf. A common
-//! name never counts as a host name.
+//! differences. These are the rules that differ. A trusted certificate must be within its validity
+//! period. Its extended key usages and name constraints apply to the whole chain. A CA certificate
+//! is valid as a leaf. A common name never counts as a host name.
 
 use super::{certificate::Certificate, constraints, extensions::Purpose, policies};
 use rustls::crypto::WebPkiSupportedAlgorithms;

@@ -69,7 +69,8 @@ fn permit(rules: &NameConstraints<'_>, names: &AlternativeNames<'_>, budget: &mu
         && names.emails.iter().all(has_email)
 }
 
-/// An empty list permits all names of its kind.
+/// Whether `includes` holds for one of the `permitted` constraints. An empty list permits all names
+/// of its kind.
 fn permits<T: Copy>(permitted: &[T], includes: impl Fn(T) -> bool) -> bool {
     permitted.is_empty() || permitted.iter().any(|tree| includes(*tree))
 }

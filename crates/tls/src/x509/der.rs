@@ -80,8 +80,8 @@ impl<'a> Der<'a> {
             short @ 0..0x80 => (short, 2),
             long => {
                 let bytes = rest.get(..long - 0x80)?;
-                // A length is minimal if its first byte isn't 0. A single byte must be 128 or more,
-                // since smaller lengths have a short form.
+                // In the long form, a length is minimal if its first byte isn't 0. A one-byte
+                // length must also be 128 or more, since smaller lengths use the short form.
                 if bytes.len() > LENGTH_BYTES_MAX || matches!(bytes, [] | [0, ..] | [0..0x80]) {
                     return None;
                 }

@@ -53,7 +53,7 @@ pub struct Extensions<'a> {
     pub issuer_key_id: &'a [u8],
 }
 
-/// The policy extensions. A count of `None` sets no limit.
+/// The policy extensions. The three limits count certificates; `None` means no limit.
 #[derive(Debug, Default)]
 pub struct Policies<'a> {
     /// The policies that the certificate was issued under.

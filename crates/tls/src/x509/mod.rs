@@ -6,8 +6,9 @@
 //!   certificate itself.
 //! - `constraints` and `chain`: verification.
 //!
-//! `rules` calls [`Certificate::read`] for each certificate, then [`verify`] for the chain. This
-//! module reads no files and copies no certificates: all parts borrow from the encoded bytes.
+//! The module `rules` calls [`Certificate::read`] for each certificate, then [`verify`] for the
+//! chain. This module reads no files and copies no certificates: all parts borrow from the encoded
+//! bytes.
 
 mod certificate;
 mod chain;

@@ -46,8 +46,8 @@ fn text(tag: u8, bytes: &[u8]) -> Option<String> {
     text.flatten().map(str::to_owned)
 }
 
-/// The `PrintableString` character set, plus `*` and `&`, which CAs use although they aren't
-/// allowed.
+/// The `PrintableString` character set, plus `*` and `&`. The standard doesn't allow these two
+/// characters, but CAs use them.
 fn is_printable(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b" '()+,-./:=?*&".contains(&byte)
 }

@@ -169,7 +169,8 @@ impl Network {
         })
     }
 
-    /// Whether the network contains an address. As in Go, both must have the same encoded length.
+    /// Whether the network contains an address. As in Go, the address must have the same encoded
+    /// length (4 or 16 bytes) as the network's address.
     pub fn includes(self, address: &[u8]) -> bool {
         let differs = |(is_v4, number): Number| {
             is_v4 != self.start.0 || (number ^ self.start.1).leading_zeros() < self.bits

@@ -2,8 +2,9 @@
 //!
 //! TLS connections accept every policy, so policies matter only if a CA requires an explicit
 //! policy. In that case, at least one policy must be valid for the whole chain. The RFC builds a
-//! graph with one layer of policies for each certificate. This module keeps only the layer closest
-//! to the leaf, which is enough because each node in it has a path to the root.
+//! graph with one layer of policies for each certificate, from the root down to the leaf. This
+//! module keeps only the newest layer. That is enough, because a policy enters a layer only if it
+//! has a path to the root.
 
 use super::{certificate::Certificate, extensions::Policies};
 use std::collections::{BTreeMap, BTreeSet};

@@ -36,8 +36,8 @@ fn named(params: &mut CertificateParams, name: &str) {
     params.subject_alt_names = names.subject_alt_names;
 }
 
-/// Builds and verifies a chain of a root, an intermediate CA and a leaf. Each of the three changes
-/// applies to one of these certificates.
+/// Builds and verifies a chain of a root, an intermediate CA and a leaf. The three `Change`
+/// functions adjust the parameters of these certificates, in that order.
 fn outcome([root, intermediates, leaf]: [Change; 3], purpose: Purpose) -> Result<(), VerifyError> {
     let made = |name, is_authority, change: Change| {
         let mut params = params(name, is_authority);

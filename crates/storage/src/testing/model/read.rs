@@ -1,4 +1,5 @@
-//! The reads of the model: ranges at any revision, history, and leases.
+//! The reads of the model (the simple reference implementation that tests compare the store with):
+//! ranges at any revision, history, and leases.
 
 use super::{Model, header};
 use crate::{
@@ -70,7 +71,8 @@ impl Model {
         self.downgrade_target.as_deref()
     }
 
-    /// The live keys at a revision, with their versions at that revision.
+    /// The keys that exist at `revision`, each with the key-value pair that it had at that
+    /// revision.
     pub(super) fn live(&self, revision: i64) -> BTreeMap<Bytes, mvccpb::KeyValue> {
         let mut live = BTreeMap::new();
         for event in self
@@ -98,7 +100,7 @@ impl Model {
             .collect()
     }
 
-    /// Answers a range request. `header` contains the revision of the data.
+    /// Answers a range request. The response's `header` contains the model's latest revision.
     pub fn range(&self, request: &pb::RangeRequest) -> Result<pb::RangeResponse, Rejection> {
         let current = self.read_revision();
         if request.revision > current {
@@ -151,7 +153,7 @@ impl Model {
         i64::try_from(self.live(self.revision).len()).expect("few keys")
     }
 
-    /// All revisions, starting at `from`.
+    /// The events of `from` and of every later revision, grouped by revision.
     pub fn history(&self, from: i64) -> Result<Vec<RevisionEvents>, Rejection> {
         if from < self.compact_revision {
             return Err(Rejection::Compacted);
@@ -192,9 +194,8 @@ impl Model {
     }
 }
 
-/// Whether `[start, range_end)` contains the key. An empty end selects the
-/// single key `start`, and an end of one zero byte selects all keys from
-/// `start` on.
+/// Whether `[start, range_end)` contains the key. An empty `range_end` selects only the key
+/// `start`. A `range_end` of one zero byte selects `start` and all greater keys.
 fn contains(start: &[u8], range_end: &[u8], key: &[u8]) -> bool {
     match range_end {
         [] => key == start,
@@ -237,7 +238,8 @@ fn passes_filters(kv: &mvccpb::KeyValue, request: &pb::RangeRequest) -> bool {
     )
 }
 
-/// Keys with equal values stay in key order. etcd does the same in small ranges.
+/// Sorts as the request asks. Keys that tie on the sort target stay in key order, as they do in
+/// etcd for small ranges.
 fn sort(kvs: &mut [mvccpb::KeyValue], request: &pb::RangeRequest) {
     use pb::range_request::{SortOrder, SortTarget};
     let target = SortTarget::try_from(request.sort_target).expect("a known sort target");

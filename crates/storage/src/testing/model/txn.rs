@@ -64,8 +64,9 @@ impl Model {
         Ok(())
     }
 
-    /// Checks the revision of a range inside a transaction. Here a negative revision is compared
-    /// with the compact revision, which does not happen in a standalone range request.
+    /// Checks the revision of a range inside a transaction. A negative revision is rejected if it
+    /// is below the compact revision. A standalone range request differs: it treats any negative
+    /// revision as the current one.
     fn check_range(&self, revision: i64) -> Result<(), Rejection> {
         if revision > self.revision {
             return Err(Rejection::FutureRevision);

@@ -14,7 +14,7 @@
 //! user grant|revoke NAME ROLE    role add|delete NAME
 //! role grant NAME [read|write|readwrite RANGE]   role revoke NAME RANGE
 //! auth enable|disable
-//! login USER INDEX               with the password that this entry has set
+//! login USER INDEX               with the password set by the log entry at INDEX
 //! as USER REVISION STATEMENT     proposed by a user, at that auth revision
 //! chunk { STATEMENTS }           applies several entries in one batch
 //!
@@ -80,7 +80,7 @@ pub enum Step {
     Lease(i64),
     /// The active alarms.
     Alarms,
-    /// The revisions, the applied mark and the number of keys.
+    /// The current and compact revisions, the last applied log entry, and the number of keys.
     Info,
     /// The members and the cluster version.
     Cluster,

@@ -240,7 +240,8 @@ fn flag(name: &'static str, set: bool) -> &'static str {
     if set { name } else { "" }
 }
 
-/// Returns a word without quotes if it is not empty and all of its bytes are allowed in bare words.
+/// Formats a key or value as a word of a script. The word is quoted if it is empty or contains a
+/// byte that bare words don't allow.
 pub(super) fn quote(word: &[u8]) -> String {
     if !word.is_empty() && word.iter().all(|byte| is_bare(*byte)) {
         return String::from_utf8_lossy(word).into_owned();

@@ -92,7 +92,7 @@ fn outcome(lines: &mut Lines, revision: i64, response: &Response) {
     }
 }
 
-/// The server adds the outer header, so it must be missing here.
+/// The server, not the store, adds a response's outer header, so the header must be absent here.
 fn assert_no_header(header: Option<&pb::ResponseHeader>) {
     assert_eq!(header, None, "unexpected outer header");
 }
@@ -144,8 +144,8 @@ pub(super) fn txn(lines: &mut Lines, prefix: &str, response: &pb::TxnResponse) {
     });
 }
 
-/// An inner header contains only the revision. The header of a nested transaction is present, but
-/// empty.
+/// Formats the header of an operation's response inside a transaction. Such a header contains only
+/// the revision. For a nested transaction, the header is present but empty.
 fn header(header: Option<&pb::ResponseHeader>) -> String {
     let Some(header) = header else {
         return "no header! ".to_owned();
