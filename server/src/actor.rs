@@ -6,7 +6,8 @@
 //!
 //! Example: `etcdctl --user ann:pw get a` sends a token. Admission control stores the token in the
 //! actor without verifying it. When the range is read, [`Actor::check_permission`] resolves the
-//! token to the user `ann` and checks that user's permissions in the view that serves the range.
+//! token to the user `ann` and checks that user's permissions in the view (snapshot of the store)
+//! that serves the range.
 
 use crate::{audit::AuditContext, error::ApiError, memory::ConnectionMemory};
 use serde_json::Value;

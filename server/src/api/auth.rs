@@ -90,8 +90,8 @@ pub(super) async fn enable(
 ) -> Result<pb::AuthEnableResponse, Status> {
     let enable = Change::Enabled(true);
     let header = change(&services, &actor, enable).await?;
-    // Update the state that admission control reads, so that it authenticates every call that
-    // arrives after this response.
+    // Admission control reads a cached copy of whether authentication is enabled. Update that copy
+    // now, so that every call that arrives after this response is authenticated.
     services.member.update_role();
     tracing::info!(by = %actor, "enabled authentication");
     Ok(pb::AuthEnableResponse { header })
@@ -108,7 +108,8 @@ async fn disable(
     Ok(pb::AuthDisableResponse { header })
 }
 
-/// Needs no token, but rejects an invalid one.
+/// Reports whether authentication is enabled. The call needs no token, but an invalid token is
+/// rejected.
 async fn status(
     services: Arc<Services>,
     actor: Actor,
@@ -215,8 +216,9 @@ async fn simple_token(
     Ok((token.with_index(outcome.index), outcome.revision))
 }
 
-/// Rejects callers without the root role before an expensive password hash is computed. This member
-/// may be behind, so if the check fails, it waits for a read index and checks again.
+/// Rejects callers without the root role before an expensive password hash is computed. This
+/// member's copy of the users and roles may be stale. So if the check fails, the function waits for
+/// a read index and checks again.
 async fn check_admin(services: &Services, actor: &Actor) -> Result<(), ApiError> {
     let admin = || {
         services

@@ -12,7 +12,8 @@ use sternpost_proto::etcdserverpb as pb;
 use sternpost_storage::{EncodedResponse, ReadView};
 use tonic::Status;
 
-/// The pieces of a response's frame, or an error if the response is too long for one frame.
+/// The buffers that make up a response's gRPC frame, or an error if the response is too long for
+/// one frame.
 pub type Pieces = Result<VecDeque<Bytes>, Status>;
 
 /// Executes a validated range. Returns the response and its size in memory.

@@ -21,8 +21,8 @@ use sternpost_proto::{
 };
 use tonic::Status;
 
-/// The TTL of the lease that is granted if the client passes none, as in etcd. The client has to
-/// renew that lease.
+/// The TTL of the lease that is granted if a Lock or Election request names no lease, as in etcd.
+/// The caller has to renew that lease.
 const LEASE_TTL_SECS: i64 = 60;
 
 /// The prefix of the error texts that etcd's own client recognizes.
