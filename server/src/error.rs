@@ -139,7 +139,7 @@ pub mod cancel_reason {
     pub const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
     /// The client chose a watch ID that the stream already uses.
     pub const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
-    /// `start_revision` is negative.
+    /// `start_revision` is negative. etcd reports that as a compacted revision.
     pub const COMPACTED: &str = crate::error::ApiError::Compacted.text();
 
     /// The cancel reason for a caller that lacks permission or has lost it. The text is a whole
@@ -192,8 +192,8 @@ impl From<Rejection> for ApiError {
             Rejection::NoPasswordUser => Self::NoPasswordUser,
             Rejection::AuthNotEnabled => Self::AuthNotEnabled,
             Rejection::AuthFailed => Self::AuthFailed,
-            // This rejection is normally handled earlier, either by command forwarding or by the
-            // lease clock.
+            // This rejection is normally handled earlier, either by the code that forwards commands
+            // to the leader or by the code that expires leases.
             Rejection::StaleProposal => Self::TimeoutDueToLeaderFail,
         }
     }
@@ -221,7 +221,8 @@ impl From<ProposeError> for ApiError {
             ProposeError::Overloaded => Self::RequestTooManyRequests,
             ProposeError::Stopped => Self::Stopped,
             ProposeError::OutcomeUnknown => Self::Timeout,
-            // Request validation rejects such a transaction earlier.
+            // Request validation rejects a transaction that is nested too deeply before it is
+            // proposed.
             ProposeError::TooDeep => Self::TooManyOps,
         }
     }

@@ -1,8 +1,9 @@
 //! Control of failpoints through the environment and HTTP, compatible with etcd's gofail. This
 //! module exists only in builds with the feature `testing`, which `make release` doesn't enable.
 //!
-//! `GOFAIL_FAILPOINTS="name=terms;name=terms"` arms failpoints at startup. `GOFAIL_HTTP` is a
-//! loopback address for HTTP control:
+//! `GOFAIL_FAILPOINTS="name=terms;name=terms"` arms failpoints at startup. The terms say what a
+//! failpoint does when it is reached, in gofail's syntax. `GOFAIL_HTTP` is a loopback address for
+//! HTTP control:
 //!
 //! | request | effect |
 //! |---|---|

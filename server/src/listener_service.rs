@@ -59,7 +59,8 @@ impl ListenerService {
         }))
     }
 
-    /// A service for a process that is not a member yet.
+    /// A service that passes all requests to `router`, for a process that is not a cluster member
+    /// yet.
     pub fn router(router: Router) -> Self {
         Self(Arc::new(Handlers {
             router: Some(router),

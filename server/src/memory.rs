@@ -36,8 +36,8 @@ pub const CALL_BYTES: usize = 2 << 10;
 const REPORT_THRESHOLD_BYTES: u64 = 16 << 10;
 /// A connection that holds less than this is never throttled.
 const SMALL_BYTES: u64 = 1 << 20;
-/// The memory watchdog checks for stalled connections once `1 / PRESSURE_DIVISOR` of the budget is
-/// in use.
+/// The memory watchdog starts tracking which connections are stalled once `1 / PRESSURE_DIVISOR` of
+/// the budget is in use. It closes them only when the whole budget is exceeded.
 const PRESSURE_DIVISOR: u64 = 2;
 
 /// The memory budget that all connections share.
@@ -94,8 +94,8 @@ impl MemoryBudget {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Adds `change` with wrapping arithmetic, so that a negative change in two's complement is
-    /// subtracted.
+    /// Adds `change` to the bytes in use. The addition wraps, so a caller subtracts by passing a
+    /// negative number in two's complement.
     fn add(&self, change: u64) {
         self.bytes.fetch_add(change, Ordering::Relaxed);
         if self.is_under_pressure() {

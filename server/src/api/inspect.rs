@@ -18,9 +18,10 @@ use sternpost_proto::sternpostpb as pb;
 use sternpost_storage::{ReadError, ReadView};
 use tonic::Status;
 
-/// How long a diagnosis observes the member.
+/// A diagnosis compares two samples of the member's state. This is the wait between them.
 const OBSERVATION_PERIOD: Duration = Duration::from_secs(1);
-/// A census yields its reader thread after this many steps, and stops if the client is gone.
+/// A census (a count of keys, revisions and bytes by prefix) runs in batches of this many steps.
+/// After each batch, it releases its reader thread, and stops if the client has disconnected.
 const STEPS_PER_BATCH: usize = 100;
 
 /// Adds the service's methods.

@@ -41,8 +41,8 @@ pub fn answers(leases: Arc<Leases>, actor: Actor, requests: Requests) -> axum::b
     })
 }
 
-/// Renews one lease. The header is created first, so that its revision is never newer than the
-/// renewal.
+/// Renews one lease. The response header is created before the renewal, so that it never reports a
+/// revision that was written after the renewal.
 async fn keep_alive(leases: &Leases, actor: &Actor, id: i64) -> RenewResult {
     let header = Some(leases.member.current_header());
     let ttl = leases.renew(actor, id).await?;
@@ -119,7 +119,7 @@ impl KeepAlive {
         })
     }
 
-    /// Counts a failure to receive a request.
+    /// Records in the metrics that receiving a request failed. Returns `status` unchanged.
     fn failed(&self, status: Status) -> Status {
         let failures = &self.leases.member.metrics.network.stream_failures;
         failures
@@ -133,7 +133,7 @@ impl KeepAlive {
         if status.code() == tonic::Code::Ok {
             trailers.insert("grpc-status", HeaderValue::from_static("0"));
         } else {
-            // Fails only if the text can't be encoded as a header.
+            // This fails only if the status message can't be encoded as a header.
             let _ = status.add_header(&mut trailers);
         }
         trailers

@@ -89,7 +89,7 @@ async fn grant_lease(
 }
 
 /// Returns the error of an active alarm, or else `error`. Alarms take precedence because etcd
-/// checks them first. It detects `error` later, when it applies the request.
+/// checks them first, and detects the cause of `error` only later, when it applies the request.
 fn alarm_or(services: &Services, error: ApiError) -> ApiError {
     let view = services.member.node.reads().view();
     let has = |kind: AlarmType| view.alarms().iter().any(|alarm| alarm.alarm() == kind);

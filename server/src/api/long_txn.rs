@@ -21,8 +21,9 @@ use sternpost_proto::{encode_answer, etcdserverpb as pb, internal::command::Verb
 use sternpost_raft::Prepared;
 use tonic::Status;
 
-/// A transaction is decoded on the RPC thread if its size or its `weight` is within this limit. It
-/// then holds at most a few thousand operations, which take about half a millisecond.
+/// A transaction is decoded on the RPC thread if either its encoded size or its weight (the
+/// estimated work of decoding it, in bytes) is within this limit. Such a transaction has at most a
+/// few thousand operations, which take about half a millisecond to process.
 const SHORT_BYTES_MAX: usize = 16 << 10;
 /// The minimum weight of an operation. A put always has this weight, however large its value.
 const OPERATION_BYTES: usize = 64;

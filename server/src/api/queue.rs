@@ -105,7 +105,7 @@ pub struct EnterResult {
     pub waiting: LeaveOnDrop,
     /// Whether no other entry is older.
     pub is_first: bool,
-    /// The header of the transaction's response.
+    /// The response header of the transaction that created or found the entry.
     pub header: Option<pb::ResponseHeader>,
     /// The caller's entry from an earlier request, if there was one.
     pub existing: Option<mvccpb::KeyValue>,
@@ -186,7 +186,8 @@ impl QueueEntry {
         Ok(exists.then_some(header))
     }
 
-    /// Waits until a key is deleted. Also returns if a compaction may have removed the event.
+    /// Waits until a key is deleted. Also returns if a compaction may have removed the delete event
+    /// before the watch could deliver it.
     async fn wait_deleted(&self, key: Bytes, seen_at: i64) -> Result<(), Status> {
         // Copy the key. It is a slice of a response, and would otherwise keep the whole response in
         // memory during the wait.
@@ -236,7 +237,8 @@ impl LeaveOnDrop {
 
 impl Drop for LeaveOnDrop {
     fn drop(&mut self) {
-        // Without a runtime, the process is exiting. The key is deleted when its lease expires.
+        // If there is no Tokio runtime, the process is exiting. The key then remains until its
+        // lease expires.
         if let (Some(entry), Ok(runtime)) = (self.0.take(), Handle::try_current()) {
             runtime.spawn(async move {
                 if let Err(error) = entry.leave().await {

@@ -1,4 +1,4 @@
-//! Duration metrics of reads. Commands are measured where they are proposed.
+//! Duration metrics of reads. The duration of a write is measured by the code that proposes it.
 
 use crate::{error::ApiError, member::Member};
 use std::time::Instant;

@@ -1,4 +1,5 @@
-//! Transactions: the steps that short and long ones share.
+//! Transactions: the steps shared by ordinary transactions and by those with very many operations
+//! (`long_txn.rs`).
 
 use super::{
     framed::{self, into_framed},

@@ -17,9 +17,9 @@ use sternpost_proto::{
 };
 
 /// Maximum depth of nested transactions. The protobuf decoder allows 100 levels of nested messages.
-/// Each nested transaction takes two levels, and the log entry around the request adds two more. A
-/// deeper request could be written to the log but not decoded again, so it is rejected with "too
-/// many operations". etcd limits only the number of operations.
+/// Each nested transaction takes two levels, and the log entry around the request adds two more.
+/// Without this limit, a deeper request could be written to the log but not decoded again. Such a
+/// request is rejected with "too many operations". etcd limits only the number of operations.
 pub const NESTED_TXN_DEPTH_MAX: usize = 46;
 
 /// Validates a range.
@@ -180,7 +180,7 @@ impl<'a> Writes<'a> {
         Ok(writes)
     }
 
-    /// Fails if one of these puts conflicts with a write collected before.
+    /// Fails if a key in `puts` conflicts with a put or a delete that `self` already contains.
     fn check(&self, puts: &BTreeSet<&'a [u8]>) -> Result<(), ApiError> {
         let (fewer, more) = order_by_len(&self.puts, puts, |keys| keys.len());
         if fewer.iter().any(|key| more.contains(key)) || self.deletes.contains_any(puts) {

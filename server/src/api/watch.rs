@@ -82,8 +82,8 @@ pub fn status_of(ended: Ended<Status>) -> Status {
     }
 }
 
-/// An upper bound on the encoded size of the fields between the header and the events. It doesn't
-/// hold if the response has a cancel reason.
+/// An upper bound on the encoded size of the `WatchResponse` fields between the header and the
+/// events. The bound doesn't hold if the response has a cancel reason.
 const FIELDS_BYTES_MAX: usize = 64;
 
 /// Field number of `header` in a `WatchResponse`.

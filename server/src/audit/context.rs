@@ -30,8 +30,8 @@ pub struct AuditContext {
 }
 
 impl AuditContext {
-    /// Writes one audit line with the request `what` and its result `code`. `took` is set when a
-    /// call ends; the individual requests of a stream have no duration.
+    /// Writes one audit line for a request: `what` describes the request, and `code` is its result.
+    /// `took` is set when a call ends; the individual requests of a stream have no duration.
     pub fn write_line(&self, what: Value, code: Code, took: Option<Duration>) {
         let mut line = Map::new();
         let mut put = |name: &str, value: Value| line.insert(name.to_owned(), value);

@@ -7,10 +7,10 @@ use sternpost_proto::etcdserverpb::{self as pb, request_op::Request};
 
 /// Longer keys are truncated.
 const KEY_BYTES_MAX: usize = 1 << 10;
-/// Only the first operations of a transaction are listed.
+/// At most this many operations of a transaction are listed, starting with the first.
 const OPERATIONS_MAX: usize = 64;
-/// Larger transactions are logged by size only. Decoding them a second time is too expensive:
-/// they may hold a hundred thousand operations.
+/// Larger transactions are logged by size only. Decoding them again just for the audit log is too
+/// expensive: they may hold a hundred thousand operations.
 const TXN_BYTES_MAX: usize = 256 << 10;
 
 /// Describes the request message of a call. Returns JSON null if the method has no parameters worth

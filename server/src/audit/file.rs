@@ -20,7 +20,7 @@ pub(super) struct LogFile {
     bytes_max: u64,
     file: File,
     bytes: u64,
-    /// Dropped lines that aren't reported in the audit log yet.
+    /// The number of dropped lines whose loss isn't reported in the audit log yet.
     pub(super) lost: u64,
     /// The last write failed, so the file may end in an incomplete line.
     pub(super) is_torn: bool,
@@ -40,8 +40,8 @@ impl LogFile {
         })
     }
 
-    /// Appends `count` complete lines. `unqueued` is the number of lines that were dropped before
-    /// because the queue was full.
+    /// Appends `count` complete lines. `unqueued` is the number of lines that were dropped earlier
+    /// because the writer thread's queue was full.
     pub(super) fn write(&mut self, lines: &str, count: u64, unqueued: u64) {
         if unqueued > 0 && self.lost == 0 {
             tracing::error!(

@@ -43,7 +43,8 @@ enum Item {
 /// Handle to the audit log; its writer thread ends when the last handle is dropped.
 pub struct Audit {
     queue: SyncSender<Item>,
-    /// Lines that were dropped because the queue was full and are not reported yet.
+    /// The number of lines that were dropped because the queue was full. It counts only losses that
+    /// are not reported yet.
     lost: Arc<AtomicU64>,
 }
 

@@ -1,4 +1,6 @@
-//! Archives all changes between full backups.
+//! Archives all changes between full backups, by uploading them as increments (files with the
+//! changes of consecutive revisions). This runs during a session: a period in which this member is
+//! responsible for backups.
 
 use super::{
     increments::{self, Archived},
@@ -19,12 +21,14 @@ use tokio::time::Instant;
 const TASK: &str = "archiving changes";
 /// How often to check for a compaction. Changes must be archived before a compaction deletes them.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// How often the current revision is timestamped, and so the precision of these timestamps.
+/// How often the current revision is recorded together with the current time. The times of
+/// revisions in the archive are only as precise as this interval.
 const RECORD_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Finds the last revision whose changes are already archived. Must run before any full backup,
 /// because this function also determines the archive's history ID, and each full backup records
-/// that ID.
+/// that ID. The history ID distinguishes archives that use the same revision numbers for different
+/// changes, as happens after a restore.
 pub async fn begin(session: &Session<'_>, repository: &Repository, found: &Listing) -> Archived {
     while session.plan.archive_every.is_some() && !session.has_ended() {
         match resume(session, repository, found).await {
@@ -45,7 +49,8 @@ pub async fn run(
     let Some(every) = session.plan.archive_every else {
         return;
     };
-    // Start after four fifths of the interval, to leave time for the upload.
+    // Start each upload after four fifths of the configured interval, to leave time for it to
+    // finish.
     let every = every / 5 * 4;
     let archived_revision = &session.reader.member.metrics.backup.archived_revision;
     archived_revision.set(archived.revision);
@@ -127,14 +132,15 @@ async fn upload_all(
     Ok(())
 }
 
-/// Continues the archive of an earlier session, or begins a new history if that is impossible.
+/// Continues the archive of an earlier session, or begins an archive with a new history ID if that
+/// is impossible.
 async fn resume(
     session: &Session<'_>,
     repository: &Repository,
     found: &Listing,
 ) -> Result<Archived, String> {
     let node = &session.reader.member.node;
-    // All archived changes were committed, so after a read index the view contains them.
+    // All archived changes were committed, so a view taken after `read_index` contains them.
     node.read_index().await.map_err(|error| error.to_string())?;
     let view = node.reads().view();
     let comparable = found.increments.iter().filter(|it| it.name.has_revisions());
@@ -167,8 +173,8 @@ async fn resume(
     Ok(Archived::at(view.revision()))
 }
 
-/// Whether this member's history has the hash that a full backup recorded, and still contains every
-/// change made after that backup.
+/// Whether this member's HashKV at the revision of a full backup equals the hash that the backup
+/// recorded, and the member still has every change made after that backup.
 async fn has_same_hash(
     session: &Session<'_>,
     view: &Arc<ReadView>,
@@ -185,7 +191,7 @@ async fn has_same_hash(
     })
 }
 
-/// Whether this member's history contains the changes of an increment.
+/// Whether this member's MVCC history contains the changes of an increment.
 fn has_same_rows(
     session: &Session<'_>,
     view: &Arc<ReadView>,

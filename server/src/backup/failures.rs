@@ -32,8 +32,8 @@ impl Failures {
         }
     }
 
-    /// Reports an error of a task, and waits before the next attempt. Errors after the session has
-    /// ended are ignored.
+    /// Reports an error of a task, and waits before the next attempt. Errors are ignored once
+    /// `ended` is cancelled, because this member then no longer takes backups.
     pub async fn report(&self, task: &'static str, error: &str) {
         if self.ended.is_cancelled() {
             return;

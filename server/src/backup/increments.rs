@@ -1,4 +1,5 @@
-//! Builds increments from the history.
+//! Builds increments from the MVCC history. An increment is a backup file with the changes of
+//! consecutive revisions; the increments form the archive of changes between full backups.
 
 use crate::read::{Reader, throttle::Throttle};
 use bytes::{Bytes, BytesMut};
@@ -14,7 +15,8 @@ use sternpost_storage::{Fault, LeaseInfo, ReadView};
 /// Once an increment reaches this size, it ends at the next revision boundary. This limits memory
 /// use.
 const BYTES_MAX: usize = 2 << 20;
-/// How many rows are read in one step. A step takes less than a millisecond.
+/// How many history rows (one for each change of a key) are read in one step. A step takes less
+/// than a millisecond.
 const STEP_ROWS: usize = 512;
 
 /// The state covered by the archive so far.
@@ -29,7 +31,8 @@ pub struct Archived {
 }
 
 impl Archived {
-    /// The state at the start of a session or history: only the archived revision is known.
+    /// The state when this member starts or restarts archiving: only the archived revision is
+    /// known.
     pub fn at(revision: i64) -> Self {
         Self {
             revision,

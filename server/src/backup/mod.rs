@@ -5,8 +5,8 @@
 //!
 //! - `session` opens the backup location and runs the tasks below for as long as this member is
 //!   selected. `failures` reports the tasks' errors and delays their retries.
-//! - `snapshots` takes full backups. `archive` uploads increments, which `increments` builds from
-//!   the history.
+//! - `snapshots` takes full backups. `archive` uploads increments (files with the changes of
+//!   consecutive revisions), which `increments` builds from the MVCC history.
 
 mod archive;
 mod failures;

@@ -33,7 +33,9 @@ pub struct Session<'a> {
     pub failures: Failures,
     /// Cancelled when another member takes over the backups, or when this member stops.
     pub ended: CancellationToken,
-    /// The ID of the history whose changes are being archived; 0 if there is no archive.
+    /// The history ID of the archive of changes; 0 if there is no archive. This ID distinguishes
+    /// archives that use the same revision numbers for different changes, as happens after a
+    /// restore.
     pub history_id: AtomicU64,
     /// Whether a new full backup is needed to make the archive restorable.
     pub needs_snapshot: AtomicBool,
@@ -138,7 +140,8 @@ impl<'a> Session<'a> {
         self.ended.run_until_cancelled(sleep_until(free_at)).await;
     }
 
-    /// Begins a new history, which needs a full backup.
+    /// Begins an archive with a new history ID. That archive needs a new full backup to be
+    /// restorable.
     pub fn begin_history(&self) {
         let id = rand::random::<u64>().max(1);
         self.history_id.store(id, Relaxed);

@@ -16,7 +16,7 @@ use sternpost_storage::ReadView;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The name of this task in errors.
 const TASK: &str = "the backup";
-/// The error when the session ends during an upload.
+/// The error when the session (this member's period of taking backups) ends during an upload.
 const ENDED: &str = "this member no longer takes the backups";
 
 /// Takes backups as they become due, until the session ends. `found` lists existing backups.
@@ -85,8 +85,8 @@ async fn take(session: &Session<'_>, repository: &Repository) -> Result<Backup, 
     Ok(backup)
 }
 
-/// Deletes old backups. A failed deletion must not trigger another backup, because some buckets
-/// forbid deletions.
+/// Deletes old backups. A failed deletion must not count as a failed backup and cause a retry: some
+/// buckets forbid deletions, so deleting would fail every time.
 async fn prune(session: &Session<'_>, repository: &Repository) {
     let pruned = repository.prune(Some(&session.cluster), session.plan.keep, Utc::now());
     match pruned.await {

@@ -1,9 +1,10 @@
 //! Decides which member takes the cluster's backups.
 //!
 //! The leader assigns the duty to one member, preferably a follower, and renews the assignment with
-//! each probe. An assignment that isn't renewed expires after [`ASSIGNMENT_TTL`], and only then
-//! does the leader pick another member. So two members take backups at the same time only if their
-//! clocks run at very different speeds. Such an overlap wastes space but loses no backup.
+//! each periodic health probe. An assignment that isn't renewed expires after [`ASSIGNMENT_TTL`],
+//! and only then does the leader pick another member. So two members take backups at the same time
+//! only if their clocks run at very different speeds. Such an overlap wastes space but loses no
+//! backup.
 
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, time::Duration};
@@ -109,8 +110,9 @@ impl BackupDuty {
 }
 
 impl State {
-    /// `own` is this member's ID, or `None` if this member can't take backups. `may_choose` is
-    /// false while the member that the previous leader assigned may still be taking backups.
+    /// Updates the choice of assignee. `own` is this member's ID, or `None` if this member can't
+    /// take backups. `may_choose` is false while the previous leader's assignee may still be taking
+    /// backups.
     fn choose(&mut self, now: Instant, may_choose: bool, own: Option<u64>, followers: &[u64]) {
         let capable = |id: &u64| {
             let answer = self.answers.get(id);

@@ -89,12 +89,13 @@ fn may_promote(members: Members<'_>) -> bool {
     started + 1 >= quorum(voters + 1)
 }
 
-/// Whether a change has taken effect. Used when the outcome of the request is unknown.
+/// Whether a change has taken effect. Used when the request for the change ended with neither a
+/// confirmation nor a rejection.
 fn is_applied(change: &Change, members: Members<'_>, is_removed: impl Fn(u64) -> bool) -> bool {
     let find = |id: u64| members.iter().find(|(known, _)| known.0 == id);
     match change {
-        // The ID was generated for this change. So even if a member with that ID has since been
-        // removed, the change must have taken effect.
+        // The ID was generated for this change. So if that ID is listed as removed, the member must
+        // have been added first, and the change has taken effect.
         Change::Add { id, .. } => find(*id).is_some() || is_removed(*id),
         Change::Promote { id } => find(*id).is_some_and(|(_, record)| !record.is_learner),
         Change::Remove { id } => is_removed(*id),
@@ -299,7 +300,8 @@ impl Membership {
         if !is_learner && !may_add_voter(members) {
             return Err(refusal("member add", ApiError::MemberNotEnoughStarted));
         }
-        // The new member counts as unhealthy.
+        // The healthy voters must form a quorum of the enlarged cluster. The new member counts as
+        // unhealthy.
         let (voters, _) = voters(members, None);
         drop(view);
         if voters > 1 && self.healthy_voters().await < quorum(voters + 1) {

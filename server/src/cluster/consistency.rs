@@ -1,9 +1,9 @@
 //! Compares the data of all members to detect corruption. If a member differs from the majority,
-//! the leader raises the CORRUPT alarm for it through the log, and the cluster rejects writes.
+//! the leader proposes a CORRUPT alarm for that member, and the cluster rejects writes.
 //!
-//! The digests of the members' states are compared continuously, as part of the probes (`probe`).
-//! The data on disk is compared by means of HashKV. HashKV reads the whole history, so it runs only
-//! if a flag enables it.
+//! Each member keeps a digest (a running checksum) of its applied state. The periodic health probes
+//! (`probe`) compare these digests continuously. The data on disk is compared by means of HashKV.
+//! HashKV reads the whole history, so it runs only if a flag enables it.
 
 use super::probe::Prober;
 use crate::{error::ApiError, read::Reader, write::propose::Proposer};
@@ -152,7 +152,8 @@ impl ConsistencyChecker {
         let member = &self.reader.member;
         tracing::info!("starting initial corruption check");
         let Some((index, by_digest)) = self.prober.digests().await else {
-            // No entry has been applied yet, or the digest isn't comparable yet.
+            // No entry has been applied yet, or this member's digest can't yet be compared with
+            // those of other members.
             return Ok(());
         };
         check_digests_match(&by_digest, &format!("entry {index} of the log"))?;
@@ -167,7 +168,7 @@ impl ConsistencyChecker {
     }
 
     /// Raises the alarm for each member that differs. If the leader itself differs, it transfers
-    /// leadership, because its snapshots would spread the damage.
+    /// leadership. Otherwise the snapshots that it sends to followers would spread the corruption.
     async fn raise_alarms(&self, found: &[(u64, u32)], term: u64, position: &str) {
         let member = &self.reader.member;
         let view = member.node.reads().view();
@@ -216,8 +217,8 @@ impl ConsistencyChecker {
     }
 }
 
-/// Fails if another member's digest differs from this member's digest, which is the first in
-/// `found`.
+/// Fails if another member's digest differs from this member's. The first entry in `found` is this
+/// member's.
 fn check_digests_match(found: &[(u64, u32)], position: &str) -> Result<(), String> {
     let [(own, digest), others @ ..] = found else {
         return Ok(());

@@ -105,7 +105,8 @@ struct Counted {
     route: Option<Route>,
 }
 
-/// The redirect that was in effect when a connection was opened.
+/// Where a peer URL led when a connection was opened. `listed` is the URL in the member list, and
+/// `target` is the URL that was dialed instead, if `listed` was redirected.
 struct Route {
     routes: Arc<PeerRoutes>,
     listed: String,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use sternpost_raft::ChangeItem;
 use sternpost_storage::StateChange;
 
-/// Follows the changes until the node stops.
+/// Reacts to each such change, until the node stops.
 pub async fn run(prober: Arc<Prober>) {
     let member = &prober.member;
     // Subscribe before reading the role, so that no change in between is missed.

@@ -4,8 +4,9 @@
 //! all others right away, so they notice immediately that it is back. If a member was removed and
 //! doesn't know that yet, it finds out from the responses to its probes.
 //!
-//! Each response contains the responder's state digest as of a log entry that both members have
-//! applied. The next probe therefore detects any corruption of that state.
+//! Each response contains the responder's state digest (a running checksum of its applied state) as
+//! of a log entry that both members have applied. If the two states diverge, the next probe
+//! therefore detects it.
 
 use super::{
     backup_duty::{BackupDuty, BackupStatus},
@@ -142,8 +143,8 @@ impl Prober {
     }
 
     /// Returns the index of the last entry applied on this member, and each member's state digest
-    /// at that index. A member is omitted if it doesn't answer in time or is too far ahead or
-    /// behind.
+    /// at that index. A member is omitted if it doesn't answer in time or has no digest for that
+    /// index, because it is too far ahead or too far behind.
     pub async fn digests(&self) -> Option<(u64, Vec<(u64, u32)>)> {
         let own = self.member.node.reads().digest_at(u64::MAX)?;
         let others = self.others().into_iter();

@@ -13,8 +13,9 @@ use tokio_util::sync::CancellationToken;
 /// The pause after a failed attempt.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Publishes the attributes, then signals success by cancelling `published`. Each attempt first
-/// reads the current state, so that a proposal that timed out but took effect is not repeated.
+/// Publishes the name and client URLs, then signals success by cancelling `published`. Each attempt
+/// first reads the current state, so that a proposal that timed out but took effect is not
+/// repeated.
 pub async fn run(reader: Arc<Reader>, proposer: Arc<Proposer>, published: CancellationToken) {
     while let Err(error) = try_publish(&reader, &proposer).await {
         tracing::warn!(

@@ -1,9 +1,10 @@
 //! The cluster version, which the leader sets. Normally it is the newest version whose features all
 //! members support. During a downgrade, it is an older version.
 //!
-//! The leader also sets the log entry from which the members' state digests can be compared. This
-//! is needed after Sternpost takes over an etcd cluster, because each member's digest then starts
-//! at a different entry.
+//! The leader also sets a common starting log entry for the members' state digests (running
+//! checksums of the applied state, used to detect corruption). This is needed after Sternpost takes
+//! over an etcd cluster: each member's digest then starts at a different entry, so the digests
+//! can't be compared.
 
 use crate::{actor::Actor, error::ApiError, write::propose::Proposer};
 use std::time::Duration;

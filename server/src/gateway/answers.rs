@@ -57,8 +57,8 @@ impl ResponseMessages {
         }
     }
 
-    /// Reports to the memory watchdog that `bytes` bytes were sent. The watchdog counts that as
-    /// progress.
+    /// Reports to the memory watchdog that `bytes` bytes were sent. The watchdog, which closes
+    /// stalled connections that hold memory, counts that as progress.
     pub fn moved(&self, bytes: usize) {
         if let ResponseBody::Framed(answer) = &self.body {
             answer.moved(bytes);

@@ -2,6 +2,7 @@
 //!
 //! Unlike `/v3/`, this gateway authenticates users by client certificate. Browsers also attach the
 //! certificate to cross-site requests, so each call must carry a header that other sites can't set.
+//! This prevents cross-site request forgery.
 
 use super::{errors, translator::Translator};
 use crate::{
@@ -22,7 +23,7 @@ pub struct Console {
     translator: Translator,
     hosts: OriginPolicy,
     /// Whether calls need a client certificate. Without this requirement, a client could bypass the
-    /// certificate check by using a plaintext metrics URL.
+    /// certificate check by opening the console at a plaintext metrics URL.
     needs_certificate: bool,
 }
 

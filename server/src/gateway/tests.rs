@@ -151,7 +151,7 @@ async fn stream_accepts_requests_while_sending_responses() {
     server.stop().await;
 }
 
-/// A voter that loses its leader when the token is cancelled.
+/// A voter that loses its leader when the `CancellationToken` is cancelled.
 struct LosesLeader(CancellationToken);
 
 impl Admission for LosesLeader {

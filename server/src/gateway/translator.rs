@@ -101,7 +101,8 @@ impl Translator {
         let rest = iter::from_fn(move || {
             let mut part = String::new();
             let printed = (!is_done).then(|| printer.print(&mut part, CHUNK_BYTES))?;
-            // Each part counts as progress for the memory watchdog.
+            // Report each part as progress, so that the memory watchdog doesn't close the
+            // connection as stalled.
             answers.moved(part.len());
             is_done = *printed.as_ref().unwrap_or(&true);
             Some(printed.map(|_| part))

@@ -55,7 +55,7 @@ impl JsonValues {
         }
     }
 
-    /// Charges incomplete values to this connection's memory.
+    /// Charges the buffered bytes of an incomplete value to the connection's memory account.
     pub fn on(mut self, account: &ConnectionMemory) -> Self {
         self.reservation = account.charge(0);
         self

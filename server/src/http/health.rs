@@ -243,9 +243,9 @@ fn alarm(member: &Member, counts: impl Fn(AlarmType) -> bool) -> Option<AlarmTyp
         .find(|kind| counts(*kind))
 }
 
-/// The reason why this follower can't write to its disk, if any. Always `None` on the leader. A
-/// stuck leader transfers leadership if another member can write. If no member can, the leader
-/// still serves reads.
+/// The reason why this follower can't write to its disk, if any. Always `None` on the leader, for
+/// this reason: a leader that can't write transfers leadership if another member can write. If no
+/// member can, it remains the leader and still serves reads.
 fn write_blocked_reason(member: &Member) -> Option<String> {
     let leads = member.leadership.leading_term().is_some();
     member.node.stuck().filter(|_| !leads)
@@ -264,8 +264,8 @@ async fn linearizable(member: &Member) -> Result<(), String> {
     }
 }
 
-/// Returns once the member can't write to its disk. In that state, a linearizable read would only
-/// time out.
+/// Returns once this member is a follower that can't write to its disk. In that state, a
+/// linearizable read would only time out.
 async fn until_stuck(member: &Member) -> String {
     loop {
         if let Some(why) = write_blocked_reason(member) {

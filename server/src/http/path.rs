@@ -35,7 +35,8 @@ impl Path {
         Some(Self { decoded, escaped })
     }
 
-    /// Replaces the gateway's old prefix with the current one. Client URLs accept both.
+    /// Replaces the gateway's prefix from etcd 3.3 with the current one, `/v3/`. Client URLs accept
+    /// both.
     pub fn with_current_prefix(self) -> Self {
         let Some(rest) = self.decoded.strip_prefix(GATEWAY_BETA.as_bytes()) else {
             return self;

@@ -27,7 +27,7 @@ pub async fn metrics(State(services): State<Arc<Services>>, headers: HeaderMap) 
     };
     let page = match tokio::task::spawn_blocking(page).await {
         Ok(Ok(page)) => page,
-        // Happens only during shutdown.
+        // Generating the page fails only during shutdown.
         _ => return reply::text(StatusCode::SERVICE_UNAVAILABLE, "server is shutting down\n"),
     };
     let kind = HeaderValue::from_static(CONTENT_TYPE);

@@ -19,11 +19,11 @@ use sternpost_storage::LeaseInfo;
 
 /// The number of shards. The lease ID determines the shard.
 const SHARDS: usize = 64;
-/// The interval between checkpoints. A lease gets a checkpoint only if its remaining time exceeds
-/// this interval.
+/// The interval between checkpoints (log entries that record a lease's remaining time for the next
+/// leader). A lease gets a checkpoint only if its remaining time exceeds this interval.
 pub const CHECKPOINT_INTERVAL_US: u64 = 5 * 60 * 1_000_000;
-/// Stale wake-ups are removed when the size of a heap exceeds twice the number of leases plus this
-/// constant.
+/// A wake-up is stale once its lease is gone or has a newer wake-up. Stale wake-ups are removed
+/// when the size of a heap exceeds `2 * leases + STALE_MAX`.
 const STALE_MAX: usize = 64;
 
 /// The result of a renewal.
@@ -96,8 +96,8 @@ impl Countdown {
     }
 
     /// Synchronizes the countdown with the leases in the store. Known leases keep their deadline. A
-    /// new lease starts with the remaining time that the store records, plus `extend_us`. A lease
-    /// that reuses an ID counts as new.
+    /// lease that is new to the countdown starts with the remaining time that the store records,
+    /// plus `extend_us`. A lease that reuses an ID counts as new.
     pub fn reconcile(&self, leases: &[LeaseInfo], extend_us: u64, now_us: u64) {
         let listed: std::collections::HashSet<i64> =
             leases.iter().map(|lease| lease.id.0).collect();
@@ -360,8 +360,8 @@ impl Shard {
         }
     }
 
-    /// Removes stale wake-ups if there are many. They would otherwise stay until they fire, which
-    /// can take years.
+    /// Removes stale wake-ups (those that are no longer the current wake-up of any lease) if there
+    /// are many. They would otherwise stay until they fire, which can take years.
     fn drop_stale(&mut self) {
         let leases = &self.leases;
         if self.expiries.len() > 2 * leases.len() + STALE_MAX {

@@ -129,8 +129,8 @@ impl Leases {
     }
 }
 
-/// Follows the feed of changes, loads all leases when this member becomes leader, and revokes
-/// expired leases. Ends when the node stops.
+/// Follows the node's feed of applied changes, loads all leases when this member becomes leader,
+/// and revokes expired leases. Ends when the node stops.
 pub async fn run(leases: Arc<Leases>) {
     CountdownTask::new(leases).run().await;
 }
@@ -157,7 +157,7 @@ struct CountdownTask {
     revokes: usize,
 }
 
-/// Wakes all requests that wait for the countdown, because it has stopped.
+/// When the task stops, wakes all requests that are waiting for the countdown.
 impl Drop for CountdownTask {
     fn drop(&mut self) {
         self.leases.followed.send_replace(u64::MAX);
@@ -213,8 +213,9 @@ impl CountdownTask {
         self.expired.clear();
         self.leases.unload();
         let Some(term) = term else { return };
-        // A read error has already been logged. While the leases aren't loaded, no lease expires,
-        // and renewals time out instead of failing with "lease not found".
+        // If the read fails, the error has already been logged, and the leases stay unloaded. In
+        // that state no lease expires, and renewals time out instead of failing with "lease not
+        // found".
         let Some(leases) = read_leases(&self.leases, self.leases.member.node.reads().view()).await
         else {
             return;
@@ -256,7 +257,8 @@ impl CountdownTask {
         leases.follow_to(chunk.index);
     }
 
-    /// Some changes were missed: synchronize the countdown with the current state.
+    /// Synchronizes the countdown with the store after this task has missed some changes in the
+    /// feed.
     async fn catch_up(&mut self) {
         let view = self.leases.member.node.reads().view();
         let index = applied_index(&view);
@@ -310,8 +312,8 @@ async fn read_leases(leases: &Leases, view: Arc<ReadView>) -> Option<Vec<LeaseIn
     read.and_then(|leases| leases.map_err(ApiError::from)).ok()
 }
 
-/// Proposes to revoke an expired lease. The entry takes effect only if it is written in `term`. In
-/// a later term, the new leader may already have renewed the lease.
+/// Proposes to revoke an expired lease. The entry takes effect only if it is appended to the log in
+/// `term`, because in a later term the new leader may already have renewed the lease.
 async fn revoke(leases: Arc<Leases>, id: i64, term: u64) -> Done {
     let revoke = Verb::LeaseRevoke(LeaseRevoke {
         id,

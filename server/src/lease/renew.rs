@@ -1,8 +1,8 @@
 //! Lease renewal, and queries for the remaining time and the keys of a lease.
 //!
-//! The countdown runs on the leader, so other members forward these requests to it. The member that
-//! receives a request checks the client's permissions. The leader doesn't repeat the check for
-//! forwarded requests.
+//! The countdown (the in-memory deadlines of all leases) runs on the leader, so other members
+//! forward these requests to it. The member that receives a request checks the client's
+//! permissions. The leader doesn't repeat the check for forwarded requests.
 
 use super::{Leases, clock::Renewal};
 use crate::{
@@ -54,8 +54,8 @@ impl Leases {
         .await
     }
 
-    /// Renews a lease if that is possible without waiting. `None` means that the slow path is
-    /// needed. `view` must be the newest one.
+    /// Renews a lease if that is possible without waiting. `None` means that the caller must use
+    /// the slow path, `renew`. `view` must be the newest read view.
     pub fn renew_now(
         &self,
         actor: &Actor,
@@ -96,7 +96,7 @@ impl Leases {
             }
             // In a single-member cluster, a lease that is missing from the countdown doesn't exist,
             // unless the term has ended meanwhile. In a larger cluster, the lease may have been
-            // granted through a member that is ahead of this one.
+            // granted through another member, and this member may not have applied the grant yet.
             Renewal::Unknown if self.member.node.is_alone() && self.loaded_term() == Some(term) => {
                 Some(0)
             }
@@ -117,7 +117,8 @@ impl Leases {
     }
 
     /// Returns the remaining microseconds and the granted TTL in seconds, or `None` if the lease
-    /// doesn't exist. If the result is `Some`, the lease's keys can already be read on this member.
+    /// doesn't exist. If the result is `Some`, this member has applied the lease's grant, so the
+    /// caller can read the lease's keys locally.
     pub async fn remaining(&self, actor: &Actor, id: i64) -> Result<Option<(i64, i64)>, ApiError> {
         self.member
             .check_permission(actor, |rights| rights.login())?;

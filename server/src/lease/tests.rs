@@ -1,4 +1,5 @@
-//! Tests of the proposals that the countdown makes, both for the current term and for another term.
+//! Tests the revocations and checkpoints that the leader's lease countdown proposes. Each proposal
+//! names a term; the tests cover both the current term and a different one.
 
 use super::*;
 use crate::{
@@ -84,7 +85,7 @@ async fn renewal_after_a_checkpoint_survives_a_leader_change() {
     let next_leader = || {
         let config = Config {
             // A new leader extends all leases by this time, because the old leader may have renewed
-            // them.
+            // them without writing a log entry.
             election_timeout: Duration::from_secs(100),
             ..config()
         };

@@ -134,8 +134,8 @@ impl LeadershipView {
                 Ok(Err(_)) => return,
                 Err(_elapsed) => {}
             }
-            // Cancel the old token and install a new one for future streams. Those streams can only
-            // start while there is a leader.
+            // Cancel the old token and install a new one for future streams. The new token isn't
+            // used before there is a leader again, because those streams can't start without one.
             std::mem::take(&mut *self.leader_loss.lock()).cancel();
             if leadership
                 .wait_for(|now| now.leader.is_some())

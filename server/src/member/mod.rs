@@ -41,7 +41,7 @@ pub struct Member {
     pub metrics: Metrics,
     /// The member and cluster ID.
     pub identity: Identity,
-    /// The current leader. Can be read without holding a lock across an await.
+    /// The current leader. Async code can read it without holding a lock across an `await`.
     pub leadership: LeadershipView,
     /// The role of this member in the cluster.
     pub role: Arc<MemberRole>,

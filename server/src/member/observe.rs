@@ -43,8 +43,9 @@ impl NodeObserver {
         })
     }
 
-    /// If the node failed because its data is a stale copy, and `--sternpost-replace-lost-members`
-    /// is set, restarts the process as a new member. Otherwise does nothing.
+    /// If the node failed because its data directory is an outdated copy of this member's data, and
+    /// `--sternpost-replace-lost-members` is set, restarts the process as a new member. Otherwise
+    /// does nothing.
     pub fn replace_older_copy(&self) {
         if let Some(dir) = &self.replaceable
             && sternpost_raft::is_older_copy(dir)

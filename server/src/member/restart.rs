@@ -1,5 +1,6 @@
-//! Re-executes the program in the same process when automatic membership needs a restart. Neither a
-//! service manager nor the kubelet sees the process exit, so neither applies a restart back-off.
+//! Re-executes the program in the same process when automatic membership management needs a
+//! restart, for example to rejoin the cluster under a new ID. Neither a service manager nor the
+//! kubelet sees the process exit, so neither applies a restart back-off.
 
 use std::{
     env,

@@ -153,7 +153,7 @@ async fn ghsa_rfx7_8w68_q57q_nested_transactions_are_checked_at_every_depth() {
                 .txn(vec![Op::RequestRange(range("a", "")), nested.clone()])
                 .await;
             assert_refused(refused, ApiError::PermissionDenied);
-            // The operation is also denied if it is in the branch that doesn't run.
+            // The operation is denied even if it is in the transaction branch that doesn't run.
             let other = pb::TxnRequest {
                 failure: txn(vec![nested.clone()]).success,
                 ..Default::default()
@@ -268,7 +268,7 @@ async fn revoking_a_permission_cancels_its_watches() {
         ended.cancel_reason,
         cancel_reason::refused(ApiError::PermissionDenied)
     );
-    // The other watch continues.
+    // The watch that didn't depend on the revoked role continues.
     root.put("c").await.unwrap();
     root.put("b").await.unwrap();
     let seen = next().await;

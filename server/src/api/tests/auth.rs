@@ -258,7 +258,8 @@ async fn login_returns_a_token_in_etcd_format() {
     }
     // `Authenticate` ignores the caller's token.
     assert!(anonymous.with("wrong").log_in("ann", "ann's").await.is_ok());
-    // A token from the future is rejected at once: no member can have issued it.
+    // A token whose log index is far in the future is rejected at once: no member can have issued
+    // it.
     let future = anonymous.with(&format!("{letters}.{}", u64::MAX));
     assert_refused(future.put("a").await, ApiError::InvalidAuthToken);
     let disable = pb::AuthDisableRequest {};

@@ -165,7 +165,8 @@ async fn request_size_limit_matches_etcd() {
     };
     let mut server = TestServer::with(config).await;
     // For a put with a one-byte key near the default limit, etcd counts the size of the value plus
-    // 25 bytes. Near this test's lower limit, two length fields are each one byte shorter.
+    // 25 bytes. This test uses a smaller limit, at which two protobuf length fields are each one
+    // byte shorter.
     server.put("k", &"x".repeat(10_000 - 25 + 2)).await.unwrap();
     let larger = server.put("k", &"x".repeat(10_000 - 25 + 3)).await;
     assert_refused(larger, ApiError::RequestTooLarge);
@@ -211,8 +212,8 @@ async fn a_full_store_refuses_puts_until_it_is_disarmed() {
     assert_eq!(view.alarms()[0].member_id, MEMBER_ID);
     drop(view);
 
-    // The alarm blocks every request that needs space, even if there is space left. The alarm is
-    // checked before the request is validated.
+    // The NOSPACE alarm blocks every request that needs space, even if there is space left. The
+    // alarm is checked before the request is validated.
     assert_refused(server.put("small", "").await, ApiError::NoSpace);
     let grant = pb::LeaseGrantRequest { ttl: 60, id: 1 };
     assert_refused(server.lease.lease_grant(grant).await, ApiError::NoSpace);

@@ -284,7 +284,7 @@ impl TestServer {
     }
 }
 
-/// A request for all keys from `key` on.
+/// A request for `key` and all keys after it.
 fn from(key: &str) -> pb::RangeRequest {
     pb::RangeRequest {
         key: key.to_owned().into(),

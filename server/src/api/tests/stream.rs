@@ -166,8 +166,8 @@ async fn stream_at_the_compact_revision_continues() {
 #[tokio::test]
 async fn compaction_ends_a_stream_at_an_older_revision() {
     let mut server = TestServer::start().await;
-    // The first chunk exceeds the limit for batching responses, so the server reads no further
-    // chunk until the client requests it.
+    // The stream's first response (a chunk of the range) exceeds the size limit for batching
+    // responses. The server therefore doesn't read the next chunk until the client requests it.
     server.fill_with(50, &"x".repeat(8 << 10)).await;
     let old = pb::RangeRequest {
         revision: 40,

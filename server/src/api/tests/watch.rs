@@ -187,7 +187,7 @@ async fn progress_covers_writes_acknowledged_before_the_request() {
 }
 
 /// While writes are in progress, some watchers start at the current revision and others at past
-/// revisions. Each watcher must receive every revision from its start revision on, once and in
+/// revisions. Each watcher must receive its start revision and every later revision, once and in
 /// order.
 #[tokio::test]
 async fn no_gap_and_no_repetition_while_others_write() {

@@ -376,8 +376,8 @@ fn depth_does_not_multiply_the_work() {
         assert_eq!(txn(request, usize::MAX), Ok(()));
         started.elapsed()
     };
-    // One branch puts a key that the other branch deletes. This forces the full comparison of
-    // writes.
+    // One branch puts a key that the other branch deletes. Validation therefore can't take its fast
+    // path, and runs the full check for duplicate keys.
     let flat = txn_of(deletes, vec![put_op("0"), put_op("b")]);
     let mut nested = flat.clone();
     for _ in 1..NESTED_TXN_DEPTH_MAX {
@@ -404,8 +404,9 @@ fn nested_to(depth: usize) -> pb::TxnRequest {
     txn
 }
 
-/// The protobuf decoder limits the nesting of messages, but the encoder does not. A deeper
-/// transaction could be written to the log, and no member could read it back.
+/// The protobuf decoder limits the nesting of messages, but the encoder does not. Without the depth
+/// check, a transaction nested beyond the decoder's limit could be written to the log, but no
+/// member could read it back.
 #[test]
 fn deepest_valid_transaction_can_be_decoded_from_the_log() {
     let deepest = nested_to(NESTED_TXN_DEPTH_MAX);

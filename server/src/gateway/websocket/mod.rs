@@ -157,7 +157,7 @@ impl WebSocketCall {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        // The response to the upgrade may still be buffered.
+        // Flush first: the HTTP response to the upgrade request may still be buffered.
         socket.flush().await?;
         let unfinished = MessageMemory(Mutex::new(self.connection.account.charge(0)));
         let socket = InspectReader::new(socket, |bytes: &[u8]| unfinished.add(bytes.len()));
@@ -231,8 +231,9 @@ where
         let request = match message? {
             Message::Text(text) => text.into(),
             Message::Binary(bytes) => bytes,
-            // The following `next()` call sends the pong. After a close frame, it sends the close
-            // reply and returns `None`.
+            // The WebSocket library answers control frames during the following `next()` call.
+            // After a ping, it sends the pong. After a close frame, it sends the close reply and
+            // returns `None`.
             Message::Ping(payload) | Message::Pong(payload) => {
                 unfinished.subtract(CONTROL_HEADER_BYTES + payload.len());
                 continue;

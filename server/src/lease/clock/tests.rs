@@ -260,7 +260,7 @@ fn a_reused_id_does_not_end_with_its_predecessor() {
 
 #[test]
 fn renewals_cost_no_wake_ups() {
-    // However often a lease is renewed, it has one wake-up.
+    // However often a lease is renewed, it has one wake-up (timer entry) in the heap.
     let countdown = granted(&[lease(1, 100)]);
     for now in 0..10_000 {
         assert_eq!(countdown.renew(1, now * MS), Renewal::Renewed(100));
