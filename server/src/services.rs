@@ -35,7 +35,7 @@ pub struct Services {
     pub quota: Quota,
     /// Hashes and verifies passwords.
     pub passwords: Passwords,
-    /// The watch hubs, one for each RPC thread.
+    /// The watch hubs, which deliver events to watchers. Each RPC thread has one.
     pub hubs: Hubs,
     /// Grants, renews and expires leases.
     pub leases: Arc<Leases>,

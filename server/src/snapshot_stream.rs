@@ -84,7 +84,8 @@ impl Snapshots {
 struct SnapshotReceiver {
     receiver: mpsc::Receiver<Ready>,
     ready: vec::IntoIter<pb::SnapshotResponse>,
-    /// Whether the digest or an error was returned, which ends the stream.
+    /// Whether the stream has ended, either with the snapshot's final SHA-256 digest or with an
+    /// error.
     is_done: bool,
     _task: AbortOnDropHandle<()>,
 }
@@ -195,7 +196,8 @@ pub async fn next_piece(
     let own = reader.clone();
     let next = move || -> Result<_, ApiError> {
         let mut throttle = Throttle::new(&own);
-        // The first pass sends nothing, so it keeps only one core busy.
+        // The export's first pass over the data sends nothing, so it keeps only one core busy. That
+        // pass is therefore throttled only if the read pool is saturated.
         let pause = match export.bytes() {
             0 => Throttle::pause_if_saturated,
             _ => Throttle::pause,

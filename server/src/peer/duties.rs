@@ -1,4 +1,4 @@
-//! The gRPC service `Duties`.
+//! The gRPC service `Duties`: the calls between members that are not part of raft.
 
 use crate::{cluster::Change, services::Services};
 use std::sync::Arc;

@@ -23,7 +23,8 @@ pub struct PeerServices {
 }
 
 impl PeerServices {
-    /// Combines the consensus service and `Duties`. Adds `Join` if membership is automatic.
+    /// Combines the consensus service and `Duties`. Also adds the `Join` service if automatic
+    /// membership (`--sternpost-join`) is enabled.
     pub fn new(services: &Arc<Services>, supervisor: Option<&Supervisor>) -> Self {
         let member = &services.member;
         let mut services = member

@@ -9,7 +9,7 @@ use sternpost_storage::{HashKv, ReadError, ReadView};
 pub const HASH_STEP_ROWS: usize = 1024;
 
 impl Reader {
-    /// Hashes the history up to `revision`; 0 stands for the newest one. The work is throttled
+    /// Hashes the history up to `revision`; 0 stands for the newest revision. The work is throttled
     /// while there are writes.
     pub async fn hash_kv(self: &Arc<Self>, revision: i64) -> Result<HashKv, ApiError> {
         let view = self.member.node.reads().view();

@@ -33,8 +33,8 @@ use tokio::time::{Instant, timeout_at};
 /// and sending the response.
 const INLINE_KEYS_MAX: u64 = 64;
 /// How many additional rows the RPC thread may read to count the keys beyond a request's limit. The
-/// count table stores the number of keys in each block, so only the blocks at both ends of the
-/// range are read.
+/// store keeps a table with the number of keys in each block of consecutive keys, so counting reads
+/// individual keys only in the blocks at both ends of the range.
 const INLINE_COUNT_ROWS: u64 = 1024;
 /// How many bytes a range may read on the RPC thread. Reading them takes less than a millisecond,
 /// even if the data is compressed.
@@ -104,8 +104,8 @@ impl<T, F: Fn(&ReadView) -> Read<T>> Task<F> {
     }
 }
 
-/// Executes reads on this member. The user's permissions are checked in the same view that is read,
-/// because a later view may have other users and roles.
+/// Executes reads on this member. A read checks the user's permissions in the same view of the
+/// store from which it reads the keys, because users and roles may differ between two views.
 pub struct Reader {
     /// State that all parts of the server share.
     pub member: Arc<Member>,
@@ -347,8 +347,8 @@ pub fn has_revision_filter(request: &pb::RangeRequest) -> bool {
         || request.max_create_revision != 0
 }
 
-/// Classifies a range. Single keys, counts and small ranges at the newest revision are short. Reads
-/// of older revisions are always long.
+/// Classifies a range. A single key is always short. At the newest revision, counts and small
+/// ranges are short too. At an older revision, they are always long.
 fn range_weight(view: &ReadView, request: &pb::RangeRequest) -> Weight {
     if request.range_end.is_empty() {
         return Weight::Point;

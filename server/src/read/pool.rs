@@ -52,7 +52,7 @@ pub enum ReadClass {
     Hashes,
     /// Reads of snapshot chunks.
     Snapshots,
-    /// Leases, which a new leader must load before it can renew any.
+    /// Reads of all leases. A new leader must load them before it can renew any lease.
     Leases,
 }
 
@@ -104,7 +104,8 @@ impl ReadPool {
     ) -> Result<T, ApiError> {
         let thread = self.classes[class as usize].clone().acquire_owned();
         let thread = thread.await.expect(NEVER_CLOSED);
-        // If the caller is dropped, the read continues and keeps its permit until the end.
+        // If the caller is dropped, the read continues, and counts toward the limit on concurrent
+        // reads until it ends.
         let (sender, done) = oneshot::channel();
         // Boxed, so that Tokio's task code isn't compiled once for each kind of read.
         let task: Box<dyn FnOnce() + Send> = Box::new(move || {
@@ -196,8 +197,9 @@ impl ResponseBudget {
         }
     }
 
-    /// Adjusts a reservation to the actual size of the response. If too little of the budget is
-    /// free, only the available part is reserved.
+    /// Adjusts a reservation to the actual size of the response. If the response is larger than
+    /// estimated and the free budget doesn't cover the difference, only the available part is
+    /// reserved.
     fn sending(&self, mut charge: OwnedSemaphorePermit, bytes: u64) -> ResponseReservation {
         let taken = units(bytes, self.bytes_max) as usize;
         match charge.num_permits().checked_sub(taken) {

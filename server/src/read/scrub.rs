@@ -7,7 +7,8 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
 
 /// The interval between steps. Each step reads `--sternpost-scrub-rate` bytes.
 const STEP_INTERVAL: Duration = Duration::from_secs(1);
-/// The pause after a step, as a multiple of its duration. It limits the load on a slow disk.
+/// The pause after a step, as a multiple of the step's duration. The pause limits the load on a
+/// slow disk.
 const PAUSE_FACTOR: u32 = 20;
 /// The minimum time between the starts of two scrubs.
 const SCRUB_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);

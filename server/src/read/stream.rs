@@ -77,7 +77,7 @@ impl Streams {
     }
 
     /// Ends the streams that read below the compact revision, as in etcd. A cursor that is in use
-    /// is skipped, because its reader checks the compact revision itself.
+    /// is skipped, because the thread that is using it checks the compact revision itself.
     fn end_below(&self, revision: i64) {
         for stream in self.open.lock().iter() {
             if stream.revision < revision
@@ -267,7 +267,7 @@ impl ChunkedRange {
         Ok((response, (!is_last).then_some(self)))
     }
 
-    /// Reads the next chunk. Returns the fields `more` and `count`.
+    /// Reads the next chunk. Returns the values for the response fields `more` and `count`.
     fn read_ahead(&mut self) -> Result<(bool, i64), ApiError> {
         self.check_compaction()?;
         let mut cursor = self.cursor.lock();

@@ -42,7 +42,7 @@ impl<'a> Throttle<'a> {
         if last.is_some_and(|last| last != applied) {
             self.last_write = Some(Instant::now());
         }
-        // The first call can't tell whether entries are being applied.
+        // The first call never pauses, because it can't tell yet whether entries are being applied.
         if let Some(begun) = self.step
             && self
                 .last_write
@@ -53,8 +53,8 @@ impl<'a> Throttle<'a> {
         self.step = Some(Instant::now());
     }
 
-    /// Like `pause`, but for work that a client waits for. Pauses only while the pool uses at least
-    /// as many threads as there are cores.
+    /// Like `pause`, but for work that a client waits for. Pauses only while the read pool uses at
+    /// least as many threads as there are cores.
     pub fn pause_if_saturated(&mut self) {
         if self.reader.pool.is_saturated() {
             self.pause();

@@ -69,7 +69,8 @@ impl Framed {
     pub fn next(&mut self) -> Option<Bytes> {
         let piece = self.pieces.pop_front();
         match &piece {
-            // The connection requests a buffer only after it has sent the previous one.
+            // Count the buffer as progress: the connection requests a buffer only after it has sent
+            // the previous one.
             Some(piece) => self.moved(piece.len()),
             None => (self.held, self.charge) = (None, None),
         }

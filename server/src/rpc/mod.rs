@@ -75,8 +75,8 @@ pub trait Admission: Send + Sync {
     /// A token that is cancelled when there has been no leader for a long time.
     fn leader_loss(&self) -> CancellationToken;
     /// The credentials of a call. `None` if the call has no credentials, or if they will never be
-    /// checked. Streams always keep their credentials, because a permission check may come much
-    /// later.
+    /// checked because authentication is disabled. Streams keep their credentials even then,
+    /// because a permission check may come much later.
     fn credentials(
         &self,
         _headers: &HeaderMap,
@@ -351,8 +351,8 @@ impl RpcServer {
         if call::wants_leader(headers) && !self.admission.has_leader() {
             return Err(ApiError::NoLeader.into());
         }
-        // Check the deadline here too: Tokio's timer has millisecond resolution, so it could let a
-        // call start after the client has given up.
+        // Check the deadline here too: Tokio's timer has millisecond resolution, so with the timer
+        // alone a call could start after the client has given up.
         if deadline.is_some_and(|deadline| deadline <= Instant::now()) {
             return Err(ApiError::ContextDeadlineExceeded.into());
         }

@@ -25,7 +25,7 @@ pub fn method_policy(path: &str) -> MethodPolicy {
         ("/etcdserverpb.Maintenance", "Alarm") => MethodPolicy::PerRequest,
         ("/sternpostpb.Inspect", "Browse" | "History" | "Session") => MethodPolicy::AnyUser,
         // For keys, leases, watches, members and users, the permission depends on the request. Some
-        // of these requests, such as `Authenticate`, come before authentication.
+        // of these requests, such as `Authenticate`, are sent before the client has authenticated.
         ("/etcdserverpb.KV" | "/etcdserverpb.Watch" | "/etcdserverpb.Lease", _)
         | ("/etcdserverpb.Cluster" | "/etcdserverpb.Auth", _)
         | ("/v3lockpb.Lock" | "/v3electionpb.Election" | "/grpc.health.v1.Health", _) => {

@@ -180,8 +180,8 @@ async fn a_deadline_ends_a_call_that_does_not_answer() {
     assert_eq!(method.handled[Code::DeadlineExceeded as usize].get(), 1);
 }
 
-/// Tokio's timers round up to a millisecond, so a handler could finish a call whose deadline has
-/// already passed.
+/// Tokio's timers round up to a millisecond, so if only a timer enforced the deadline, a handler
+/// could finish a call whose deadline has already passed.
 #[tokio::test]
 async fn expired_deadline_rejects_the_call() {
     let service = ListenerService::new(Some(calls(echo()).into()), None);

@@ -26,9 +26,9 @@ pub struct AutoJoin {
 }
 
 impl AutoJoin {
-    /// If the data directory has no usable member, waits until this process is added to the cluster
-    /// or is allowed to bootstrap the cluster. A signal also ends the wait. The result holds `None`
-    /// if `--sternpost-join` isn't set.
+    /// If the data directory holds no usable member data, waits until this process is added to the
+    /// cluster or is allowed to bootstrap the cluster. A signal also ends the wait. The result
+    /// holds `None` if `--sternpost-join` isn't set.
     pub fn start(
         config: &Config,
         tls: &Tls,

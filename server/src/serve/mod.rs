@@ -113,9 +113,9 @@ fn with_host(mut config: Config) -> Result<Config, String> {
     Ok(config)
 }
 
-/// Starts logging in order to report that the configuration was rejected. If the log goes only to a
-/// file, stderr is added, because the operator looks there first. If the log settings themselves
-/// are invalid, stderr is the only output.
+/// Starts logging in order to report that the configuration was rejected. If the log is configured
+/// to go only to a file, stderr is added as an output, because the operator looks there first. If
+/// the log settings themselves are invalid, stderr is the only output.
 fn start_error_log(config: &mut Config) {
     let outputs = &mut config.log_outputs;
     if !outputs
@@ -382,8 +382,9 @@ async fn close(
     report::closing(&member.config, "closed etcd server");
 }
 
-/// Starts RocksDB's threads with background priority. Otherwise, during a flush, a put would wait a
-/// few milliseconds for the CPU on every thread that it passes through.
+/// Starts RocksDB's threads with background priority. Otherwise, during a flush, they would compete
+/// with requests for the CPU, and a put would wait a few milliseconds on each thread that handles
+/// it.
 fn start_engine_threads() {
     let start = || {
         Background::Long.apply_to_this_thread();

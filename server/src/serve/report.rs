@@ -207,7 +207,7 @@ pub fn removed() {
     tracing::warn!("data-dir used by this member must be removed");
 }
 
-/// Logs the first or last line of a shutdown.
+/// Logs the message that marks the start or the end of a shutdown.
 pub fn closing(config: &Config, text: &str) {
     tracing::info!(
         name = config.name,

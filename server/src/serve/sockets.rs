@@ -98,7 +98,8 @@ impl ListenerServices {
                 .with_gateway(gateway.clone())
                 .with_console(console.clone())
         };
-        // With `--listen-client-http-urls`, the other client URLs serve gRPC only.
+        // If `--listen-client-http-urls` is set, the URLs of `--listen-client-urls` serve gRPC
+        // only.
         let split = !config.listen_client_http_urls.is_empty();
         Self {
             peer: ListenerService::peer(

@@ -110,7 +110,8 @@ impl AcceptLoop {
         None
     }
 
-    /// Duplicates the listener's socket for a moment, to learn the lowest free descriptor.
+    /// Duplicates the listener's socket. The duplicate gets the lowest free descriptor, which tells
+    /// the caller that number.
     fn lowest_free_fd(&self) -> Option<Socket> {
         self.listener.socket.try_clone().ok()
     }

@@ -68,11 +68,11 @@ impl Head {
     }
 }
 
-/// The action for the next bytes.
+/// How to handle the next bytes from the client.
 enum Next {
     Pass(usize),
     Replace(usize, Vec<u8>),
-    /// The decision depends on bytes that haven't arrived.
+    /// Wait, because the decision depends on bytes that haven't arrived.
     Wait,
 }
 

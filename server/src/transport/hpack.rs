@@ -46,8 +46,8 @@ struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     /// Reads one field. Returns `Some(Some(..))` for an `:authority` that h2 would reject. Returns
-    /// `None` to end the search if the field is a valid `:authority`, a regular field or malformed,
-    /// or if no field is left.
+    /// `Some(None)` if the search should continue. Returns `None` to end the search: when no field
+    /// is left, or when the field is a valid `:authority`, a regular field, or malformed.
     fn authority(&mut self) -> Option<Option<Replacement>> {
         let start = self.at;
         let (name_bits, is_stored) = match *self.block.get(start)? {
@@ -117,7 +117,8 @@ fn replacement(value: &[u8], is_stored: bool) -> Option<Vec<u8>> {
         _ => b'-',
     };
     let new = match value {
-        // Keep an empty value: any valid replacement would take more space in the dynamic table.
+        // Keep an empty value if it is stored in the dynamic table: any valid replacement would
+        // take more space there.
         [] if is_stored => return None,
         [] => b"-".to_vec(),
         value if Authority::try_from(value).is_ok() => return None,

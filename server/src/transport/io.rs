@@ -5,8 +5,9 @@
 //! owner of the connection calls [`DeferredIo::push`] after each poll, which sends everything at
 //! once.
 //!
-//! A full buffer ends the poll. Otherwise a client on a fast network could receive hundreds of
-//! megabytes without a pause, while the other connections of the thread wait.
+//! When the buffer is full, the current poll of the connection ends. Otherwise a client on a fast
+//! network could receive hundreds of megabytes without a pause, while the other connections of the
+//! thread wait.
 
 use parking_lot::Mutex;
 use std::{
@@ -54,8 +55,8 @@ struct WriteBuffer<S> {
     bytes: Vec<u8>,
     /// How many bytes at the start of `bytes` have been sent.
     sent: usize,
-    /// Whether the socket has no buffered data left. A TLS stream may keep the last record until it
-    /// is flushed.
+    /// Whether the underlying socket has flushed all the data that it accepted. A TLS stream may
+    /// keep the last record until it is flushed.
     is_flushed: bool,
     /// A writer is waiting for buffer space.
     writer_waits: bool,
@@ -205,8 +206,8 @@ impl<S: AsyncWrite + Unpin> DeferredIo<S> {
         }
     }
 
-    /// Sends as much of the buffer as the socket accepts. Wakes `cx` when the socket accepts more,
-    /// or if a writer is waiting for buffer space.
+    /// Sends as much of the buffer as the socket accepts. If data remains, `cx` is woken when the
+    /// socket can accept more. `cx` is also woken if a writer is waiting for buffer space.
     pub fn push(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut buffered = self.0.lock();
         buffered.time_slice = ReadTimeSlice::Begun;

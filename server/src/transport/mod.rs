@@ -86,8 +86,8 @@ impl Transport {
         })
     }
 
-    /// Starts to accept connections. `share` selects the reserve of file descriptors that these
-    /// connections may use.
+    /// Starts to accept connections. `share` is the class of the listener, which determines how
+    /// many file descriptors its connections may use.
     pub fn listen(
         &mut self,
         listener: Listener,
@@ -131,7 +131,7 @@ impl Transport {
     }
 }
 
-/// Listeners that are served on an existing runtime.
+/// Listeners that are served on an existing runtime instead of the RPC threads.
 pub struct PeerListeners {
     acceptors: Vec<AcceptThread>,
     workers: Arc<[Worker]>,

@@ -23,7 +23,8 @@ use tokio_rustls::server::TlsStream;
 /// How many connections the kernel queues until they are accepted.
 const BACKLOG: i32 = 4096;
 
-/// The kernel closes the connection of an unreachable client after a few unanswered probes.
+/// The kernel closes the connection of an unreachable client after a few unanswered TCP keepalive
+/// probes.
 const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(30))
     .with_interval(Duration::from_secs(30));
@@ -129,8 +130,8 @@ fn bind_tcp(url: &Url, config: &Config) -> io::Result<Socket> {
     })
 }
 
-/// Resolves the host of a listen URL as Go does: the unspecified address of one family stands for
-/// both families, and `localhost` prefers IPv4.
+/// Resolves the host of a listen URL as Go does: `0.0.0.0` and `[::]` each stand for both IPv4 and
+/// IPv6, and `localhost` prefers IPv4.
 fn addresses(host: &str) -> io::Result<Vec<IpAddr>> {
     let both = [
         IpAddr::V6(Ipv6Addr::UNSPECIFIED),
@@ -201,7 +202,8 @@ fn bind_address(address: SocketAddr, config: &Config) -> io::Result<Socket> {
 }
 
 fn bind_file(path: &PathBuf) -> io::Result<Socket> {
-    // Removes the socket file of a crashed server. If connecting fails, no server uses it.
+    // Removes the socket file of a crashed server. The file counts as unused if connecting to it
+    // fails.
     if std::fs::metadata(path).is_ok_and(|data| data.file_type().is_socket())
         && std::os::unix::net::UnixStream::connect(path).is_err()
     {

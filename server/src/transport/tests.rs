@@ -232,7 +232,8 @@ async fn raw_call(endpoint: &str, authority: &str) -> (u8, Vec<u8>) {
 }
 
 /// Official clients send an `:authority` that is not valid in a URI: a list of addresses, or the
-/// path of a socket file. h2 would end their calls with PROTOCOL_ERROR.
+/// path of a socket file. Without the repair in `authority.rs`, h2 would end their calls with
+/// PROTOCOL_ERROR.
 #[tokio::test]
 async fn any_authority_is_served() {
     let (transport, endpoint) = started();
@@ -301,7 +302,8 @@ async fn stalled_handshakes_do_not_delay_other_clients() {
         let mut client = HealthClient::new(dialer.connection(&urls[..1]));
         client.check(check_request()).await.unwrap();
     }
-    // Handshakes time out after ten seconds, so the stalled handshakes are still pending.
+    // Handshakes time out after ten seconds. Finishing well before that shows that the server
+    // didn't wait for the stalled handshakes to time out.
     assert!(begun.elapsed() < Duration::from_secs(5));
     let served: usize = transport.workers.iter().map(Worker::connections).sum();
     assert!(served >= silent.len(), "{served}");

@@ -12,8 +12,9 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// Interval between two checks while memory is short.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// A connection is stalled if transferring the bytes it holds would take more than this many check
-/// intervals (five minutes). Stalled connections are closed only while the budget is exceeded.
+/// A connection is stalled if, at its current rate, transferring the bytes it holds would take more
+/// than this many check intervals (five minutes). Stalled connections are closed only while the
+/// budget is exceeded.
 const STALL_POLLS: u64 = 600;
 
 /// Bytes that each connection had transferred at the last check, keyed by thread and connection

@@ -48,11 +48,12 @@ const TIMER_PERIOD: Duration = Duration::from_secs(1);
 const HEADERS_MAX_BYTES: u32 = 64 << 10;
 /// HTTP/2 flow control window of a stream, large enough to send a big value in few round trips.
 const STREAM_WINDOW_BYTES: u32 = 512 << 10;
-/// HTTP/2 flow control window of a connection. h2 derives a second limit from it: h2 charges each
-/// unread small frame 256 bytes minus its payload, and closes the connection if the total exceeds
-/// half of the window. If the smallest possible requests fill a stream window, the charge is 36
-/// times the size of that window. So with a smaller connection window, h2 would mistake a burst of
-/// watch requests for an attack.
+/// HTTP/2 flow control window of a connection. It is this large because h2 also derives its limit
+/// on floods of small frames from it. For each unread small frame, h2 counts a penalty of 256 bytes
+/// minus the frame's payload. It closes the connection if the penalties exceed half of the
+/// connection window. If the smallest possible requests fill a stream window, their penalties add
+/// up to 36 times the size of the stream window. So with a smaller connection window, h2 would
+/// mistake a burst of watch requests for an attack.
 const CONNECTION_WINDOW_BYTES: u32 = 64 << 20;
 const _: () = assert!(CONNECTION_WINDOW_BYTES / 2 > STREAM_WINDOW_BYTES * 36);
 /// How many streams a client may reset at a time. The limit is high, because clients cancel many
@@ -60,8 +61,8 @@ const _: () = assert!(CONNECTION_WINDOW_BYTES / 2 > STREAM_WINDOW_BYTES * 36);
 const RESETS_MAX: usize = 4096;
 
 /// Number of task polls before the runtime checks its sockets again. The number is low, because
-/// each poll may write `BUFFERED_MAX` bytes of a long response while a short request waits to be
-/// read.
+/// each poll may write `BUFFERED_MAX` bytes (see `io.rs`) of a long response. Meanwhile, a short
+/// request on another socket waits to be read.
 const EVENT_INTERVAL: u32 = 13;
 
 /// An accepted socket with the service for its requests.
@@ -85,7 +86,7 @@ pub struct OpenConnection {
 
 /// The connections of an RPC thread.
 struct Connections {
-    /// Includes connections that are still in the queue of the thread.
+    /// The number of connections, including those that still wait in the thread's queue.
     count: AtomicUsize,
     /// Keyed by connection number, which is the order of arrival.
     open: Mutex<BTreeMap<u64, OpenConnection>>,
@@ -154,8 +155,8 @@ impl Worker {
         self.live.count.load(Ordering::Relaxed)
     }
 
-    /// Closes the newest client connection or, if there is none, the newest connection that doesn't
-    /// use a reserved descriptor. Returns whether a connection was closed.
+    /// Closes the newest client connection. If there is none, closes the newest other connection
+    /// that doesn't use a reserved file descriptor. Returns whether a connection was closed.
     pub fn close_newest(&self) -> bool {
         let mut open = self.live.open.lock();
         let client = open.iter().rfind(|(_, open)| open.slot.is_client());

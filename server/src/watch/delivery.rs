@@ -1,12 +1,13 @@
-//! Puts events into the queues of watch streams. This is the logic of a hub without tasks, clocks
-//! and locks, so that tests can control each step.
+//! Puts events into the queues of watch streams. This is the logic of a hub (the task that serves
+//! the watch streams of one RPC thread). It uses no tasks, clocks or locks, so that tests can
+//! control each step.
 //!
 //! New events arrive through [`Delivery::publish`]. Old events are read from the history and arrive
 //! through [`Delivery::catch_up`]. Each kind of client request has its own method.
 //!
 //! `matched` is the last revision whose events were matched against the watchers: every synced
-//! watcher has all its events up to that revision in its queue. A progress notification may promise
-//! this revision and no newer one, although the store may be ahead.
+//! watcher (one that is not behind) has all its events up to that revision in its queue. A progress
+//! notification may promise this revision and no newer one, although the store may be ahead.
 
 mod events;
 
@@ -33,8 +34,8 @@ pub struct Limits {
     /// The size at which a queue counts as full. A queue can exceed this size by one payload,
     /// because the events of a revision are never split.
     pub queue_bytes: usize,
-    /// If all queues together are larger than this, the limit for each queue is much lower, so that
-    /// many slow streams can't exhaust the memory.
+    /// If all queues together are larger than this, the much lower `reduced_queue_bytes` applies to
+    /// each queue, so that many slow streams can't exhaust the memory.
     pub all_queues_bytes: usize,
     /// The limit for each queue while `all_queues_bytes` is exceeded.
     pub reduced_queue_bytes: usize,
@@ -64,7 +65,7 @@ pub struct CreateRequest {
     pub start_revision: i64,
     /// The requested watch ID; 0 lets the server choose one.
     pub watch_id: i64,
-    /// The requested form of the events.
+    /// The requested form of the events: `prev_kv`, filters and `fragment`.
     pub form: Form,
     /// Whether to send progress notifications periodically.
     pub progress_notify: bool,
@@ -81,7 +82,7 @@ pub struct Counts {
     pub slow_watchers: usize,
     /// Events in queues.
     pub pending_events: u64,
-    /// Events queued since the start.
+    /// The total number of events that this hub has ever queued.
     pub events_ever: u64,
 }
 
@@ -266,8 +267,8 @@ impl Delivery {
     }
 
     /// If users or roles have changed in `view`, cancels the watches that are no longer permitted.
-    /// The check uses the newest state, because a watch may have been created under permissions
-    /// that are newer than `view`.
+    /// The check itself uses the newest state (`newest`) and not `view`, because a watch may have
+    /// been created under permissions that are newer than `view`.
     pub fn check_permissions(&mut self, view: &ReadView, newest: impl FnOnce() -> Arc<ReadView>) {
         let state = |view: &ReadView| (view.auth().revision(), view.auth().is_enabled());
         if state(view) <= self.permitted_at {

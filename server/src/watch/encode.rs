@@ -1,4 +1,5 @@
-//! Encodes events as protobuf, once for each requested form.
+//! Encodes events as protobuf, once for each form that watchers request (a combination of
+//! `prev_kv`, filters and `fragment`).
 //!
 //! The events are the last field of a `WatchResponse`, and protobuf encodes a list as a sequence of
 //! its items. So each event is encoded once as an item of that list, and all watchers that
@@ -50,7 +51,7 @@ pub struct Notice {
     pub canceled: bool,
     /// The compact revision, if a compaction has ended the watch.
     pub compact_revision: i64,
-    /// Why the watch has ended, unless a compaction ended it.
+    /// Why the watch has ended. Empty if a compaction ended it.
     pub cancel_reason: Cow<'static, str>,
 }
 
@@ -139,7 +140,8 @@ impl<'a> EventBatch<'a> {
         }
     }
 
-    /// All events. A hit is an index into this slice.
+    /// All events. The other methods take `hits`, which are the indexes of matching events in this
+    /// slice.
     pub fn events(&self) -> &[&'a Event] {
         &self.events
     }

@@ -6,8 +6,9 @@
 //! exists to make the types `Send`, and it is never held across an await.
 //!
 //! Watchers that are behind take turns. In each turn, the hub reads one batch from the history.
-//! Long reads run on the runtime's blocking pool. The last few revisions are read on the hub's
-//! thread, so that a watcher can catch up even if new events arrive very fast.
+//! Long reads run on the runtime's blocking pool. If a watcher lacks only the last few revisions,
+//! the hub reads them on its own thread, so that the watcher can catch up even if new events arrive
+//! very fast.
 
 use super::{
     delivery::{Counts, Delivery, Limits},

@@ -1,4 +1,5 @@
-//! A hub's watchers and the index that matches events to them. Uses no clocks or channels.
+//! The watchers of one hub (the task that serves an RPC thread's watch streams), and the index that
+//! matches events to them. This module uses no clocks or channels.
 //!
 //! Watchers with the same key or range form a group, so an event is matched once per distinct range
 //! instead of once per watcher. A watcher is in one of three states:
@@ -99,7 +100,7 @@ pub struct Watch {
 pub struct Watcher {
     /// The watch, with its current `next_revision`.
     pub watch: Watch,
-    /// Whether no event was sent since the last progress tick.
+    /// True if no event was sent since the last tick of the timer for progress notifications.
     pub quiet: bool,
     state: WatcherState,
 }

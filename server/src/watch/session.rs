@@ -33,7 +33,8 @@ pub struct Session {
     pub stalled: BTreeSet<WatcherKey>,
     /// Whether the stream ends when there is no leader.
     pub require_leader: bool,
-    /// The revision that the hub must match before it answers a pending progress request.
+    /// Set while a progress request is pending. The request is answered once all events up to this
+    /// revision have been matched against the watchers.
     pub awaited_progress: Option<i64>,
     next_id: i64,
     queue: VecDeque<Queued>,

@@ -119,7 +119,7 @@ impl Plan {
 }
 
 /// Keeps the history of one retention period. The current revision is sampled regularly, and the
-/// store is compacted at the sample that is one period old.
+/// store is compacted at the revision that was sampled one retention period ago.
 struct Periodic {
     sample_every: Duration,
     compact_every: Duration,
@@ -134,7 +134,7 @@ struct Periodic {
 impl Periodic {
     fn new(period: Duration, now: Instant) -> Self {
         let compact_every = period.min(PERIODIC_INTERVAL_MAX);
-        // A period of nanoseconds must not cause a busy loop.
+        // A retention period of only a few nanoseconds must not cause a busy loop.
         let sample_every = (compact_every / SAMPLES).max(Duration::from_millis(1));
         let samples_max = period.as_nanos() / sample_every.as_nanos() + 1;
         Self {

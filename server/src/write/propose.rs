@@ -19,7 +19,8 @@ use tokio::{
     time::{Instant, timeout, timeout_at},
 };
 
-/// The version of the apply semantics for the commands that this server proposes.
+/// Every command that this server proposes carries this number. It is the version of the rules by
+/// which members must apply the command.
 const FEATURE_LEVEL: u32 = 1;
 
 /// The maximum number of concurrent writes whose responses may contain values. Each value is copied
@@ -40,15 +41,16 @@ pub struct Outcome {
 }
 
 /// Generates request IDs that are unique across members and restarts. As in etcd, the first 16 bits
-/// are from the member ID. etcd fills the next bits with its start time; this counter starts at a
-/// random number instead. If the clock were set back, a start time could repeat old IDs, and a
-/// command from before the restart could be mistaken for a new one.
+/// are from the member ID. The other 48 bits are a counter. etcd starts that counter from its start
+/// time; here it starts at a random number. With a start time, setting the clock back could repeat
+/// old IDs, and a command from before the restart could be mistaken for a new one.
 struct RequestIds(AtomicU64);
 
 impl RequestIds {
     /// Starts a new counter for this member.
     fn new(member_id: u64) -> Self {
-        // One of the 48 bits stays free, so that the counter can't overflow into the member ID.
+        // The highest of the counter's 48 bits starts at 0, so that the counter can't overflow into
+        // the member ID.
         let first = rand::random_range(0..1u64 << 47);
         Self(AtomicU64::new((member_id << 48) | first))
     }
@@ -77,8 +79,8 @@ fn size_in_etcd(id: u64, verb: &Verb) -> usize {
         Verb::Login(request) => request.encoded_len(),
         Verb::DigestBase(request) => request.encoded_len(),
     };
-    // The header is field 100, with a tag of two bytes, and only contains the ID. The tag of the
-    // request's field has one byte.
+    // In etcd's entry, the header is protobuf field 100, so its tag takes two bytes. The header
+    // contains only the request ID. The tag of the request's field has one byte.
     let header = 2 + 1 + 1 + encoded_len_varint(id);
     header + 1 + encoded_len_varint(body as u64) + body
 }

@@ -44,8 +44,8 @@ fn op_cost(op: &pb::RequestOp) -> u64 {
 struct Limit(Option<u64>);
 
 impl Limit {
-    /// Whether a request of this size would exceed the limit. `known` is the last known size of the
-    /// store. The exact size is measured only if `known + cost` reaches the limit.
+    /// Whether a request that adds `cost` bytes would exceed the limit. `known` is the last known
+    /// size of the store. The exact size is measured only if `known + cost` reaches the limit.
     fn is_exceeded(&self, cost: u64, known: u64, measure: impl Fn() -> u64) -> bool {
         let Some(limit) = self.0 else {
             return false;
@@ -100,8 +100,8 @@ impl Quota {
 
     fn exceeds(&self, cost: u64) -> bool {
         let reads = self.proposer.member.node.reads();
-        // While the alarm is active, the state machine rejects such requests anyway. Skip the
-        // measurement, which would otherwise run for every one of them.
+        // While the alarm is active, the state machine rejects requests that need space anyway.
+        // Skip measuring the store's size, which would otherwise happen for every such request.
         let measure = || {
             if self.has_raised_no_space() {
                 u64::MAX

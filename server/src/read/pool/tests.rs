@@ -56,7 +56,8 @@ async fn stalled_client_does_not_block_other_reads() {
         begun.elapsed() < SLOW_CLIENT_AFTER,
         "other read classes must not wait for the unread response"
     );
-    // Only the next long read has to wait. Later reads don't.
+    // Only the next long read has to wait for the unread response's reservation to be released.
+    // Later reads don't wait.
     unsent_response(&pool, ReadClass::Long, 1 << 20).await;
     let begun = Instant::now();
     for _ in 0..5 {

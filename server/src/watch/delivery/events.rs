@@ -11,8 +11,8 @@ use std::{collections::HashMap, sync::Arc};
 use sternpost_raft::Published;
 use sternpost_storage::{Event, ReadView, RevisionEvents};
 
-/// A cache of encoded payloads, keyed by form and first event, so that watchers can share the
-/// payloads.
+/// A cache of encoded payloads, keyed by the requested form (`prev_kv`, filters and `fragment`) and
+/// the first event, so that watchers can share the payloads.
 type Memo = Vec<((Form, usize), Payload)>;
 
 impl Delivery {
@@ -27,8 +27,9 @@ impl Delivery {
         self.advance_to(published.view.revision());
     }
 
-    /// Skips ahead to `revision` after the hub has subscribed to the feed or has missed part of the
-    /// feed. Synced watchers that missed events have to catch up.
+    /// Skips ahead to `revision` when the hub (the task that drives this `Delivery`) has just
+    /// subscribed to the feed of applied changes, or has missed part of that feed. Synced watchers
+    /// that missed events have to catch up.
     pub fn skip_to(&mut self, revision: i64) {
         let missed_from = self.matched + 1;
         for key in self.registry.all_synced() {
@@ -80,8 +81,8 @@ impl Delivery {
         self.members = members;
     }
 
-    /// Queues the events in `hits` for a watcher, except for those that it has already received.
-    /// Returns false if the queue is full.
+    /// Queues a watcher's matching events, except for those that it has already received. `hits`
+    /// holds their indexes in the batch. Returns false if the queue is full.
     fn send(
         &mut self,
         key: WatcherKey,

@@ -1,6 +1,6 @@
 //! Runs the scripts in `server/testscripts/watch`, one for each behaviour. Blank lines separate the
 //! blocks of a script, and `---` separates the statements of a block from their expected output.
-//! `UPDATE=1` rewrites the expected output. Check the difference before you commit it.
+//! `UPDATE=1` rewrites the expected output. Review the diff before you commit it.
 //!
 //! ```text
 //! open STREAM [hasleader]      close STREAM

@@ -1,7 +1,7 @@
-//! Tests delivery with random interleavings of writes, hub steps, history reads and client actions.
-//! Each watcher must receive every event of its range from its start revision on. The events must
-//! arrive in order and exactly once, and all events of a revision must arrive together. A progress
-//! notification must never be ahead of the events.
+//! Tests delivery with random interleavings of writes, deliveries of new events, history reads and
+//! client actions. Each watcher must receive every event of its range, beginning at its start
+//! revision. The events must arrive in order and exactly once, and all events of a revision must
+//! arrive together. A progress notification must never be ahead of the events.
 
 use super::*;
 use crate::watch::registry::{Form, Selector};

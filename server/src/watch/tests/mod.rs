@@ -1,5 +1,5 @@
-//! Tests of `Delivery` on an in-memory state machine. The test controls in which order the hub and
-//! the clients proceed.
+//! Tests of `Delivery` on an in-memory state machine. The test controls in which order the hub (the
+//! task that drives `Delivery` in the server) and the clients proceed.
 
 mod golden;
 mod handover;
@@ -19,7 +19,7 @@ use sternpost_storage::{
     StorageOptions,
 };
 
-/// A store, a feed, and the delivery that follows the feed.
+/// A store, a feed of its applied changes, and the `Delivery` that consumes the feed.
 struct World {
     machine: StateMachine,
     reads: ReadHandle,
