@@ -1,5 +1,6 @@
 //! The replicated state other than keys and leases: alarms, members, cluster version, users and
-//! roles. This state is small, so the writer keeps it in memory and includes it in every view.
+//! roles. This state is small, so the writer keeps it in memory and includes it in every view (read
+//! snapshot of the store).
 
 use crate::{
     auth::AuthStore,
@@ -40,15 +41,16 @@ pub(crate) struct ClusterState {
     pub membership: Option<Bytes>,
     /// Users and roles.
     pub auth: Arc<AuthStore>,
-    /// Whether this member started its state digest independently. If so, the digest can't be
-    /// compared with the digests of other members.
+    /// Whether this member started its state digest (a rolling checksum of all changes)
+    /// independently of the other members, as after a migration from etcd. If so, the digest can't
+    /// be compared with the digests of other members.
     pub digest_is_local: bool,
     /// The terms at which etcd's raft log ended, if the data was migrated from etcd.
     pub takeover_terms: Option<TakeoverTerms>,
 }
 
 impl ClusterState {
-    /// Loads the state from `meta`.
+    /// Loads the state from the column family `meta`.
     pub(crate) fn load(read: &dyn Read) -> Result<Self, Fault> {
         let mut state = Self {
             alarms: Arc::new(load_alarms(read)?),

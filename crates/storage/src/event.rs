@@ -11,7 +11,7 @@ use sternpost_proto::mvccpb;
 /// A single change to a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// The revision. Clients see only `main`.
+    /// The revision of the change. Clients see only its `main` part.
     pub revision: Revision,
     /// The key that changed.
     pub key: Bytes,
@@ -81,7 +81,7 @@ impl Event {
 pub struct RevisionEvents {
     /// The revision.
     pub revision: i64,
-    /// The events, sorted by `sub`.
+    /// The events, sorted by their sub-revision (`revision.sub`).
     pub events: Vec<Event>,
 }
 
@@ -92,7 +92,8 @@ pub enum StateChange {
     LeaseGranted(LeaseInfo),
     /// A lease was revoked or has expired.
     LeaseRevoked(LeaseId),
-    /// A lease's checkpoint was set or removed. If it was removed, `remaining_secs` is 0.
+    /// A lease's checkpoint (its stored remaining TTL) was set or removed. If it was removed,
+    /// `remaining_secs` is 0.
     LeaseCheckpointed(LeaseInfo),
     /// The active alarms changed.
     Alarms,

@@ -294,7 +294,7 @@ pub(crate) fn success(success: Vec<pb::RequestOp>) -> pb::TxnRequest {
     }
 }
 
-/// The condition `version(key) == version`.
+/// The transaction comparison `version(key) == version`.
 pub(crate) fn version_is(key: &str, version: i64) -> pb::Compare {
     pb::Compare {
         key: bytes(key),

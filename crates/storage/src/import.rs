@@ -4,8 +4,9 @@
 //! migrating from a running cluster. In the last case, the source cluster keeps
 //! changing: leases, users and compactions may be updated between rows.
 //!
-//! Members that import the same data get the same state and the same digest.
-//! The caller must never use a store whose import is incomplete.
+//! Members that import the same data get the same state and the same state digest (a rolling
+//! checksum that members compare to detect divergence). The caller must never use a store whose
+//! import is incomplete.
 //!
 //! An interrupted import can be resumed. The storage engine reopens at its last flush, which
 //! contains all rows up to some revision. The caller passes in all rows again, and the importer
@@ -50,7 +51,7 @@ const BATCH_BYTES_MAX: usize = 4 << 20;
 pub struct Importer {
     writer: Writer,
     leases: BTreeSet<LeaseId>,
-    /// The `meta` keys of the imported auth rows.
+    /// The keys of the imported auth rows in the column family `meta`.
     auth: BTreeSet<Vec<u8>>,
     /// The revision of the newest row so far.
     last: Option<Revision>,
@@ -95,8 +96,8 @@ impl Importer {
         })
     }
 
-    /// Adds or updates a lease. Must be called before the rows of its keys are
-    /// added: as in etcd, a key is attached only to an existing lease.
+    /// Adds or updates a lease. Call this before adding the history rows of the lease's keys: as in
+    /// etcd, a key is attached only to an existing lease.
     pub fn lease(&mut self, lease: LeaseInfo) -> Result<(), Fault> {
         self.leases.insert(lease.id);
         WriteTxn::begin(&mut self.writer).put_lease(lease);
@@ -260,7 +261,8 @@ impl Importer {
         Ok(())
     }
 
-    /// Adds a row without a key, which exists only in the history.
+    /// Adds the row that a revision bump writes. It has no key, so it is stored only in the
+    /// history.
     fn add_bump(&mut self, revision: Revision, row: &LogRow<'_>) {
         self.writer.raise_format(schema::FORMAT_WITH_BUMP);
         let previous = self.bumped.take();
@@ -268,9 +270,9 @@ impl Importer {
         WriteTxn::begin(&mut self.writer).log(revision, &LogRow { previous, ..*row });
     }
 
-    /// Adds an empty revision that is `by` higher than the newest revision, and returns its number.
-    /// This implements etcd's `--bump-revision`, which keeps the restored store from reusing
-    /// revisions that clients saw before the restore.
+    /// Raises the store's revision by `by`, by adding a revision that changes no key. Returns the
+    /// new revision. This implements etcd's `--bump-revision`, which keeps the restored store from
+    /// reusing revisions that clients saw before the restore.
     pub fn bump(&mut self, by: i64) -> Result<i64, Fault> {
         let last = self.last.unwrap_or_default();
         let main = last.main.checked_add(by);
@@ -325,7 +327,7 @@ impl Importer {
         self.writer.backend.flush()
     }
 
-    /// Sets the revision and the progress of compaction.
+    /// Sets the store's current revision, its compact revision, and the progress of the compaction.
     fn set_compaction(&mut self, (finished, scheduled): (i64, i64)) {
         let newest = self.revision();
         let state = &mut self.writer.state;

@@ -7,10 +7,9 @@ use crate::{
 };
 use std::{fs::File, io, path::Path};
 
-/// Opens a verified directory, compares its state with the summary that the
-/// sender announced, and marks the store as installed. On return, the store is
-/// closed and its contents are durable. The directory's entry in its parent
-/// isn't synced.
+/// Opens the received store in `dir`, whose files must already be verified. Compares its state with
+/// the summary that the sender announced, and marks the store as installed. On return, the store is
+/// closed and its contents are durable. The directory's entry in its parent isn't synced.
 pub fn prepare(dir: &Path, announced: &StoreSummary) -> Result<(), Fault> {
     let mut machine = StateMachine::open(&inspection_options(dir))?;
     let found = machine.describe()?;

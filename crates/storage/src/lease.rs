@@ -1,5 +1,6 @@
-//! Reads stored leases: their TTL, last checkpoint and attached keys. Only the
-//! leader tracks the remaining time.
+//! Reads stored leases: their TTL, last checkpoint and attached keys. Only the leader counts down
+//! the remaining time. A checkpoint stores that time, so that a new leader can resume the
+//! countdown.
 
 use crate::{
     backend::{Read, get_owned, prefix_end},

@@ -5,9 +5,10 @@
 //! returns the newest [`ReadView`], a consistent state with its revision.
 //!
 //! For example, the first put of `/a` on a new store creates revision 2. The column family `cur`
-//! stores the current version of `/a`, and `log` stores the event 2.0 (revision 2, change 0). A
-//! second put of `/a` creates revision 3 and replaces the row in `cur`. It also records revision 2
-//! as an old version in `ver`, so that reads at revision 2 can still find the old value in `log`.
+//! stores the current version of `/a`, and the column family `log` (the history) stores the event
+//! 2.0 (revision 2, change 0). A second put of `/a` creates revision 3 and replaces the row in
+//! `cur`. It also records revision 2 as an old version in the column family `ver`, so that reads at
+//! revision 2 can still find the old value in `log`.
 //!
 //! All members must compute the same state and the same responses from the same
 //! entries. So this crate must not use clocks, random numbers, threads, async

@@ -9,7 +9,8 @@ pub struct StorageOptions {
     pub path: PathBuf,
     /// The size of the block cache, which all column families share.
     pub block_cache_bytes: usize,
-    /// The memtable size of `cur` and `log`.
+    /// The memtable size of each of the column families `cur` (current key versions) and `log` (the
+    /// history).
     pub write_buffer_bytes: usize,
     /// The maximum number of open table files, each of which takes a file descriptor.
     pub open_files_max: i32,

@@ -54,7 +54,7 @@ pub struct StoreSummary {
     pub membership: Option<Bytes>,
     /// The current revision.
     pub revision: i64,
-    /// The state digest.
+    /// The state digest: a rolling checksum of all applied changes.
     pub digest: u32,
 }
 
@@ -173,8 +173,8 @@ fn is_known(name: &str) -> bool {
 }
 
 /// Returns the CRC-32C of the first `bytes` bytes of a file, and the number of bytes read. A
-/// shorter file is read to its end. Calls `read` after each block; an error from that callback
-/// aborts the calculation.
+/// shorter file is read to its end. Calls the callback `read` after each block; an error from that
+/// callback aborts the calculation.
 pub fn checksum(
     path: &Path,
     bytes: u64,

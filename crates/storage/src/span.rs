@@ -5,7 +5,7 @@
 pub(crate) enum KeySpan<'a> {
     /// A single key.
     One(&'a [u8]),
-    /// All keys in `[from, until)`. Without `until`, all keys from `from` on.
+    /// All keys in `[from, until)`. If `until` is `None`, the range has no upper bound.
     Range {
         from: &'a [u8],
         until: Option<&'a [u8]>,
@@ -13,9 +13,8 @@ pub(crate) enum KeySpan<'a> {
 }
 
 impl<'a> KeySpan<'a> {
-    /// Applies etcd's rules: an empty end selects a single key, and an end of
-    /// one zero byte selects all keys from `key` on. The span is empty if its
-    /// end isn't after `key`.
+    /// Applies etcd's rules: an empty end selects a single key, and an end of one zero byte selects
+    /// all keys greater than or equal to `key`. The span is empty if its end isn't after `key`.
     pub(crate) fn new(key: &'a [u8], range_end: &'a [u8]) -> Self {
         match range_end {
             [] => KeySpan::One(key),

@@ -1,9 +1,9 @@
 //! The only writer of the store.
 //!
 //! The apply thread of the raft crate passes committed log entries to
-//! [`StateMachine::apply_batch`]. Their changes are written atomically,
-//! together with the *applied mark*, the position of the last applied entry.
-//! Then a new view is published to readers. Between batches, the thread calls
+//! [`StateMachine::apply_batch`]. Their changes are written atomically, together with the *applied
+//! mark*, the position of the last applied entry. Then a new view (a consistent snapshot of the
+//! store) is published to readers. Between batches, the thread calls
 //! [`StateMachine::compaction_step`] to delete compacted rows.
 //!
 //! After a crash, the store is in the state of its last flush. The raft log is
@@ -34,7 +34,7 @@ pub struct StateMachine {
     unmeasured_bytes: u64,
     /// The results of a batch that is applied in memory, but not written yet.
     incomplete_results: Vec<Applied>,
-    /// Set after a fault, when the state in memory may contain half of an entry's changes.
+    /// Set after a fault, when the state in memory may contain only some of an entry's changes.
     faulted: bool,
 }
 
@@ -157,10 +157,10 @@ impl StateMachine {
         self.writer.on_disk_full = Box::new(wait);
     }
 
-    /// Applies a batch of entries. Writes their changes together with the
-    /// applied mark and the state digest, then publishes one view.
-    /// Deterministic. After a fault, the store must be reopened; no entry is
-    /// ever partially applied.
+    /// Applies a batch of entries. Writes their changes together with the applied mark and the
+    /// state digest (a rolling checksum of all changes), then publishes one view. The result is
+    /// deterministic. After a fault, the store must be reopened. The reopened store never contains
+    /// a partially applied entry.
     pub fn apply_batch(&mut self, entries: &[Entry]) -> Result<AppliedBatch, Fault> {
         self.guarded(|machine| {
             let outcomes = machine.apply_in_memory(entries)?;
@@ -187,7 +187,8 @@ impl StateMachine {
     }
 
     /// Applies entries in memory. If an earlier call left the batch incomplete, the results of that
-    /// call are returned too. The last changes stay pending, and the caller must write them.
+    /// call are returned too. Changes are written to the engine only when they reach
+    /// `BATCH_BYTES_MAX`; the caller must write the rest.
     fn apply_in_memory(&mut self, entries: &[Entry]) -> Result<Vec<Applied>, Fault> {
         let mut outcomes = std::mem::take(&mut self.incomplete_results);
         outcomes.reserve(entries.len());
@@ -237,8 +238,8 @@ impl StateMachine {
         self.guarded(|machine| {
             let before = machine.writer.state;
             let progress = compaction::step(&mut machine.writer, rows_max)?;
-            // A view would reveal the changes of the incomplete batch before
-            // its events are delivered.
+            // Don't publish a view while a batch is incomplete. The view would reveal that batch's
+            // changes before its events are delivered.
             if machine.writer.state != before && machine.incomplete_results.is_empty() {
                 machine.publish();
             }

@@ -150,9 +150,9 @@ const fn same(one: &[u8], other: &[u8]) -> bool {
     at == one.len() && at == other.len()
 }
 
-/// Runs the terms of a failpoint when a thread reaches it. Returns an error
-/// message if the step must fail. If the terms panic, the process terminates regardless of the
-/// thread, because a caught panic would not simulate a crash.
+/// Runs the terms of a failpoint when a thread reaches it. Returns an error message if the step
+/// must fail. The term `panic` terminates the whole process, whichever thread runs it, because a
+/// panic that is caught would not simulate a crash.
 pub fn pass(number: usize) -> Option<String> {
     let state = &STATES[number];
     if !state.armed.load(Ordering::Acquire) {
@@ -187,8 +187,8 @@ fn find(name: &str) -> Result<usize, ArmError> {
         .ok_or_else(|| ArmError::Unknown(name.to_owned()))
 }
 
-/// Arms a failpoint and resets its counter. The terms use gofail's syntax, such as `panic`,
-/// `sleep("1s")`, `2*sleep(100)->panic`, `return("text")` or `off`.
+/// Arms a failpoint and resets the count of how often it was reached. The terms use gofail's
+/// syntax, such as `panic`, `sleep("1s")`, `2*sleep(100)->panic`, `return("text")` or `off`.
 pub fn arm(name: &str, terms: &str) -> Result<(), ArmError> {
     let number = find(name)?;
     let terms = terms.trim();

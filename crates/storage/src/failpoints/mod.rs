@@ -2,10 +2,9 @@
 //! delay the thread or make a step fail. They exist only with the feature
 //! `testing`; without it, `failpoint!` expands to nothing.
 //!
-//! Where a step corresponds to one of etcd's, the failpoint has the name that
-//! etcd uses with gofail, so that failure tests written for etcd can run
-//! against this server. The terms, which say what an armed failpoint does, also
-//! use gofail's syntax. The `fail` crate executes them.
+//! Where a step corresponds to one of etcd's, the failpoint has the name that etcd uses with
+//! gofail, so that failure tests written for etcd can run against this server. The terms, which say
+//! what an armed failpoint does, also use gofail's syntax. The `fail` crate executes the terms.
 
 #[cfg(feature = "testing")]
 mod armed;
@@ -15,8 +14,9 @@ mod terms;
 #[cfg(feature = "testing")]
 pub use armed::{ArmError, arm, disarm, list, number, on_panic, pass, passed};
 
-/// Defines a failpoint. A second argument allows the step to fail. That argument is a function that
-/// converts the text in `return("text")` to the step's error.
+/// Defines a failpoint. With the optional second argument, a test can make the step fail by arming
+/// the failpoint with `return("text")`. That argument is a function that converts the text to the
+/// step's error type.
 #[cfg(feature = "testing")]
 #[macro_export]
 macro_rules! failpoint {

@@ -1,4 +1,5 @@
-//! Translates gofail's terms to the syntax of the `fail` crate.
+//! Translates gofail's terms (the actions of a failpoint, such as `2*sleep(100)->panic`) to the
+//! syntax of the `fail` crate.
 
 /// The longest sleep: an hour, in milliseconds.
 const SLEEP_MAX_MS: f64 = 3_600_000.0;
@@ -80,7 +81,7 @@ fn millis(text: &str) -> Result<u64, String> {
     }
     match text.is_empty() || total > SLEEP_MAX_MS {
         true => Err(invalid() + ", up to an hour"),
-        // The value is not negative, and at most an hour.
+        // The cast is safe: the value is not negative, and is at most an hour.
         false => Ok(total.round() as u64),
     }
 }

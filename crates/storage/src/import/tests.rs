@@ -282,8 +282,8 @@ fn an_import_follows_a_running_store() {
     assert_eq!(users, ["user5"]);
 }
 
-/// Reproduces case 14 of the hashes that were recorded from etcd. That case runs `etcdutl snapshot
-/// restore --bump-revision 10 --mark-compacted`.
+/// Reproduces case 14 of the HashKV results that were recorded from a real etcd. That case runs
+/// `etcdutl snapshot restore --bump-revision 10 --mark-compacted`.
 #[test]
 fn a_bumped_revision_is_hashed_but_has_no_event() {
     let mut store = Store::memory();
@@ -303,7 +303,7 @@ fn a_bumped_revision_is_hashed_but_has_no_event() {
     assert_eq!(bumped.hash(13), (3_039_882_684, 13));
     bumped.run_compaction();
     assert_eq!(bumped.hash(13), (3_039_882_684, 13));
-    // Imports the result again, in two runs.
+    // Export the result and import it again. This import is interrupted and then resumed.
     let again = copy_resumed(&bumped.view(), 1, None);
     assert_eq!(again.hash(13), (3_039_882_684, 13));
     let mut twice = copy(&again.view(), Some(7));
@@ -371,7 +371,8 @@ fn keys_of_unknown_leases_are_imported_unattached() {
 }
 
 /// One member of a cluster has applied the whole log, and another was imported from etcd's rows.
-/// Their digests differ until both have applied a `DigestBase`.
+/// Their state digests differ until both have applied a `DigestBase` command, which resets the
+/// digest.
 #[test]
 fn digests_are_comparable_after_a_digest_base() {
     let user = |name: &str| {
@@ -601,7 +602,8 @@ fn the_newest_row_is_found_without_scanning_the_whole_history() {
     }
 }
 
-/// A leader that runs an earlier version doesn't set `etcd_term`.
+/// A leader that runs an earlier version doesn't set `etcd_term` in its `DigestBase` command.
+/// Members must then discard the takeover terms (the terms at which etcd's raft log ended).
 #[test]
 fn a_digest_base_without_an_etcd_term_removes_the_takeover_terms() {
     let backend = Arc::new(Memory::default());

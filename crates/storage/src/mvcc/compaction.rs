@@ -4,12 +4,11 @@
 //! compact revision is raised, and reads at older revisions fail. The rows are
 //! deleted later, in steps between batches of entries.
 //!
-//! The steps iterate over the events up to C, not over the keys. Each event
-//! makes the version that it replaced obsolete, and a tombstone before C is
-//! itself obsolete. A tombstone at C stays until the next compaction, because a
-//! watch may start at C. Therefore a compaction starts at the revision where
-//! the previous one ended. It deletes a few rows a second time, which is
-//! harmless.
+//! The steps iterate over the events up to C, not over the keys. Each event makes the version that
+//! it replaced obsolete, and a tombstone before C is itself obsolete. A tombstone at C stays until
+//! the next compaction, because a watch may start at C. To delete that tombstone, the next
+//! compaction starts at C again, not after C. As a result, it deletes a few rows a second time,
+//! which is harmless.
 //!
 //! For example, `a` is put at revisions 2 and 3 and deleted at 4, and `b` is put at 5. A compaction
 //! at 4 deletes the versions of `a` from revisions 2 and 3. A later compaction at 5 also deletes
@@ -41,8 +40,8 @@ pub struct CompactionProgress {
 /// The number of rows per step for an offline store, where no requests are waiting.
 pub(crate) const OFFLINE_STEP_ROWS: usize = 4096;
 
-/// The maximum number of rows that one event makes obsolete: the replaced
-/// version and the event itself each have one row in `log` and one in `ver`.
+/// The maximum number of rows that one event makes obsolete: the replaced version and the event
+/// itself each have one row in `log` (the history) and one in `ver` (the index of older versions).
 const ROWS_PER_EVENT_MAX: usize = 4;
 
 /// The versions that an event makes obsolete.

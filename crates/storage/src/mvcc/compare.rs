@@ -1,4 +1,5 @@
-//! Evaluates all conditions of a transaction before the transaction changes anything.
+//! Evaluates all conditions (`Compare` messages) of a transaction before the transaction changes
+//! anything.
 
 use super::{
     current,
@@ -16,8 +17,8 @@ use sternpost_proto::etcdserverpb::{
     request_op::Request,
 };
 
-/// The maximum depth of nested transactions. Deeper requests can't be decoded
-/// anyway, so this limit only protects the stack.
+/// The maximum depth of nested transactions. Deeper requests can't be decoded anyway, so this limit
+/// is only a safeguard against stack overflow.
 const TXN_DEPTH_MAX: usize = 128;
 
 /// Records whether the conditions of each transaction hold, in execution order. The outer
@@ -65,7 +66,8 @@ impl TxnPath {
         Ok(())
     }
 
-    /// Returns whether the conditions of the next transaction hold.
+    /// Advances to the next transaction in execution order, and returns whether its conditions
+    /// hold.
     pub(crate) fn step(&mut self) -> bool {
         let taken = self.taken.get(self.next).copied().unwrap_or(false);
         self.next += 1;
@@ -87,8 +89,9 @@ pub(crate) fn branch(txn: &TxnRequest, succeeded: bool) -> &[pb::RequestOp] {
     }
 }
 
-/// Checks the revision of a range inside a transaction. Here a negative revision counts as
-/// compacted, whereas in a standalone range request it means the current revision.
+/// Checks the revision of a range request inside a transaction. A negative revision gets no special
+/// treatment, so it is rejected as compacted if it is below the compact revision. This differs from
+/// a standalone range request, where a negative revision means the current one.
 pub(crate) fn check_range(source: &Source<'_>, range: &pb::RangeRequest) -> Result<(), Rejection> {
     match range.revision {
         0 => Ok(()),
@@ -135,7 +138,8 @@ fn holds(source: &Source<'_>, compare: &pb::Compare) -> Result<bool, Fault> {
     ))
 }
 
-/// A missing operand, or one of the wrong type, counts as 0 or empty.
+/// Whether the comparison holds for one version of a key. If the operand is missing or has the
+/// wrong type, it counts as 0, or as an empty value.
 fn holds_for(compare: &pb::Compare, version: &Version<'_>) -> bool {
     let operand = compare.target_union.as_ref();
     let header = &version.header;

@@ -44,15 +44,14 @@ const BLOCK_BYTES_TARGET: u64 = 512 << 10;
 /// row is at least this large. For smaller rows, it isn't worth copying the
 /// block on each put.
 const LARGE_ROW_BYTES: u64 = 16 << 10;
-/// The maximum number of deleted keys in a merged block that also has live
+/// Two blocks are not merged if the result would have live keys and more than this many deleted
 /// keys. A scan takes about a millisecond to skip this many.
 const BLOCK_DELETED_MAX: u64 = 2048;
 /// The maximum number of blocks in a run, which is a group of consecutive
 /// blocks. Counting first adds up the totals of whole runs. Changing a block copies only its run.
 const RUN_BLOCKS_MAX: usize = 64;
-/// Before a scan starts, at most this many blocks are searched for the next
-/// empty block. The limit keeps this search from slowing down ranges that
-/// return few keys.
+/// Before a scan starts, at most this many blocks are searched for the next empty block. The limit
+/// keeps this search from slowing down range requests that return few keys.
 const LOOKAHEAD_BLOCKS_MAX: usize = 256;
 
 /// The table of all blocks, immutable once published.
@@ -78,9 +77,9 @@ struct Block {
     scan_cost: ScanCost,
 }
 
-/// The costs of scanning a block that don't depend on its number of live keys. They are kept only
-/// in memory, so they are tracked only from the time the table is loaded. A wrong value can slow
-/// down a read, but never causes a wrong count.
+/// Two figures that affect the cost of scanning a block, apart from its number of live keys. They
+/// are kept only in memory, so they reflect only the changes since the table was loaded. A wrong
+/// value can slow down a read, but never causes a wrong count.
 #[derive(Clone, Copy, Debug, Default)]
 struct ScanCost {
     /// The approximate size of the block's rows.
@@ -99,9 +98,8 @@ impl Block {
         }
     }
 
-    /// Whether the block may be merged with a neighbour. A block without live
-    /// keys but with many deleted ones stays separate, so that scans can skip
-    /// it.
+    /// Whether the block may be merged with its neighbour `other`. A block without live keys but
+    /// with many deleted ones stays separate, so that scans can skip it.
     fn can_merge_with(&self, other: &Self) -> bool {
         let deleted = self.scan_cost.deleted + other.scan_cost.deleted;
         let keys = self.keys + other.keys;

@@ -1,4 +1,4 @@
-//! Reads `cur`, which contains the current version of each live key.
+//! Reads the column family `cur`, which contains the current version of each live key.
 
 use super::{
     count::CountTable,
@@ -53,7 +53,8 @@ pub(crate) fn get<T>(
     }
 }
 
-/// Reads a value that is stored only in `log`, and passes the version to `take`.
+/// Reads a large value, which is stored only in the column family `log` (the history), and passes
+/// the version to `take`.
 fn from_log<T>(
     read: &dyn Read,
     key: &[u8],
@@ -95,9 +96,9 @@ pub(super) fn visit_row(
     visit(Version { key, header, value })
 }
 
-/// Passes the keys of a span to `visit`, in order. If `counts` is given, empty
-/// blocks are skipped, because RocksDB can be slow to iterate over deleted
-/// keys. `counts` must describe the same state as `read`.
+/// Passes the keys of a span to `visit`, in order. If the count table `counts` is given, the scan
+/// skips the blocks (key ranges) that the table lists as empty, because RocksDB can be slow to
+/// iterate over deleted keys. `counts` must describe the same state as `read`.
 pub(crate) fn walk(
     read: &dyn Read,
     counts: Option<&CountTable>,

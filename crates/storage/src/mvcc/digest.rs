@@ -1,10 +1,9 @@
 //! The state digest: a rolling CRC-32C of all changes, in the order in which they were made.
 //!
-//! Members compare their digests to detect that their data differs. The digest
-//! covers the rows of the history and all changes to leases, alarms, members
-//! and users. It must not cover anything that may legitimately differ between
-//! members, such as the boundaries of count blocks and the progress of a
-//! compaction.
+//! Members compare their digests to detect that their data differs. The digest covers the rows of
+//! the history and all changes to leases, alarms, members and users. It must not cover anything
+//! that may legitimately differ between members, such as the block boundaries in the table of key
+//! counts, or the progress of a compaction.
 
 use crate::ids::{LeaseId, MemberId};
 

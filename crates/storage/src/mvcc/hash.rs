@@ -4,20 +4,21 @@
 //! Let C be the compact revision, and R the revision that is hashed. etcd
 //! hashes the rows on its disk up to R, with these exceptions:
 //!
-//! - It skips a row at or before C, unless the row is the newest version of a
-//!   key that exists at R. If no key exists at R, it skips none.
+//! - It skips a row at or before C, unless the row is the newest version of a key that exists at R.
+//!   However, if the store has no live keys at all at R, this rule skips nothing.
 //! - It never hashes a deletion at C.
 //!
-//! In addition, this code must skip the rows that a finished compaction would
-//! have deleted. It reads `log` in two passes (if there was no compaction, only
-//! the second pass runs):
+//! In addition, this code must skip the rows that a finished compaction would have deleted. It
+//! reads the column family `log` (the history) in two passes. If there was no compaction, only the
+//! second pass runs.
 //!
 //! 1. From C to R: finds the rows at or before C that later events have replaced, and computes the
 //!    change in the number of live keys. Then finds the rows that the compaction still has to
 //!    delete.
 //! 2. From the start to R: computes the hash. Up to C, this pass computes two hashes, one with and
-//!    one without the replaced rows. The right hash depends on whether any key exists at R, which
-//!    is known only when the pass reaches C.
+//!    one without the replaced rows. Which of the two is correct depends on whether any key exists
+//!    at R. That follows from the number of live keys at C, which is known only when this pass
+//!    reaches C, and the change found in pass 1.
 
 use super::{compaction, history};
 use crate::{
@@ -34,9 +35,9 @@ use std::ops::ControlFlow;
 /// The parameters of a hash: the requested revision and the compaction state of the store.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct HashScope {
-    /// R. If it is negative, no row is hashed.
+    /// The revision that is hashed (R in the module docs). If it is negative, no row is hashed.
     pub revision: i64,
-    /// C; -1 if there was no compaction.
+    /// The compact revision (C in the module docs); -1 if there was no compaction.
     pub compact_revision: i64,
     /// The first event that the compaction has not processed yet.
     pub compaction_position: Revision,
@@ -99,7 +100,8 @@ impl Hasher {
     /// Creates a hasher that hasn't read any rows yet.
     pub(crate) fn new(scope: HashScope) -> Self {
         let sum = crc32c::crc32c(b"key");
-        // Without a compaction, the walks `Window` and `Obsolete` would find nothing.
+        // Without a compaction, skip the first pass (the walks `Window` and `Obsolete`), because it
+        // would find nothing.
         let (walk, next) = if scope.compact_revision > 0 {
             let after = Revision::new(scope.compact_revision + 1, 0);
             (Walk::Window, after)
@@ -152,7 +154,7 @@ impl Hasher {
         }
     }
 
-    /// Starts the next walk. Returns true after the last one.
+    /// Ends the current walk over the history and starts the next. Returns true if no walk is left.
     fn finish_walk(&mut self) -> bool {
         match self.walk {
             Walk::Window => {
@@ -196,7 +198,8 @@ impl Hasher {
                 .filter(|previous| previous.main <= compact_revision),
         );
         self.live_change += match row.change {
-            // A bumped revision counts as a version of the empty key. It is always at or before C.
+            // The row that `--bump-revision` adds counts as a version of the empty key. That row is
+            // always at or before C, so it doesn't change the count here.
             LogChange::Delete => -1,
             LogChange::Put { version: 1, .. } => 1,
             LogChange::Put { .. } | LogChange::Bump => 0,

@@ -1,9 +1,10 @@
-//! The headers of recently written keys. A put needs the header of the version that it replaces,
-//! and a Kubernetes update also compares that header first. With the cache, neither has to search
-//! the engine.
+//! Caches the headers (revisions, version and lease) of recently written keys. A put needs the
+//! header of the version that it replaces. A Kubernetes update is a transaction whose comparison
+//! needs the same header. With the cache, neither the put nor the comparison has to search the
+//! engine.
 //!
-//! The overlay updates the cache with every change of `cur`, so an entry is never stale. Results
-//! don't depend on what the cache contains.
+//! The overlay (the buffer of pending writes) updates the cache whenever a key's current version
+//! changes, so an entry is never stale. Results don't depend on what the cache contains.
 
 use crate::schema::rows::Header;
 

@@ -1,5 +1,5 @@
-//! Reads `log`, which contains every event, keyed by revision. Lagging watches use it to catch up,
-//! and reads at old revisions get their values from it.
+//! Reads the column family `log`, which contains every event, keyed by revision. Lagging watches
+//! use it to catch up, and reads at old revisions get their values from it.
 
 use super::visit::key_value;
 use crate::{
@@ -97,7 +97,8 @@ pub(crate) fn walk(
     Ok(())
 }
 
-/// Returns complete revisions, starting at `from`, until one of the limits is exceeded.
+/// Returns the events of the revisions `from` to `newest`. Stops early once `revisions_max` or
+/// `bytes_max` is reached, but never in the middle of a revision.
 pub(crate) fn revisions(
     read: &dyn Read,
     from: i64,
@@ -142,7 +143,8 @@ fn value_bytes(row: &LogRow<'_>) -> usize {
     }
 }
 
-/// Returns `None` for a bumped revision, which changes no key.
+/// Converts a row to an event. Returns `None` for a row added by `--bump-revision`, which changes
+/// no key.
 fn to_event(revision: Revision, row: &LogRow<'_>) -> Option<Event> {
     let change = match row.change {
         LogChange::Put {

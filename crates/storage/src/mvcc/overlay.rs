@@ -1,11 +1,12 @@
 //! The pending changes of the current batch of log entries. They consist of a write batch and an
 //! index of the rows in that batch.
 //!
-//! The index contains all rows of `cur` and `meta`, so that later entries of
-//! the batch see the changes of earlier ones. It contains a `log` row only if
-//! the value is large and thus not stored in `cur`. The other `log` rows and
-//! all `ver` rows are needed only for reads at an old revision. The writer
-//! commits the batch to the engine before it applies an entry with such a read.
+//! The index contains all of the batch's rows for the column families `cur` (current key versions)
+//! and `meta`, so that later entries of the batch see the changes of earlier ones. It contains a
+//! row for `log` (the history) only if the value is large and thus not stored in `cur`. The other
+//! `log` rows and all rows for `ver` (the index of older versions) are not indexed, because only
+//! reads at an old revision need them. The writer commits the batch to the engine before it applies
+//! an entry with such a read.
 
 use super::{header_cache::HeaderCache, prefetched_keys::PrefetchedKeys};
 use crate::{
@@ -33,7 +34,8 @@ pub(crate) struct Overlay {
     meta: BTreeMap<Bytes, ValuePosition>,
     /// The `log` rows with large values. Used only for lookups: a scan would miss the other rows.
     large: BTreeMap<Bytes, ValuePosition>,
-    /// Unlike the other fields, this one is kept from batch to batch.
+    /// The headers of recently written keys. Unlike the other fields, this cache is kept from batch
+    /// to batch.
     headers: HeaderCache,
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A transaction with very many operations looks up each of its keys. A single scan of the range
 //! that these keys span can be cheaper than the lookups, especially for keys that don't exist. The
-//! scan is used if the range holds no more keys than the transaction has.
+//! scan is used only if the store has no more keys in that range than the transaction writes.
 
 use bytes::Bytes;
 

@@ -23,8 +23,9 @@ use sternpost_proto::{
 };
 
 /// A count at an old revision reads events from the history, and falls back to iterating over the
-/// keys if there are too many events. This is the lowest limit for the number of events. Reading
-/// this many costs about as much as opening the two iterators for the fallback.
+/// keys if there are too many events. The limit on events is the span's current number of keys, but
+/// at least this constant. Reading this many events costs about as much as opening the two
+/// iterators for the fallback.
 const GROWTH_EVENTS_MIN: i64 = 64;
 
 /// The state that a request is answered from.
@@ -34,7 +35,8 @@ pub(crate) struct Source<'a> {
     /// The current revision.
     pub revision: i64,
     pub compact_revision: i64,
-    /// The number of live keys per block. If `None`, keys are counted one by one.
+    /// The count table, which has the number of live keys in each block (a range of consecutive
+    /// keys). If `None`, keys are counted one by one.
     pub counts: Option<&'a CountTable>,
 }
 
@@ -266,9 +268,10 @@ pub(crate) fn revision_header(revision: i64) -> pb::ResponseHeader {
     }
 }
 
-/// Counts the keys that a scan has read, starting at the beginning of its span.
-/// If the scan gets past the first count block, the keys in that block needn't be counted again.
-/// The count table supplies the count for the rest of the span.
+/// Counts the keys that a scan has read, starting at the beginning of its span. If the scan gets
+/// past the end of the first block of the count table, the response's `count` can reuse the scan's
+/// count for that block instead of reading those keys again. The count table supplies the count for
+/// the rest of the span.
 struct PartialCount<'s> {
     boundary: Option<&'s [u8]>,
     all: i64,
@@ -291,7 +294,8 @@ impl<'s> PartialCount<'s> {
     }
 
     fn record(&mut self, key: &[u8]) {
-        // Keys are in order: after the first key beyond the boundary, all are beyond it.
+        // Keys arrive in order, so once one key is past the boundary, later keys needn't be
+        // compared with it.
         if self.inside == self.all && self.boundary.is_some_and(|boundary| key < boundary) {
             self.inside += 1;
         }
@@ -335,10 +339,9 @@ impl Plan {
         let filter = Filter::of(request);
         let target = request.sort_target();
         let order = request.sort_order();
-        // Keys are read in ascending key order. If the sort target isn't the
-        // key and no sort order is given, the order is ascending. In that case,
-        // as in etcd, the scan stops at the limit, and only the keys read so
-        // far are sorted.
+        // Keys are read in ascending key order. If the sort target isn't the key and no sort order
+        // is given, the order is ascending. In that case, as in etcd, a request without filters
+        // stops scanning one key past the limit, and only the keys read so far are sorted.
         let sort = match (target, order) {
             (SortTarget::Key, SortOrder::None | SortOrder::Ascend) => None,
             (_, SortOrder::None) => Some((target, SortOrder::Ascend)),
@@ -385,9 +388,9 @@ impl Plan {
         }
     }
 
-    /// Removes the fields that `keys_only` excludes. The lease is removed too,
-    /// as in etcd, whose index doesn't contain it. The exception is a sort by
-    /// value, for which etcd reads the whole record.
+    /// Removes the fields that `keys_only` excludes. The lease is removed too, as in etcd, whose
+    /// index doesn't contain it. The lease is kept if the request sorts by value, because etcd then
+    /// reads the whole record.
     fn project<'v>(&self, mut version: Version<'v>) -> Version<'v> {
         if self.keys_only {
             version.value = &[];

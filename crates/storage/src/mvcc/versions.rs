@@ -1,5 +1,6 @@
-//! Reads keys at an old revision. A key that hasn't changed since that revision is read from `cur`.
-//! For any other key, the old version is looked up in `ver`, and its value in `log`.
+//! Reads keys at an old revision. A key that hasn't changed since that revision is read from the
+//! column family `cur` (current versions). For any other key, the old version is looked up in `ver`
+//! (the index of older versions), and its value in `log` (the history).
 
 use super::{
     current, history,
@@ -183,7 +184,7 @@ impl<'a> VersionScan<'a> {
         Ok(Some((revision, rows::decode_ver(key, value)?)))
     }
 
-    /// Returns the newest version of the current key at `revision`.
+    /// Returns the newest version of the current key that was written at or before `revision`.
     fn find(&mut self, revision: i64) -> Result<Option<(Revision, VerRow)>, Fault> {
         for _ in 0..STEPS_MAX {
             match self.row()? {
@@ -205,7 +206,8 @@ impl<'a> VersionScan<'a> {
             }
             self.scan.advance()?;
         }
-        // No version has revision 0, so this seek key sorts after the key's oldest version.
+        // A key's versions are sorted from newest to oldest, and none has revision 0. So a seek to
+        // revision 0 moves past all versions of this key.
         self.seek.clear();
         rows::put_ver_key(&mut self.seek, &self.user_key, Revision::new(0, 0));
         self.scan.seek(&self.seek)?;

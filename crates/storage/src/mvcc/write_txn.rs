@@ -65,8 +65,9 @@ impl<'w> WriteTxn<'w> {
             from: first,
             until: Some(&beyond),
         };
-        // The counts may include pending changes, which is harmless: lookups check the pending
-        // changes first.
+        // The count table may include pending changes (applied, but not yet written to the engine),
+        // while the scan below doesn't see them. That is harmless, because lookups check the
+        // pending changes first.
         let counts = self.counts();
         if counts.count_at_most(span) > keys_max {
             return Ok(());
@@ -128,7 +129,8 @@ impl<'w> WriteTxn<'w> {
             .with_prefetched(self.prefetched.as_ref())
     }
 
-    /// The count table that belongs to [`Self::pending`].
+    /// The count table (the number of live keys per key range) for the state that [`Self::pending`]
+    /// returns.
     pub(crate) fn counts(&self) -> &CountTable {
         self.writer.counts.table()
     }
@@ -271,12 +273,12 @@ impl<'w> WriteTxn<'w> {
         let key = rows::log_key(revision);
         let overlay = &mut self.writer.overlay;
         let value = overlay.put_log(&key, |out| rows::encode_log(out, row));
-        // Key and value are adjacent in the batch.
+        // The row's key directly precedes its value in the batch, so one slice covers both.
         let both = overlay.changes().slice(value.start - key.len()..value.end);
         self.writer.state.digest = digest::event(self.writer.state.digest, both);
     }
 
-    /// Adds the replaced version to `ver`.
+    /// Adds the replaced version to `ver`, the column family that indexes older versions.
     fn supersede(&mut self, key: &[u8], old: &Header) {
         let row = VerRow::Live {
             create_revision: old.create_revision,

@@ -72,8 +72,9 @@ impl Writer {
         self.overlay.over(&*self.backend)
     }
 
-    /// The state in the engine, without pending changes. It is reported as being at the current
-    /// revision, which is correct only if all pending changes belong to the current entry.
+    /// The state in the engine, without pending changes. The result carries the writer's current
+    /// revision. That revision matches the engine's data only if the changes of all earlier entries
+    /// have been written.
     pub(crate) fn written(&self) -> Source<'_> {
         Source {
             read: &*self.backend,
@@ -117,7 +118,8 @@ impl Writer {
         self.clear_pending().map(|()| true)
     }
 
-    /// Adds the changed count blocks and the state row to the pending changes.
+    /// Adds the changed rows of the key count table, and the state row (revision, applied mark and
+    /// digest), to the pending changes.
     fn add_state_rows(&mut self) -> Result<(), Fault> {
         self.counts.store(&mut self.overlay, &*self.backend)?;
         let state = self.state;

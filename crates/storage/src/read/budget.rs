@@ -48,7 +48,8 @@ impl ReadView {
 }
 
 impl BoundedView {
-    /// Whether the budget was exceeded. If so, results may lack rows, and errors may be wrong.
+    /// Whether the budget was exceeded. If so, results may lack rows, and errors may be spurious,
+    /// so the caller must discard both.
     pub fn budget_exceeded(&self) -> bool {
         self.remaining.is_exceeded()
     }
@@ -114,8 +115,9 @@ struct BoundedRead {
 
 impl Read for BoundedRead {
     fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, Fault> {
-        // Once the budget is exceeded, only lookups in `cur` are skipped. A row in another family
-        // must still be found, because a row that was already read may refer to it.
+        // Once the budget is exceeded, only lookups in the column family `cur` (current key
+        // versions) are skipped. A row in another family must still be found, because a row that
+        // was already read may refer to it.
         if family == Family::Cur && self.remaining.is_exceeded() {
             return Ok(false);
         }

@@ -18,7 +18,8 @@ use sternpost_proto::mvccpb::KeyValue;
 pub type VisitSize<'v> = dyn FnMut(&[u8], usize) -> ControlFlow<()> + 'v;
 
 impl ReadView {
-    /// Visits the changes from `from` to the revision `to`. Returns where to continue after a `Break`.
+    /// Visits the changes in order, starting at position `from` and ending with revision `to`. If
+    /// `visit` returns `Break`, returns the position at which to continue.
     pub fn change_sizes(
         &self,
         from: Revision,

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use std::{ops::ControlFlow, sync::Arc};
 use sternpost_proto::{etcdserverpb as pb, mvccpb};
 
-/// Reads a range in chunks. Each chunk seeks to its first key, so that nothing
-/// but the view stays open between chunks.
+/// Reads a range in chunks. Each chunk seeks to its first key, so that no iterator stays open
+/// between chunks; the cursor holds only the view.
 pub struct RangeCursor {
     view: Arc<ReadView>,
     revision: i64,

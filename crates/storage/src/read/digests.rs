@@ -1,10 +1,11 @@
-//! Keeps the state digest after each recent log entry, so that members can compare digests.
+//! Keeps the state digest (a rolling checksum of all applied changes) after each recent log entry,
+//! so that members can compare digests.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The number of stored digests, which take 128 KiB in total. It is large enough that a healthy
-/// member still has the matching entry when it receives another healthy member's digest. Must be a
-/// power of two.
+/// The number of stored digests, which take 128 KiB in total. It is large enough that, when a
+/// healthy member reports its digest for some log index, the other healthy members still have their
+/// digests for that index. Must be a power of two.
 const ENTRIES: u64 = 1 << 14;
 
 /// The state digest after a log entry. If two members have applied the same entries but have
@@ -34,8 +35,8 @@ impl Default for Digests {
     }
 }
 
-/// Returns the ring buffer round of an entry, shifted into the upper 32 bits.
-/// The result is never 0, and it repeats after 2^46 entries.
+/// Returns the round (see `Digests::slots`) in which the entry at `index` is stored, shifted into
+/// the upper 32 bits. The result is never 0, and it repeats after 2^46 entries.
 fn round(index: u64) -> u64 {
     (index / ENTRIES + 1) << 32
 }

@@ -1,4 +1,5 @@
-//! Gives readers the newest view, and the sizes and digests of the store.
+//! Gives readers the newest view (a consistent snapshot of the store), and the sizes and digests of
+//! the store.
 
 use super::{
     digests::{Digests, StateDigest},
@@ -26,7 +27,8 @@ pub(crate) struct PublishedState {
     live_views: Arc<AtomicU64>,
     /// The last measurement of `dbSize`.
     db_bytes: AtomicU64,
-    /// The last measurement of the size of `cur`.
+    /// The last measured size of the column family `cur`, which holds the current version of each
+    /// key.
     current_copy_bytes: AtomicU64,
     /// The state digests for comparison with other members.
     digests: Digests,
@@ -89,8 +91,8 @@ impl PublishedState {
 
     /// Measures all sizes, and caches the ones that are checked on every request.
     pub(crate) fn measure(&self) -> Sizes {
-        // The sizes are used only for reports and for the quota. If the engine
-        // has failed, the next read or write returns the error.
+        // Ignore an error, because the sizes are used only for reports and for the quota. If the
+        // engine has failed, the next read or write returns the error.
         let sizes = self.backend.load().sizes().unwrap_or_default();
         // Never 0, because tools divide by this number.
         let db_bytes = sizes.data_bytes.max(1);
@@ -113,8 +115,8 @@ impl ReadHandle {
         Self { shared }
     }
 
-    /// Returns the newest view. Drop it soon after reading: it prevents the
-    /// deletion of obsolete rows.
+    /// Returns the newest view. Drop it soon after reading: while a view exists, the engine can't
+    /// reclaim the space of rows that the view can see.
     pub fn view(&self) -> Arc<ReadView> {
         self.shared.view()
     }
@@ -162,11 +164,13 @@ impl ReadHandle {
 /// Sizes on disk and in memtables, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sizes {
-    /// `dbSize`: live bytes of `log`, `ver` and `meta`, never 0. Compared with the quota.
+    /// `dbSize`: live bytes of the column families `log` (the history), `ver` (the index of older
+    /// versions) and `meta`. Never 0. Compared with the quota.
     pub db_bytes: u64,
     /// `dbSizeInUse`: an estimate of `db_bytes` without the deleted rows.
     pub db_in_use_bytes: u64,
-    /// The size of `cur`, which could be rebuilt from the other families.
+    /// The size of the column family `cur`, which holds a copy of each key's current version. It
+    /// could be rebuilt from the other families.
     pub current_copy_bytes: u64,
     /// The total size of all database files.
     pub disk_bytes: u64,

@@ -32,8 +32,8 @@ use sternpost_proto::{
     mvccpb,
 };
 
-/// A consistent state of the store: a snapshot with its revision, count table,
-/// members and users. Immutable.
+/// A consistent state of the store: a snapshot with its revision, its table of key counts, its
+/// members and its users. Immutable.
 pub struct ReadView {
     snapshot: Arc<dyn Read>,
     state: StateRow,
@@ -67,7 +67,8 @@ impl ReadView {
         }
     }
 
-    /// Returns the same state with a wrapper around its snapshot.
+    /// Returns a view of the same state that reads through `wrap(snapshot)`, for example to charge
+    /// reads to a budget.
     pub(super) fn wrap_snapshot(&self, wrap: impl FnOnce(Arc<dyn Read>) -> Arc<dyn Read>) -> Self {
         Self::new(
             wrap(self.snapshot.clone()),
@@ -118,9 +119,10 @@ impl ReadView {
         self.state.digest
     }
 
-    /// Whether members that have applied the same entries have the same
-    /// [`Self::state_digest`]. A migration from etcd ends at a different entry on each member. So
-    /// after a migration, this is false until the leader's `DigestBase` is applied.
+    /// Whether members that have applied the same entries have the same [`Self::state_digest`]. A
+    /// migration from etcd ends at a different entry on each member. So after a migration, this is
+    /// false until the leader's `DigestBase` command, which resets the digest on all members, is
+    /// applied.
     pub fn digest_is_comparable(&self) -> bool {
         !self.cluster.digest_is_local
     }
@@ -149,9 +151,9 @@ impl ReadView {
         self.source().range(request)
     }
 
-    /// Like [`Self::range`], but appends the encoded fields of the response to
-    /// `answer`, without the header. Calls `pause` after each full buffer of a
-    /// long response, so that the caller can pause.
+    /// Like [`Self::range`], but appends the encoded fields of the response to `answer`, without
+    /// the header. Calls `pause` each time a long response has filled a buffer, so that the caller
+    /// can throttle the read.
     pub fn encode_range(
         &self,
         request: &pb::RangeRequest,
@@ -174,10 +176,9 @@ impl ReadView {
         self.execute_txn(&source, request, &mut path)
     }
 
-    /// Like [`Self::read_txn`], but appends the encoded fields of the response
-    /// to `answer`, without the header. The transaction must not contain nested
-    /// transactions. Returns the number of ranges. `pause` is called as in
-    /// [`Self::encode_range`].
+    /// Like [`Self::read_txn`], but appends the encoded fields of the response to `answer`, without
+    /// the header. The transaction must not contain nested transactions. Returns the number of
+    /// range requests that were executed. `pause` is called as in [`Self::encode_range`].
     pub fn encode_read_txn(
         &self,
         request: &pb::TxnRequest,
@@ -222,7 +223,8 @@ impl ReadView {
             match &operation.request {
                 Some(Request::RequestRange(range)) => compare::check_range(source, range)?,
                 Some(Request::RequestTxn(nested)) => self.check_txn(source, nested, path)?,
-                // Transactions with writes are proposed as log entries instead.
+                // Not expected: a transaction with writes is proposed as a log entry, and is never
+                // passed to this function.
                 _ => return Err(Rejection::KeyNotFound.into()),
             }
         }
@@ -278,9 +280,9 @@ impl ReadView {
         self.counts.total() as i64
     }
 
-    /// Returns complete revisions, starting at `from`, until `revisions_max` or
-    /// `bytes_max` is exceeded. The result is empty if `from` is after the
-    /// current revision. Rejected with `Compacted` if `from` is before the
+    /// Returns the events of consecutive revisions, starting at `from`. Stops once `revisions_max`
+    /// or `bytes_max` is reached, but never in the middle of a revision. The result is empty if
+    /// `from` is after the current revision. Rejected with `Compacted` if `from` is before the
     /// compact revision.
     pub fn history(
         &self,
@@ -337,7 +339,8 @@ impl ReadView {
     }
 
     /// The hash of all rows on this member (etcd's Hash RPC). It can't be compared with the hashes
-    /// of other members. Calls `pause` after every `step_rows` rows, so that the caller can pause.
+    /// of other members. Calls `pause` after every `step_rows` rows, so that the caller can
+    /// throttle the work.
     pub fn hash_all(&self, step_rows: usize, pause: &mut dyn FnMut()) -> Result<u32, Fault> {
         let (mut sum, mut rows) = (0, 0);
         for family in Family::ALL {

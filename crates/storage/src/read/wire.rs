@@ -20,7 +20,8 @@ use sternpost_proto::etcdserverpb as pb;
 const FIRST_BUFFER_BYTES: usize = 1 << 10;
 /// The maximum size of a buffer. Larger buffers waste memory, and smaller ones are slower.
 const BUFFER_BYTES_MAX: usize = 256 << 10;
-/// Responses up to this size are encoded without a pause.
+/// While a response is at most this large, the encoder doesn't call the caller's `pause` function,
+/// which throttles long reads.
 const PAUSE_THRESHOLD_BYTES: usize = 1 << 20;
 /// A range response inside a transaction is copied if it is at most this large.
 /// For a larger response, its buffers are appended without copying.
@@ -28,7 +29,7 @@ const COPIED_BYTES_MAX: usize = 4 << 10;
 
 /// The wire type of length-delimited fields.
 const LENGTH_DELIMITED: u32 = 2;
-/// Field numbers.
+/// The protobuf numbers of the fields that are encoded by hand.
 const KVS: u32 = 2;
 const RESPONSES: u32 = 3;
 const RESPONSE_RANGE: u32 = 1;

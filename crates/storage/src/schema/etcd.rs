@@ -138,7 +138,8 @@ impl<'a> Fields<'a> {
 fn take_number(rest: &mut &[u8]) -> Option<i64> {
     let before = *rest;
     let number = varint::take_signed(rest)?;
-    // A trailing zero byte would be a second encoding of the same number.
+    // Reject a varint that is padded with a trailing zero byte, because it would be a second
+    // encoding of the same number.
     let last = before[before.len() - rest.len() - 1];
     (last != 0).then_some(number)
 }

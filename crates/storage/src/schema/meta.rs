@@ -1,4 +1,4 @@
-//! The rows of `meta`. The first byte of a key is the type of the row.
+//! The rows of the column family `meta`. The first byte of a key is the type of the row.
 
 use super::{Family, corrupt, varint};
 use crate::{
@@ -22,15 +22,17 @@ pub(crate) const DOWNGRADE: &[u8] = b"W";
 pub(crate) const INSTALLED: &[u8] = b"I";
 /// `internal::AuthStatusRecord`; written with the first user or role.
 pub(crate) const AUTH: &[u8] = b"A";
-/// A marker with an empty value. It exists while the state digest can't be compared with the
-/// digests of other members.
+/// A marker with an empty value. It exists while the state digest (a rolling checksum of all
+/// changes) can't be compared with the digests of other members, as is the case after a migration
+/// from etcd.
 pub(crate) const LOCAL_DIGEST: &[u8] = b"D";
 /// [`TakeoverTerms`]. Exists only if the data was migrated from etcd.
 pub(crate) const TAKEOVER_TERMS: &[u8] = b"E";
 
 /// Prefix of alarm rows, followed by the member ID and the alarm type.
 pub(crate) const ALARM: u8 = b'a';
-/// Prefix of count block rows, followed by the first key of the block.
+/// Prefix of count block rows, followed by the first key of the block. Each row holds the number of
+/// live keys in one block (a range of consecutive keys).
 pub(crate) const COUNT: u8 = b'b';
 /// Prefix of the rows that attach keys to leases. The lease ID and the attached key follow the
 /// prefix.
@@ -52,8 +54,9 @@ pub(crate) const USER: u8 = b'u';
 pub struct TakeoverTerms {
     /// The term of the last entry known to be committed.
     pub committed_term: u64,
-    /// The term of the last entry. If another member could have voted for the member that wrote
-    /// this log, none of that other member's committed entries has a higher term.
+    /// The term of the last entry. By raft's voting rule, a member can vote for this log's owner
+    /// only if its own log doesn't end in a higher term. So no such member has a committed entry
+    /// with a term above this one.
     pub last_term: u64,
 }
 
@@ -198,7 +201,7 @@ pub(crate) fn lease_key(id: LeaseId, key: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Returns the lease in a [`lease`] key.
+/// Returns the lease ID in a [`lease`] key.
 pub(crate) fn decode_lease(key: &[u8]) -> Result<LeaseId, Fault> {
     Ok(LeaseId((number(key)? ^ SIGN) as i64))
 }

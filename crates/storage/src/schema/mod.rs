@@ -31,7 +31,7 @@ pub(crate) const FORMAT_WITHOUT_AUTH: u32 = 2;
 /// authentication would give everyone access, so it must not open such a store.
 pub(crate) const FORMAT_WITH_AUTH: u32 = 3;
 
-/// The format once the history contains a row without a key. A restore with
+/// The format that a store gets once its history contains a row without a key. A restore with
 /// `--bump-revision` writes such a row.
 pub(crate) const FORMAT_WITH_BUMP: u32 = 4;
 
@@ -44,7 +44,8 @@ pub(crate) enum Family {
     Log,
     /// The older versions of each key, and its deletions.
     Ver,
-    /// Small records: applied mark, leases, alarms, members, count blocks.
+    /// Small records: the position of the last applied entry, leases, alarms, members, and the
+    /// number of keys in each key range.
     Meta,
 }
 

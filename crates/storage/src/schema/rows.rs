@@ -1,4 +1,5 @@
-//! The rows of `cur`, `log` and `ver`.
+//! The rows of three column families: `cur` (the current version of each key), `log` (the history
+//! of events) and `ver` (the index of older versions).
 
 use super::{Family, corrupt, varint};
 use crate::{error::Fault, ids::Revision};
@@ -12,9 +13,9 @@ pub(crate) struct Header {
     pub lease: i64,
 }
 
-/// Values of at least this size are stored only in `log`. Also writing them to
-/// `cur` would cost more than the additional lookup. Smaller values are stored
-/// next to their keys, where a range scan reads them sequentially.
+/// Values of at least this size are stored only in `log`. Also writing them to `cur` would cost
+/// more than the additional lookup in `log` that a read needs. Smaller values are also stored in
+/// `cur`, next to their keys, where a range scan reads them sequentially.
 pub(crate) const LARGE_VALUE_BYTES: usize = 16 << 10;
 
 /// The value in a `cur` row.
@@ -125,8 +126,9 @@ pub(crate) enum LogChange<'a> {
         value: &'a [u8],
     },
     Delete,
-    /// An empty revision that changes no key. A restore with `--bump-revision` writes it. The store
-    /// continues after this revision, so that it never reuses a revision that clients have seen.
+    /// An empty revision that changes no key. A restore with `--bump-revision` writes it. Later
+    /// writes get higher revisions, so that the store never reuses a revision that clients have
+    /// seen.
     Bump,
 }
 
@@ -223,9 +225,9 @@ fn split_log(row: &[u8]) -> Option<LogRow<'_>> {
 /// The size of the revision at the end of a `ver` key.
 const VER_REVISION_BYTES: usize = 16;
 
-/// Appends the user's key in escaped form: 0x00 becomes 0x00 0xff, and 0x00
-/// 0x01 marks the end. The escaped keys thus sort in the same order as the
-/// user's keys, regardless of any suffix.
+/// Appends the user's key in escaped form: `0x00` becomes `0x00 0xff`, and `0x00 0x01` marks the
+/// end. The escaped keys thus sort in the same order as the user's keys, even when a revision is
+/// appended to them.
 pub(crate) fn put_ver_prefix(out: &mut Vec<u8>, key: &[u8]) {
     for part in key.split_inclusive(|&byte| byte == 0) {
         out.extend_from_slice(part);

@@ -249,8 +249,8 @@ fn huge_batches_are_written_in_parts() {
     assert_eq!(store.view().keys_total(), 12);
 }
 
-/// If large values were stored twice and moved by compactions, the disk would be so busy that
-/// RocksDB would stall all writes, small ones included.
+/// If large values were stored in two column families, and copied by RocksDB's compactions, the
+/// disk would be so busy that RocksDB would stall all writes, small ones included.
 #[test]
 fn a_large_value_is_kept_once() {
     let mut store = Store::rocks();
@@ -420,7 +420,8 @@ fn compaction_steps_are_bounded_and_end() {
             break;
         }
     }
-    // Each of the revisions 2 to 39 has one row in `log` and one in `ver`.
+    // Each of the revisions 2 to 39 has one row in the column family `log` (the history) and one in
+    // `ver` (the index of older versions).
     assert_eq!(deleted, 76);
     assert!(store.view().compaction_finished());
     assert_eq!(store.compact(40), Err(Rejection::Compacted));
@@ -529,7 +530,7 @@ fn a_batch_waits_for_disk_space_and_is_written_once() {
     full.apply_batch(&all).unwrap();
     assert_eq!(handler_calls.load(Relaxed), 3);
     let (one, other) = (reads.view(), reference.read_handle().view());
-    // The number of pauses doesn't affect the hash.
+    // `hash_all` returns the same hash no matter how often it pauses.
     let mut pauses = 0;
     let hash = one.hash_all(1, &mut || pauses += 1).unwrap();
     assert_eq!(hash, other.hash_all(1000, &mut || {}).unwrap());
@@ -600,7 +601,8 @@ fn store_and_engine() -> (Store, Arc<Memory>) {
     (store, engine)
 }
 
-/// Returns a batch with one put. The value is written twice, to `cur` and to `log`.
+/// Returns a batch with one put. The store writes the value twice: as the key's current version
+/// (`cur`), and to the history (`log`).
 fn put_of(store: &mut Store, value_bytes: usize) -> [Entry; 1] {
     let key = format!("k{}", store.index);
     [store.command(Verb::Put(put_request(&key, &"x".repeat(value_bytes), 0)))]
@@ -618,13 +620,15 @@ fn try_apply_batch_completes_a_batch_unless_the_engine_is_busy() {
     }
 }
 
-/// The quota check reads the cached size, so writes that don't wait must update it too.
+/// The quota check reads the cached size, so the non-blocking `try_apply_batch` must update that
+/// size too.
 #[test]
 fn db_size_is_measured_after_a_few_kilobytes_have_been_written() {
     let (mut store, engine) = store_and_engine();
     let reads = store.machine.read_handle();
     let empty = reads.db_bytes();
-    // A batch that has to wait counts once, when it is written.
+    // If a batch can't be written at once, its bytes are counted only once, when it is finally
+    // written.
     let put = put_of(&mut store, 1300);
     engine.set_busy(true);
     assert!(store.machine.try_apply_batch(&put).unwrap().is_none());

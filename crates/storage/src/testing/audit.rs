@@ -26,7 +26,8 @@ pub(crate) fn audit(view: &ReadView) {
     }
 }
 
-/// Checks that no two rows of `cur` and `ver` refer to the same event.
+/// Checks that no two rows in the column families `cur` (current versions) and `ver` (older
+/// versions) refer to the same event of the history.
 fn check_distinct(view: &ReadView) {
     let current = scan(view, Family::Cur).into_iter().map(|(key, row)| {
         let (header, _) = rows::decode_current(&key, &row).expect("a row of cur");
@@ -74,7 +75,7 @@ fn check_compacted(view: &ReadView) {
     for (key, row) in scan(view, Family::Log) {
         let revision = rows::decode_log_key(&key).expect("a key of log");
         let event = rows::decode_log(revision, &row).expect("a row of log");
-        // A bumped revision has no key.
+        // Also skip the row that `--bump-revision` adds, which has no key.
         if revision.main > view.compact_revision() || event.key.is_empty() {
             continue;
         }

@@ -22,7 +22,8 @@ use std::path::PathBuf;
 use std::{fmt, sync::Arc};
 use sternpost_proto::{etcdserverpb as pb, internal::MemberRecord, mvccpb};
 
-/// The revisions, the number of keys and the applied mark of a store.
+/// The revisions, the number of keys and the applied mark (the position of the last applied entry)
+/// of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Summary {
     /// The current revision.
@@ -190,7 +191,8 @@ pub struct Machine {
     pin: Option<Pin>,
 }
 
-/// A new view is pinned each time this many entries have been applied.
+/// Each time this many entries have been applied, the engine pins a new view (keeps a read snapshot
+/// open), as a slow reader would.
 const PIN_ENTRIES: usize = 16;
 
 enum StoreLocation {

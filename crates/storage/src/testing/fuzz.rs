@@ -140,7 +140,8 @@ pub fn fuzz_rows(data: &[u8]) {
     fuzz_version_keys(data);
 }
 
-/// Uses the two halves of the input as keys.
+/// Checks the escaping of keys in the column family `ver`, using the two halves of the input as
+/// keys.
 fn fuzz_version_keys(data: &[u8]) {
     if let Ok((prefix, _)) = rows::split_ver_key(data) {
         let mut key = Vec::new();

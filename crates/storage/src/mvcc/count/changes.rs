@@ -1,4 +1,5 @@
-//! Updates the count table when keys are created or deleted, and splits and merges its blocks.
+//! Updates the count table, which holds the number of live keys in each block (a range of
+//! consecutive keys), when keys are created or deleted. Also splits and merges blocks.
 
 use super::{
     BLOCK_BYTES_TARGET, BLOCK_KEYS_MIN, BLOCK_KEYS_TARGET, Block, BlockPosition, CountTable,
@@ -49,7 +50,8 @@ impl Counts {
     pub(crate) fn rewritten(&mut self, key: &[u8], bytes: usize) {
         let bytes = bytes as u64;
         if bytes >= LARGE_ROW_BYTES {
-            // The block's size keeps including the old row until the block is split.
+            // The old row's size isn't subtracted. The block's size is corrected when the block is
+            // split.
             self.touch(key).0.scan_cost.bytes += bytes;
         }
     }
@@ -84,8 +86,8 @@ impl Counts {
         (&mut run.blocks[at.block], &mut run.keys)
     }
 
-    /// Splits and merges blocks as needed, and adds all changed ones to the
-    /// batch. `base` is the stored state, without the pending changes in `overlay`.
+    /// Splits and merges blocks as needed, and adds all changed blocks to the write batch in
+    /// `overlay`. `base` is the stored state, without the pending changes in `overlay`.
     pub(crate) fn store(&mut self, overlay: &mut Overlay, base: &dyn Read) -> Result<(), Fault> {
         if self.changed.is_empty() {
             return Ok(());

@@ -193,7 +193,8 @@ impl Fixture {
         self.reads_of_count(from, until).bytes
     }
 
-    /// Counts a span, checks the result, and returns the reads of `cur`.
+    /// Counts the keys in `[from, until)` and checks the count. Returns statistics on the reads of
+    /// the `cur` column family.
     fn reads_of_count(&self, from: &[u8], until: &[u8]) -> Reads {
         let metered = Metered::new(&self.backend);
         let span = KeySpan::new(from, until);
@@ -272,7 +273,7 @@ fn blocks_with_large_rows_hold_few_keys() {
         live.create_large(format!("k{number:03}").as_bytes(), 300_000);
         live.store();
     }
-    // There are too many blocks to fit into two runs.
+    // There are too many blocks to fit into two runs (groups of consecutive blocks).
     assert!(blocks(live.counts.table()).len() > 2 * RUN_BLOCKS_MAX);
     let read = live.read_to_count(b"k050", b"k150");
     assert!(read <= 2 * (BLOCK_BYTES_MAX + 300_000), "{read}");
@@ -286,7 +287,7 @@ fn blocks_with_large_rows_hold_few_keys() {
 }
 
 /// RocksDB visits deleted keys one by one until a compaction has removed them. Without the table of
-/// blocks, each list over a deleted range would be slow for minutes.
+/// blocks, each range request over the deleted keys would be slow for minutes.
 #[test]
 fn scans_skip_blocks_of_deleted_keys() {
     let mut live = Fixture::new();
@@ -455,7 +456,8 @@ fn the_first_block_of_a_run_merges_into_the_previous_run() {
     live.check();
 }
 
-/// Changing a block copies the whole run that contains it, so runs must stay short.
+/// Changing a block copies the whole run (group of consecutive blocks) that contains it, so runs
+/// must stay short.
 #[test]
 fn a_run_with_too_many_blocks_is_split_in_half() {
     let empty_blocks = |numbers: std::ops::Range<u32>| -> Vec<Block> {

@@ -1,4 +1,4 @@
-//! Counts the keys in parts of a block.
+//! Counts the keys in parts of a block of the count table, by scanning them.
 
 use crate::{
     backend::{Read, Scan},
@@ -6,7 +6,7 @@ use crate::{
     schema::Family,
 };
 
-/// The cost of reading a row, in addition to its bytes.
+/// The fixed cost of reading a row, expressed in bytes. It is added to the row's size.
 const ROW_COST: u64 = 64;
 /// The cost of opening a scan, expressed in bytes. Opening takes as long as reading a hundred small
 /// rows.

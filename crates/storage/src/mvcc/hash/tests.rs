@@ -5,7 +5,7 @@
 use crate::fixture::{Store, put_op, success};
 use sternpost_proto::internal::{LeaseRevoke, command::Verb};
 
-/// The hash of an empty store, which covers only the name of the bucket.
+/// The hash of an empty store, which covers only the name of etcd's bbolt bucket, `key`.
 const EMPTY_HASH: u32 = 1_084_519_789;
 
 /// Runs `steps` on both engines, with and without deleting the obsolete rows after each compaction.

@@ -460,7 +460,8 @@ fn a_single_key_is_returned_with_its_large_value() {
     assert_eq!(store.list("k", "", 0), [("k".to_owned(), value)]);
 }
 
-/// Answers a request and returns its reads of `cur`, `ver` and `log`.
+/// Answers a request. Also returns statistics on its reads of the column families `cur`, `ver` and
+/// `log`, in that order.
 fn metered(store: &Store, request: &pb::RangeRequest) -> (pb::RangeResponse, [Reads; 3]) {
     let view = store.view();
     let read = Metered::new(view.snapshot());
@@ -517,7 +518,8 @@ fn a_count_stops_reading_the_history_in_a_revision_with_many_events() {
 
 #[test]
 fn a_page_in_key_order_reads_its_keys_once_and_stops_at_the_limit() {
-    // The page starts in the first of four count blocks and ends in the second.
+    // The count table divides these keys into four blocks. The requested page starts in the first
+    // block and ends in the second.
     let store = numbered(1024);
     for order in [SortOrder::None, SortOrder::Ascend] {
         let mut request = pb::RangeRequest {

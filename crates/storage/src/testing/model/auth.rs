@@ -40,8 +40,8 @@ impl Model {
         }
     }
 
-    /// Applies a `DigestBase`, which resets the state digest. Afterwards, the entry at `index`
-    /// counts as the entry that set all passwords and enabled authentication.
+    /// Applies a `DigestBase` command, which resets the state digest in the real store. Afterwards,
+    /// the entry at `index` counts as the entry that set all passwords and enabled authentication.
     pub(super) fn begin_digest(&mut self, index: u64, changes: &mut Vec<StateChange>) -> Response {
         if self.auth.revision > 1 {
             self.auth.enabled_index = index;

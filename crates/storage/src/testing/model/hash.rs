@@ -1,5 +1,6 @@
 //! Computes HashKV as etcd does, over the rows that remain after a finished compaction. A row at or
-//! before the compact revision is skipped unless `keep` returns it.
+//! before the compact revision is skipped unless it is the newest row of a key that exists at the
+//! hashed revision (see `keep`).
 
 use super::Model;
 use crate::{error::Rejection, event::Event, ids::Revision, read::HashKv};
