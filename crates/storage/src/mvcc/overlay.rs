@@ -176,13 +176,7 @@ impl Read for Pending<'_> {
     ) -> Result<Box<dyn Scan + 'a>, Fault> {
         let base = self.base.scan(family, from, until)?;
         let rows = match self.overlay.index(family) {
-            Some(rows)
-                if family != Family::Log
-                    && !rows.is_empty()
-                    && until.is_none_or(|until| from < until) =>
-            {
-                rows
-            }
+            Some(rows) if family != Family::Log && !rows.is_empty() => rows,
             _ => return Ok(base),
         };
         let upper = until.map_or(Bound::Unbounded, |until| {
@@ -336,6 +330,26 @@ mod tests {
         scan.advance().unwrap();
         scan.advance().unwrap();
         assert_eq!(scan.item(), None);
+    }
+
+    #[test]
+    fn a_scan_of_the_history_omits_pending_rows_of_any_size() {
+        let (base, mut overlay) = (Memory::default(), Overlay::default());
+        let large = |row: &mut Vec<u8>| row.extend([7; LARGE_VALUE_BYTES]);
+        overlay.put_log(&[1; LOG_KEY_BYTES], large);
+        let pending = overlay.over(&base);
+        assert_eq!(pending.scan(Family::Log, b"", None).unwrap().item(), None);
+    }
+
+    #[test]
+    fn a_header_stays_cached_after_its_batch_until_the_key_is_deleted() {
+        let (base, mut overlay) = (Memory::default(), Overlay::default());
+        let (key, header) = (Bytes::from("a"), Header::default());
+        overlay.put_current(&key, &header, |_| {});
+        overlay.clear();
+        assert_eq!(overlay.over(&base).cached_header(&key), Some(header));
+        overlay.delete_current(&key);
+        assert_eq!(overlay.over(&base).cached_header(&key), None);
     }
 
     #[test]

@@ -355,10 +355,23 @@ fn a_damaged_count_table_is_rejected() {
     batch.put(Family::Meta, &meta::count(b""), &[0x80]);
     backend.write(&batch).unwrap();
     assert!(CountTable::load(&backend).is_err(), "cut number");
+    batch.put_with(
+        Family::Meta,
+        |key| key.extend(meta::count(b"")),
+        |value| varint::put(value, 1 << 32),
+    );
+    backend.write(&batch).unwrap();
+    assert!(CountTable::load(&backend).is_err(), "impossible count");
     assert!(
         Counts::default().deleted(b"x").is_err(),
         "a key that was never counted"
     );
+}
+
+#[test]
+fn a_range_that_ends_in_a_block_before_its_start_is_empty() {
+    let live = Fixture::with_blocks(&[300, 300, 300]);
+    assert_eq!(live.count(&key(700), &key(100)), 0);
 }
 
 #[test]
