@@ -188,15 +188,7 @@ fn a_read_is_rejected_if_its_token_has_an_older_or_newer_auth_revision() {
     };
     let current = view.auth().revision();
     assert_eq!(check(current), Ok(()));
+    assert_eq!(check(0), Ok(()), "a caller without a token");
     assert_eq!(check(current - 1), Err(Rejection::AuthOldRevision));
     assert_eq!(check(current + 1), Err(Rejection::AuthOldRevision));
-}
-
-#[test]
-fn a_read_without_a_token_has_no_auth_revision_to_check() {
-    let mut store = Store::in_memory();
-    add_user(&mut store, "ann");
-    let view = store.view();
-    let rights = view.rights(AuthInfo::default());
-    assert_eq!(rights.check_auth_revision(), Ok(()));
 }

@@ -389,7 +389,7 @@ fn files_of_cur_suit_point_lookups_and_files_of_log_suit_scans() {
 fn overwritten_rows_are_not_in_use() {
     let manual = Manual::new();
     for _ in 0..4 {
-        manual.write_file(Family::Meta, 0..50, Some(&noise(1, 2000)));
+        manual.write_file(Family::Meta, 0..50, Some(&noise(2000, 1)));
     }
     let sizes = manual.rocks.sizes().unwrap();
     assert!(sizes.data_in_use_bytes < sizes.data_bytes / 2, "{sizes:?}");
