@@ -76,11 +76,13 @@ impl Methods {
     where
         S: Send + Sync + 'static,
         Q: Message + Default + 'static,
-        A: Message,
+        A: Message + 'static,
         F: Future<Output = Result<A, Status>> + Send + 'static,
     {
-        self.with_framed(path, service, move |service, actor, request| {
-            call(service, actor, request).map(|answer| Framed::of(&answer?))
+        let service = service.clone();
+        self.unary(path, move |actor, bytes| match decode(bytes) {
+            Ok(request) => Box::pin(call(service.clone(), actor, request).map(encode_single)),
+            Err(refusal) => Box::pin(ready(Err(refusal))),
         })
     }
 
@@ -200,6 +202,10 @@ impl Methods {
     pub fn paths(&self) -> impl Iterator<Item = &'static str> {
         self.entries.iter().map(|known| known.path)
     }
+}
+
+fn encode_single(response: Result<impl Message, Status>) -> Result<HandlerResponse, Status> {
+    Framed::of(&response?).map(HandlerResponse::Single)
 }
 
 #[cfg(test)]
