@@ -63,6 +63,34 @@ fn every_header_names_the_bug_and_the_tests_that_catch_it() {
     }
 }
 
+/// A command whose filter selects no test would pass with and without the bug.
+#[test]
+fn every_test_filter_matches_a_function_or_module() {
+    let dirs = ["crates", "server", "conformance"].map(|dir| root().join(dir));
+    let files = dirs.iter().flat_map(|dir| sources(dir));
+    let text: String = files.flat_map(fs::read_to_string).collect();
+    let words: Vec<&str> = text.split_whitespace().collect();
+    let definitions = words
+        .windows(2)
+        .filter(|pair| ["fn", "mod"].contains(&pair[0]));
+    let names: Vec<&str> = definitions.map(|pair| pair[1]).collect();
+    for mutant in mutants() {
+        for (_, command) in &mutant.caught_by {
+            let (_, arguments) = command.split_once("cargo test ").expect("a test command");
+            let mut arguments = arguments.split_whitespace();
+            while let Some(word) = arguments.next() {
+                if ["--test", "--bin", "--features", "-p"].contains(&word) {
+                    arguments.next();
+                } else if !word.starts_with('-') {
+                    let last = word.rsplit(':').next().unwrap_or(word);
+                    let is_defined = names.iter().any(|name| name.contains(last));
+                    assert!(is_defined, "{}: no test matches {word}", mutant.file);
+                }
+            }
+        }
+    }
+}
+
 #[test]
 fn product_sources_do_not_contain_the_switch() {
     for krate in ["crates", "server"] {

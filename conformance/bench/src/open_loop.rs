@@ -25,8 +25,8 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(120);
 pub enum Calls {
     /// Creates the put with a given number.
     Puts(Make),
-    /// A function that creates the range request with a given number, and the key count that every
-    /// response must report.
+    /// Range requests. The first field builds a request from the call's number. The second is the
+    /// key count that every response must report.
     Ranges(Arc<dyn Fn(u64) -> pb::RangeRequest + Send + Sync>, i64),
 }
 

@@ -304,9 +304,9 @@ impl Model {
                 _ => {}
             }
         }
-        // No key can be attached after the end of a lease, so the lease ended in the last revision
-        // that deletes exactly its keys. Any earlier revision of that kind comes from a client that
-        // deleted the keys.
+        // Several revisions may delete exactly the keys of a lease. The lease ended in the last of
+        // them, because no key can be attached to a lease that has ended. In the earlier ones, a
+        // client deleted the keys.
         let lasts = orphans
             .iter()
             .filter_map(|orphan| Some((orphan.lease?, orphan.revision)));

@@ -64,8 +64,8 @@ impl Compactor {
         self
     }
 
-    /// Compacts at a revision above every revision that earlier requests may have compacted, so
-    /// that a delayed request can't change anything afterwards. Returns the compact revision.
+    /// Runs the final compaction and returns its revision. An earlier request may still be in
+    /// flight, so this one uses a higher revision than any of them: a late request has no effect.
     ///
     /// # Errors
     /// When the watchers receive no newer revision, or no member accepts the request in time.

@@ -103,7 +103,7 @@ mod tests {
     fn token_needs_catch_up_until_its_login_is_applied() {
         let tokens = Tokens::load(&Config::default()).unwrap();
         let token = NewToken::generate().with_index(7);
-        // Log indexes start at 0.
+        // Log indexes start at 0, so the login at index 7 is applied once 8 entries are.
         assert!(tokens.needs_catch_up(&token, 7, || 0));
         assert!(!tokens.needs_catch_up(&token, 8, || 0));
     }

@@ -69,8 +69,8 @@ impl<S: Socket> MovableSocket<S> {
         }
     }
 
-    /// Whether the server name in the last `ClientHello` was masked, which hides it from rustls
-    /// because rustls would reject it.
+    /// Whether the server name in the last `ClientHello` was masked (hidden from rustls). An
+    /// invalid name is masked, because rustls would reject it.
     pub fn is_masked(&self) -> bool {
         self.first.as_ref().is_some_and(|first| first.is_masked())
     }

@@ -107,7 +107,7 @@ pub struct RpcServer {
     pub methods: Methods,
     /// The largest message accepted, in bytes.
     pub receive_max: usize,
-    /// The member state that admission checks.
+    /// The state of this member, which is checked before a call is admitted.
     pub admission: Arc<dyn Admission>,
     /// When a call is logged as slow.
     pub slow: SlowCallLog,

@@ -6,7 +6,7 @@
 use sternpost_conformance::work::content::{Content, Kind};
 use sternpost_proto::etcdserverpb as pb;
 
-/// Number of namespaces. The pods of each namespace have one watch.
+/// Number of namespaces. The benchmark opens one watch on each namespace's pods.
 pub const NAMESPACES: u64 = 5000;
 
 /// A kind of object.

@@ -172,7 +172,10 @@ mod tests {
         fs::remove_file(again.wal.join(SEGMENT)).unwrap();
         drop(again);
         let refused = DataDir::open(&config).unwrap_err();
-        assert!(refused.contains("state.2 holds data but"), "{refused}");
+        assert!(
+            refused.contains("state.2 contains a store, but"),
+            "{refused}"
+        );
     }
 
     #[test]

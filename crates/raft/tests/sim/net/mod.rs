@@ -334,7 +334,8 @@ impl Inner {
         }
     }
 
-    /// Handles an event that is due. The caller must drop the result after releasing the lock.
+    /// Handles an event that is due. The caller must release the network's lock before it drops
+    /// the result, whose destructor may lock the network again.
     fn handle_event(&mut self, net: &Net, event: Due) -> Option<Box<dyn Send>> {
         match event {
             Due::Packet(packet) => {
