@@ -163,10 +163,10 @@ const CORRUPTIONS: [(&str, Corruption); 16] = [
     ("not come from a leader", |upload| {
         upload.offer.vote.as_mut().unwrap().node_id = 3
     }),
-    ("further than its leader's log", |upload| {
+    ("ahead of its leader's log", |upload| {
         upload.offer.last.as_mut().unwrap().term = 1000
     }),
-    ("further than its leader's log", |upload| {
+    ("ahead of its leader's log", |upload| {
         upload.offer.membership.clear()
     }),
     ("not announced", |upload| upload.chunks[0].file = 1 << 30),
