@@ -37,7 +37,7 @@ export async function startCluster(modes) {
   });
   const votes = (member) => (resolve, reject) => {
     member.on("exit", reject);
-    createInterface(member.stderr).on("line", (line) => /promoted to voting|founding a new/.test(line) && resolve());
+    createInterface(member.stderr).on("line", (line) => /promoted to voting|bootstrapping a new/.test(line) && resolve());
   };
   const serves = (member) => (resolve) => createInterface(member.stderr).on("line", (line) => line.includes("ready to serve") && resolve());
   await Promise.all(members.flatMap((member) => [new Promise(votes(member)), new Promise(serves(member))]));
