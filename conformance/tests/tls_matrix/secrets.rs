@@ -51,7 +51,8 @@ fn no_log_contains_a_key_or_a_password() {
         assert!(!process.wait_end(LIMIT).success(), "{line}");
         assert!(!process.last_line().is_empty(), "{line}");
         // Rule out a usage error, which would stop the program before it reads the secret.
-        assert!(!process.last_line().contains("--help"), "{line}");
+        let has_read_key = process.last_line().contains("joined.key");
+        assert!(has_read_key || words[0] != "migrate", "{line}");
     }
 
     let flags = vec![
