@@ -290,7 +290,7 @@ mod tests {
             ("--from a", "--from: \"a\" is not an endpoint"),
             (
                 "--from a:1 --name a --initial-cluster a=http://a:1,b=http://b:1",
-                "one member",
+                "a single member",
             ),
         ] {
             let refused = parse_options(spelling).err().unwrap();
