@@ -1,6 +1,6 @@
 //! The gRPC service `Duties`: the calls between members that are not part of raft.
 
-use crate::{cluster::Change, services::Services};
+use crate::{cluster::Change, error::ApiError, services::Services};
 use std::sync::Arc;
 use sternpost_proto::internal::{self as pb, duties_server::Duties};
 use sternpost_raft::peer::Caller;
@@ -91,9 +91,7 @@ impl Duties for DutiesService {
         request: Request<pb::ChangeMembersRequest>,
     ) -> Result<Response<pb::ChangeMembersResponse>, Status> {
         let change = self.open(request)?.change;
-        let change: Change = change
-            .ok_or_else(|| Status::invalid_argument("the request contains no membership change"))?
-            .into();
+        let change: Change = change.ok_or(ApiError::UnexpectedAnswer)?.into();
         let index = self.0.membership.change_as_leader(&change).await?;
         Ok(Response::new(pb::ChangeMembersResponse { index }))
     }
