@@ -293,7 +293,10 @@ fn files_only_in_tests() -> Vec<PathBuf> {
         {
             let mut below = lines[number + 1..].iter();
             let item = below.find(|line| !line.starts_with("#["));
-            let item = item.map(|line| line.trim_start_matches("pub(super) "));
+            let item = item.map(|line| {
+                line.split_once(") ")
+                    .map_or(*line, |(_visibility, rest)| rest)
+            });
             let name = item.and_then(|line| line.strip_prefix("mod ")?.strip_suffix(';'));
             if let Some(name) = name {
                 found.push(dir.join(format!("{name}.rs")));

@@ -175,6 +175,9 @@ impl StateMachine {
     /// space. Returns `None` if it would have to wait. The caller must then
     /// complete the batch by calling [`Self::apply_batch`] with the same
     /// entries.
+    ///
+    /// Two kinds of batches are written in parts, and can wait nevertheless: those that change
+    /// several MiB, and those with a transaction that reads at an old revision.
     pub fn try_apply_batch(&mut self, entries: &[Entry]) -> Result<Option<AppliedBatch>, Fault> {
         self.guarded(|machine| {
             let outcomes = machine.apply_in_memory(entries)?;

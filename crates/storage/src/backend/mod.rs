@@ -5,6 +5,8 @@
 //! To the engine, keys and values are opaque bytes. `schema` defines their meaning.
 
 mod batch;
+#[cfg(test)]
+mod instrumented;
 #[cfg(feature = "testing")]
 mod memory;
 mod open;
@@ -13,6 +15,8 @@ mod rocks_fault;
 mod rocks_options;
 
 pub(crate) use batch::WriteBatch;
+#[cfg(test)]
+pub(crate) use instrumented::Instrumented;
 #[cfg(feature = "testing")]
 pub(crate) use memory::Memory;
 #[cfg(feature = "testing")]

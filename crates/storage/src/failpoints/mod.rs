@@ -3,8 +3,8 @@
 //! `testing`; without it, `failpoint!` expands to nothing.
 //!
 //! Where a step corresponds to one of etcd's, the failpoint has the name that etcd uses with
-//! gofail, so that failure tests written for etcd can run against this server. The terms, which say
-//! what an armed failpoint does, also use gofail's syntax. The `fail` crate executes the terms.
+//! gofail, so that failure tests written for etcd can run against this server. The action of a
+//! failpoint is written in gofail's syntax, where it is called a term. The `fail` crate runs it.
 
 #[cfg(feature = "testing")]
 mod armed;

@@ -3,12 +3,13 @@
 use super::*;
 use crate::{
     ReadView, StateMachine,
-    backend::{Memory, Scan},
+    backend::Memory,
     fixture::{Store, delete_op, put_op, success},
+    mvcc::metered::Metered,
     testing::audit::audit,
 };
 use proptest::prelude::*;
-use std::{ops::ControlFlow, sync::Mutex};
+use std::ops::ControlFlow;
 use sternpost_proto::{
     authpb::Permission,
     etcdserverpb::{AlarmType, AuthRoleAddRequest, AuthUserGrantRoleRequest},
@@ -563,41 +564,16 @@ fn rows_are_written_when_the_batch_is_full() {
     assert_eq!(newest_row(&*backend).unwrap(), Some(Revision::new(3, 0)));
 }
 
-/// Records the first key of the latest scan.
-struct ScanRecorder<'r> {
-    read: &'r dyn Read,
-    from: Mutex<Vec<u8>>,
-}
-
-impl Read for ScanRecorder<'_> {
-    fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, Fault> {
-        self.read.get(family, key, found)
-    }
-
-    fn scan<'a>(
-        &'a self,
-        family: Family,
-        from: &[u8],
-        until: Option<&[u8]>,
-    ) -> Result<Box<dyn Scan + 'a>, Fault> {
-        *self.from.lock().unwrap() = from.to_vec();
-        self.read.scan(family, from, until)
-    }
-}
-
 #[test]
 fn the_newest_row_is_found_without_scanning_the_whole_history() {
     let mut store = Store::memory();
     for number in 0..5 {
         take(&mut store, &Step::Txn(number));
         let view = store.view();
-        let recorder = ScanRecorder {
-            read: view.snapshot(),
-            from: Mutex::default(),
-        };
-        let newest = newest_row(&recorder).unwrap().unwrap();
+        let metered = Metered::new(view.snapshot());
+        let newest = newest_row(&metered).unwrap().unwrap();
         assert_eq!(newest.main, view.revision());
-        let from = decode_log_key(&recorder.from.lock().unwrap()).unwrap();
+        let from = decode_log_key(&metered.last_scan_from()).unwrap();
         assert_eq!(from, Revision::new(newest.main, 0));
     }
 }

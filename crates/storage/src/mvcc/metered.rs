@@ -9,7 +9,7 @@ use std::sync::Mutex;
 
 /// The reads of one column family.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Reads {
+pub(crate) struct Reads {
     pub lookups: u64,
     pub scans: u64,
     /// The number of rows that scans have reached.
@@ -19,9 +19,10 @@ pub(super) struct Reads {
 }
 
 /// A store that counts its reads.
-pub(super) struct Metered<'a> {
+pub(crate) struct Metered<'a> {
     read: &'a dyn Read,
     families: [Mutex<Reads>; 4],
+    last_scan_from: Mutex<Vec<u8>>,
 }
 
 struct MeteredScan<'a> {
@@ -30,12 +31,20 @@ struct MeteredScan<'a> {
 }
 
 impl<'a> Metered<'a> {
-    pub(super) fn new(read: &'a dyn Read) -> Self {
-        let families = Default::default();
-        Self { read, families }
+    pub(crate) fn new(read: &'a dyn Read) -> Self {
+        Self {
+            read,
+            families: Default::default(),
+            last_scan_from: Mutex::default(),
+        }
     }
 
-    pub(super) fn reads(&self, family: Family) -> Reads {
+    /// The key at which the latest scan started.
+    pub(crate) fn last_scan_from(&self) -> Vec<u8> {
+        self.last_scan_from.lock().unwrap().clone()
+    }
+
+    pub(crate) fn reads(&self, family: Family) -> Reads {
         *self.families[family as usize].lock().unwrap()
     }
 }
@@ -52,6 +61,7 @@ impl Read for Metered<'_> {
         from: &[u8],
         until: Option<&[u8]>,
     ) -> Result<Box<dyn Scan + 'a>, Fault> {
+        *self.last_scan_from.lock().unwrap() = from.to_vec();
         let scan = self.read.scan(family, from, until)?;
         let reads = &self.families[family as usize];
         reads.lock().unwrap().scans += 1;

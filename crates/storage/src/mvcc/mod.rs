@@ -13,7 +13,7 @@ pub(crate) mod hash;
 mod header_cache;
 pub(crate) mod history;
 #[cfg(test)]
-mod metered;
+pub(crate) mod metered;
 pub(crate) mod overlay;
 pub(crate) mod prefetched_keys;
 pub(crate) mod range;

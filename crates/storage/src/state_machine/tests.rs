@@ -1,10 +1,9 @@
 use super::*;
 use crate::{
     EntryPayload, Rejection,
-    backend::{EngineSizes, Memory, Read, Scan, WriteBatch},
+    backend::{Instrumented, Memory},
     fixture::{Store, command, noise, put_request, range_request},
     ids::LeaseId,
-    schema::Family,
 };
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use sternpost_proto::{
@@ -428,87 +427,6 @@ fn compaction_steps_are_bounded_and_end() {
     assert_eq!(store.list("k", "", 40), [("k".to_owned(), "38".to_owned())]);
 }
 
-/// An in-memory engine that fails its next `failures_left` writes as if the disk were full.
-#[derive(Default)]
-struct FullDisk {
-    memory: Memory,
-    failures_left: AtomicUsize,
-}
-
-impl Read for FullDisk {
-    fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, Fault> {
-        self.memory.get(family, key, found)
-    }
-
-    fn scan<'a>(
-        &'a self,
-        family: Family,
-        from: &[u8],
-        until: Option<&[u8]>,
-    ) -> Result<Box<dyn Scan + 'a>, Fault> {
-        self.memory.scan(family, from, until)
-    }
-}
-
-impl Backend for FullDisk {
-    fn snapshot(&self) -> Arc<dyn Read> {
-        self.memory.snapshot()
-    }
-
-    fn write(&self, batch: &WriteBatch) -> Result<(), Fault> {
-        let decrement = |left: usize| left.checked_sub(1);
-        match self.failures_left.fetch_update(Relaxed, Relaxed, decrement) {
-            Ok(_) => Err(Fault::DiskFull("full".to_owned())),
-            Err(_) => self.memory.write(batch),
-        }
-    }
-
-    fn try_write(&self, batch: &WriteBatch) -> Result<bool, Fault> {
-        match self.write(batch) {
-            Err(Fault::DiskFull(_)) => Ok(false),
-            written => written.map(|()| true),
-        }
-    }
-
-    fn flush(&self) -> Result<(), Fault> {
-        self.memory.flush()
-    }
-
-    fn needs_blob_gc(&self) -> Result<bool, Fault> {
-        self.memory.needs_blob_gc()
-    }
-
-    fn compact_values(&self) -> Result<(), Fault> {
-        self.memory.compact_values()
-    }
-
-    fn stop_compacting(&self) {}
-
-    fn compact_files(&self) -> Result<(), Fault> {
-        self.memory.compact_files()
-    }
-
-    fn sizes(&self) -> Result<EngineSizes, Fault> {
-        self.memory.sizes()
-    }
-
-    fn unflushed_bytes(&self) -> u64 {
-        self.memory.unflushed_bytes()
-    }
-
-    fn write_stalled(&self) -> bool {
-        self.memory.write_stalled()
-    }
-
-    fn checkpoint(&self, dir: &std::path::Path) -> Result<(), Fault> {
-        self.memory.checkpoint(dir)
-    }
-
-    fn snapshots_held(&self) -> usize {
-        self.memory.snapshots_held()
-    }
-}
-
 /// On a full disk, the write of a batch is retried until there is space. The retries must not lose
 /// an entry or apply one twice.
 #[test]
@@ -516,7 +434,7 @@ fn a_batch_waits_for_disk_space_and_is_written_once() {
     let all = entries(&mut Store::memory());
     let mut reference = StateMachine::in_memory();
     reference.apply_batch(&all).unwrap();
-    let backend = Arc::new(FullDisk::default());
+    let backend = Arc::new(Instrumented::default());
     let mut full = StateMachine::on(backend.clone()).unwrap();
     let handler_calls = Arc::new(AtomicUsize::new(0));
     let count = handler_calls.clone();
@@ -547,7 +465,7 @@ fn a_batch_that_would_block_is_completed_later() {
     let mut reference = StateMachine::in_memory();
     let expected = reference.apply_batch(&all).unwrap();
     for compacts in [false, true] {
-        let backend = Arc::new(FullDisk::default());
+        let backend = Arc::new(Instrumented::default());
         let mut full = StateMachine::on(backend.clone()).unwrap();
         let reads = full.read_handle();
         let mut outcomes = Vec::new();
@@ -582,7 +500,7 @@ fn a_batch_that_would_block_is_completed_later() {
 #[test]
 fn a_full_disk_without_a_handler_is_a_fault() {
     let all = entries(&mut Store::memory());
-    let backend = Arc::new(FullDisk::default());
+    let backend = Arc::new(Instrumented::default());
     let mut full = StateMachine::on(backend.clone()).unwrap();
     backend.failures_left.store(1, Relaxed);
     assert!(matches!(full.apply_batch(&all), Err(Fault::DiskFull(_))));

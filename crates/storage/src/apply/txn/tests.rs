@@ -3,91 +3,14 @@
 use super::*;
 use crate::{
     StateMachine,
-    backend::{Backend, EngineSizes, Memory, Read, Scan, WriteBatch},
+    backend::Instrumented,
     fixture::{Store, delete_op, op, put_op, put_request, range_request, success},
-    schema::Family,
 };
-use std::{
-    path::Path,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
-};
+use std::sync::{Arc, atomic::Ordering};
 use sternpost_proto::internal::command::Verb;
 
-/// An in-memory engine that counts all writes, and the lookups in the column family `cur` (the
-/// current version of each key).
-#[derive(Default)]
-struct CountingBackend {
-    memory: Memory,
-    lookups: AtomicU64,
-    writes: AtomicU64,
-}
-
-impl Read for CountingBackend {
-    fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, Fault> {
-        if family == Family::Cur {
-            self.lookups.fetch_add(1, Ordering::Relaxed);
-        }
-        self.memory.get(family, key, found)
-    }
-
-    fn scan<'a>(
-        &'a self,
-        family: Family,
-        from: &[u8],
-        until: Option<&[u8]>,
-    ) -> Result<Box<dyn Scan + 'a>, Fault> {
-        self.memory.scan(family, from, until)
-    }
-}
-
-impl Backend for CountingBackend {
-    fn snapshot(&self) -> Arc<dyn Read> {
-        self.memory.snapshot()
-    }
-    fn write(&self, batch: &WriteBatch) -> Result<(), Fault> {
-        self.writes.fetch_add(1, Ordering::Relaxed);
-        self.memory.write(batch)
-    }
-    fn try_write(&self, batch: &WriteBatch) -> Result<bool, Fault> {
-        self.write(batch).map(|()| true)
-    }
-    fn flush(&self) -> Result<(), Fault> {
-        self.memory.flush()
-    }
-    fn compact_files(&self) -> Result<(), Fault> {
-        self.memory.compact_files()
-    }
-    fn needs_blob_gc(&self) -> Result<bool, Fault> {
-        self.memory.needs_blob_gc()
-    }
-    fn compact_values(&self) -> Result<(), Fault> {
-        self.memory.compact_values()
-    }
-    fn stop_compacting(&self) {
-        self.memory.stop_compacting();
-    }
-    fn sizes(&self) -> Result<EngineSizes, Fault> {
-        self.memory.sizes()
-    }
-    fn unflushed_bytes(&self) -> u64 {
-        self.memory.unflushed_bytes()
-    }
-    fn write_stalled(&self) -> bool {
-        self.memory.write_stalled()
-    }
-    fn checkpoint(&self, dir: &Path) -> Result<(), Fault> {
-        self.memory.checkpoint(dir)
-    }
-    fn snapshots_held(&self) -> usize {
-        self.memory.snapshots_held()
-    }
-}
-
-fn counted_store() -> (Store, Arc<CountingBackend>) {
-    let backend = Arc::new(CountingBackend::default());
+fn counted_store() -> (Store, Arc<Instrumented>) {
+    let backend = Arc::new(Instrumented::default());
     let store = Store {
         machine: StateMachine::on(backend.clone()).unwrap(),
         ..Store::memory()
