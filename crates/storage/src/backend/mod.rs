@@ -5,6 +5,7 @@
 //! To the engine, keys and values are opaque bytes. `schema` defines their meaning.
 
 mod batch;
+mod compaction_rate;
 #[cfg(test)]
 mod instrumented;
 #[cfg(feature = "testing")]

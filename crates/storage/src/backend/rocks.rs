@@ -8,6 +8,7 @@ mod defragment;
 
 use super::{
     Backend, EngineSizes, Read, Scan, WriteBatch,
+    compaction_rate::CompactionRate,
     rocks_fault::{check_current, fault, fault_in, fault_of_text},
     rocks_options,
 };
@@ -35,6 +36,7 @@ pub(crate) struct Rocks {
 /// The database, with read and write options that are reused across calls.
 struct Database {
     db: DB,
+    compaction_rate: CompactionRate,
     write_options: WriteOptions,
     /// With these options, a write fails instead of waiting.
     try_write_options: WriteOptions,
@@ -52,24 +54,26 @@ impl Rocks {
         })?;
         check_current(&options.path)?;
         let cache = Cache::new_lru_cache(options.block_cache_bytes);
-        let db_options = rocks_options::database(options, &cache);
+        let rate = CompactionRate::new();
+        let db_options = rocks_options::database(options, &cache, &rate);
         let families = rocks_options::families(options, &cache);
         let db = DB::open_cf_descriptors(&db_options, &options.path, families)
             .map_err(|error| fault_in(&options.path, error))?;
-        Ok(Self::from_db(db))
+        Ok(Self::from_db(db, rate))
     }
 
     /// Opens an existing database read-only. RocksDB still writes its info log (`LOG`).
     pub(crate) fn open_read_only(options: &StorageOptions) -> Result<Self, Fault> {
         let cache = Cache::new_lru_cache(options.block_cache_bytes);
-        let db_options = rocks_options::database(options, &cache);
+        let rate = CompactionRate::new();
+        let db_options = rocks_options::database(options, &cache, &rate);
         let families = rocks_options::families(options, &cache);
         let db = DB::open_cf_descriptors_read_only(&db_options, &options.path, families, false)
             .map_err(|error| fault_in(&options.path, error))?;
-        Ok(Self::from_db(db))
+        Ok(Self::from_db(db, rate))
     }
 
-    fn from_db(db: DB) -> Self {
+    fn from_db(db: DB, compaction_rate: CompactionRate) -> Self {
         let [write_options, try_write_options] = [false, true].map(|fails| {
             let mut options = WriteOptions::default();
             options.disable_wal(true);
@@ -78,6 +82,7 @@ impl Rocks {
         });
         let database = Database {
             db,
+            compaction_rate,
             write_options,
             try_write_options,
             read_options: ReadOptions::default(),

@@ -1,6 +1,7 @@
 //! Configures RocksDB. Memory use doesn't depend on the number of keys, the write-ahead log is
 //! disabled, and all column families are flushed atomically.
 
+use super::compaction_rate::CompactionRate;
 use crate::{
     options::StorageOptions,
     schema::{Family, rows::LARGE_VALUE_BYTES},
@@ -35,6 +36,11 @@ const LOG_BLOCK_BYTES: usize = 32 << 10;
 /// The other families are mostly read by point lookups.
 const BLOCK_BYTES: usize = 4 << 10;
 const METADATA_BLOCK_BYTES: usize = 4 << 10;
+/// The level of zstd, which compresses the older history. The default level takes half as long
+/// again and saves little.
+const ZSTD_LEVEL: i32 = 1;
+/// RocksDB's default, which zstd ignores.
+const WINDOW_BITS: i32 = -14;
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
 /// The share of `cur`'s memtable that its Bloom filter takes.
 const MEMTABLE_BLOOM_RATIO: f64 = 0.02;
@@ -57,20 +63,11 @@ const DELETED_BYTES_PER_SEC: i64 = 64 << 20;
 const TRASH_RATIO_MAX: f64 = 2.0;
 const LEVEL_BASE_BYTES: u64 = 128 << 20;
 const BYTES_PER_SYNC: u64 = 1 << 20;
-/// The rate limit for compaction reads, which indirectly limits compaction writes too. Flushes must
-/// not be limited, because puts wait for them. Flushes read no files, so this limit doesn't affect
-/// them. The rate is fixed, because RocksDB's auto-tuned limiter would slow down a defragmentation
-/// and stall a burst of puts. The auto-tuned limiter starts at a twentieth of the maximum, and
-/// grows by a twentieth every ten seconds.
-const COMPACTION_BYTES_PER_SEC: i64 = 64 << 20;
-/// The limiter is refilled in small increments, so that compactions never occupy the disk for long.
-const COMPACTION_REFILL_US: i64 = 10_000;
-const COMPACTION_FAIRNESS: i32 = 10;
 const INFO_LOG_BYTES_MAX: usize = 1 << 20;
 const INFO_LOGS_KEPT: usize = 2;
 
 /// Returns the options of the database.
-pub(super) fn database(storage: &StorageOptions, cache: &Cache) -> Options {
+pub(super) fn database(storage: &StorageOptions, cache: &Cache, rate: &CompactionRate) -> Options {
     let mut options = Options::default();
     options.create_if_missing(true);
     options.create_missing_column_families(true);
@@ -82,7 +79,7 @@ pub(super) fn database(storage: &StorageOptions, cache: &Cache) -> Options {
     options.set_max_background_jobs(2);
     options.set_max_subcompactions(1);
     options.set_bytes_per_sync(BYTES_PER_SYNC);
-    limit_compaction_rate(&mut options);
+    rate.apply_to(&mut options);
     options.set_stats_dump_period_sec(0);
     options.set_stats_persist_period_sec(0);
     options.set_log_level(LogLevel::Warn);
@@ -109,26 +106,6 @@ pub fn start_engine_threads() {
     };
     env.set_high_priority_background_threads(1);
     env.set_low_priority_background_threads(1);
-}
-
-/// RocksDB's `RateLimiter::Mode::kReadsOnly`.
-const READS_ONLY: i32 = 0;
-
-/// Sets the rate limit of compactions. The method in the `rocksdb` crate would limit flushes, too.
-fn limit_compaction_rate(options: &mut Options) {
-    // SAFETY: the options are valid until the end of this function. They keep
-    // their own reference to the limiter, and ours is released.
-    unsafe {
-        let limiter = ffi::rocksdb_ratelimiter_create_with_mode(
-            COMPACTION_BYTES_PER_SEC,
-            COMPACTION_REFILL_US,
-            COMPACTION_FAIRNESS,
-            READS_ONLY,
-            false,
-        );
-        ffi::rocksdb_options_set_ratelimiter(options.as_raw_ptr(), limiter);
-        ffi::rocksdb_ratelimiter_destroy(limiter);
-    }
 }
 
 /// Sets the rate at which files are deleted. The `rocksdb` crate has no method for this setting.
@@ -194,6 +171,7 @@ fn one_family(family: Family, options: &StorageOptions, cache: &Cache) -> Option
     match family {
         Family::Log => {
             family_options.set_bottommost_compression_type(DBCompressionType::Zstd);
+            family_options.set_bottommost_compression_options(WINDOW_BITS, ZSTD_LEVEL, 0, 0, true);
             // Large values are written once, during the flush. Compactions only
             // move the rows that refer to them.
             family_options.set_enable_blob_files(true);

@@ -1,6 +1,6 @@
 //! Reclaims the space of deleted rows on request.
 //!
-//! RocksDB's compactions are rate-limited, so a defragmentation is faster the fewer files it reads.
+//! A defragmentation is faster the fewer files it reads, and a large store is read at a limited rate.
 //! A defragmentation removes all garbage from the three column families that count towards the
 //! quota. `meta` is small and is always rewritten. `log` (the history of events) and `ver` (the
 //! index of older versions) are rewritten only if they contain garbage. The fourth family, `cur`
@@ -17,6 +17,10 @@ const REPLACED_BYTES_DIVISOR: u64 = 4;
 /// `cur` is also rewritten if at least 1/N of its rows are tombstones, where N is this constant.
 const TOMBSTONE_DIVISOR: u64 = 64;
 
+/// A store with at most this many bytes in files is defragmented without a rate limit. The disk is
+/// then busy for a second or two, and scripts wait no longer than for etcd.
+const UNTHROTTLED_BYTES_MAX: u64 = 512 << 20;
+
 /// The number of rows in the files of a family.
 struct RowCounts {
     all: u64,
@@ -26,6 +30,14 @@ struct RowCounts {
 impl Database {
     /// Rewrites the files that contain garbage.
     pub(super) fn defragment(&self) -> Result<(), Fault> {
+        let bytes = self.sum(&Family::ALL, properties::LIVE_SST_FILES_SIZE)? + self.blobs()?.0;
+        match bytes <= UNTHROTTLED_BYTES_MAX {
+            true => self.compaction_rate.lifted(|| self.remove_garbage()),
+            false => self.remove_garbage(),
+        }
+    }
+
+    fn remove_garbage(&self) -> Result<(), Fault> {
         self.reporting_errors(|| {
             if self.cur_needs_rewrite()? {
                 self.rewrite(Family::Cur);

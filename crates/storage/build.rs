@@ -1,0 +1,17 @@
+//! Compiles the one function that RocksDB's C interface lacks.
+
+const SOURCE: &str = "src/backend/compaction_rate.cc";
+
+fn main() {
+    let rocksdb = std::env::var("DEP_ROCKSDB_CARGO_MANIFEST_DIR");
+    let rocksdb = rocksdb.expect("librocksdb-sys exports its directory");
+    println!("cargo::rerun-if-changed={SOURCE}");
+    cc::Build::new()
+        .cpp(true)
+        .std("c++20")
+        .warnings(false)
+        .define("NDEBUG", None)
+        .include(format!("{rocksdb}/rocksdb/include"))
+        .file(SOURCE)
+        .compile("compaction_rate");
+}
