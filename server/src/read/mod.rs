@@ -313,9 +313,7 @@ impl Reader {
 
     /// The average size of a key with its value, roughly.
     fn bytes_per_key(&self) -> u64 {
-        let reads = self.member.node.reads();
-        let keys = u64::try_from(reads.view().keys_total()).unwrap_or(0).max(1);
-        (reads.current_copy_bytes() / keys).max(KEY_BYTES_MIN)
+        self.member.node.reads().bytes_per_key().max(KEY_BYTES_MIN)
     }
 }
 

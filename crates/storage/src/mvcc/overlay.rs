@@ -14,7 +14,7 @@ use crate::{
     error::Fault,
     schema::{
         Family,
-        rows::{Header, LARGE_VALUE_BYTES, LOG_KEY_BYTES},
+        rows::{Header, LOG_KEY_BYTES},
     },
 };
 use bytes::Bytes;
@@ -82,14 +82,14 @@ impl Overlay {
         key: &[u8; LOG_KEY_BYTES],
         value: impl FnOnce(&mut Vec<u8>),
     ) -> Range<usize> {
-        let position = self
-            .batch
-            .put_with(Family::Log, |out| out.extend_from_slice(key), value);
-        if position.len() >= LARGE_VALUE_BYTES {
-            self.large
-                .insert(Bytes::copy_from_slice(key), Some(position.clone()));
-        }
-        position
+        self.batch
+            .put_with(Family::Log, |out| out.extend_from_slice(key), value)
+    }
+
+    /// Lets lookups find a pending `log` row, because a `cur` row refers to its value.
+    pub(crate) fn index_log(&mut self, key: &[u8; LOG_KEY_BYTES], position: Range<usize>) {
+        self.large
+            .insert(Bytes::copy_from_slice(key), Some(position));
     }
 
     /// The write batch, for rows that aren't indexed.
@@ -333,10 +333,10 @@ mod tests {
     }
 
     #[test]
-    fn a_scan_of_the_history_omits_pending_rows_of_any_size() {
+    fn a_scan_of_the_history_omits_pending_rows_even_if_they_are_indexed() {
         let (base, mut overlay) = (Memory::default(), Overlay::default());
-        let large = |row: &mut Vec<u8>| row.extend([7; LARGE_VALUE_BYTES]);
-        overlay.put_log(&[1; LOG_KEY_BYTES], large);
+        let position = overlay.put_log(&[1; LOG_KEY_BYTES], |row| row.push(7));
+        overlay.index_log(&[1; LOG_KEY_BYTES], position);
         let pending = overlay.over(&base);
         assert_eq!(pending.scan(Family::Log, b"", None).unwrap().item(), None);
     }

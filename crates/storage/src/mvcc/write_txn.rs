@@ -19,7 +19,10 @@ use crate::{
 };
 use bytes::Bytes;
 use prost::Message as _;
-use std::{ops::ControlFlow, sync::Arc};
+use std::{
+    ops::{ControlFlow, Range},
+    sync::Arc,
+};
 use sternpost_proto::internal::LeaseRecord;
 
 /// The entry that is being applied.
@@ -194,8 +197,9 @@ impl<'w> WriteTxn<'w> {
         header: &Header,
         old: Option<Header>,
     ) {
+        let current = CurrentValue::of(value, self.counts().total());
         let row_bytes = self.writer.overlay.put_current(key, header, |out| {
-            rows::encode_current(out, header, CurrentValue::of(value));
+            rows::encode_current(out, header, current);
         });
         let change = LogChange::Put {
             create_revision: header.create_revision,
@@ -203,7 +207,7 @@ impl<'w> WriteTxn<'w> {
             lease: header.lease,
             value,
         };
-        self.log(
+        let position = self.log(
             header.modified,
             &LogRow {
                 key,
@@ -211,6 +215,10 @@ impl<'w> WriteTxn<'w> {
                 change,
             },
         );
+        if current == CurrentValue::InLog {
+            let log_key = rows::log_key(header.modified);
+            self.writer.overlay.index_log(&log_key, position);
+        }
         match old {
             Some(old) => {
                 self.supersede(key, &old);
@@ -268,14 +276,16 @@ impl<'w> WriteTxn<'w> {
         Revision::new(self.begin + 1, self.events.len() as i64)
     }
 
-    /// Writes a row of the history and adds it to the state digest.
-    pub(crate) fn log(&mut self, revision: Revision, row: &LogRow<'_>) {
+    /// Writes a row of the history and adds it to the state digest. Returns the row's position in
+    /// the write batch.
+    pub(crate) fn log(&mut self, revision: Revision, row: &LogRow<'_>) -> Range<usize> {
         let key = rows::log_key(revision);
         let overlay = &mut self.writer.overlay;
         let value = overlay.put_log(&key, |out| rows::encode_log(out, row));
         // The row's key directly precedes its value in the batch, so one slice covers both.
         let both = overlay.changes().slice(value.start - key.len()..value.end);
         self.writer.state.digest = digest::event(self.writer.state.digest, both);
+        value
     }
 
     /// Adds the replaced version to `ver`, the column family that indexes older versions.
@@ -357,7 +367,36 @@ impl<'w> WriteTxn<'w> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{backend::Memory, fixture::bytes};
+    use crate::{
+        backend::{Memory, get_owned},
+        fixture::bytes,
+    };
+
+    #[test]
+    fn a_store_with_many_keys_keeps_medium_values_once_and_still_reads_them() {
+        let mut writer = Writer::open(Arc::new(Memory::default())).unwrap();
+        let value = Bytes::from(vec![7; 16_000]);
+        let mut txn = WriteTxn::begin(&mut writer);
+        txn.put(&bytes("early"), &value, 0, None);
+        for number in 0..70_000 {
+            txn.put(&format!("k{number:05}").into(), &Bytes::new(), 0, None);
+        }
+        txn.put(&bytes("late"), &value, 0, None);
+        txn.finish();
+        // First from the pending changes, then from the engine.
+        for _ in 0..2 {
+            let read = writer.pending();
+            for (key, has_copy) in [("early", true), ("late", false)] {
+                let row = get_owned(&read, Family::Cur, key.as_bytes()).unwrap();
+                assert_eq!(row.unwrap().len() > value.len(), has_copy, "{key}");
+                let found = current::get(&read, key.as_bytes(), Values::Load, |version| {
+                    version.value == value
+                });
+                assert_eq!(found.unwrap(), Some(true), "{key}");
+            }
+            writer.write_out().unwrap();
+        }
+    }
 
     #[test]
     fn keys_are_prefetched_unless_the_range_may_contain_too_many() {

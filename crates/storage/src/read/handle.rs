@@ -5,7 +5,7 @@ use super::{
     digests::{Digests, StateDigest},
     view::ReadView,
 };
-use crate::backend::Backend;
+use crate::{backend::Backend, schema::rows};
 use arc_swap::ArcSwap;
 use std::sync::{
     Arc,
@@ -142,7 +142,7 @@ impl ReadHandle {
     }
 
     /// Measures the sizes that the Status RPC and the metrics report. For checks that run on each
-    /// request, use the cached [`Self::db_bytes`] and [`Self::current_copy_bytes`] instead.
+    /// request, use the cached [`Self::db_bytes`] and [`Self::bytes_per_key`] instead.
     pub fn sizes(&self) -> Sizes {
         self.shared.measure()
     }
@@ -154,10 +154,16 @@ impl ReadHandle {
         self.shared.db_bytes()
     }
 
-    /// The cached [`Sizes::current_copy_bytes`], for checks that run on each request. It is updated
-    /// together with [`ReadHandle::db_bytes`].
-    pub fn current_copy_bytes(&self) -> u64 {
-        self.shared.current_copy_bytes.load(Ordering::Relaxed)
+    /// Estimates the average size of a live key with its value. The estimate is updated together
+    /// with [`ReadHandle::db_bytes`].
+    pub fn bytes_per_key(&self) -> u64 {
+        let keys = u64::try_from(self.view().keys_total()).unwrap_or(0).max(1);
+        let mut bytes = self.shared.current_copy_bytes.load(Ordering::Relaxed);
+        // In a store with many keys, `cur` lacks the values of ordinary size.
+        if rows::log_only_bytes(keys) < rows::LARGE_VALUE_BYTES {
+            bytes = bytes.max(self.db_bytes());
+        }
+        bytes / keys
     }
 }
 
