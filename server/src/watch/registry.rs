@@ -131,6 +131,8 @@ pub struct Registry {
     /// The watchers that are catching up, in the order of their turns.
     turns: BTreeMap<u64, WatcherKey>,
     tickets: u64,
+    /// Whether the last turn was taken from `turns`.
+    was_round_robin: bool,
     synced_total: usize,
 }
 
@@ -223,8 +225,17 @@ impl Registry {
         }
     }
 
-    /// Returns the next watcher to serve from the history, and moves it to the end of the queue.
+    /// Returns the next watcher to serve from the history.
+    ///
+    /// Every other turn goes to the watcher that is furthest behind. On its way it takes along the
+    /// watchers that it reaches, so that they don't read the same history separately. The remaining
+    /// turns go round, so that a watcher that lacks only a few events doesn't wait for it.
     pub fn next_turn(&mut self) -> Option<WatcherKey> {
+        let (_, furthest) = *self.by_revision.first()?;
+        self.was_round_robin = !self.was_round_robin;
+        if !self.was_round_robin {
+            return Some(furthest);
+        }
         let (_, key) = self.turns.pop_first()?;
         let next = self.tickets;
         self.tickets += 1;

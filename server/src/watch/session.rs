@@ -11,7 +11,7 @@ use std::{
 };
 
 /// The capacity that an empty queue keeps.
-const QUEUE_SLOTS_KEPT: usize = 16;
+const QUEUE_SLOTS_KEPT: usize = 64;
 
 /// Why the server ended a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

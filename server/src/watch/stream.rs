@@ -17,6 +17,7 @@ use super::{
 use crate::{actor::Actor, audit::describe_watch, error::ApiError, memory::MemoryReservation};
 use futures_util::Stream;
 use std::{
+    collections::VecDeque,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
@@ -29,8 +30,10 @@ use tonic::Code;
 
 use pb::{watch_create_request::FilterType, watch_request::RequestUnion};
 
-/// The stream checks for a new request after this many responses, so that requests don't starve.
-const RESPONSES_PER_REQUEST: u32 = 16;
+/// The limits of a batch of responses. The stream checks for a new request after each batch, so that
+/// requests don't starve.
+const BATCH_RESPONSES_MAX: usize = 64;
+const BATCH_BYTES_MAX: usize = 16 << 10;
 
 /// The maximum number of requests handled in one poll. The limit keeps a stream from delaying other
 /// connections.
@@ -64,7 +67,10 @@ pub struct WatchStream<R> {
     head: Head,
     /// `None` after the client has closed its side.
     requests: Option<R>,
-    responses_since_request: u32,
+    /// Responses that have left the queue and are sent next.
+    batch: VecDeque<Response>,
+    /// Whether a batch was taken since the last check for a request.
+    is_requests_turn: bool,
     burst: Burst,
     ticker: Ticker,
     finished: bool,
@@ -97,7 +103,8 @@ impl<R> WatchStream<R> {
             key,
             head,
             requests: Some(requests),
-            responses_since_request: 0,
+            batch: VecDeque::new(),
+            is_requests_turn: false,
             burst: Burst::default(),
             ticker,
             finished: false,
@@ -144,28 +151,49 @@ impl<R> WatchStream<R> {
         }
     }
 
-    fn poll_response<E>(&mut self, cx: &Context<'_>) -> Option<Result<Framed, Ended<E>>> {
-        let key = self.key;
-        let Some(polled) = self.hub.with(|delivery| delivery.poll(key, cx.waker())) else {
-            self.burst.finish(&self.hub.metrics().watch);
-            return None;
-        };
-        match polled {
-            Ok((response, events)) => {
-                failpoint!("beforeSendWatchResponse");
-                self.burst.add(&response, events);
-                self.responses_since_request += 1;
-                self.head.raft_term = self.hub.node().term();
-                Some(Ok(Framed {
-                    head: self.head,
-                    response,
-                }))
+    /// Takes a batch of responses from the stream's queue. The hub's lock and the shared metrics cost
+    /// as much as encoding a response, so they are touched once per batch.
+    fn take_batch(&mut self, cx: &Context<'_>) -> Result<(), End> {
+        let (key, burst, batch) = (self.key, &mut self.burst, &mut self.batch);
+        self.hub.with(|delivery| {
+            let mut bytes = 0;
+            while batch.len() < BATCH_RESPONSES_MAX
+                && bytes < BATCH_BYTES_MAX
+                && let Some((response, events)) = delivery.poll(key, cx.waker()).transpose()?
+            {
+                bytes += response.event_bytes().len();
+                burst.add(&response, events);
+                batch.push_back(response);
             }
-            Err(end) => {
-                self.finished = true;
-                Some(Err(Ended::Server(end)))
-            }
+            Ok(())
+        })?;
+        self.head.raft_term = self.hub.node().term();
+        Ok(())
+    }
+
+    /// Returns the next response of the current batch.
+    fn next_of_batch(&mut self) -> Option<Framed> {
+        let response = self.batch.pop_front()?;
+        failpoint!("beforeSendWatchResponse");
+        Some(Framed {
+            head: self.head,
+            response,
+        })
+    }
+
+    /// Starts the next batch, and returns its first response.
+    fn poll_batch<E>(&mut self, cx: &Context<'_>) -> Option<Result<Framed, Ended<E>>> {
+        if let Err(end) = self.take_batch(cx) {
+            self.finished = true;
+            return Some(Err(Ended::Server(end)));
         }
+        self.is_requests_turn = !self.batch.is_empty();
+        if self.batch.is_empty() {
+            self.burst.finish(&self.hub.metrics().watch);
+            // Most streams are idle most of the time.
+            self.batch = VecDeque::new();
+        }
+        self.next_of_batch().map(Ok)
     }
 }
 
@@ -176,7 +204,7 @@ where
     /// Handles the next request. Returns false if there is none, or if the queue is too full to
     /// respond.
     fn poll_request(&mut self, cx: &mut Context<'_>) -> Result<bool, Ended<E>> {
-        self.responses_since_request = 0;
+        self.is_requests_turn = false;
         let Some(requests) = &mut self.requests else {
             return Ok(false);
         };
@@ -213,13 +241,16 @@ where
         if this.finished {
             return Poll::Ready(None);
         }
+        if let Some(response) = this.next_of_batch() {
+            return Poll::Ready(Some(Ok(response)));
+        }
         if this.ticker.poll(cx) {
             let key = this.key;
             this.hub.with(|delivery| delivery.tick(key));
         }
         for _ in 0..REQUESTS_PER_POLL {
-            if this.responses_since_request < RESPONSES_PER_REQUEST
-                && let Some(response) = this.poll_response(cx)
+            if !this.is_requests_turn
+                && let Some(response) = this.poll_batch(cx)
             {
                 return Poll::Ready(Some(response));
             }
@@ -227,7 +258,7 @@ where
                 Ok(true) => {}
                 Ok(false) => {
                     return this
-                        .poll_response(cx)
+                        .poll_batch(cx)
                         .map_or(Poll::Pending, |response| Poll::Ready(Some(response)));
                 }
                 Err(ended) => return Poll::Ready(Some(Err(ended))),

@@ -209,19 +209,28 @@ proptest! {
 }
 
 #[test]
-fn catch_up_turns_are_round_robin() {
+fn catch_up_turns_alternate_between_round_robin_and_the_watcher_furthest_behind() {
     let mut registry = Registry::default();
     let keys: Vec<_> = (0..3)
         .map(|_| registry.insert(watch(b"a", b"").expect("one key"), false))
         .collect();
+    for (key, next) in keys.iter().zip([1000, 500, 100]) {
+        registry.advance(*key, next);
+    }
     let round = |registry: &mut Registry| {
-        (0..3)
+        (0..6)
             .filter_map(|_| registry.next_turn())
             .collect::<Vec<_>>()
     };
-    assert_eq!(round(&mut registry), keys);
-    registry.set_synced(keys[1]);
-    assert_eq!(round(&mut registry), [keys[0], keys[2], keys[0]]);
+    assert_eq!(
+        round(&mut registry),
+        [0, 2, 1, 2, 2, 2].map(|nth| keys[nth])
+    );
+    registry.set_synced(keys[2]);
+    assert_eq!(
+        round(&mut registry),
+        [0, 1, 1, 1, 0, 1].map(|nth| keys[nth])
+    );
 }
 
 #[test]
