@@ -51,8 +51,12 @@ load() {
 common_loads() {
     load 1 1 put --key-size=40 --key-space-size=1000 --total=3000 --val-size=500
     load 50 500 put --key-size=16 --key-space-size=50000 --total=60000 --val-size=256
-    # Conditional updates, as Kubernetes sends them.
+    # Conditional updates, and a watch that wants the previous values, as in Kubernetes.
+    etcdctl "${connect[@]}" watch '' --prefix --prev-kv >/dev/null &
     load 1 20 stm --keys=5000 --txn-wr-percent=100 --total=8000 --val-size=1500
+    load 1 3 stm --keys=5000 --txn-wr-percent=100 --total=4000 --val-size=1500
+    kill $!
+    wait $! || true
     ctl put key value
     load 1 1 range key --total=4000
     load 50 500 range key --total=30000
