@@ -228,8 +228,12 @@ async fn put(client: &Client, value: &str) -> Result<(), Status> {
 /// exits with an error, and works again once it has been removed from the cluster and added back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_without_its_data_is_refused_until_it_is_added_again() {
-    let environment = environment(2);
-    for kind in [Kind::Etcd, Kind::Sternpost] {
+    // etcd only shows the expected behaviour. In a hard environment, it may take minutes to rejoin.
+    let sides = [
+        (Kind::Etcd, Environment::default()),
+        (Kind::Sternpost, environment(2)),
+    ];
+    for (kind, environment) in sides {
         let mut cluster = Plan::new(kind, 3).inside(&environment).start();
         let leader = cluster.wait_leader().await;
         let lost = (leader + 1) % 3;
