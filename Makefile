@@ -120,6 +120,7 @@ fuzz: deps
 
 # The benchmark contains the null server, which is a floor only if it is optimised like the real one.
 bench: release reference
+	scripts/kubernetes.sh
 	STERNPOST_BIN=$(RELEASE) cargo run --locked --release -p sternpost-bench -- --out docs/benchmarks.md $(BENCH)
 
 instructions: build release

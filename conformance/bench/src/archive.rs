@@ -23,8 +23,8 @@ const CONTENT: Content = Content {
     bytes: 256,
     seed: 8,
 };
-/// Length of a measurement window. It is long enough for two uploads to the archive.
-const WINDOW_SECS: u64 = 16;
+/// Length of a measurement window. It is long enough for an upload to the archive.
+const WINDOW_SECS: u64 = 10;
 const ROUNDS: usize = 3;
 
 /// The measurements of one window.

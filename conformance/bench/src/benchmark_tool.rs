@@ -56,8 +56,11 @@ pub fn section(options: &Options) -> Option<Section> {
                 }
                 if let Some(floor) = &row.floor {
                     let multiple = number(row.ours.cpu_us / floor.cpu_us);
-                    let floor = number(floor.cpu_us);
+                    let (floor, rate) = (number(floor.cpu_us), number(floor.per_sec));
                     let _ = write!(cells.cpu, "; {multiple}x the floor of {floor} µs");
+                    if !case.paced {
+                        let _ = write!(cells.throughput, "; floor {rate}/s");
+                    }
                 }
                 cells
             })

@@ -117,12 +117,15 @@ fn checks(medians: &[(Sample, Sample)]) -> Vec<Check> {
     for (line, (etcd, ours)) in CLUSTER_WORKLOADS.iter().zip(medians) {
         let name = |what: &str| format!("three members, {}: {what}", line.name);
         let ratio = |what: &str, ours, etcd, limit| Check::ratio(&name(what), ours, etcd, limit);
-        let least = if line.name == "put-1000" { 1.2 } else { 1.0 };
+        let (cpu_max, least) = match line.name {
+            "put-1000" => (0.4, 1.2),
+            _ => (0.5, 1.0),
+        };
         checks.push(ratio(
             "CPU of all members per op",
             ours.cpu_us,
             etcd.cpu_us,
-            Limit::AtMost(0.7),
+            Limit::AtMost(cpu_max),
         ));
         checks.push(ratio(
             "ops/s",

@@ -14,7 +14,7 @@ use sternpost_conformance::client::Client;
 use sternpost_conformance::environment::security::Security;
 use sternpost_conformance::http2::{Http2Connection, SETTINGS};
 use sternpost_conformance::process;
-use sternpost_conformance::target::{Plan, Target};
+use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::tls::pki::Pki;
 use sternpost_conformance::work::greedy::fill_small;
 use sternpost_proto::etcdserverpb as pb;
@@ -40,7 +40,9 @@ const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
 const GARBAGE_BYTES: usize = 2000;
 /// Name and password of the user that logs in.
 const NAME: &str = "many";
-/// Effect of many concurrent logins on other clients.
+
+/// Effect of many concurrent logins on other clients. etcd isn't measured: on a machine with few
+/// cores, it rejects puts during the logins.
 ///
 /// # Panics
 /// When a request of the other clients fails.
@@ -50,22 +52,21 @@ pub async fn logins(options: &Options) -> Section {
         options,
         "on a server with authentication (bcrypt cost 10)",
     );
-    for kind in kinds(options) {
-        let mut security = Security::by_passwords();
-        security.flags = vec!["--bcrypt-cost=10".to_owned()];
-        let target = Plan::new(kind).secured(&security).start();
-        fill_small(&target).await;
-        let user = pb::AuthUserAddRequest {
-            name: NAME.to_owned(),
-            password: NAME.to_owned(),
-            ..Default::default()
-        };
-        let mut auth = target.client().await.auth;
-        auth.user_add(user).await.expect("root may add users");
-        let background = async || stop_on_drop(BackgroundLoad::of_logins(&target).await);
-        let pairs = measure_pairs(&target, options, background).await;
-        table.add(kind, &format!("{LOGINS} logins at a time"), &pairs);
-    }
+    let kind = Kind::Sternpost;
+    let mut security = Security::by_passwords();
+    security.flags = vec!["--bcrypt-cost=10".to_owned()];
+    let target = Plan::new(kind).secured(&security).start();
+    fill_small(&target).await;
+    let user = pb::AuthUserAddRequest {
+        name: NAME.to_owned(),
+        password: NAME.to_owned(),
+        ..Default::default()
+    };
+    let mut auth = target.client().await.auth;
+    auth.user_add(user).await.expect("root may add users");
+    let background = async || stop_on_drop(BackgroundLoad::of_logins(&target).await);
+    let pairs = measure_pairs(&target, options, background).await;
+    table.add(kind, &format!("{LOGINS} logins at a time"), &pairs);
     table.section("Effect of concurrent logins on other clients")
 }
 
@@ -125,7 +126,11 @@ pub async fn idle_and_malformed(options: &Options) -> Section {
 /// the measured clients, because cores share caches and execution units.
 async fn measure_baseline(table: &mut Table, target: &Target, options: &Options) {
     let busy_core_load = async || stop_on_drop(BackgroundLoad::busy_core());
-    let pairs = measure_pairs(target, options, busy_core_load).await;
+    let once = Options {
+        rounds: Some(1),
+        ..options.clone()
+    };
+    let pairs = measure_pairs(target, &once, busy_core_load).await;
     table.show(target.kind(), "a busy core without requests", &pairs);
 }
 

@@ -11,23 +11,23 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::usage;
-use sternpost_proto::etcdserverpb::{self as pb, request_op::Request};
+use sternpost_proto::etcdserverpb as pb;
 use sternpost_proto::sternpostpb::{BrowseRequest, UsageRequest, inspect_client::InspectClient};
 
 const KEYS: u64 = 10_000_000;
-const KEYS_PER_TXN: u64 = 125;
 /// Prefixes to browse, starting at the root. `/flat/` has no folders, and `/tree/` has 10,000.
 /// `/flat/004` and `/tree/7777/` each select a subset of the keys under these two prefixes.
 const PREFIXES: [&str; 6] = ["", "/", "/flat/", "/flat/004", "/tree/", "/tree/7777/"];
 const RATE: u64 = 1000;
 const WINDOW_SECS: u64 = 5;
-const ROUNDS: usize = 5;
+const ROUNDS: usize = 3;
 
 /// Measures Sternpost without and with the console.
 pub async fn section(options: &Options) -> Section {
     let keys = options.keys.unwrap_or(KEYS);
     let mut target = Plan::new(Kind::Sternpost).flag(load::QUOTA_FLAG).start();
-    fill(&target, keys).await;
+    load::in_transactions(&target, keys, put).await;
+    load::settle(&target).await;
     let (page_ms, count_secs) = read(&target, keys).await;
     let window = Duration::from_secs(options.secs.unwrap_or(WINDOW_SECS));
     let (mut percent, mut p99) = ([Vec::new(), Vec::new()], [Vec::new(), Vec::new()]);
@@ -92,35 +92,6 @@ fn put(number: u64) -> pb::PutRequest {
         key: key.into(),
         ..Default::default()
     }
-}
-
-async fn fill(target: &Target, keys: u64) {
-    let client = target.client().await;
-    let mut running = tokio::task::JoinSet::new();
-    for first in (0..keys).step_by(KEYS_PER_TXN as usize) {
-        let puts = (first..keys.min(first + KEYS_PER_TXN)).map(put);
-        let success = puts
-            .map(|put| pb::RequestOp {
-                request: Some(Request::RequestPut(put)),
-            })
-            .collect();
-        let (mut kv, txn) = (
-            client.kv.clone(),
-            pb::TxnRequest {
-                success,
-                ..Default::default()
-            },
-        );
-        running.spawn(async move { kv.txn(txn).await.expect("the server accepts it") });
-        if running.len() > 16 {
-            running.join_next().await;
-        }
-        if first.is_multiple_of(1_000_000) {
-            println!("console: {first} keys");
-        }
-    }
-    running.join_all().await;
-    load::settle(target).await;
 }
 
 /// Browses the first page of each prefix, then recounts all keys. Returns the time for the slowest

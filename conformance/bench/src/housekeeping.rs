@@ -3,7 +3,7 @@
 
 mod results;
 
-use crate::load::{self, Load};
+use crate::load;
 use crate::open_loop::{Calls, OpenLoopLoad};
 use crate::options::Options;
 use crate::report::Section;
@@ -21,13 +21,13 @@ const KEYS: u64 = 1_000_000;
 const VALUE_BYTES: usize = 1024;
 /// Puts per second during the operations, well below what the machine can take.
 const RATE: u64 = 500;
-const ALTERNATIONS: usize = 5;
+const ALTERNATIONS: usize = 3;
 /// Length of a measurement window for operations that can be repeated until the window ends.
-const WINDOW_SECS: u64 = 10;
+const WINDOW_SECS: u64 = 5;
 /// Minimum length of a window, so that it contains enough puts for the percentiles.
 const WINDOW_MIN: Duration = Duration::from_secs(3);
 /// Pause before each window.
-const PAUSE: Duration = Duration::from_secs(3);
+const PAUSE: Duration = Duration::from_secs(1);
 /// Keys that are overwritten before a compaction, so that the compaction has a million old
 /// revisions to remove.
 const OVERWRITTEN_KEYS: u64 = 10_000;
@@ -100,7 +100,6 @@ struct Pair {
 }
 
 struct MaintenanceRun {
-    kind: Kind,
     target: Target,
     content: Content,
     keys: u64,
@@ -168,7 +167,7 @@ impl MaintenanceRun {
             bytes: VALUE_BYTES,
             seed: 4,
         };
-        load::fill(&target, content, keys).await;
+        load::prepare(&target, content, keys, keys).await;
         load::settle(&target).await;
         // Puts overwrite keys all over the key space with new values.
         let make = move |number: u64| pb::PutRequest {
@@ -185,7 +184,6 @@ impl MaintenanceRun {
         )
         .await;
         Self {
-            kind,
             sampler: Sampler::start(target.pid()),
             target,
             content,
@@ -269,19 +267,13 @@ impl MaintenanceRun {
 
     /// Writes a million revisions that a compaction can remove.
     async fn overwrite(&self) {
-        let load = Load {
-            content: Content {
-                kind: Values::Json,
-                bytes: OVERWRITTEN_BYTES,
-                seed: 5,
-            },
-            first: 0,
-            puts: self.keys,
-            keys: OVERWRITTEN_KEYS.min(self.keys),
-            clients: load::CLIENTS,
+        let content = Content {
+            kind: Values::Json,
+            bytes: OVERWRITTEN_BYTES,
+            seed: 5,
         };
-        let loaded = load::run(&self.target, load).await;
-        assert_eq!(loaded.accepted, self.keys, "{}: not full", self.kind.name());
+        let keys = OVERWRITTEN_KEYS.min(self.keys);
+        load::prepare(&self.target, content, keys, self.keys).await;
     }
 }
 

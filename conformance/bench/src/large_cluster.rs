@@ -10,15 +10,17 @@ use crate::open_loop::{Calls, OpenLoopLoad};
 use crate::options::Options;
 use crate::report::{Row, Section, compare};
 use crate::stats::ReadValue;
-use objects::{RESOURCES, Resource};
+use futures_util::FutureExt as _;
+use objects::RESOURCES;
 use readers::Recorded;
 use std::fmt::Write as _;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use sternpost_conformance::client::Client;
 use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::usage::{self, Sampler};
-use sternpost_proto::etcdserverpb::{self as pb, request_op::Request};
+use sternpost_proto::etcdserverpb as pb;
 use tokio::task::JoinSet;
 
 /// The number of objects. Their average size is 3.6 kB.
@@ -32,10 +34,6 @@ const WINDOW_SECS: u64 = 660;
 const QUOTA_FLAG: &str = "--quota-backend-bytes=68719476736";
 /// The time limit for etcd's restart, which reads the whole store.
 const START_LIMIT: Duration = Duration::from_secs(900);
-/// The number of objects per transaction in the initial load, and the number of concurrent
-/// transactions.
-const BATCH: u64 = 50;
-const BATCHES_AT_ONCE: usize = 8;
 
 /// The measurements of one server.
 #[derive(Clone, Copy, Debug, Default)]
@@ -126,12 +124,26 @@ async fn measure(kind: Kind, options: &Options) -> Figures {
     let (all, begun) = (options.keys.unwrap_or(OBJECTS), Instant::now());
     let mut figures = Figures::default();
     for resource in RESOURCES {
-        figures.loaded_gb += fill(&target, resource, all).await as f64 / 1e9;
+        let make = move |object| resource.put(object, u64::MAX);
+        let bytes = load::in_transactions(&target, resource.count(all), make).await;
+        figures.loaded_gb += bytes as f64 / 1e9;
         println!("{}: {:.1} GB loaded", kind.name(), figures.loaded_gb);
     }
     figures.load_secs = begun.elapsed().as_secs_f64();
     load::settle(&target).await;
-    run_traffic(&target, options, &mut figures).await;
+    let sampler = Sampler::start(target.pid());
+    let traffic = AssertUnwindSafe(run_traffic(&target, options, &mut figures));
+    if traffic.catch_unwind().await.is_err() {
+        // On a small machine, etcd may fall so far behind that requests fail. Its memory, disk use
+        // and restart can still be measured.
+        assert_eq!(kind, Kind::Etcd, "Sternpost has failed under the load");
+        println!("etcd has failed under the load: no CPU time and latencies");
+        figures.cpu_us = f64::NAN;
+        [figures.put_p99, figures.event_p99] = [f64::NAN; 2];
+        [figures.page_p99, figures.stream_p99] = [f64::NAN; 2];
+    }
+    figures.memory_mib = sampler.take_peak_mib();
+    drop(sampler);
     figures.disk_mib = usage::disk_mib(target.data_dir());
     target.kill();
     let begun = Instant::now();
@@ -141,38 +153,11 @@ async fn measure(kind: Kind, options: &Options) -> Figures {
     figures
 }
 
-/// Creates the objects of a resource, spread over the namespaces. Returns the total size of their
-/// keys and values in bytes.
-async fn fill(target: &Target, resource: &'static Resource, all: u64) -> usize {
-    let (client, count) = (target.client().await, resource.count(all));
-    let (mut running, mut bytes) = (JoinSet::new(), 0);
-    for first in (0..count).step_by(BATCH as usize) {
-        let mut kv = client.kv.clone();
-        running.spawn(async move {
-            let (mut txn, mut bytes) = (pb::TxnRequest::default(), 0);
-            for object in first..count.min(first + BATCH) {
-                let put = resource.put(object, u64::MAX);
-                bytes += put.key.len() + put.value.len();
-                let request = Some(Request::RequestPut(put));
-                txn.success.push(pb::RequestOp { request });
-            }
-            kv.txn(txn).await.expect("the quota is large enough");
-            bytes
-        });
-        while running.len() >= BATCHES_AT_ONCE
-            && let Some(written) = running.join_next().await
-        {
-            bytes += written.expect("no transaction fails");
-        }
-    }
-    bytes + running.join_all().await.iter().sum::<usize>()
-}
-
 async fn run_traffic(target: &Target, options: &Options, figures: &mut Figures) {
     let all = options.keys.unwrap_or(OBJECTS);
     let window = Duration::from_secs(options.secs.unwrap_or(WINDOW_SECS));
     let watches = readers::watch(target.client().await).await;
-    let (sampler, cpu) = (Sampler::start(target.pid()), usage::cpu_secs(target.pid()));
+    let cpu = usage::cpu_secs(target.pid());
     let calls = Calls::Puts(Arc::new(move |number| objects::change(all, number)));
     let changes = OpenLoopLoad::start(target, options.rate.unwrap_or(RATE), calls).await;
     let [events, pages, streams]: [Recorded; 3] = Default::default();
@@ -193,7 +178,6 @@ async fn run_traffic(target: &Target, options: &Options, figures: &mut Figures) 
     let sent = changes.finish().await;
     tasks.shutdown().await;
     figures.cpu_us = (usage::cpu_secs(target.pid()) - cpu) * 1e6 / sent as f64;
-    figures.memory_mib = sampler.take_peak_mib();
     [figures.event_p99, figures.page_p99, figures.stream_p99] =
         [events, pages, streams].map(|latencies| {
             latencies

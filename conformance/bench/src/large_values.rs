@@ -22,12 +22,12 @@ const RATE: u64 = 200;
 const SMALL_KEYS: u64 = 1000;
 const SMALL_BYTES: usize = 100;
 /// Length of a measurement window, in seconds.
-const SECS: u64 = 8;
+const SECS: u64 = 4;
 const ROUNDS: usize = 3;
 /// Pause before each server is started: cloud disks are slower for some seconds after heavy writes.
-const SETTLE: Duration = Duration::from_secs(15);
+const SETTLE: Duration = Duration::from_secs(4);
 /// Delay between the start of a load and the start of its measurement window.
-const PAUSE: Duration = Duration::from_secs(2);
+const PAUSE: Duration = Duration::from_secs(1);
 
 /// A value size to measure.
 pub struct Size {

@@ -8,7 +8,8 @@ use sternpost_conformance::client::Client;
 use sternpost_conformance::target::Target;
 use sternpost_conformance::usage;
 use sternpost_conformance::work::content::Content;
-use sternpost_proto::etcdserverpb as pb;
+use sternpost_proto::etcdserverpb::{self as pb, request_op::Request};
+use tokio::task::JoinSet;
 
 /// A quota that is large enough for ten million keys on both servers.
 pub const QUOTA_FLAG: &str = "--quota-backend-bytes=17179869184";
@@ -16,6 +17,9 @@ pub const QUOTA_FLAG: &str = "--quota-backend-bytes=17179869184";
 pub const CLIENTS: usize = 500;
 /// Connections that the clients share.
 const CONNECTIONS: usize = 50;
+/// The number of puts in each transaction of [`in_transactions`], and of concurrent transactions.
+const TXN_PUTS: u64 = 50;
+const TXNS_AT_ONCE: usize = 8;
 
 /// A series of puts.
 #[derive(Clone, Copy, Debug)]
@@ -73,6 +77,52 @@ pub async fn fill(target: &Target, content: Content, keys: u64) -> LoadResult {
     let loaded = run(target, load).await;
     assert_eq!(loaded.accepted, keys, "the quota is large enough");
     loaded
+}
+
+/// Sends the puts that `make` builds from the numbers below `count`. This is the quickest way to
+/// prepare a store. Returns the total size of the keys and values in bytes.
+///
+/// # Panics
+/// When a transaction fails.
+pub async fn in_transactions(
+    target: &Target,
+    count: u64,
+    make: impl Fn(u64) -> pb::PutRequest + Copy + Send + 'static,
+) -> usize {
+    let client = target.client().await;
+    let (mut running, mut bytes) = (JoinSet::new(), 0);
+    for first in (0..count).step_by(TXN_PUTS as usize) {
+        let mut kv = client.kv.clone();
+        running.spawn(async move {
+            let (mut txn, mut bytes) = (pb::TxnRequest::default(), 0);
+            for put in (first..count.min(first + TXN_PUTS)).map(make) {
+                bytes += put.key.len() + put.value.len();
+                let request = Some(Request::RequestPut(put));
+                txn.success.push(pb::RequestOp { request });
+            }
+            kv.txn(txn).await.expect("the quota is large enough");
+            bytes
+        });
+        while running.len() >= TXNS_AT_ONCE
+            && let Some(written) = running.join_next().await
+        {
+            bytes += written.expect("no transaction fails");
+        }
+        if first > 0 && first.is_multiple_of(1_000_000) {
+            println!("{}: {first} of {count} puts", target.name());
+        }
+    }
+    bytes + running.join_all().await.iter().sum::<usize>()
+}
+
+/// Writes `puts` values with [`in_transactions`], cycling through `keys` keys.
+pub async fn prepare(target: &Target, content: Content, keys: u64, puts: u64) {
+    let make = move |number| pb::PutRequest {
+        key: content.key(number % keys).into(),
+        value: content.value(number).into(),
+        ..Default::default()
+    };
+    in_transactions(target, puts, make).await;
 }
 
 /// Sends all puts, roughly in the order of their numbers.

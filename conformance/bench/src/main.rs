@@ -3,18 +3,15 @@
 //! `bench [--only NAME,NAME] [--rounds N] [--keys N] [--secs N] [--rate N] [--ours] [--assert]
 //! [--out FILE] [--details FILE]`
 //!
-//! `--only` selects sections by name: a workload of etcd's benchmark tool (`put-1`, ...) or `lines`
-//! for all of them, `objects`, `load-1m`, `load-1m-json`, `load-10m`, `quota`, `housekeeping`,
-//! `large-values` (or one of `values-1k`, `values-100k`, `values-1m`), `small-lists`, `neighbours`,
-//! `logins`, `handshakes`, `strangers`, `slow-watcher`, `many-watches`, `snapshot`, `cluster`,
-//! `catch-up`, `archive`, `console`, `large-cluster`. `--keys`, `--secs`, `--rate` and `--rounds`
-//! change the size of a run. `--ours` skips etcd.
+//! `--only` selects sections by name; `conformance/README.md` lists them. `--keys`, `--secs`, `--rate`
+//! and `--rounds` change the size of a run. `--ours` skips etcd.
 //!
 //! As soon as a section is measured, its detailed report is printed and appended to the `--details`
 //! file. The section's summary rows replace its old rows in the table of the `--out` page. Results
 //! that miss their limits are listed at the end. With `--assert`, any such result makes the exit
 //! code 1.
 
+mod api_server;
 mod archive;
 mod benchmark_tool;
 mod budget;
@@ -37,6 +34,7 @@ mod quota;
 mod report;
 mod short_ranges;
 mod slow_watcher;
+mod small_defragment;
 mod snapshot;
 mod stats;
 mod store;
@@ -85,11 +83,13 @@ fn main() -> ExitCode {
     run.print(&format!("# {}\n", run.description));
     run.section("lines", || benchmark_tool::section(&options));
     run.asynchronous("objects", || object_writes::section(&options));
+    run.asynchronous("api-server", || api_server::section(&options));
     for store in &store::STORES {
         run.asynchronous(store.name, || store.section(&options));
     }
     run.asynchronous("quota", || quota::section(&options));
     run.some("housekeeping", || housekeeping::section(&options));
+    run.asynchronous("defragment-small", || small_defragment::section(&options));
     for size in &large_values::SIZES {
         if options.wants(size.name) || options.wants(large_values::ALL) {
             run.some(size.name, || async { Some(size.section(&options).await) });

@@ -18,11 +18,11 @@ use sternpost_proto::etcdserverpb as pb;
 
 /// Requests of each kind per second. The rate does not depend on the responses.
 const RATE: u64 = 200;
-const WINDOW_SECS: u64 = 10;
+const WINDOW_SECS: u64 = 4;
 const ALTERNATIONS: usize = 3;
 /// The pause before the clients of a measurement window start, and again between their first calls
 /// and the start of the window.
-const PAUSE: Duration = Duration::from_secs(1);
+const PAUSE: Duration = Duration::from_millis(500);
 
 /// A kind of request that the measured clients send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,9 +108,9 @@ pub fn kinds(options: &Options) -> impl Iterator<Item = Kind> + use<> {
 pub struct Table {
     name: &'static str,
     text: String,
-    /// etcd's results. Each entry holds the name of a kind of background work, the p99 of puts and
-    /// the peak memory.
-    reference: Vec<(String, [f64; 2])>,
+    /// etcd's results. Each entry holds the name of a kind of background work, the p99 and the
+    /// longest latency of puts, and the peak memory.
+    reference: Vec<(String, [f64; 3])>,
     rows: Vec<Row>,
     checks: Vec<Check>,
 }
@@ -160,6 +160,7 @@ impl Table {
         let median_of = |of: fn(&Pair) -> f64| median(&pairs.iter().map(of).collect::<Vec<_>>());
         let figures = [
             median_of(|pair| pair.busy[PUT][1]),
+            median_of(|pair| pair.busy[PUT][2]),
             median_of(|pair| pair.rss_peak),
         ];
         if kind == Kind::Etcd {
@@ -167,12 +168,14 @@ impl Table {
             return;
         }
         let theirs = self.reference.iter().find(|(other, _)| other == work);
-        let theirs = theirs.map_or([f64::NAN; 2], |(_, theirs)| *theirs);
+        let theirs = theirs.map_or([f64::NAN; 3], |(_, theirs)| *theirs);
         self.rows.push(Row {
             name: self.name,
             load: format!("Puts during {work}"),
-            p99: compare(theirs[0], figures[0], " ms"),
-            memory: compare(theirs[1], figures[1], " MiB"),
+            p99: [0, 1]
+                .map(|nth| compare(theirs[nth], figures[nth], " ms"))
+                .join("; longest "),
+            memory: compare(theirs[2], figures[2], " MiB"),
             ..Row::default()
         });
     }

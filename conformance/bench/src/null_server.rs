@@ -5,6 +5,8 @@
 //! The benchmark starts it as a separate process: `bench null-server [FILE]`. With a file, it
 //! answers a write only after an fdatasync of that file. All pending writes share one fdatasync.
 
+mod watch;
+
 use bytes::{Bytes, BytesMut};
 use h2::{
     RecvStream, SendStream,
@@ -18,10 +20,11 @@ use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread;
 use sternpost_proto::etcdserverpb as pb;
-use tokio::sync::{mpsc as tasks, oneshot};
+use tokio::sync::{broadcast, mpsc as tasks, oneshot};
 
 /// The subcommand that makes the `bench` executable run as the null server.
 pub const COMMAND: &str = "null-server";
@@ -32,6 +35,12 @@ const FILE_BYTES: u64 = 8 << 20;
 /// The same flow control windows as Sternpost's.
 const STREAM_WINDOW_BYTES: u32 = 512 << 10;
 const CONNECTION_WINDOW_BYTES: u32 = 64 << 20;
+const HEADER: pb::ResponseHeader = pb::ResponseHeader {
+    cluster_id: 14_841_639_068_965_178_418,
+    member_id: 10_276_657_743_932_975_437,
+    revision: 100_000,
+    raft_term: 2,
+};
 
 /// A running null server. Dropping it kills the process.
 pub struct NullServer {
@@ -81,29 +90,39 @@ impl Drop for NullServer {
 /// # Errors
 /// When the file or a socket can't be opened.
 pub fn serve(file: Option<&Path>) -> io::Result<()> {
-    let disk = file.map(Disk::start).transpose()?;
+    let shared = Arc::new(Shared {
+        disk: file.map(Disk::start).transpose()?,
+        puts: broadcast::Sender::new(watch::BACKLOG),
+    });
     let listener = TcpListener::bind("127.0.0.1:0")?;
     println!("{}", listener.local_addr()?);
     let count = thread::available_parallelism().map_or(2, usize::from);
-    let workers: Vec<_> = (0..count).map(|_| worker(disk.clone())).collect();
+    let workers: Vec<_> = (0..count).map(|_| worker(shared.clone())).collect();
     for (number, socket) in listener.incoming().enumerate() {
         let _ = workers[number % count].send(socket?);
     }
     Ok(())
 }
 
+/// What all connections share.
+struct Shared {
+    disk: Option<Disk>,
+    /// Tells the watch streams about each put.
+    puts: broadcast::Sender<()>,
+}
+
 /// Starts a thread that serves the connections it receives.
-fn worker(disk: Option<Disk>) -> tasks::UnboundedSender<TcpStream> {
+fn worker(shared: Arc<Shared>) -> tasks::UnboundedSender<TcpStream> {
     let (sender, mut sockets) = tasks::unbounded_channel::<TcpStream>();
     thread::spawn(move || {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = runtime.enable_all().build().expect("a runtime starts");
         runtime.block_on(async {
             while let Some(socket) = sockets.recv().await {
-                let disk = disk.clone();
+                let shared = shared.clone();
                 tokio::spawn(async move {
                     // Clients close their connections at any time.
-                    let _ = connection(socket, disk).await;
+                    let _ = connection(socket, shared).await;
                 });
             }
         });
@@ -111,7 +130,7 @@ fn worker(disk: Option<Disk>) -> tasks::UnboundedSender<TcpStream> {
     sender
 }
 
-async fn connection(socket: TcpStream, disk: Option<Disk>) -> Result<(), h2::Error> {
+async fn connection(socket: TcpStream, shared: Arc<Shared>) -> Result<(), h2::Error> {
     let ready = socket.set_nodelay(true);
     let ready = ready.and_then(|()| socket.set_nonblocking(true));
     let socket = ready.and_then(|()| tokio::net::TcpStream::from_std(socket));
@@ -122,9 +141,9 @@ async fn connection(socket: TcpStream, disk: Option<Disk>) -> Result<(), h2::Err
     let mut connection = builder.handshake::<_, Bytes>(socket).await?;
     while let Some(accepted) = connection.accept().await {
         let (request, response) = accepted?;
-        let disk = disk.clone();
+        let shared = shared.clone();
         tokio::spawn(async move {
-            let _ = answer(request, response, disk).await;
+            let _ = answer(request, response, shared).await;
         });
     }
     Ok(())
@@ -134,10 +153,15 @@ async fn connection(socket: TcpStream, disk: Option<Disk>) -> Result<(), h2::Err
 async fn answer(
     request: Request<RecvStream>,
     mut response: SendResponse<Bytes>,
-    disk: Option<Disk>,
+    shared: Arc<Shared>,
 ) -> Result<(), h2::Error> {
     let path = request.uri().path();
     let method = path.rsplit('/').next().unwrap_or_default().to_owned();
+    if method == "Watch" {
+        let stream = response.send_response(head(), false)?;
+        let puts = shared.puts.subscribe();
+        return Box::pin(watch::serve(request.into_body(), stream, puts)).await;
+    }
     let message = message(&method);
     let is_stream = method == "LeaseKeepAlive";
     let mut stream: Option<SendStream<Bytes>> = None;
@@ -152,8 +176,12 @@ async fn answer(
             stream.send_data(message.clone(), false)?;
         }
     }
-    if let Some(disk) = disk.filter(|_| matches!(method.as_str(), "Put" | "Txn")) {
+    if let Some(disk) = &shared.disk
+        && matches!(method.as_str(), "Put" | "Txn")
+    {
         disk.sync().await;
+        // Fails if there are no watches.
+        let _ = shared.puts.send(());
     }
     let mut stream = match stream {
         Some(stream) => stream,
@@ -177,12 +205,7 @@ fn head() -> Response<()> {
 
 /// The constant response of a method, with its gRPC frame.
 fn message(method: &str) -> Bytes {
-    let header = Some(pb::ResponseHeader {
-        cluster_id: 14_841_639_068_965_178_418,
-        member_id: 10_276_657_743_932_975_437,
-        revision: 100_000,
-        raft_term: 2,
-    });
+    let header = Some(HEADER);
     match method {
         "LeaseGrant" => framed(&pb::LeaseGrantResponse {
             header,
@@ -213,7 +236,6 @@ fn framed(message: &impl Message) -> Bytes {
 }
 
 /// A thread that writes all pending records to a file and syncs them together (group commit).
-#[derive(Clone)]
 struct Disk(Sender<oneshot::Sender<()>>);
 
 impl Disk {

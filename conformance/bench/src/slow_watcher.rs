@@ -23,7 +23,7 @@ const RATE: u64 = 5000;
 const VALUE_BYTES: usize = 1024;
 const KEYS: u64 = 1000;
 /// Length of a phase (see `PHASES`), in seconds.
-const SECS: u64 = 60;
+const SECS: u64 = 20;
 /// The number of other watchers. They receive the same events, and never stop reading.
 const OTHERS: usize = 8;
 /// The slow watcher has caught up when the put behind its latest event was scheduled at most this

@@ -20,9 +20,9 @@ const KEYS: u64 = 2_000_000;
 const VALUE_BYTES: usize = 1024;
 /// Puts per second during the snapshot.
 const RATE: u64 = 500;
-const ROUNDS: usize = 5;
+const ROUNDS: usize = 3;
 /// Pause before each measurement window.
-const PAUSE: Duration = Duration::from_secs(3);
+const PAUSE: Duration = Duration::from_secs(2);
 /// Niceness of the thread that reads the snapshot. The thread simulates a client on another
 /// machine, so it must not take CPU time from the server.
 const SAVING_NICE: libc::c_int = 10;
@@ -121,7 +121,7 @@ async fn measure(kind: Kind, options: &Options) -> Vec<Sample> {
         bytes: VALUE_BYTES,
         seed: 6,
     };
-    load::fill(&target, content, keys).await;
+    load::prepare(&target, content, keys, keys).await;
     load::settle(&target).await;
     let make = move |number: u64| pb::PutRequest {
         key: content.key(number % keys).into(),

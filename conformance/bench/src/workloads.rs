@@ -84,11 +84,11 @@ impl Workload {
     }
 }
 
-const HALF_THE_CPU: &[RatioLimit] = &[(
-    "server CPU per operation",
-    |sample| sample.cpu_us,
-    Limit::AtMost(0.5),
-)];
+/// Limits the server's CPU time per operation to this share of etcd's.
+const fn cpu(share: f64) -> RatioLimit {
+    let read: ReadValue<Sample> = |sample| sample.cpu_us;
+    ("server CPU per operation", read, Limit::AtMost(share))
+}
 
 /// Writes every key of the key space that `txn-mixed` reads.
 const FILL: &str = "--conns=50 --clients=200 put --key-size=8 --sequential-keys --key-space-size=10000 --total=10000 --val-size=256";
@@ -100,18 +100,14 @@ pub const WORKLOADS: &[Workload] = &[
         name: "put-1",
         load: "Puts by 1 client",
         before: None,
-        arguments: "--conns=1 --clients=1 put --key-size=8 --sequential-keys --key-space-size=100000 --total=2000 --val-size=256",
-        operations: 2000,
+        arguments: "--conns=1 --clients=1 put --key-size=8 --sequential-keys --key-space-size=100000 --total=10000 --val-size=256",
+        operations: 10_000,
         paced: false,
         floor: Some(Floor::Sync),
         limits: &[
             ("p50", |sample| sample.p50, Limit::AtMost(1.0)),
             ("p99", |sample| sample.p99, Limit::AtMost(1.0)),
-            (
-                "server CPU per operation",
-                |sample| sample.cpu_us,
-                Limit::AtMost(0.8),
-            ),
+            cpu(0.38),
         ],
     },
     Workload {
@@ -123,12 +119,8 @@ pub const WORKLOADS: &[Workload] = &[
         paced: false,
         floor: Some(Floor::Sync),
         limits: &[
-            (
-                "server CPU per operation",
-                |sample| sample.cpu_us,
-                Limit::AtMost(0.5),
-            ),
-            ("ops/s", |sample| sample.per_sec, Limit::AtLeast(1.3)),
+            cpu(0.25),
+            ("ops/s", |sample| sample.per_sec, Limit::AtLeast(2.5)),
             ("p99", |sample| sample.p99, Limit::AtMost(0.8)),
         ],
     },
@@ -140,7 +132,7 @@ pub const WORKLOADS: &[Workload] = &[
         operations: 10_000,
         paced: false,
         floor: Some(Floor::Answer),
-        limits: HALF_THE_CPU,
+        limits: &[cpu(0.17)],
     },
     Workload {
         name: "range-lin",
@@ -150,7 +142,7 @@ pub const WORKLOADS: &[Workload] = &[
         operations: 60_000,
         paced: false,
         floor: Some(Floor::Answer),
-        limits: HALF_THE_CPU,
+        limits: &[cpu(0.2)],
     },
     Workload {
         name: "range-ser",
@@ -160,7 +152,7 @@ pub const WORKLOADS: &[Workload] = &[
         operations: 60_000,
         paced: false,
         floor: Some(Floor::Answer),
-        limits: HALF_THE_CPU,
+        limits: &[cpu(0.2)],
     },
     Workload {
         name: "txn-mixed",
@@ -170,7 +162,7 @@ pub const WORKLOADS: &[Workload] = &[
         operations: 3000,
         paced: false,
         floor: None,
-        limits: HALF_THE_CPU,
+        limits: &[cpu(0.5)],
     },
     Workload {
         name: "txn-put",
@@ -180,7 +172,7 @@ pub const WORKLOADS: &[Workload] = &[
         operations: 20_000,
         paced: false,
         floor: Some(Floor::Sync),
-        limits: HALF_THE_CPU,
+        limits: &[cpu(0.33)],
     },
     Workload {
         name: "lease",
@@ -190,7 +182,7 @@ pub const WORKLOADS: &[Workload] = &[
         operations: 20_000,
         paced: false,
         floor: Some(Floor::Answer),
-        limits: HALF_THE_CPU,
+        limits: &[cpu(0.3)],
     },
     Workload {
         name: "watch-lat",
@@ -199,7 +191,7 @@ pub const WORKLOADS: &[Workload] = &[
         arguments: "--conns=10 --clients=50 watch-latency --streams=10 --watchers-per-stream=50 --put-total=400 --put-rate=100 --key-size=8 --val-size=64",
         operations: 400,
         paced: true,
-        floor: None,
-        limits: HALF_THE_CPU,
+        floor: Some(Floor::Sync),
+        limits: &[cpu(0.2)],
     },
 ];

@@ -8,8 +8,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// A server that uses more memory than this is killed, to protect other processes on the machine.
-const MEMORY_MAX_MIB: f64 = 10.0 * 1024.0;
+/// A server that uses more anonymous memory than this is killed, to protect other processes on the
+/// machine. Mapped files, such as etcd's database, don't count: the kernel can evict them.
+const MEMORY_MAX_MIB: f64 = 16.0 * 1024.0;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// CPU seconds, user and system, since the start of the process.
@@ -18,19 +19,19 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// When the process does not exist.
 #[must_use]
 pub fn cpu_secs(pid: u32) -> f64 {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).expect("the process is alive");
-    // The process name in parentheses may contain any characters, so fields are counted after it.
-    let (_, fields) = stat.rsplit_once(')').expect("the name is in parentheses");
-    let field = |number: usize| -> f64 {
-        let text = fields.split_whitespace().nth(number - 3);
-        text.and_then(|text| text.parse().ok())
-            .expect("utime and stime are numbers")
+    // The process's CPU clock counts nanoseconds, while `/proc` rounds to ticks of 10 ms.
+    let mut clock = 0;
+    let mut time = libc::timespec {
+        tv_sec: 0,
+        tv_nsec: 0,
     };
-    // SAFETY: `sysconf` only reads a constant of the system.
-    let ticks = unsafe { libc::sysconf(libc::_SC_CLK_TCK) };
-    #[allow(clippy::cast_precision_loss)]
-    let ticks = ticks as f64;
-    (field(14) + field(15)) / ticks
+    // SAFETY: the calls only write to the two variables.
+    let is_alive = unsafe {
+        libc::clock_getcpuclockid(pid.cast_signed(), &raw mut clock) == 0
+            && libc::clock_gettime(clock, &raw mut time) == 0
+    };
+    assert!(is_alive, "process {pid} has ended");
+    time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
 }
 
 /// Resident memory in MiB.
@@ -107,7 +108,7 @@ impl Sampler {
                 let Some(mib) = memory(pid, "VmRSS:") else {
                     return;
                 };
-                if mib > MEMORY_MAX_MIB {
+                if memory(pid, "RssAnon:").is_some_and(|anonymous| anonymous > MEMORY_MAX_MIB) {
                     eprintln!("the server used {mib:.0} MiB of memory and was killed");
                     // SAFETY: the call doesn't access memory, and the process was running a moment
                     // ago.

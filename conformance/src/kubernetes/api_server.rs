@@ -3,7 +3,7 @@
 use crate::binaries;
 use crate::process::Process;
 use crate::tls::authority::{Key, Subject};
-use crate::tls::credentials::Credentials;
+use crate::tls::credentials::{Credentials, Stream};
 use crate::tls::pki::Pki;
 use crate::wait;
 use std::net::TcpListener;
@@ -14,7 +14,8 @@ use std::time::{Duration, Instant};
 /// ready.
 const START_LIMIT: Duration = Duration::from_secs(180);
 const HOST: &str = "127.0.0.1";
-const TOKEN: &str = "conformance";
+/// The bearer token of an administrator.
+pub const TOKEN: &str = "conformance";
 
 /// A running API server.
 pub struct ApiServer {
@@ -84,6 +85,33 @@ impl ApiServer {
     pub fn get(&self, path: &str) -> Option<String> {
         let answer = self.credentials.get(&self.endpoint, path).ok()?;
         (answer.status == 200).then_some(answer.body)
+    }
+
+    /// The process ID.
+    #[must_use]
+    pub fn pid(&self) -> u32 {
+        self.process.pid()
+    }
+
+    /// The major and minor version, such as `1.37`.
+    ///
+    /// # Panics
+    /// When the API server doesn't report it.
+    #[must_use]
+    pub fn version(&self) -> String {
+        let body = self.get("/version").expect("the API server responds");
+        let fields: serde_json::Value = serde_json::from_str(&body).expect("it is JSON");
+        let part = |name| fields[name].as_str().expect("it has a version");
+        format!("{}.{}", part("major"), part("minor"))
+    }
+
+    /// Opens a TLS connection for HTTP/2.
+    ///
+    /// # Panics
+    /// When the connection fails.
+    pub async fn dial(&self) -> Stream {
+        let stream = self.credentials.dial(&self.endpoint).await;
+        stream.expect("the API server accepts connections")
     }
 
     /// Environment variables with which a client finds and uses this server.
