@@ -15,7 +15,7 @@ use sternpost_conformance::process;
 use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::usage::{Sampler, rss_mib};
 use sternpost_conformance::wait::until_async;
-use sternpost_proto::etcdserverpb as pb;
+use sternpost_proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
 
 /// Time limit for the requests of well-behaved clients; long enough for a very busy machine. A
 /// flood of frames lasts until these requests are answered. So if the server's task for the
@@ -211,6 +211,48 @@ async fn memory_held_for_clients_is_bounded() {
     assert!(cut_off > 0, "the server closed no connection");
 }
 
+/// While a client reads a response that alone exceeds the memory limit, other connections must not
+/// be closed just because they are idle.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_idle_watch_survives_a_long_list_of_another_client() {
+    let limit = ["prlimit".to_owned(), format!("--data={}", MEMORY_MIB << 20)];
+    let plan = Plan::new(Kind::Sternpost).without_fsync();
+    let target = plan.under(&limit).start();
+    let mut client = target.client().await;
+    for number in 0..MEMORY_MIB / 4 + 8 {
+        put(&mut client, &format!("large-{number}"), VALUE_BYTES).await;
+    }
+    let watch = pb::WatchRequest {
+        request_union: Some(RequestUnion::CreateRequest(pb::WatchCreateRequest {
+            key: "small".into(),
+            ..Default::default()
+        })),
+    };
+    let events = client.watch.watch(tokio_stream::iter([watch])).await;
+    let mut events = events.expect("a stream is opened").into_inner();
+    events.message().await.expect("the watch is created");
+
+    let reader = Http2Connection::connect(target.endpoint(), &[]);
+    let mut reader = reader.expect("it listens");
+    // An encoded `RangeRequest` for the keys from `l` to `m`.
+    let stream = reader.ask("/etcdserverpb.KV/Range", b"\x0a\x01l\x12\x01m");
+    let stream = stream.expect("it is sent");
+    reader.read_until(http2::HEADERS).expect("it is answered");
+    reader.discard_responses();
+    // Read at 20 MiB a second, for as long as the server needs to check all connections five times.
+    let mut pace = tokio::time::interval(Duration::from_millis(50));
+    for _ in 0..50 {
+        pace.tick().await;
+        let more = |id| frame(http2::WINDOW_UPDATE, 0, id, &(1_u32 << 20).to_be_bytes());
+        // On a busy machine the reader itself may stall, and is then rightly disconnected.
+        let _cut = reader.send(&[more(0), more(stream)].concat());
+    }
+
+    put(&mut target.client().await, "small", 10).await;
+    let response = events.message().await.expect("the connection is open");
+    assert_eq!(response.expect("the stream is open").events.len(), 1);
+}
+
 /// Sends several large reads concurrently.
 async fn read_large_values(client: &Client) -> Option<()> {
     let large = pb::RangeRequest {
@@ -362,9 +404,9 @@ fn get() -> pb::RangeRequest {
     }
 }
 
-async fn put(client: &mut Client, key: &'static str, bytes: usize) {
+async fn put(client: &mut Client, key: &str, bytes: usize) {
     let put = pb::PutRequest {
-        key: key.into(),
+        key: key.to_owned().into(),
         value: vec![b'v'; bytes].into(),
         ..Default::default()
     };

@@ -85,8 +85,16 @@ impl MemoryBudget {
         self.bytes() > self.bytes_max / PRESSURE_DIVISOR
     }
 
+    /// How many bytes to free by closing connections, if those without progress hold `stalled` bytes.
+    /// They may keep half of the budget. Otherwise one large response, which frees its memory by
+    /// itself, would get every idle connection closed.
+    pub fn bytes_to_free(&self, stalled: u64) -> u64 {
+        let above_share = stalled.saturating_sub(self.bytes_max / PRESSURE_DIVISOR);
+        self.excess().min(above_share)
+    }
+
     /// Bytes in use above the budget.
-    pub fn excess(&self) -> u64 {
+    fn excess(&self) -> u64 {
         self.bytes().saturating_sub(self.bytes_max)
     }
 
@@ -280,6 +288,17 @@ mod tests {
         assert_eq!(budget.excess(), SMALL_BYTES);
         assert!(large.is_over_limit() && !small.is_over_limit());
         assert!(!greedy.charge(0).is_over_limit());
+    }
+
+    #[test]
+    fn stalled_connections_may_keep_half_of_the_budget() {
+        let budget = MemoryBudget::with(BOUND);
+        let mut held = budget.account().charge(BOUND as usize);
+        assert_eq!(budget.bytes_to_free(BOUND), 0);
+        held.set(3 * BOUND as usize);
+        assert_eq!(budget.bytes_to_free(BOUND / 2), 0);
+        assert_eq!(budget.bytes_to_free(BOUND), BOUND / 2);
+        assert_eq!(budget.bytes_to_free(3 * BOUND), 2 * BOUND);
     }
 
     #[test]

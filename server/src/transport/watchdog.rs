@@ -52,7 +52,8 @@ async fn watch(budget: &MemoryBudget, workers: &[Worker]) {
         let mut seen = TransferredBytes::new();
         while budget.is_under_pressure() {
             let stalled = stalled(workers, &mut seen);
-            close_largest(budget.excess(), stalled);
+            let held = stalled.iter().map(|(bytes, _)| bytes).sum();
+            close_largest(budget.bytes_to_free(held), stalled);
             sleep(POLL_INTERVAL).await;
         }
     }
