@@ -25,7 +25,7 @@ const SMALL_BYTES: usize = 100;
 const SECS: u64 = 4;
 const ROUNDS: usize = 3;
 /// Pause before each server is started: cloud disks are slower for some seconds after heavy writes.
-const SETTLE: Duration = Duration::from_secs(4);
+const SETTLE: Duration = Duration::from_secs(15);
 /// Delay between the start of a load and the start of its measurement window.
 const PAUSE: Duration = Duration::from_secs(1);
 
