@@ -5,7 +5,7 @@
 use crate::budget::{Check, Limit, number};
 use crate::options::Options;
 use crate::report::{Row, Section, compare};
-use crate::stats::{Latencies, ReadValue, median};
+use crate::stats::{Latencies, ReadValue, median_of};
 use bytes::Bytes;
 use h2::client::SendRequest;
 use http::{Method, Request};
@@ -88,10 +88,7 @@ pub async fn section(options: &Options) -> Section {
     }
     let (mut rows, mut checks) = (Vec::new(), Vec::new());
     for ((name, _), sides) in STEPS.iter().zip(&samples) {
-        let both = |of: ReadValue<Figures>| {
-            let median_of = |all: &Vec<Figures>| median(&all.iter().map(of).collect::<Vec<_>>());
-            sides.each_ref().map(median_of)
-        };
+        let both = |of: ReadValue<Figures>| sides.each_ref().map(|all| median_of(all, of));
         let (cpu, rate, p99) = (
             both(|it| it.cpu_us),
             both(|it| it.per_sec),

@@ -7,7 +7,7 @@ use crate::load;
 use crate::open_loop::{Calls, OpenLoopLoad};
 use crate::options::Options;
 use crate::report::{Row, Section, compare};
-use crate::stats::{Latencies, ReadValue, median};
+use crate::stats::{Latencies, ReadValue, median_of};
 use loading::{LOADERS, Loading};
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -162,7 +162,7 @@ impl Size {
             ));
         };
         if !etcd.is_empty() {
-            let rate = |rounds| median_of(rounds, |r| r.mib_per_sec);
+            let rate = |rounds: &[Round]| median_of(rounds, |r| r.mib_per_sec);
             check(
                 "loading rate compared with etcd",
                 rate(ours) / rate(etcd),
@@ -283,11 +283,4 @@ async fn start_small_calls(target: &Target, rate: u64) -> [OpenLoopLoad; 2] {
         OpenLoopLoad::start(target, rate, Calls::Puts(Arc::new(put))).await,
         OpenLoopLoad::start(target, rate, Calls::Ranges(Arc::new(get), 1)).await,
     ]
-}
-
-fn median_of(rounds: &[Round], of: impl Fn(&Round) -> f64) -> f64 {
-    match rounds {
-        [] => f64::NAN,
-        _ => median(&rounds.iter().map(of).collect::<Vec<_>>()),
-    }
 }

@@ -104,7 +104,7 @@ pub fn serve(file: Option<&Path>) -> io::Result<()> {
     Ok(())
 }
 
-/// What all connections share.
+/// State that all connections share.
 struct Shared {
     disk: Option<Disk>,
     /// Tells the watch streams about each put.

@@ -4,7 +4,7 @@ use crate::budget::{Check, Limit};
 use crate::load;
 use crate::options::Options;
 use crate::report::{Row, Section, compare};
-use crate::stats::median;
+use crate::stats::median_of;
 use std::time::Instant;
 use sternpost_conformance::target::{Kind, Plan};
 use sternpost_conformance::work::content::{Content, Kind as Values};
@@ -29,8 +29,9 @@ pub async fn section(options: &Options) -> Section {
         }
     }
     let [compact, defragment] = [0, 1].map(|step| {
-        let of_step = |all: &Vec<[f64; 2]>| all.iter().map(|secs| secs[step]).collect::<Vec<_>>();
-        samples.each_ref().map(|all| median(&of_step(all)))
+        samples
+            .each_ref()
+            .map(|all| median_of(all, |secs| secs[step]))
     });
     let cell = format!(
         "{}; the compaction before it {}",

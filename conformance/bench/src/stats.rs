@@ -66,6 +66,15 @@ pub fn median(numbers: &[f64]) -> f64 {
     sorted[sorted.len() / 2]
 }
 
+/// The median of the value that `of` reads from each sample, or NaN if there are no samples.
+#[must_use]
+pub fn median_of<T>(samples: &[T], of: impl Fn(&T) -> f64) -> f64 {
+    match samples {
+        [] => f64::NAN,
+        _ => median(&samples.iter().map(of).collect::<Vec<_>>()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -227,9 +227,9 @@ impl Registry {
 
     /// Returns the next watcher to serve from the history.
     ///
-    /// Every other turn goes to the watcher that is furthest behind. On its way it takes along the
-    /// watchers that it reaches, so that they don't read the same history separately. The remaining
-    /// turns go round, so that a watcher that lacks only a few events doesn't wait for it.
+    /// Every other turn goes to the watcher that is furthest behind. A turn also serves all watchers
+    /// that need the same revisions, so they merge instead of reading the history separately. The
+    /// other turns are round-robin, so that a watcher that lacks few events doesn't wait long.
     pub fn next_turn(&mut self) -> Option<WatcherKey> {
         let (_, furthest) = *self.by_revision.first()?;
         self.was_round_robin = !self.was_round_robin;

@@ -4,7 +4,7 @@ use super::{Figures, KEYS, MaintenanceOperation, Pair, RATE, VALUE_BYTES, Window
 use crate::budget::{Check, Limit, number};
 use crate::options::Options;
 use crate::report::{Row, Section, compare};
-use crate::stats::median;
+use crate::stats::{median, median_of};
 use std::fmt::Write as _;
 
 pub(super) fn section(
@@ -50,7 +50,7 @@ fn pairs_of(figures: &Figures, work: MaintenanceOperation) -> &[Pair] {
 }
 
 fn row(work: MaintenanceOperation, etcd: &[Pair], ours: &[Pair]) -> Row {
-    let both = |of, unit| compare(median_of(etcd, of), median_of(ours, of), unit);
+    let both = |of: fn(&Pair) -> f64, unit| compare(median_of(etcd, of), median_of(ours, of), unit);
     Row {
         name: work.option(),
         load: format!("Puts during {}", work.name()),
@@ -89,14 +89,6 @@ fn detail(text: &mut String, server: &str, work: MaintenanceOperation, pairs: &[
         cell(&|pair| pair.quiet.longest),
         number(median_of(pairs, |pair| pair.busy.rss_peak)),
     );
-}
-
-/// The median of the value that `of` reads from each pair, or NaN if there are no pairs.
-fn median_of(pairs: &[Pair], of: fn(&Pair) -> f64) -> f64 {
-    match pairs {
-        [] => f64::NAN,
-        _ => median(&pairs.iter().map(of).collect::<Vec<_>>()),
-    }
 }
 
 fn checks(etcd: &Figures, ours: &Figures) -> Vec<Check> {
