@@ -210,6 +210,39 @@ fn three_members_switch_between_servers_under_load() {
     cluster.alternate_servers(times, seed);
 }
 
+/// A member that lags far behind at the takeover receives a snapshot. Its log then can't show
+/// whether clients have written to Sternpost, so it must not discard its data at the next takeover.
+#[test]
+fn a_member_that_received_a_snapshot_leaves_the_choice_to_the_operator() {
+    let plan = Plan::new(Kind::Etcd, 3).flag("--snapshot-catchup-entries=5");
+    let mut cluster = plan.without_fsync().prepare();
+    let start_all = |cluster: &mut Cluster, kind| {
+        cluster.switch_to(kind);
+        (0..3).for_each(|nth| cluster.spawn(nth));
+        cluster.wait_healthy_all();
+    };
+    start_all(&mut cluster, Kind::Etcd);
+    cluster.stop(0);
+    for number in 0..20 {
+        let words = ["put", "a", &number.to_string()].map(str::to_owned);
+        assert_eq!(etcdctl(cluster.endpoint(1), &words, "", None).end, "0");
+    }
+    cluster.stop(1);
+    cluster.stop(2);
+    for kind in [Kind::Sternpost, Kind::Etcd] {
+        start_all(&mut cluster, kind);
+        assert_eq!(value(&cluster, "a"), "19");
+        if kind == Kind::Etcd {
+            ctl(&cluster, "put a theirs");
+        }
+        for nth in 0..3 {
+            cluster.stop(nth);
+        }
+    }
+    let why = refusal(&mut cluster);
+    assert!(why.contains("may have accepted writes"), "{why}");
+}
+
 /// Two of three members go back to etcd after a trial of Sternpost. The third member stays down
 /// during that time, and its log from the trial is longer than the logs of the other two. When all
 /// three run Sternpost again, the third must neither win an election with its stale trial data nor

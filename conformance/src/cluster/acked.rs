@@ -45,10 +45,10 @@ impl Acked {
         self.acked.load(Ordering::SeqCst)
     }
 
-    /// Writes until a request fails because the server has ended. The failed write may still have
-    /// been applied.
-    pub(super) async fn write(&self, mut client: Client) {
-        loop {
+    /// Writes `count` times, or until a request fails because the server has ended. The failed
+    /// write may still have been applied.
+    pub(super) async fn write(&self, mut client: Client, count: u64) {
+        for _ in 0..count {
             let number = self.sent.fetch_add(1, Ordering::SeqCst) + 1;
             let written = match self.item {
                 Item::Key => self.put(&mut client, number).await,

@@ -18,6 +18,10 @@ use sternpost_proto::etcdserverpb as pb;
 
 /// Number of concurrent clients. Each client has a key or lease that no other client writes.
 const WRITERS: usize = 4;
+/// The most writes of one client in a turn; a write of a lease takes two entries. Stopping a member
+/// can take seconds, and the first one must not fall more than 5,000 entries behind meanwhile. It
+/// would need a snapshot, and then leave the next takeover to the operator.
+const WRITES_MAX: u64 = 500;
 /// How many turns each server gets before a suite whose test environment has
 /// [`Condition::ChangedHands`].
 const TIMES: usize = 2;
@@ -129,7 +133,7 @@ impl Cluster {
             let (acked, credentials) = (Arc::clone(acked), self.credentials().clone());
             async move {
                 let client = Client::lazy(&endpoint, &credentials);
-                acked.write(client).await;
+                acked.write(client, WRITES_MAX).await;
             }
         });
         let writers: Vec<_> = writers.collect();

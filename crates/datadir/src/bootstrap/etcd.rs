@@ -154,12 +154,20 @@ fn check_retakeover(
     } = takeover::find_divergence(source, state, TakeoverNote::read(&note))?;
     match (etcd, ours) {
         (WrittenEntries::None, _) => {}
-        (WrittenEntries::Internal, WrittenEntries::Writes) => tracing::info!(
-            "takeover: etcd has run again since its data was taken over, but no client has written to it; this member \
-             keeps its own data"
-        ),
+        (WrittenEntries::Internal, WrittenEntries::Unknown | WrittenEntries::Writes) => {
+            tracing::info!(
+                "takeover: etcd has run again since its data was taken over, but no client has written to it; this member \
+                 keeps its own data"
+            )
+        }
         (WrittenEntries::Writes, WrittenEntries::Writes) => {
-            return Err(conflict_error(source, state));
+            let found = "both etcd and Sternpost have accepted writes since then";
+            return Err(conflict_error(source, state, found));
+        }
+        (_, WrittenEntries::Unknown | WrittenEntries::Writes) => {
+            let found = "both etcd and Sternpost may have accepted writes since then: the raft logs \
+                         no longer reach back to the takeover";
+            return Err(conflict_error(source, state, found));
         }
         (_, _) => {
             tracing::warn!(
@@ -179,11 +187,11 @@ fn check_retakeover(
     Ok(None)
 }
 
-fn conflict_error(source: &Source, state: &Path) -> String {
+fn conflict_error(source: &Source, state: &Path, found: &str) -> String {
     let member = state.parent().unwrap_or(state).display();
     let (snap, wal) = (source.snap.display(), source.wal.display());
     format!(
-        "etcd has run again since its data was taken over, and both etcd and Sternpost have accepted writes since then. \
+        "etcd has run again since its data was taken over, and {found}. \
          Decide whose data to keep, make the same choice on all members, and move the other files away. To keep etcd's: move {member}/state* \
          and {wal}/*.log. To keep Sternpost's: move {snap} and {wal}/*.wal"
     )

@@ -21,6 +21,9 @@ pub enum WrittenEntries {
     None,
     /// Only entries that members generate internally: for elections, member names and versions.
     Internal,
+    /// Entries that are no longer in the log, and may have been writes. The log was purged, or the
+    /// member received a snapshot.
+    Unknown,
     /// Writes that were acknowledged to clients, or that may have been.
     Writes,
 }
@@ -225,13 +228,11 @@ impl Traces {
         Some(last)
     }
 
-    /// Classifies the entries after `index`. Entries that have been purged may have been writes, so
-    /// they count as writes.
+    /// Classifies the entries after `index`.
     fn written_after(&self, index: u64) -> WrittenEntries {
-        if self.first > index + 1 {
-            return WrittenEntries::Writes;
-        }
-        let skipped = usize::try_from(index + 1 - self.first).unwrap_or(usize::MAX);
+        let purged = (self.first > index + 1).then_some(WrittenEntries::Unknown);
+        let skipped = (index + 1).saturating_sub(self.first);
+        let skipped = usize::try_from(skipped).unwrap_or(usize::MAX);
         let kinds = self
             .all
             .iter()
@@ -240,7 +241,7 @@ impl Traces {
                 true => WrittenEntries::Writes,
                 false => WrittenEntries::Internal,
             });
-        kinds.max().unwrap_or(WrittenEntries::None)
+        kinds.chain(purged).max().unwrap_or(WrittenEntries::None)
     }
 }
 
@@ -282,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn purged_entries_count_as_writes() {
+    fn purged_entries_may_have_been_writes() {
         let ours = traces(6, &[(2, 12), (3, 0)]);
         let later = traces(90, &[(7, 40)]);
         assert_eq!((ours.shared(&later), later.shared(&ours)), (None, None));
@@ -290,6 +291,9 @@ mod tests {
             (later.written_after(7), ours.written_after(4)),
             (WrittenEntries::Writes, WrittenEntries::Writes)
         );
+        // A member that has received a snapshot has only the entries after it.
+        let caught_up = traces(50, &[(3, 31)]);
+        assert_eq!(caught_up.written_after(7), WrittenEntries::Unknown);
         // The logs share no entry with a request ID, so nothing proves that they have a common
         // beginning.
         let other = traces(6, &[(2, 13), (3, 0)]);
