@@ -116,6 +116,9 @@ pub(super) fn delete(
     txn: &mut WriteTxn<'_>,
     request: &pb::DeleteRangeRequest,
 ) -> Result<pb::DeleteRangeResponse, Fault> {
+    if request.range_end.is_empty() && txn.pending().is_known_absent(&request.key) {
+        return Ok(pb::DeleteRangeResponse::default());
+    }
     let mut to_delete: Vec<(Bytes, Header)> = Vec::new();
     let mut prev_kvs: Vec<mvccpb::KeyValue> = Vec::new();
     let span = KeySpan::new(&request.key, &request.range_end);

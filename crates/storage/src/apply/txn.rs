@@ -11,6 +11,7 @@ use crate::{
         write_txn::WriteTxn,
     },
 };
+use bytes::Bytes;
 use sternpost_proto::{
     etcdserverpb::{
         self as pb, TxnRequest, request_op::Request, response_op::Response as OpResponse,
@@ -33,48 +34,64 @@ pub(super) fn has_puts(txn: &TxnRequest) -> bool {
     every_operation(txn).any(|request| matches!(request, Request::RequestPut(_)))
 }
 
-/// If the transaction writes at least `PREFETCH_KEYS_MIN` keys, finds out in one scan which of them
-/// exist.
-fn prefetch(txn: &mut WriteTxn<'_>, request: &TxnRequest) -> Result<(), Fault> {
-    let keys = every_operation(request).filter_map(|request| match request {
-        Request::RequestPut(put) => Some(&put.key),
-        Request::RequestDeleteRange(delete) if delete.range_end.is_empty() => Some(&delete.key),
-        _ => None,
-    });
-    let mut key_count = 0;
-    let mut ends = None;
-    for key in keys {
-        key_count += 1;
-        let (first, last) = ends.unwrap_or((key, key));
-        ends = Some((first.min(key), last.max(key)));
-    }
-    match ends {
-        Some(ends) if key_count >= PREFETCH_KEYS_MIN => txn.prefetch(ends, key_count),
-        _ => Ok(()),
+/// The single keys that a transaction puts or deletes.
+#[derive(Default)]
+struct WrittenKeys<'a> {
+    count: u64,
+    /// The lowest and the highest key.
+    ends: Option<(&'a Bytes, &'a Bytes)>,
+}
+
+impl<'a> WrittenKeys<'a> {
+    fn add(&mut self, key: &'a Bytes) {
+        self.count += 1;
+        self.ends = Some(match self.ends {
+            None => (key, key),
+            Some((first, last)) if key > last => (first, key),
+            Some((first, last)) => (first.min(key), last),
+        });
     }
 }
 
 /// Applies a top-level transaction.
 pub(super) fn apply(txn: &mut WriteTxn<'_>, request: &TxnRequest) -> Result<Response, ReadError> {
-    prefetch(txn, request)?;
     let mut path = {
         let pending = txn.pending();
         TxnPath::decide(&txn.source(&pending), request)?
     };
-    check(txn, request, &mut path)?;
+    let mut written = WrittenKeys::default();
+    check(txn, request, &mut path, &mut written)?;
+    if let Some(ends) = written.ends
+        && written.count >= PREFETCH_KEYS_MIN
+    {
+        txn.prefetch(ends, written.count)?;
+    }
     path.rewind();
     Ok(Response::Txn(run(txn, request, &mut path)?))
 }
 
-fn check(txn: &WriteTxn<'_>, request: &TxnRequest, path: &mut TxnPath) -> Result<(), ReadError> {
+/// Checks the operations of the chosen branches. It also collects their keys, because every pass
+/// over a huge transaction delays other writes by milliseconds.
+fn check<'a>(
+    txn: &WriteTxn<'_>,
+    request: &'a TxnRequest,
+    path: &mut TxnPath,
+    written: &mut WrittenKeys<'a>,
+) -> Result<(), ReadError> {
     for operation in compare::branch(request, path.step()) {
         match &operation.request {
             Some(Request::RequestRange(range)) => {
                 let pending = txn.pending();
                 compare::check_range(&txn.source(&pending), range)?;
             }
-            Some(Request::RequestPut(put)) => kv::check_put(txn, put)?,
-            Some(Request::RequestTxn(nested)) => check(txn, nested, path)?,
+            Some(Request::RequestPut(put)) => {
+                kv::check_put(txn, put)?;
+                written.add(&put.key);
+            }
+            Some(Request::RequestDeleteRange(delete)) if delete.range_end.is_empty() => {
+                written.add(&delete.key);
+            }
+            Some(Request::RequestTxn(nested)) => check(txn, nested, path, written)?,
             Some(Request::RequestDeleteRange(_)) | None => {}
         }
     }

@@ -143,6 +143,13 @@ impl<'a> Pending<'a> {
     pub(crate) fn with_prefetched(self, prefetched: Option<&'a PrefetchedKeys>) -> Self {
         Self { prefetched, ..self }
     }
+
+    /// Whether the prefetched list shows that a key doesn't exist, and no pending change concerns
+    /// that key.
+    pub(crate) fn is_known_absent(&self, key: &[u8]) -> bool {
+        self.prefetched.is_some_and(|keys| keys.is_absent(key))
+            && !self.overlay.current.contains_key(key)
+    }
 }
 
 impl Read for Pending<'_> {
@@ -153,13 +160,7 @@ impl Read for Pending<'_> {
                 Ok(true)
             }
             Some(None) => Ok(false),
-            None if family == Family::Cur
-                && self
-                    .prefetched
-                    .is_some_and(|prefetched| prefetched.is_absent(key)) =>
-            {
-                Ok(false)
-            }
+            None if family == Family::Cur && self.is_known_absent(key) => Ok(false),
             None => self.base.get(family, key, found),
         }
     }

@@ -39,6 +39,18 @@ fn a_large_txn_does_not_look_up_missing_keys() {
     assert_eq!(lookups(single_key_writes(PREFETCH_KEYS_MIN)), 0);
 }
 
+/// The prefetched list lacks keys that earlier entries of the batch have created.
+#[test]
+fn a_large_txn_deletes_a_key_of_the_same_batch() {
+    let (mut store, _) = counted_store();
+    let put = Verb::Put(put_request("key-1", "1", 0));
+    let txn = Verb::Txn(success(single_key_writes(2 * PREFETCH_KEYS_MIN)));
+    let entries = [put, txn].map(|verb| store.command(verb));
+    let batch = store.machine.apply_batch(&entries).unwrap();
+    let events = batch.outcomes[1].events.as_ref().unwrap();
+    assert_eq!(events.events.len() as u64, PREFETCH_KEYS_MIN + 1);
+}
+
 /// A range delete scans its range, so it doesn't count towards the threshold for prefetching.
 #[test]
 fn a_txn_with_fewer_keys_looks_up_each_key() {
