@@ -1,6 +1,6 @@
-//! Compiles the one function that RocksDB's C interface lacks.
+//! Compiles the rate limiter that RocksDB's C interface lacks.
 
-const SOURCE: &str = "src/backend/compaction_rate.cc";
+const SOURCE: &str = "src/backend/disk_rate.cc";
 
 fn main() {
     let rocksdb = std::env::var("DEP_ROCKSDB_CARGO_MANIFEST_DIR");
@@ -10,8 +10,10 @@ fn main() {
         .cpp(true)
         .std("c++20")
         .warnings(false)
+        // Release builds of RocksDB have no type information for a subclass to refer to.
+        .flag("-fno-rtti")
         .define("NDEBUG", None)
         .include(format!("{rocksdb}/rocksdb/include"))
         .file(SOURCE)
-        .compile("compaction_rate");
+        .compile("disk_rate");
 }

@@ -11,7 +11,7 @@
 
 use crate::{
     apply::{self, Applied, Entry},
-    backend::{self, Backend, WriteBatch, get_owned},
+    backend::{self, Backend, FlushPace, WriteBatch, get_owned},
     error::Fault,
     failpoint,
     ids::LogMark,
@@ -315,8 +315,13 @@ impl Flusher {
     /// Flushes all memtables. On return, everything that was applied before the call is durable. To
     /// know which entries that covers, read the applied mark before the call.
     pub fn flush(&self) -> Result<(), Fault> {
+        self.flush_at(FlushPace::Full)
+    }
+
+    /// Like [`Self::flush`], at the given pace.
+    pub fn flush_at(&self, pace: FlushPace) -> Result<(), Fault> {
         failpoint!("stateBeforeFlush", Fault::Backend);
-        self.shared.backend().flush()?;
+        self.shared.backend().flush_at(pace)?;
         failpoint!("stateAfterFlush");
         self.shared.measure();
         Ok(())

@@ -22,7 +22,7 @@ use std::{
     thread::JoinHandle,
     time::{Duration, Instant},
 };
-use sternpost_storage::{Fault, Flusher, ReadHandle};
+use sternpost_storage::{Fault, FlushPace, Flusher, ReadHandle};
 use tokio::sync::{mpsc, oneshot, watch};
 
 /// The memtable size that triggers a flush.
@@ -197,7 +197,14 @@ impl HousekeeperLoop {
         if !self.flush_is_due() {
             return Ok(());
         }
-        match self.flush() {
+        // The steps of a compaction run on this thread, so they wait for the flush.
+        let is_urgent =
+            self.compaction.wanted_since.is_some() || self.housekeeper.purger.log.is_low_on_space();
+        let pace = match is_urgent {
+            true => FlushPace::Full,
+            false => FlushPace::Routine,
+        };
+        match self.flush(pace) {
             Err(full @ Fault::DiskFull(_)) => {
                 tracing::warn!(error = %full, "state directory: no space left on device; trying to flush again each second");
                 Ok(())
@@ -241,13 +248,13 @@ impl HousekeeperLoop {
 
     /// Flushes the store, so that the log can be purged up to that point. If the disk is full, the
     /// flush is repeated later.
-    fn flush(&mut self) -> Result<(), Fault> {
+    fn flush(&mut self, pace: FlushPace) -> Result<(), Fault> {
         let started = Instant::now();
         self.flushed_at = Some(started);
         self.housekeeper.wakes.begin_flush();
         // Read the position first: the flush covers it, and maybe more.
         let applied = self.housekeeper.positions.applied.lock().clone();
-        let flushed = self.housekeeper.flusher.flush();
+        let flushed = self.housekeeper.flusher.flush_at(pace);
         let must_retry = matches!(flushed, Err(Fault::DiskFull(_)));
         self.flush_retry = must_retry.then(|| Instant::now() + FULL_DISK_RETRY);
         flushed?;
@@ -323,7 +330,7 @@ impl HousekeeperLoop {
         let begun = Instant::now();
         self.finish_compaction()?;
         self.drop_old_views()?;
-        match self.flush() {
+        match self.flush(FlushPace::Full) {
             Err(full @ Fault::DiskFull(_)) => {
                 answer(waiters, &Err(full));
                 return Ok(());

@@ -1,6 +1,6 @@
 //! An in-memory engine for tests, which counts operations and can simulate a full disk.
 
-use super::{Backend, EngineSizes, Memory, Read, Scan, WriteBatch};
+use super::{Backend, EngineSizes, FlushPace, Memory, Read, Scan, WriteBatch};
 use crate::{error::Fault, schema::Family};
 use std::{
     path::Path,
@@ -61,8 +61,8 @@ impl Backend for Instrumented {
         }
     }
 
-    fn flush(&self) -> Result<(), Fault> {
-        self.memory.flush()
+    fn flush_at(&self, pace: FlushPace) -> Result<(), Fault> {
+        self.memory.flush_at(pace)
     }
 
     fn needs_blob_gc(&self) -> Result<bool, Fault> {

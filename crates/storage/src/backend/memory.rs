@@ -2,7 +2,7 @@
 //! ordered maps, so a snapshot shares tree nodes with the live data. All data is lost when the
 //! engine is dropped.
 
-use super::{Backend, EngineSizes, Read, Scan, WriteBatch};
+use super::{Backend, EngineSizes, FlushPace, Read, Scan, WriteBatch};
 use crate::{error::Fault, schema::Family};
 use bytes::Bytes;
 use imbl::OrdMap;
@@ -223,7 +223,7 @@ impl Backend for Memory {
         Ok(())
     }
 
-    fn flush(&self) -> Result<(), Fault> {
+    fn flush_at(&self, _: FlushPace) -> Result<(), Fault> {
         let state = self.state();
         *self.flushed.write().unwrap_or_else(PoisonError::into_inner) = state;
         let on_flush = self

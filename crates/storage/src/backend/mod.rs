@@ -5,7 +5,7 @@
 //! To the engine, keys and values are opaque bytes. `schema` defines their meaning.
 
 mod batch;
-mod compaction_rate;
+mod disk_rate;
 #[cfg(test)]
 mod instrumented;
 #[cfg(feature = "testing")]
@@ -16,6 +16,7 @@ mod rocks_fault;
 mod rocks_options;
 
 pub(crate) use batch::WriteBatch;
+pub use disk_rate::FlushPace;
 #[cfg(test)]
 pub(crate) use instrumented::Instrumented;
 #[cfg(feature = "testing")]
@@ -113,7 +114,12 @@ pub(crate) trait Backend: Read {
     fn try_write(&self, batch: &WriteBatch) -> Result<bool, Fault>;
 
     /// Makes all writes before this call durable.
-    fn flush(&self) -> Result<(), Fault>;
+    fn flush_at(&self, pace: FlushPace) -> Result<(), Fault>;
+
+    /// Flushes at full pace.
+    fn flush(&self) -> Result<(), Fault> {
+        self.flush_at(FlushPace::Full)
+    }
 
     /// Rewrites the files that contain deleted rows, to reclaim their space.
     fn compact_files(&self) -> Result<(), Fault>;

@@ -7,16 +7,17 @@
 mod defragment;
 
 use super::{
-    Backend, EngineSizes, Read, Scan, WriteBatch,
-    compaction_rate::CompactionRate,
+    Backend, EngineSizes, FlushPace, Read, Scan, WriteBatch,
+    disk_rate::DiskRate,
     rocks_fault::{check_current, fault, fault_in, fault_of_text},
     rocks_options,
 };
 use crate::{error::Fault, options::StorageOptions, schema::Family};
 use librocksdb_sys as ffi;
 use rocksdb::{
-    AsRawPtr as _, Cache, ColumnFamily, DB, DBPinnableSlice, DBRawIterator, ErrorKind,
-    FlushOptions, ReadOptions, Snapshot, WriteOptions, checkpoint::Checkpoint, properties,
+    AsRawPtr as _, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBPinnableSlice, DBRawIterator,
+    ErrorKind, FlushOptions, Options, ReadOptions, Snapshot, WriteOptions, checkpoint::Checkpoint,
+    properties,
 };
 use std::{
     ffi::CStr,
@@ -36,7 +37,7 @@ pub(crate) struct Rocks {
 /// The database, with read and write options that are reused across calls.
 struct Database {
     db: DB,
-    compaction_rate: CompactionRate,
+    disk_rate: DiskRate,
     write_options: WriteOptions,
     /// With these options, a write fails instead of waiting.
     try_write_options: WriteOptions,
@@ -53,27 +54,27 @@ impl Rocks {
             Fault::Backend(format!("creating {}: {error}", options.path.display()))
         })?;
         check_current(&options.path)?;
-        let cache = Cache::new_lru_cache(options.block_cache_bytes);
-        let rate = CompactionRate::new();
-        let db_options = rocks_options::database(options, &cache, &rate);
-        let families = rocks_options::families(options, &cache);
-        let db = DB::open_cf_descriptors(&db_options, &options.path, families)
-            .map_err(|error| fault_in(&options.path, error))?;
-        Ok(Self::from_db(db, rate))
+        Self::open_with(options, |db_options, families| {
+            DB::open_cf_descriptors(db_options, &options.path, families)
+        })
     }
 
     /// Opens an existing database read-only. RocksDB still writes its info log (`LOG`).
     pub(crate) fn open_read_only(options: &StorageOptions) -> Result<Self, Fault> {
-        let cache = Cache::new_lru_cache(options.block_cache_bytes);
-        let rate = CompactionRate::new();
-        let db_options = rocks_options::database(options, &cache, &rate);
-        let families = rocks_options::families(options, &cache);
-        let db = DB::open_cf_descriptors_read_only(&db_options, &options.path, families, false)
-            .map_err(|error| fault_in(&options.path, error))?;
-        Ok(Self::from_db(db, rate))
+        Self::open_with(options, |db_options, families| {
+            DB::open_cf_descriptors_read_only(db_options, &options.path, families, false)
+        })
     }
 
-    fn from_db(db: DB, compaction_rate: CompactionRate) -> Self {
+    fn open_with(
+        options: &StorageOptions,
+        open: impl FnOnce(&Options, Vec<ColumnFamilyDescriptor>) -> Result<DB, rocksdb::Error>,
+    ) -> Result<Self, Fault> {
+        let cache = Cache::new_lru_cache(options.block_cache_bytes);
+        let disk_rate = DiskRate::new();
+        let db_options = rocks_options::database(options, &cache, &disk_rate);
+        let db = open(&db_options, rocks_options::families(options, &cache))
+            .map_err(|error| fault_in(&options.path, error))?;
         let [write_options, try_write_options] = [false, true].map(|fails| {
             let mut options = WriteOptions::default();
             options.disable_wal(true);
@@ -82,15 +83,15 @@ impl Rocks {
         });
         let database = Database {
             db,
-            compaction_rate,
+            disk_rate,
             write_options,
             try_write_options,
             read_options: ReadOptions::default(),
             unflushed_bytes: AtomicU64::new(0),
         };
-        Self {
+        Ok(Self {
             database: Arc::new(database),
-        }
+        })
     }
 }
 
@@ -120,6 +121,7 @@ impl Database {
                 None => rocks_batch.delete_cf(family, operation.key),
             }
         }
+        self.disk_rate.count_written(batch.bytes());
         self.db.write_opt(rocks_batch, options)?;
         let bytes = batch.bytes() + batch.len() * MEMTABLE_ROW_BYTES;
         self.unflushed_bytes
@@ -278,17 +280,16 @@ impl Backend for Rocks {
         }
     }
 
-    fn flush(&self) -> Result<(), Fault> {
+    fn flush_at(&self, pace: FlushPace) -> Result<(), Fault> {
         self.database.check_disk_full()?;
         let mut options = FlushOptions::default();
         options.set_wait(true);
         let families = Family::ALL.map(|family| self.database.family(family));
         let families: Vec<&&ColumnFamily> = families.iter().collect();
         let before = self.unflushed_bytes();
-        self.database
-            .db
-            .flush_cfs_opt(&families, &options)
-            .map_err(|error| self.database.fault(error))?;
+        let flush = || self.database.db.flush_cfs_opt(&families, &options);
+        let flushed = self.database.disk_rate.paced(pace, flush);
+        flushed.map_err(|error| self.database.fault(error))?;
         // Writes made during this flush may not be part of it, so subtract only the bytes that were
         // written before the flush. The subtraction saturates at 0, because concurrent flushes may
         // subtract the same bytes twice.

@@ -1,7 +1,7 @@
 //! Configures RocksDB. Memory use doesn't depend on the number of keys, the write-ahead log is
 //! disabled, and all column families are flushed atomically.
 
-use super::compaction_rate::CompactionRate;
+use super::disk_rate::DiskRate;
 use crate::{
     options::StorageOptions,
     schema::{Family, rows::LARGE_VALUE_BYTES},
@@ -36,8 +36,7 @@ const LOG_BLOCK_BYTES: usize = 32 << 10;
 /// The other families are mostly read by point lookups.
 const BLOCK_BYTES: usize = 4 << 10;
 const METADATA_BLOCK_BYTES: usize = 4 << 10;
-/// The level of zstd, which compresses the older history. The default level takes half as long
-/// again and saves little.
+/// The level of zstd, which compresses the older history. It is the fastest regular level.
 const ZSTD_LEVEL: i32 = 1;
 /// RocksDB's default, which zstd ignores.
 const WINDOW_BITS: i32 = -14;
@@ -67,7 +66,7 @@ const INFO_LOG_BYTES_MAX: usize = 1 << 20;
 const INFO_LOGS_KEPT: usize = 2;
 
 /// Returns the options of the database.
-pub(super) fn database(storage: &StorageOptions, cache: &Cache, rate: &CompactionRate) -> Options {
+pub(super) fn database(storage: &StorageOptions, cache: &Cache, rate: &DiskRate) -> Options {
     let mut options = Options::default();
     options.create_if_missing(true);
     options.create_missing_column_families(true);

@@ -32,7 +32,7 @@ impl Database {
     pub(super) fn defragment(&self) -> Result<(), Fault> {
         let bytes = self.sum(&Family::ALL, properties::LIVE_SST_FILES_SIZE)? + self.blobs()?.0;
         match bytes <= UNTHROTTLED_BYTES_MAX {
-            true => self.compaction_rate.lifted(|| self.remove_garbage()),
+            true => self.disk_rate.lifted(|| self.remove_garbage()),
             false => self.remove_garbage(),
         }
     }
