@@ -11,17 +11,17 @@
 //! longer than necessary.
 
 use super::changes::{ChangeBroadcast, ChangeReader};
-use parking_lot::Mutex;
+use crate::proposals::Wakeups;
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::{
-        Arc, OnceLock,
-        atomic::{AtomicBool, Ordering},
-    },
+    future::poll_fn,
+    sync::{Arc, OnceLock},
+    task::{Context, Poll, Waker},
 };
 use sternpost_proto::internal::Login;
 use sternpost_storage::{Change, ReadView, RevisionEvents, StateChange};
-use tokio::sync::watch;
+use tokio::runtime::{Handle, Id as RuntimeId};
 
 /// The number of chunks by which a slow reader may lag. At the highest write rates there is about
 /// one chunk per millisecond, so the limit allows a lag of about a second.
@@ -71,9 +71,6 @@ pub struct Feed {
 
 struct FeedState {
     ring: Mutex<Ring>,
-    closed: AtomicBool,
-    /// Incremented by each publication. Readers wait for it to change.
-    wake: watch::Sender<u64>,
     changes: ChangeBroadcast,
     logins: OnceLock<LoginListener>,
 }
@@ -91,6 +88,9 @@ struct Ring {
     /// The sequence that each reader needs next, by reader ID.
     readers: BTreeMap<u64, u64>,
     next_reader_id: u64,
+    /// The readers that wait for a chunk, by reader ID, with the runtimes that they run on.
+    waiting: BTreeMap<u64, (Option<RuntimeId>, Waker)>,
+    is_closed: bool,
 }
 
 impl Ring {
@@ -111,6 +111,10 @@ impl Ring {
     /// Whether the ring exceeds its limits. A single chunk may exceed the byte limit.
     fn exceeds_limits(&self) -> bool {
         self.chunks.len() > CHUNKS_MAX || (self.bytes > BYTES_MAX && self.chunks.len() > 1)
+    }
+
+    fn wakeups(&mut self) -> Wakeups {
+        std::mem::take(&mut self.waiting).into_values().collect()
     }
 
     fn take(&mut self, reader: u64) -> Option<FeedItem> {
@@ -138,12 +142,12 @@ impl Feed {
             view,
             readers: BTreeMap::new(),
             next_reader_id: 0,
+            waiting: BTreeMap::new(),
+            is_closed: false,
         };
         Self {
             shared: Arc::new(FeedState {
                 ring: Mutex::new(ring),
-                closed: AtomicBool::new(false),
-                wake: watch::Sender::new(0),
                 changes: ChangeBroadcast::new(),
                 logins: OnceLock::new(),
             }),
@@ -182,18 +186,18 @@ impl Feed {
         let reader = FeedReader {
             id,
             shared: self.shared.clone(),
-            wake: self.shared.wake.subscribe(),
         };
         (ring.view.clone(), reader)
     }
 
-    /// Publishes a chunk whose view is already available to readers.
+    /// Publishes a chunk whose view is already available to readers. The readers that wait for it
+    /// are woken when the result is dropped.
     pub(crate) fn publish(
         &self,
         revisions: Vec<Arc<RevisionEvents>>,
         changes: Vec<StateChange>,
         view: Arc<ReadView>,
-    ) {
+    ) -> Wakeups {
         let index = view.applied().map_or(0, |mark| mark.index);
         self.shared.changes.send(&changes, index);
         let mut ring = self.shared.ring.lock();
@@ -209,14 +213,13 @@ impl Feed {
         ring.next += 1;
         ring.view = view;
         ring.trim();
-        drop(ring);
-        self.shared.wake.send_modify(|count| *count += 1);
+        ring.wakeups()
     }
 
     /// Publishes an empty chunk with `view`, which is a newer view of the unchanged state. This
     /// makes readers release the older view that they hold.
     pub(crate) fn publish_view(&self, view: Arc<ReadView>) {
-        self.publish(Vec::new(), Vec::new(), view);
+        drop(self.publish(Vec::new(), Vec::new(), view));
     }
 
     /// Drops the chunks that slow readers have not taken, together with their views. Those readers
@@ -225,8 +228,7 @@ impl Feed {
         let mut ring = self.shared.ring.lock();
         ring.chunks.clear();
         ring.bytes = 0;
-        drop(ring);
-        self.shared.wake.send_modify(|count| *count += 1);
+        wake_readers(ring);
     }
 
     /// Continues with `view` after a snapshot has replaced the state. The changes in between are
@@ -239,8 +241,7 @@ impl Feed {
         // Skip a sequence number, so that every reader sees that it has lagged.
         ring.next += 1;
         ring.view = view;
-        drop(ring);
-        self.shared.wake.send_modify(|count| *count += 1);
+        wake_readers(ring);
     }
 
     /// Replaces the view without publishing a chunk. `view` is a newer view of the same state.
@@ -250,17 +251,24 @@ impl Feed {
 
     /// Ends the feed. Readers get the remaining chunks, then `None`.
     pub(crate) fn close(&self) {
-        self.shared.closed.store(true, Ordering::Release);
         self.shared.changes.close();
-        self.shared.wake.send_modify(|count| *count += 1);
+        let mut ring = self.shared.ring.lock();
+        ring.is_closed = true;
+        wake_readers(ring);
     }
+}
+
+/// Unlocks the ring, then wakes the readers that wait.
+fn wake_readers(mut ring: MutexGuard<'_, Ring>) {
+    let wakeups = ring.wakeups();
+    drop(ring);
+    drop(wakeups);
 }
 
 /// One reader of the feed. The apply worker never waits for a reader.
 pub struct FeedReader {
     id: u64,
     shared: Arc<FeedState>,
-    wake: watch::Receiver<u64>,
 }
 
 /// An item that a [`FeedReader`] returns.
@@ -276,19 +284,18 @@ pub enum FeedItem {
 impl FeedReader {
     /// Waits for the next item; `None` once the node has stopped. Cancel-safe.
     pub async fn next(&mut self) -> Option<FeedItem> {
-        loop {
-            // Mark the counter as seen before checking the ring, so that a later chunk wakes this
-            // reader again.
-            self.wake.borrow_and_update();
-            if let Some(item) = self.try_next() {
-                return Some(item);
-            }
-            // The feed is closed after the last chunk, so check the ring once more.
-            if self.shared.closed.load(Ordering::Acquire) {
-                return self.try_next();
-            }
-            self.wake.changed().await.ok()?;
+        poll_fn(|cx| self.poll_next(cx)).await
+    }
+
+    fn poll_next(&self, cx: &Context<'_>) -> Poll<Option<FeedItem>> {
+        let mut ring = self.shared.ring.lock();
+        let item = ring.take(self.id);
+        if item.is_some() || ring.is_closed {
+            return Poll::Ready(item);
         }
+        let runtime = Handle::try_current().ok().map(|runtime| runtime.id());
+        ring.waiting.insert(self.id, (runtime, cx.waker().clone()));
+        Poll::Pending
     }
 
     /// Returns the next item if there is one already.
@@ -301,6 +308,7 @@ impl Drop for FeedReader {
     fn drop(&mut self) {
         let mut ring = self.shared.ring.lock();
         ring.readers.remove(&self.id);
+        ring.waiting.remove(&self.id);
         ring.trim();
     }
 }

@@ -40,14 +40,14 @@ const JOBS_MAX: usize = 8;
 const CHUNKS_BEFORE_COMPACTION: Duration = Duration::from_millis(4);
 
 /// A chunk is applied inline only if it accesses at most this many keys. For so few keys, switching
-/// to the apply thread and back costs more than the work.
-const KEYS_INLINE_MAX: usize = 16;
+/// to the apply thread and back costs more than the work. A Kubernetes update accesses three keys.
+const KEYS_INLINE_MAX: usize = 48;
 /// The maximum size of a chunk that is applied inline. Copying this much takes about ten
 /// microseconds.
 const BYTES_INLINE_MAX: usize = 64 << 10;
 /// The maximum number of values in the responses of a chunk that is applied inline. Values can be
 /// large, and may have to be read from disk.
-const VALUES_INLINE_MAX: usize = 4;
+const VALUES_INLINE_MAX: usize = 16;
 
 /// Committed entries to apply. The local log holds all of them durably.
 pub(crate) struct Chunk {

@@ -7,7 +7,7 @@
 
 use super::{feed::Feed, housekeeper_signal::HousekeeperSignal, views::Views};
 use crate::{
-    proposals::{Answer, CompletionBatch, CompletionChannels, Forwarded},
+    proposals::{Answer, CompletionChannels, Forwarded, Wakeups},
     state::{Position, Positions, Snapshots},
     status::{FaultReporter, NodeCounters},
     types::{Entry, EntryPayload, Observer as _, ProposeError, StoredMembership, codec},
@@ -83,19 +83,20 @@ impl ApplyWorker {
         if self.counters.has_failed() {
             return Some(false);
         }
-        self.announce(&stored, &batch);
+        let readers = self.announce(&stored, &batch);
         let took = started.elapsed();
         self.faults.chunk_applied(&stored, &batch.outcomes, took);
         failpoint!("applyBeforeAnswer");
-        self.answer(entries, batch.outcomes);
+        self.answer(entries, batch.outcomes, readers);
         self.housekeeper_signal
             .applied(entries.len() as u64, bytes as u64);
         Some(true)
     }
 
     /// Publishes the events first, and then the applied position. So once a read has waited for a
-    /// position, the watch events up to that position are already on the feed.
-    fn announce(&mut self, entries: &[StoredEntry], batch: &AppliedBatch) {
+    /// position, the watch events up to that position are already on the feed. Returns the feed's
+    /// readers, which still have to be woken.
+    fn announce(&mut self, entries: &[StoredEntry], batch: &AppliedBatch) -> Wakeups {
         let revisions = batch
             .outcomes
             .iter()
@@ -118,8 +119,10 @@ impl ApplyWorker {
                 self.notify_login(entries, *index);
             }
         }
-        self.feed.publish(revisions, changes, batch.view.clone());
-        let Some(last) = entries.last() else { return };
+        let readers = self.feed.publish(revisions, changes, batch.view.clone());
+        let Some(last) = entries.last() else {
+            return readers;
+        };
         let mut applied = self.positions.applied.lock();
         if applied.mark < Some(last.mark) {
             let membership = entries.iter().rev().find_map(|entry| match &entry.payload {
@@ -134,6 +137,7 @@ impl ApplyWorker {
         }
         drop(applied);
         self.counters.set_applied(last.mark.index);
+        readers
     }
 
     fn notify_login(&self, entries: &[StoredEntry], index: u64) {
@@ -147,7 +151,8 @@ impl ApplyWorker {
     }
 
     /// Answers the requests that wait for these entries, with one message for each request thread.
-    fn answer(&self, entries: &[Entry], outcomes: Vec<Applied>) {
+    /// That message also wakes the thread's reader of the feed.
+    fn answer(&self, entries: &[Entry], outcomes: Vec<Applied>, mut readers: Wakeups) {
         let mut threads: Vec<(usize, Vec<Answer>)> = Vec::new();
         let (mut answered, mut bytes) = (0, 0);
         let mut outcomes = outcomes.into_iter().peekable();
@@ -188,8 +193,7 @@ impl ApplyWorker {
         }
         self.counters.remove_in_flight(answered, bytes);
         for (thread, answers) in threads {
-            self.completions
-                .send(thread, CompletionBatch::Answers(answers));
+            self.completions.answer(thread, answers, &mut readers);
         }
     }
 

@@ -4,13 +4,16 @@
 //!   thread, in batches.
 //! - `forwarded`: proposals that were sent to the leader. They are answered when this
 //!   member applies them.
+//! - `wakeups`: lets the answers wake other tasks of a request thread.
 
 mod forwarded;
 mod queues;
+mod wakeups;
 
 pub(crate) use self::{
     forwarded::Forwarded,
     queues::{
         Answer, BATCHES_MAX, CompletionBatch, CompletionChannels, ProposalQueues, ReadGroup, refuse,
     },
+    wakeups::Wakeups,
 };

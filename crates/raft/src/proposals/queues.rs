@@ -9,6 +9,7 @@
 //! tests). Once all request handlers that are ready have run, a task sends the queued proposals.
 //! The outcomes go to a task on the same runtime, which completes the requests there.
 
+use super::wakeups::Wakeups;
 use crate::{
     status::NodeCounters,
     types::{Data, ProposeError, ReadIndexError},
@@ -23,7 +24,7 @@ use std::{
 };
 use sternpost_storage::Applied;
 use tokio::{
-    runtime::Handle,
+    runtime::{Handle, Id as RuntimeId},
     sync::{mpsc, oneshot},
 };
 
@@ -51,7 +52,7 @@ pub(crate) struct ReadGroup {
 
 /// Outcomes for one request thread, in one message.
 pub(crate) enum CompletionBatch {
-    Answers(Vec<Answer>),
+    Answers(Vec<Answer>, Wakeups),
     Reads(Vec<ReadSender>, Result<(), ReadIndexError>),
 }
 
@@ -59,9 +60,12 @@ impl CompletionBatch {
     /// Completes all requests. A closed channel means that the caller has stopped waiting.
     fn complete(self) {
         match self {
-            Self::Answers(answers) => answers.into_iter().for_each(|(sender, outcome)| {
-                let _ = sender.send(outcome);
-            }),
+            Self::Answers(answers, wakeups) => {
+                drop(wakeups);
+                for (sender, outcome) in answers {
+                    let _ = sender.send(outcome);
+                }
+            }
             Self::Reads(readers, outcome) => readers.into_iter().for_each(|sender| {
                 let _ = sender.send(outcome);
             }),
@@ -81,29 +85,42 @@ pub(crate) struct ProposalQueues {
 /// The channels that carry outcomes to the request threads, by thread number.
 #[derive(Default)]
 pub(crate) struct CompletionChannels {
-    threads: RwLock<Vec<Option<mpsc::Sender<CompletionBatch>>>>,
+    threads: RwLock<Vec<Channel>>,
+}
+
+struct Channel {
+    sender: mpsc::Sender<CompletionBatch>,
+    /// The runtime that receives the outcomes.
+    runtime: RuntimeId,
 }
 
 impl CompletionChannels {
     fn register(&self, sender: mpsc::Sender<CompletionBatch>) -> usize {
         let mut threads = self.threads.write();
         // Reuse the number of a queue whose runtime has ended.
-        let free = threads
-            .iter()
-            .position(|sender| sender.as_ref().is_none_or(mpsc::Sender::is_closed));
+        let free = threads.iter().position(|it| it.sender.is_closed());
         let number = free.unwrap_or(threads.len());
-        if free.is_none() {
-            threads.push(None);
+        let runtime = Handle::current().id();
+        let channel = Channel { sender, runtime };
+        match free {
+            Some(free) => threads[free] = channel,
+            None => threads.push(channel),
         }
-        threads[number] = Some(sender);
         number
+    }
+
+    /// Sends answers to the thread, together with its share of `wakeups`.
+    pub(crate) fn answer(&self, thread: usize, answers: Vec<Answer>, wakeups: &mut Wakeups) {
+        let runtime = self.threads.read().get(thread).map(|it| it.runtime);
+        let wakeups = wakeups.take(runtime);
+        self.send(thread, CompletionBatch::Answers(answers, wakeups));
     }
 
     /// Sends outcomes to the thread, or completes them here if that is not possible.
     pub(crate) fn send(&self, thread: usize, batch: CompletionBatch) {
         let threads = self.threads.read();
-        let sent = match threads.get(thread).and_then(Option::as_ref) {
-            Some(sender) => sender
+        let sent = match threads.get(thread) {
+            Some(Channel { sender, .. }) => sender
                 .try_send(batch)
                 .map_err(mpsc::error::TrySendError::into_inner),
             None => Err(batch),

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 /// The maximum number of records in an append that the caller may write inline (on its own thread,
 /// instead of the writer thread). Writing this many entries adds little to the cost of the
 /// fdatasync.
-const SMALL_OPS_MAX: usize = 4;
+const SMALL_OPS_MAX: usize = 16;
 const SMALL_BYTES_MAX: usize = 64 << 10;
 
 /// Buffers with a larger capacity are freed instead of being reused for the next write.
