@@ -67,7 +67,7 @@ impl MaintenanceOperation {
     fn name(self) -> &'static str {
         match self {
             Self::Defragment => "defragmentation",
-            Self::Compact => "compaction of a million revisions",
+            Self::Compact => "compaction of a million versions",
             Self::Hash => "repeated Hash requests",
             Self::HashKv => "repeated HashKV requests",
             Self::Lists => "20 concurrent ranges over the whole store",
@@ -265,7 +265,7 @@ impl MaintenanceRun {
         times
     }
 
-    /// Writes a million revisions that a compaction can remove.
+    /// Writes a million key versions that a compaction can remove.
     async fn overwrite(&self) {
         let content = Content {
             kind: Values::Json,

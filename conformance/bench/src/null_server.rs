@@ -5,6 +5,7 @@
 //! The benchmark starts it as a separate process: `bench null-server [FILE]`. With a file, it
 //! answers a write only after an fdatasync of that file. All pending writes share one fdatasync.
 
+mod probe;
 mod watch;
 
 use bytes::{Bytes, BytesMut};
@@ -13,6 +14,7 @@ use h2::{
     server::{Builder, SendResponse},
 };
 use http::{HeaderMap, HeaderValue, Request, Response};
+use probe::WithoutProbe;
 use prost::Message;
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader};
@@ -137,7 +139,8 @@ async fn connection(socket: TcpStream, shared: Arc<Shared>) -> Result<(), h2::Er
     let mut builder = Builder::new();
     builder.initial_window_size(STREAM_WINDOW_BYTES);
     builder.initial_connection_window_size(CONNECTION_WINDOW_BYTES);
-    let socket = socket.expect("a new socket is valid");
+    let (reader, writer) = socket.expect("a new socket is valid").into_split();
+    let socket = tokio::io::join(WithoutProbe::new(reader), writer);
     let mut connection = builder.handshake::<_, Bytes>(socket).await?;
     while let Some(accepted) = connection.accept().await {
         let (request, response) = accepted?;
