@@ -20,10 +20,13 @@ use crate::{
 use axum::Router;
 use bytes::Bytes;
 use futures_util::{FutureExt as _, future::Map};
-use http::{HeaderValue, Request, Response, StatusCode, Version, header::CONTENT_TYPE};
+use http::{
+    HeaderValue, Request, Response, StatusCode, Version,
+    header::{CONTENT_TYPE, DATE},
+};
 use http_body::Body;
 use hyper::service::Service;
-use std::{convert::Infallible, sync::Arc};
+use std::{convert::Infallible, sync::Arc, time::SystemTime};
 use tonic::Status;
 use tower::ServiceExt as _;
 
@@ -105,8 +108,11 @@ impl ListenerService {
         };
         let connection = connection.clone();
         Box::pin(async move {
-            let request = request.map(axum::body::Body::new);
-            let answered = pages.answer(request, &connection).await;
+            let (version, request) = (request.version(), request.map(axum::body::Body::new));
+            let mut answered = pages.answer(request, &connection).await;
+            if version == Version::HTTP_2 {
+                answered.headers_mut().insert(DATE, date());
+            }
             answered.map(ResponseBody::Page)
         })
     }
@@ -125,6 +131,12 @@ impl ListenerService {
             && self.0.pages.is_some()
             && !request.headers().get(CONTENT_TYPE).is_some_and(is_call)
     }
+}
+
+/// The `Date` header of a page. hyper adds it only for HTTP/1.
+fn date() -> HeaderValue {
+    let date = httpdate::fmt_http_date(SystemTime::now());
+    date.try_into().expect("a date is plain text")
 }
 
 fn not_found() -> Response<ResponseBody> {

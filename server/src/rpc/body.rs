@@ -299,9 +299,8 @@ impl Body for ResponseBody {
     fn size_hint(&self) -> SizeHint {
         match self {
             Self::Page(body) => body.size_hint(),
-            Self::Call(call) => call.body.size_hint(),
-            Self::Framed(answer) => SizeHint::with_exact(answer.len() as u64),
-            Self::Nothing => SizeHint::with_exact(0),
+            // With an exact size, hyper would send `content-length`, which gRPC doesn't use.
+            Self::Call(_) | Self::Framed(_) | Self::Nothing => SizeHint::default(),
         }
     }
 }

@@ -1,6 +1,9 @@
 //! Fuzz target for the frames of HTTP/2 clients.
 
-use super::authority::AnyAuthority;
+use super::{
+    filter::{FrameFilter, PREFACE},
+    probe::PROBE,
+};
 use std::{
     io,
     pin::Pin,
@@ -28,7 +31,11 @@ impl AsyncRead for Pieces<'_> {
 
 /// The bytes that h2 reads if a client sends `sent` in pieces of `at_a_time` bytes.
 pub fn passed(sent: &[u8], at_a_time: usize) -> Vec<u8> {
-    let mut socket = AnyAuthority::new(Pieces(sent, at_a_time), Arc::default());
+    // The runtime never runs, so a held probe stays held.
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let runtime = runtime.enable_time().build().expect("a runtime starts");
+    let _entered = runtime.enter();
+    let mut socket = FrameFilter::new(Pieces(sent, at_a_time), Arc::default());
     let mut cx = Context::from_waker(Waker::noop());
     let (mut read, mut piece) = (Vec::new(), [0; 4096]);
     loop {
@@ -43,13 +50,15 @@ pub fn passed(sent: &[u8], at_a_time: usize) -> Vec<u8> {
 }
 
 /// The first byte selects the size of the pieces. The output must not depend on that size, and
-/// repairing the output a second time must not change it.
+/// repairing the output a second time must not change it, except that one more probe is held.
 pub fn fuzz_authority(data: &[u8]) {
     let Some((&pieces, frames)) = data.split_first() else {
         return;
     };
-    let sent = [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], frames].concat();
+    let sent = [PREFACE, frames].concat();
     let read = passed(&sent, sent.len());
     assert_eq!(passed(&sent, usize::from(pieces) + 1), read);
-    assert_eq!(passed(&read, read.len()), read);
+    if !read.windows(PROBE.len()).any(|bytes| bytes == PROBE) {
+        assert_eq!(passed(&read, read.len()), read);
+    }
 }

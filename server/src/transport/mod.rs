@@ -9,7 +9,8 @@
 //!
 //! - `handshakes`: the TLS handshake, if the listener uses TLS.
 //! - `io`: collects written data and sends it once for each poll of the connection.
-//! - `authority`: repairs `:authority` values that h2 rejects.
+//! - `filter`: repairs `:authority` values that h2 rejects (`authority`), and holds back the
+//!   bandwidth probes of Go clients (`probe`).
 //! - `linger`: discards data that an HTTP/1 client still sends after the last response.
 //!
 //! This module doesn't depend on what is served: the listener service (`ListenerService`) handles
@@ -17,6 +18,8 @@
 
 mod accept;
 mod authority;
+mod filter;
+mod frame;
 #[cfg(test)]
 pub mod fuzz;
 mod handshakes;
@@ -25,6 +28,7 @@ mod huffman;
 mod io;
 mod limits;
 mod linger;
+mod probe;
 mod socket;
 mod watchdog;
 mod worker;

@@ -1,7 +1,7 @@
 //! RPC threads: each runs a single-threaded Tokio runtime and serves its own connections.
 
 use super::{
-    authority::AnyAuthority,
+    filter::FrameFilter,
     handshakes::TlsHandshakes,
     io::DeferredIo,
     limits::Limits,
@@ -287,6 +287,8 @@ fn builder(limits: Limits) -> Builder<TokioExecutor> {
     builder
         .http2()
         .timer(TokioTimer::new())
+        // gRPC responses have no date. `ListenerService` adds it to pages.
+        .auto_date_header(false)
         .max_concurrent_streams(limits.streams_max)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
@@ -323,7 +325,7 @@ async fn serve(
 ) {
     let io = DeferredIo::new(stream);
     let is_http1 = Arc::<AtomicBool>::default();
-    let socket = AnyAuthority::new(io.clone(), is_http1.clone());
+    let socket = FrameFilter::new(io.clone(), is_http1.clone());
     if let Err(error) = serve_http(&io, socket, served, builder, stops).await {
         tracing::debug!(error = %error, "connection ended");
     }
@@ -361,7 +363,7 @@ async fn serve_upgraded(io: &DeferredIo<Stream>, stops: &StopTokens) {
 
 async fn serve_http(
     io: &DeferredIo<Stream>,
-    socket: AnyAuthority<DeferredIo<Stream>>,
+    socket: FrameFilter<DeferredIo<Stream>>,
     served: ConnectionService,
     builder: &Builder<TokioExecutor>,
     stops: &StopTokens,
