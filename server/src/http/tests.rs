@@ -2,8 +2,10 @@
 
 use super::*;
 use crate::api::tests::TestServer;
+use crate::listener_service::ListenerService;
 use crate::member::NodeObserver;
 use http_body_util::BodyExt as _;
+use hyper::service::Service as _;
 use sternpost_auth::Tokens;
 use sternpost_config::Config;
 use sternpost_datadir::bootstrap::{DataDir, open_node};
@@ -246,4 +248,21 @@ async fn member_that_cannot_serve_is_live_but_not_ready() {
         assert_eq!(ready, StatusCode::SERVICE_UNAVAILABLE, "{check}");
         server.stop().await;
     }
+}
+
+/// As in etcd. hyper adds no date on HTTP/2, because gRPC responses must not pay for it.
+#[tokio::test]
+async fn a_page_over_http2_has_a_date() {
+    let fixture = Fixture::new().await;
+    let connection = Connection {
+        is_encrypted: true,
+        ..Default::default()
+    };
+    let service = ListenerService::new(None, Some(fixture.pages.clone()));
+    let request = Request::get("/version").version(http::Version::HTTP_2);
+    let request = request.body(Body::empty()).unwrap();
+    let Ok(response) = service.for_connection(connection).call(request).await;
+    let date = response.headers()["date"].to_str().unwrap();
+    assert!(httpdate::parse_http_date(date).is_ok(), "{date}");
+    fixture.close().await;
 }

@@ -231,6 +231,25 @@ async fn raw_call(endpoint: &str, authority: &str) -> (u8, Vec<u8>) {
     }
 }
 
+/// The probe is held back, but h2 must receive it without any further bytes from the client.
+#[tokio::test]
+async fn a_bandwidth_probe_is_answered() {
+    let (transport, endpoint) = started();
+    let address = endpoint.strip_prefix("http://").unwrap();
+    let mut socket = TcpStream::connect(address).await.unwrap();
+    let settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];
+    let sent = [filter::PREFACE, &settings, &probe::PROBE].concat();
+    socket.write_all(&sent).await.unwrap();
+    let (mut answer, mut received) = (probe::PROBE, Vec::new());
+    // The flag ACK.
+    answer[4] = 1;
+    while !received.ends_with(&answer) {
+        assert_ne!(socket.read_buf(&mut received).await.unwrap(), 0);
+    }
+    drop(socket);
+    assert_eq!(drain(transport).await, 0);
+}
+
 /// Official clients send an `:authority` that is not valid in a URI: a list of addresses, or the
 /// path of a socket file. Without the repair in `authority.rs`, h2 would end their calls with
 /// PROTOCOL_ERROR.
