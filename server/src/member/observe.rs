@@ -1,5 +1,6 @@
 //! Receives events from the node's threads. The observer updates the metrics, logs the events in
-//! etcd's wording, and exits the process after a fatal error.
+//! etcd's wording, adapts the threads' scheduling to the load, and exits the process after a fatal
+//! error.
 
 use crate::member::{MemberRole, restart};
 use std::{
@@ -10,7 +11,7 @@ use std::{
 use sternpost_autojoin::Restart;
 use sternpost_config::Config;
 use sternpost_metrics::Metrics;
-use sternpost_process::logging;
+use sternpost_process::{batching::WRITE_LOAD, logging};
 use sternpost_proto::internal::command::Verb;
 use sternpost_raft::{Observer, TransferDirection};
 use sternpost_storage::{Applied, Entry, EntryPayload, StateChange};
@@ -78,10 +79,17 @@ impl Observer for NodeObserver {
             .wal_write_bytes
             .add(i64::try_from(bytes).unwrap_or(i64::MAX));
         self.metrics.disk.wal_write.observe(took.as_secs_f64());
+        WRITE_LOAD.adapt_this_thread();
+    }
+
+    fn raft_thread_idle(&self) {
+        WRITE_LOAD.adapt_this_thread();
     }
 
     fn chunk_applied(&self, entries: &[Entry], outcomes: &[Applied], took: Duration) {
         self.metrics.chunk_applied(entries, outcomes, took);
+        WRITE_LOAD.count_batch(entries.len());
+        WRITE_LOAD.adapt_this_thread();
         log_alarms(entries, outcomes);
         let disk = &self.metrics.disk;
         disk.backend_commit.observe(took.as_secs_f64());

@@ -34,6 +34,7 @@ use std::{
     thread,
     time::Duration,
 };
+use sternpost_process::batching::WRITE_LOAD;
 use sternpost_process::descriptors::ConnectionSlot;
 use sternpost_process::priority::Background;
 use tokio::{runtime::Handle, sync::mpsc};
@@ -127,6 +128,7 @@ impl Worker {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .event_interval(EVENT_INTERVAL)
+            .on_thread_park(|| WRITE_LOAD.adapt_this_thread())
             .on_thread_start(|| Background::Long.apply_to_this_thread())
             .build()?;
         let connections = live.clone();

@@ -10,7 +10,7 @@ use crate::{
     apply::{Applier, Raft},
     peer::Peers,
     status::stopped,
-    types::{Bootstrap, OpenError},
+    types::{Bootstrap, Observer as _, OpenError},
     wal::LogStore,
 };
 use openraft::Config;
@@ -66,8 +66,10 @@ impl RaftThread {
             .name("raft".into())
             .spawn(move || {
                 let _guard = setup.context.faults.guard("raft");
+                let observer = setup.context.faults.clone();
                 match tokio::runtime::Builder::new_current_thread()
                     .enable_all()
+                    .on_thread_park(move || observer.raft_thread_idle())
                     .build()
                 {
                     // Any remaining openraft tasks are dropped with the runtime.

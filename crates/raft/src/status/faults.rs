@@ -56,6 +56,10 @@ impl Observer for FaultReporter {
         self.observer.chunk_applied(entries, outcomes, took);
     }
 
+    fn raft_thread_idle(&self) {
+        self.observer.raft_thread_idle();
+    }
+
     fn heartbeats_late(&self, by: std::time::Duration) {
         self.observer.heartbeats_late(by);
     }

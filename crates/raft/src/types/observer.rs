@@ -22,6 +22,8 @@ pub trait Observer: Send + Sync + 'static {
     /// One batch of entries was applied to the state machine. `_outcomes` omits entries that had
     /// already been applied earlier. The proposals are answered after this call.
     fn chunk_applied(&self, _entries: &[Entry], _outcomes: &[Applied], _took: Duration) {}
+    /// The raft thread is about to sleep.
+    fn raft_thread_idle(&self) {}
     /// This member is the leader, and its heartbeats were more than two heartbeat intervals late.
     fn heartbeats_late(&self, _by: Duration) {}
     /// One flush of the state machine.
