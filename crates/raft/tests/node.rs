@@ -200,6 +200,26 @@ async fn a_lagging_feed_reader_resumes_from_a_new_view() {
 }
 
 #[tokio::test]
+async fn only_a_waiting_feed_reader_passes_chunks() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = leading(options(dir.path())).await;
+    node.propose(put("key", "value")).await.unwrap();
+    let (_, mut reader) = node.feed().subscribe();
+    reader.pass_if(|chunk| revisions_of(chunk) != [4]);
+    assert!(futures_util::poll!(std::pin::pin!(reader.next())).is_pending());
+    for _ in 3..=5 {
+        node.propose(put("key", "value")).await.unwrap();
+    }
+    // Revision 5 is not passed, because it would overtake revision 4.
+    let mut revisions = Vec::new();
+    while let Some(FeedItem::Next(chunk)) = reader.try_next() {
+        revisions.extend(revisions_of(&chunk));
+    }
+    assert_eq!(revisions, [4, 5]);
+    node.shutdown().await;
+}
+
+#[tokio::test]
 async fn compaction_runs_during_traffic() {
     let dir = tempfile::tempdir().unwrap();
     let node = leading(options(dir.path())).await;

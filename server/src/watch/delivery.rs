@@ -212,6 +212,9 @@ impl Delivery {
         request: CreateRequest,
         revision: i64,
     ) -> bool {
+        // `try_pass` may have moved past newer revisions since the caller read `revision`. A watch
+        // that needs them has to read them from the history.
+        let revision = revision.max(self.matched);
         let created = self.try_create(key, permission, request, revision);
         let mut notice = Notice {
             revision,
@@ -270,12 +273,11 @@ impl Delivery {
     /// The check itself uses the newest state (`newest`) and not `view`, because a watch may have
     /// been created under permissions that are newer than `view`.
     pub fn check_permissions(&mut self, view: &ReadView, newest: impl FnOnce() -> Arc<ReadView>) {
-        let state = |view: &ReadView| (view.auth().revision(), view.auth().is_enabled());
-        if state(view) <= self.permitted_at {
+        if auth_state(view) <= self.permitted_at {
             return;
         }
         let view = newest();
-        self.permitted_at = state(&view);
+        self.permitted_at = auth_state(&view);
         let refused = |watch: &Watch| {
             let (key, range_end) = watch.selector.span();
             let refusal = watch.permission.check(&view, key, range_end).err()?;
@@ -427,4 +429,9 @@ impl Delivery {
         self.queued.events += load.events;
         self.events_ever += events;
     }
+}
+
+/// Increases whenever the permissions of watches may have changed.
+fn auth_state(view: &ReadView) -> (u64, bool) {
+    (view.auth().revision(), view.auth().is_enabled())
 }

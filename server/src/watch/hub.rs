@@ -2,8 +2,9 @@
 //! thread has one hub.
 //!
 //! A stream lives on the thread of its connection, and so does its hub. Events therefore don't have
-//! to cross threads for each watcher. The lock around [`Delivery`] is never contended. It only
-//! exists to make the types `Send`, and it is never held across an await.
+//! to cross threads for each watcher. A small batch of changes that concerns none of a hub's
+//! watchers doesn't wake the hub: the thread that applies the batch briefly takes the lock around
+//! [`Delivery`], and moves the hub past it. That lock is never held across an await.
 //!
 //! Watchers that are behind take turns. In each turn, the hub reads one batch from the history.
 //! Long reads run on the runtime's blocking pool. If a watcher lacks only the last few revisions,
@@ -90,7 +91,7 @@ pub struct Hub {
     node: RaftNode,
     metrics: Metrics,
     options: HubOptions,
-    state: Mutex<State>,
+    state: Arc<Mutex<State>>,
     history_wanted: Notify,
 }
 
@@ -112,7 +113,7 @@ impl Hub {
             node,
             metrics,
             options,
-            state: Mutex::new(state),
+            state: Arc::new(Mutex::new(state)),
             history_wanted: Notify::new(),
         }
     }
@@ -165,6 +166,11 @@ impl Hub {
         let (view, mut feed) = self.node.feed().subscribe();
         self.with(|delivery| delivery.skip_to(view.revision()));
         drop(view);
+        let state = self.state.clone();
+        feed.pass_if(move |published| {
+            let state = state.try_lock();
+            state.is_some_and(|mut state| state.delivery.try_pass(published))
+        });
         let mut leadership = self.node.leadership();
         let mut leaderless_until = self.deadline(&leadership);
         let mut turn: Option<JoinHandle<HistoryRead>> = None;

@@ -120,6 +120,26 @@ impl Intervals {
         self.visit(self.root, key, hit);
     }
 
+    /// Whether any range contains `key`. Takes O(log n), however many do.
+    pub fn contains(&self, key: &[u8]) -> bool {
+        let reaches = |at: u32| {
+            let widest = || self.nodes[at as usize].widest as usize;
+            at != NIL && self.nodes[widest()].end.is_after(key)
+        };
+        let mut at = self.root;
+        while reaches(at) {
+            let node = &self.nodes[at as usize];
+            if node.start.as_ref() > key {
+                at = node.left;
+            } else if node.end.is_after(key) || reaches(node.left) {
+                return true;
+            } else {
+                at = node.right;
+            }
+        }
+        false
+    }
+
     fn visit(&self, at: u32, key: &[u8], hit: &mut impl FnMut(u32)) {
         if at == NIL {
             return;
@@ -308,6 +328,7 @@ mod tests {
                         tree.for_each_containing(&key, &mut |value| found.push(value));
                         let expected: Vec<_> =
                             model.iter().filter(|((start, end), _)| holds(start, end, &key)).map(|(_, value)| *value).collect();
+                        prop_assert_eq!(tree.contains(&key), !expected.is_empty());
                         prop_assert_eq!(found, expected);
                     }
                 }

@@ -274,6 +274,11 @@ impl Registry {
         synced.map(|(slot, _)| slot as WatcherKey).collect()
     }
 
+    /// Whether a synced watcher watches this key.
+    pub fn is_watched(&self, key: &[u8]) -> bool {
+        self.synced.exact.contains_key(key) || self.synced.ranges.contains(key)
+    }
+
     /// Matches each event once against the synced watchers.
     pub fn match_synced(&mut self, events: &[&Event]) -> Vec<Hits> {
         self.synced.match_events(events)

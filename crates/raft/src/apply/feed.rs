@@ -90,8 +90,13 @@ struct Ring {
     next_reader_id: u64,
     /// The readers that wait for a chunk, by reader ID, with the runtimes that they run on.
     waiting: BTreeMap<u64, (Option<RuntimeId>, Waker)>,
+    /// The functions that readers have given to [`FeedReader::pass_if`], by reader ID.
+    passes: BTreeMap<u64, Pass>,
     is_closed: bool,
 }
+
+/// Handles a chunk on behalf of a reader, or returns false.
+type Pass = Box<dyn Fn(&Published) -> bool + Send>;
 
 impl Ring {
     fn first(&self) -> u64 {
@@ -113,8 +118,18 @@ impl Ring {
         self.chunks.len() > CHUNKS_MAX || (self.bytes > BYTES_MAX && self.chunks.len() > 1)
     }
 
-    fn wakeups(&mut self) -> Wakeups {
-        std::mem::take(&mut self.waiting).into_values().collect()
+    /// Moves the waiting readers past `chunk` if they don't need it. Returns the others.
+    fn wakeups_for(&mut self, chunk: &Published) -> Wakeups {
+        let needs = |id: &u64, _: &mut _| {
+            let passes = self.readers.get(id) == Some(&chunk.sequence)
+                && self.passes.get(id).is_some_and(|pass| pass(chunk));
+            if passes {
+                self.readers.insert(*id, chunk.sequence + 1);
+            }
+            !passes
+        };
+        let woken = self.waiting.extract_if(.., needs);
+        woken.map(|(_, task)| task).collect()
     }
 
     fn take(&mut self, reader: u64) -> Option<FeedItem> {
@@ -143,6 +158,7 @@ impl Feed {
             readers: BTreeMap::new(),
             next_reader_id: 0,
             waiting: BTreeMap::new(),
+            passes: BTreeMap::new(),
             is_closed: false,
         };
         Self {
@@ -207,13 +223,13 @@ impl Feed {
             changes,
             view: view.clone(),
         };
-        let bytes = chunk.bytes();
+        let (bytes, wakeups) = (chunk.bytes(), ring.wakeups_for(&chunk));
         ring.chunks.push_back((Arc::new(chunk), bytes));
         ring.bytes += bytes;
         ring.next += 1;
         ring.view = view;
         ring.trim();
-        ring.wakeups()
+        wakeups
     }
 
     /// Publishes an empty chunk with `view`, which is a newer view of the unchanged state. This
@@ -260,7 +276,7 @@ impl Feed {
 
 /// Unlocks the ring, then wakes the readers that wait.
 fn wake_readers(mut ring: MutexGuard<'_, Ring>) {
-    let wakeups = ring.wakeups();
+    let wakeups: Wakeups = std::mem::take(&mut ring.waiting).into_values().collect();
     drop(ring);
     drop(wakeups);
 }
@@ -282,6 +298,14 @@ pub enum FeedItem {
 }
 
 impl FeedReader {
+    /// While this reader waits for a chunk, the chunk is first offered to `pass`. If that returns
+    /// true, the reader is not woken and never gets the chunk. `pass` runs on the thread that
+    /// applies entries, so it must be quick and must not block.
+    pub fn pass_if(&mut self, pass: impl Fn(&Published) -> bool + Send + 'static) {
+        let mut ring = self.shared.ring.lock();
+        ring.passes.insert(self.id, Box::new(pass));
+    }
+
     /// Waits for the next item; `None` once the node has stopped. Cancel-safe.
     pub async fn next(&mut self) -> Option<FeedItem> {
         poll_fn(|cx| self.poll_next(cx)).await
@@ -309,6 +333,7 @@ impl Drop for FeedReader {
         let mut ring = self.shared.ring.lock();
         ring.readers.remove(&self.id);
         ring.waiting.remove(&self.id);
+        ring.passes.remove(&self.id);
         ring.trim();
     }
 }

@@ -1,7 +1,7 @@
 //! Queues events for watchers. New events are queued when they are published, and old events are
 //! read from the history in batches.
 
-use super::Delivery;
+use super::{Delivery, auth_state};
 use crate::watch::{
     encode::{EventBatch, Notice, Payload, Response},
     registry::{Form, Watch, WatcherKey},
@@ -15,7 +15,28 @@ use sternpost_storage::{Event, ReadView, RevisionEvents};
 /// the first event, so that watchers can share the payloads.
 type Memo = Vec<((Form, usize), Payload)>;
 
+/// [`Delivery::try_pass`] checks at most this many events, because it delays the responses to writes.
+const PASSED_EVENTS_MAX: usize = 32;
+
 impl Delivery {
+    /// Moves past an applied batch if it leads to no response: no synced watcher has an event in it,
+    /// it changes no permission, and no progress request is waiting. A watcher that is catching up
+    /// also prevents this, so that `matched` can't run away from it. Otherwise returns false, and
+    /// changes nothing.
+    pub fn try_pass(&mut self, published: &Published) -> bool {
+        let mut events = published.revisions.iter().flat_map(|it| &it.events);
+        let is_watched = |event: &Event| self.registry.is_watched(&event.key);
+        let passes = self.awaiting_progress.is_empty()
+            && !self.wants_history()
+            && auth_state(&published.view) <= self.permitted_at
+            && events.clone().nth(PASSED_EVENTS_MAX).is_none()
+            && !events.any(is_watched);
+        if passes {
+            self.advance_to(published.view.revision());
+        }
+        passes
+    }
+
     /// Delivers the events of one applied batch to the synced watchers.
     pub fn publish(&mut self, published: &Published) {
         for events in &published.revisions {

@@ -5,6 +5,7 @@
 //! ```text
 //! open STREAM [hasleader]      close STREAM
 //! create STREAM RANGE [rev=N] [id=N] [prev_kv] [noput] [nodelete] [fragment] [progress]
+//! create-at N STREAM RANGE ..  a create request that has read revision N
 //! cancel STREAM ID             progress STREAM           tick STREAM
 //! publish [N]                  the hub receives N batches, or all
 //! lag                          the feed drops everything that the hub has not received
@@ -52,6 +53,11 @@ impl Script {
             ["create", name, range, options @ ..] => {
                 self.world
                     .create(self.streams[*name], create_request(range, options));
+            }
+            ["create-at", revision, name, range, options @ ..] => {
+                let (key, request) = (self.streams[*name], create_request(range, options));
+                let (delivery, permission) = (&mut self.world.delivery, Ok(Permission::system()));
+                delivery.create(key, permission, request, number(revision));
             }
             ["cancel", name, id] => {
                 let revision = self.world.revision();

@@ -98,7 +98,9 @@ impl World {
         let Some(published) = self.feed.pop_front() else {
             return false;
         };
-        self.delivery.publish(&published);
+        if !self.delivery.try_pass(&published) {
+            self.delivery.publish(&published);
+        }
         true
     }
 
