@@ -31,7 +31,8 @@ const DETECTION_TEXT: &str = "holds an older copy of the data";
 pub struct Older {
     pub id: u64,
     since: u64,
-    /// The member's term and last entry before the copy was restored.
+    /// The member's term and last entry before the copy was restored. A term that no other member
+    /// has heard of doesn't count: the cluster need never reach it.
     held: LogPosition,
     next_removal: u64,
 }
@@ -75,6 +76,9 @@ impl World {
         if others.len() < VOTERS_MIN || !others.contains(&id) || !rested || !known {
             return;
         }
+        if self.is_changing(&others) {
+            return;
+        }
         let all_restart = self.chance.permille(400);
         self.crash(id);
         if !self.members.get_mut(&id).is_some_and(Member::rollback) {
@@ -100,12 +104,33 @@ impl World {
             ..self.plan.wire.clone()
         });
         self.copies.rollback += 1;
+        let (term, last) = self.members[&id].held;
         self.older = Some(Older {
             id,
             since: self.now,
-            held: self.members[&id].held,
+            held: (term.min(self.highest_term_without(id)), last),
             next_removal: self.now,
         });
+    }
+
+    /// Whether a running voter lists other voters than the committed ones. With an uncommitted
+    /// removal, the others may have no quorum without the restored member.
+    fn is_changing(&self, voters: &[u64]) -> bool {
+        let mut nodes = voters.iter().filter_map(|id| self.members[id].node());
+        nodes.any(|node| {
+            let listed = node.members().into_iter().filter(|it| it.is_voter);
+            !listed.map(|it| it.id).eq(voters.iter().copied())
+        })
+    }
+
+    /// The highest term of all members other than `id`.
+    fn highest_term_without(&self, id: u64) -> u64 {
+        let others = self.members.values().filter(|member| member.id != id);
+        let terms = others.map(|member| match &member.process {
+            Some(process) => held(process.log.log()).0,
+            None => member.held.0,
+        });
+        terms.max().unwrap_or(0)
     }
 
     /// Returns whether a member still runs on an older copy. If the old copy has been detected,
