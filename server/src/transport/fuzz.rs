@@ -50,7 +50,7 @@ pub fn passed(sent: &[u8], at_a_time: usize) -> Vec<u8> {
 }
 
 /// The first byte selects the size of the pieces. The output must not depend on that size, and
-/// repairing the output a second time must not change it, except that one more probe is held.
+/// repairing the output a second time must not change it.
 pub fn fuzz_authority(data: &[u8]) {
     let Some((&pieces, frames)) = data.split_first() else {
         return;
@@ -58,7 +58,7 @@ pub fn fuzz_authority(data: &[u8]) {
     let sent = [PREFACE, frames].concat();
     let read = passed(&sent, sent.len());
     assert_eq!(passed(&sent, usize::from(pieces) + 1), read);
-    if !read.windows(PROBE.len()).any(|bytes| bytes == PROBE) {
-        assert_eq!(passed(&read, read.len()), read);
-    }
+    // The filter holds the probe in front, so that all later ones pass.
+    let again = [PREFACE, &PROBE, &read[PREFACE.len()..]].concat();
+    assert_eq!(passed(&again, again.len()), read);
 }
