@@ -4,7 +4,7 @@ use crate::budget::number;
 use crate::null_server::NullServer;
 use crate::options::Options;
 use crate::report::Section;
-use crate::stats::{ReadValue, median};
+use crate::stats::{self, ReadValue};
 use crate::workloads::{Floor, Sample, WORKLOADS, Workload};
 use std::fmt::Write as _;
 use std::process::{Command, Stdio};
@@ -183,7 +183,7 @@ fn millis(text: &str) -> f64 {
 
 /// Medians of the samples, taken for each field separately.
 pub(super) fn median_of(samples: &[Sample]) -> Sample {
-    let median_of = |of: fn(&Sample) -> f64| median(&samples.iter().map(of).collect::<Vec<_>>());
+    let median_of = |of: fn(&Sample) -> f64| stats::median_of(samples, of);
     Sample {
         per_sec: median_of(|sample| sample.per_sec),
         p50: median_of(|sample| sample.p50),

@@ -5,7 +5,7 @@ use crate::budget::{Check, Limit, number};
 use crate::open_loop::{Calls, OpenLoopLoad};
 use crate::options::Options;
 use crate::report::{Row, Section, compare};
-use crate::stats::median;
+use crate::stats::{self, median};
 use std::fmt::Write as _;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -157,7 +157,7 @@ impl Table {
     /// Adds a summary row for the puts. etcd is measured first, so its results are saved until
     /// Sternpost's are known.
     fn summarize(&mut self, kind: Kind, work: &str, pairs: &[Pair]) {
-        let median_of = |of: fn(&Pair) -> f64| median(&pairs.iter().map(of).collect::<Vec<_>>());
+        let median_of = |of: fn(&Pair) -> f64| stats::median_of(pairs, of);
         let figures = [
             median_of(|pair| pair.busy[PUT][1]),
             median_of(|pair| pair.busy[PUT][2]),

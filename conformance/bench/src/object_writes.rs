@@ -4,7 +4,7 @@
 use crate::budget::{Check, Limit, number};
 use crate::options::Options;
 use crate::report::{Row, Section, compare};
-use crate::stats::{Latencies, ReadValue, median};
+use crate::stats::{self, Latencies, ReadValue};
 use bytes::Bytes;
 use std::fmt::Write as _;
 use std::time::Instant;
@@ -165,7 +165,7 @@ fn object(revision: i64) -> Bytes {
 }
 
 fn median_of(samples: &[Figures]) -> Option<Figures> {
-    let median_of = |of: ReadValue<Figures>| median(&samples.iter().map(of).collect::<Vec<_>>());
+    let median_of = |of: ReadValue<Figures>| stats::median_of(samples, of);
     (!samples.is_empty()).then(|| Figures {
         per_sec: median_of(|figures| figures.per_sec),
         cpu_us: median_of(|figures| figures.cpu_us),

@@ -6,7 +6,7 @@ use crate::load;
 use crate::open_loop::{Calls, OpenLoopLoad};
 use crate::options::Options;
 use crate::report::{Row, Section, compare};
-use crate::stats::{Latencies, median};
+use crate::stats::{Latencies, median_of};
 use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -60,16 +60,12 @@ pub async fn section(options: &Options) -> Section {
          them are put and deleted, and nothing is compacted. {LISTS} lists one after the other; medians of {rounds} rounds, servers in \
          turn.\n\n| | etcd p50, ms | p99 | Sternpost p50, ms | p99 |\n|---|---:|---:|---:|---:|\n"
     );
-    let median_of = |all: &[Figures], of: &dyn Fn(&Figures) -> f64| match all {
-        [] => f64::NAN,
-        _ => median(&all.iter().map(of).collect::<Vec<_>>()),
-    };
     let (mut rows, mut checks) = (Vec::new(), Vec::new());
     for (row, name) in ROWS.into_iter().enumerate() {
-        let theirs = median_of(&etcd, &|figures| figures[row].0);
-        let their_p99 = median_of(&etcd, &|figures| figures[row].1);
-        let own = median_of(&ours, &|figures| figures[row].0);
-        let own_p99 = median_of(&ours, &|figures| figures[row].1);
+        let theirs = median_of(&etcd, |figures| figures[row].0);
+        let their_p99 = median_of(&etcd, |figures| figures[row].1);
+        let own = median_of(&ours, |figures| figures[row].0);
+        let own_p99 = median_of(&ours, |figures| figures[row].1);
         let _ = writeln!(
             text,
             "| {name} | {} | {} | {} | {} |",

@@ -5,7 +5,7 @@ use crate::load;
 use crate::open_loop::{Calls, OpenLoopLoad};
 use crate::options::Options;
 use crate::report::{Row, Section, compare};
-use crate::stats::median;
+use crate::stats::median_of;
 use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -70,7 +70,8 @@ pub async fn section(options: &Options) -> Section {
     }
     let during = median_of(&ours, |one| one.p99_ms / one.quiet_p99_ms);
     let rate = median_of(&ours, per_sec) / median_of(&etcd, per_sec);
-    let both = |of, unit| compare(median_of(&etcd, of), median_of(&ours, of), unit);
+    let both =
+        |of: fn(&Sample) -> f64, unit| compare(median_of(&etcd, of), median_of(&ours, of), unit);
     Section {
         title: "Puts during a snapshot".to_owned(),
         text,
@@ -107,10 +108,6 @@ pub async fn section(options: &Options) -> Section {
 
 fn per_sec(sample: &Sample) -> f64 {
     sample.mib / sample.secs
-}
-
-fn median_of(samples: &[Sample], of: fn(&Sample) -> f64) -> f64 {
-    median(&samples.iter().map(of).collect::<Vec<_>>())
 }
 
 async fn measure(kind: Kind, options: &Options) -> Vec<Sample> {
