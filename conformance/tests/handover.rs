@@ -6,14 +6,16 @@
 
 use std::fs;
 use std::path::Path;
-use sternpost_conformance::cluster::{Cluster, Plan};
+use sternpost_conformance::cluster::{Cluster, Plan, START_LIMIT};
 use sternpost_conformance::environment::Environment;
 use sternpost_conformance::etcdctl::run::etcdctl;
 use sternpost_conformance::ledger::restarts::number;
 use sternpost_conformance::target::Kind;
+use sternpost_conformance::wait;
 
 const SEED: u64 = 41;
 const TIMES: u64 = 2;
+const GAVE_UP: &str = "startup check: no response from some members";
 
 fn ctl(cluster: &Cluster, line: &str) -> String {
     let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
@@ -249,6 +251,24 @@ fn a_member_that_received_a_snapshot_leaves_the_choice_to_the_operator() {
 /// serve that data.
 #[test]
 fn a_member_that_missed_the_rollback_to_etcd_exits() {
+    miss_the_rollback(|cluster| [2, 0, 1].iter().for_each(|nth| cluster.spawn(*nth)));
+}
+
+/// The third member has stopped asking the others about their data by the time that they start.
+#[test]
+fn a_member_that_missed_the_rollback_exits_although_it_starts_long_before_the_others() {
+    miss_the_rollback(|cluster| {
+        let earlier = cluster.member(2).log_text().matches(GAVE_UP).count();
+        cluster.spawn(2);
+        wait::until("the startup check ends", START_LIMIT, || {
+            (cluster.member(2).log_text().matches(GAVE_UP).count() > earlier).then_some(())
+        });
+        [0, 1].iter().for_each(|nth| cluster.spawn(*nth));
+    });
+}
+
+/// `start` starts Sternpost on all members after the rollback.
+fn miss_the_rollback(start: impl Fn(&mut Cluster)) {
     let mut cluster = Plan::new(Kind::Etcd, 3).without_fsync().prepare();
     let serve = |cluster: &mut Cluster, kind, members: &[usize], work: &dyn Fn(&Cluster)| {
         cluster.switch_to(kind);
@@ -272,7 +292,7 @@ fn a_member_that_missed_the_rollback_to_etcd_exits() {
         ctl(etcd, "put a 2");
     });
     cluster.switch_to(Kind::Sternpost);
-    [2, 0, 1].iter().for_each(|nth| cluster.spawn(*nth));
+    start(&mut cluster);
     let (status, last) = cluster.wait_end(2);
     assert_eq!(status.code(), Some(1), "{last}");
     assert!(

@@ -102,7 +102,7 @@ impl PeerChannel for FakePeer {
         ready(Ok(pb::VoteResponse {
             vote: request.vote,
             granted: true,
-            last: None,
+            ..Default::default()
         }))
     }
 

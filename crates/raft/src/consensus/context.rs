@@ -3,7 +3,7 @@
 use crate::{
     apply::{Feed, HousekeeperSignal},
     housekeeping::Disks,
-    peer::{Acknowledgements, ConsensusPermit, LeaderContact, StuckMembers},
+    peer::{Acknowledgements, ConsensusPermit, LeaderContact, StuckMembers, TakeoverCheck},
     proposals::{CompletionChannels, Forwarded},
     state::{Positions, Snapshots},
     status::{FaultReporter, NodeCounters},
@@ -42,5 +42,12 @@ impl Context {
     /// etcd's request timeout. It leaves time for a slow disk and for two elections.
     pub(crate) fn request_timeout(&self) -> Duration {
         Duration::from_secs(5) + 2 * self.election_timeout
+    }
+
+    pub(crate) fn takeover_check(&self) -> TakeoverCheck {
+        TakeoverCheck {
+            reads: self.reads.clone(),
+            permit: self.permit.clone(),
+        }
     }
 }

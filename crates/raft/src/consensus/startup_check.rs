@@ -12,12 +12,14 @@
 //! member does not campaign, and does not vote for a candidate whose log is shorter than that
 //! voter's.
 //!
-//! The responses also reveal a second kind of stale data: this member's data was migrated from etcd
-//! (a *takeover*), but etcd served the cluster again after that migration.
+//! The responses also reveal a second kind of stale data, an outdated takeover: see
+//! [`TakeoverCheck`].
 
 use crate::{
     apply::Raft,
-    peer::{ConsensusPermit, LeaderContact, PeerChannel, PeerError, Peers, Purpose, acknowledged},
+    peer::{
+        ConsensusPermit, LeaderContact, PeerChannel, Peers, Purpose, TakeoverCheck, acknowledged,
+    },
     status::stopped,
     types::{Acknowledged, LogId, Node, Vote, codec::log_id_from_message},
     wal::LogStore,
@@ -26,7 +28,6 @@ use futures_util::future::join_all;
 use openraft::raft::VoteRequest;
 use std::{sync::Arc, time::Duration};
 use sternpost_proto::internal as pb;
-use sternpost_storage::ReadHandle;
 use tokio::{
     sync::watch,
     time::{Instant, Sleep, sleep, timeout, timeout_at},
@@ -55,7 +56,7 @@ pub(crate) struct StartupCheck {
     pub(crate) peers: Peers,
     pub(crate) log: LogStore,
     pub(crate) permit: Arc<ConsensusPermit>,
-    pub(crate) reads: ReadHandle,
+    pub(crate) takeover: TakeoverCheck,
     pub(crate) leader_contact: Arc<LeaderContact>,
     pub(crate) election_timeout: Duration,
     pub(crate) stop: watch::Receiver<bool>,
@@ -109,8 +110,13 @@ impl StartupCheck {
         for voter in &voters {
             self.permit.set_ahead(voter.id, None);
         }
-        if voters.iter().all(|voter| voter.first.is_some()) {
+        let silent = voters.iter().filter(|voter| voter.first.is_none());
+        let silent: Vec<String> = silent.map(|voter| format!("{:x}", voter.id)).collect();
+        if silent.is_empty() {
             self.permit.settle();
+        } else {
+            let members = silent.join(",");
+            tracing::info!(members, "startup check: no response from some members");
         }
         self.raft.runtime_config().elect(true);
         Some(())
@@ -166,12 +172,12 @@ impl StartupCheck {
             self.permit.set_ahead(voter.id, None);
             return Some(());
         };
+        self.takeover.compare(answer.etcd_term).ok()?;
         let own = acknowledged::own(&self.log).await.ok()?;
         if let Some(acknowledged) = &answer.caller_acknowledged {
             let acknowledged = Acknowledged::from_message(acknowledged);
             self.permit.compare(own, acknowledged).ok()?;
         }
-        self.check_takeover(answer.etcd_term).ok()?;
         let first = voter.first.get_or_insert(VoterLog {
             vote: answer.vote,
             end: answer.last.as_ref().map(log_id_from_message),
@@ -179,25 +185,6 @@ impl StartupCheck {
         let end = first.end.filter(|end| Some(*end) > own.last);
         self.permit.set_ahead(voter.id, end);
         Some(())
-    }
-
-    /// Stops this member if its data was migrated from etcd, and etcd has served the cluster again
-    /// since the migration. In that case, this member's log and the other voter's log have diverged
-    /// after a common entry. They may contain different entries with the same term and index, which
-    /// raft can't tell apart.
-    fn check_takeover(&self, theirs: u64) -> Result<(), PeerError> {
-        let view = self.reads.view();
-        // Skip the check until the leader has confirmed the takeover. Before that, a lower term may
-        // only mean that this member is behind.
-        let own = view
-            .takeover_terms()
-            .filter(|_| view.digest_is_comparable());
-        match own {
-            Some(own) if own.last_term < theirs => {
-                Err(self.permit.refuse_takeover(own.last_term, theirs))
-            }
-            _ => Ok(()),
-        }
     }
 
     /// Records the newest vote that the other voters have reported, without sending it to anyone.

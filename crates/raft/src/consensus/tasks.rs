@@ -161,7 +161,7 @@ impl Tasks {
             peers: self.peers.clone(),
             log: self.context.log.clone(),
             permit: self.context.permit.clone(),
-            reads: self.context.reads.clone(),
+            takeover: self.context.takeover_check(),
             leader_contact: self.context.leader_contact.clone(),
             election_timeout: self.context.election_timeout,
             stop: self.stop.clone(),

@@ -216,6 +216,7 @@ fn setup(
         transport: options.transport.clone(),
         acknowledged: context.acknowledged.clone(),
         log: context.log.clone(),
+        takeover: context.takeover_check(),
     };
     Setup {
         engine: Engine {

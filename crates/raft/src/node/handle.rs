@@ -99,6 +99,7 @@ impl RaftNode {
             disks: context.disks.clone(),
             acknowledged: context.acknowledged.clone(),
             permit: context.permit.clone(),
+            takeover: context.takeover_check(),
         });
         let inner = Inner {
             context,

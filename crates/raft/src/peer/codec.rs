@@ -55,6 +55,7 @@ impl Convert<pb::AppendRequest> for AppendEntriesRequest<TypeConfig> {
             entries: self.entries.iter().map(entry_to_message).collect(),
             answer_may_wait: false,
             leader_holds: None,
+            etcd_term: 0,
         }
     }
 
@@ -129,7 +130,7 @@ impl Convert<pb::AppendResponse> for StreamAppendResult<TypeConfig> {
 }
 
 impl Convert<pb::VoteRequest> for VoteRequest<TypeConfig> {
-    /// The caller has to set `pre_vote` and the `addressee_*` fields.
+    /// The caller has to set `pre_vote`, `etcd_term` and the `addressee_*` fields.
     fn to_message(&self) -> pb::VoteRequest {
         pb::VoteRequest {
             vote: Some(vote_to_message(&self.vote)),
@@ -138,6 +139,7 @@ impl Convert<pb::VoteRequest> for VoteRequest<TypeConfig> {
             leadership_transfer: self.leadership_transfer,
             addressee_has_run: false,
             addressee_acknowledged: None,
+            etcd_term: 0,
         }
     }
 
@@ -155,6 +157,7 @@ impl Convert<pb::VoteResponse> for VoteResponse<TypeConfig> {
             vote: Some(vote_to_message(&self.vote)),
             granted: self.vote_granted,
             last: position(self.last_log_id.as_ref()),
+            etcd_term: 0,
         }
     }
 

@@ -10,6 +10,7 @@ use super::{
     permit::ConsensusPermit,
     propose::{Intake, Proposals},
     read_index::read_position,
+    takeover::TakeoverCheck,
     transport::{Incoming, PeerError},
 };
 use crate::{
@@ -32,7 +33,7 @@ use openraft::{
 };
 use std::{io, sync::Arc};
 use sternpost_proto::internal as pb;
-use sternpost_storage::{ReadHandle, ReadView, failpoint};
+use sternpost_storage::{ReadHandle, failpoint};
 use tokio::sync::{Notify, watch};
 
 /// Answers the calls of other members. Cheap to clone.
@@ -58,6 +59,7 @@ pub(crate) struct EndpointParts {
     pub(crate) disks: Disks,
     pub(crate) acknowledged: Arc<Acknowledgements>,
     pub(crate) permit: Arc<ConsensusPermit>,
+    pub(crate) takeover: TakeoverCheck,
 }
 
 impl EndpointParts {
@@ -164,6 +166,7 @@ impl Endpoint {
         let requests = requests.scan(0, move |term, request| {
             let request = request.and_then(|request| {
                 let vote = own_vote(request.vote.as_ref(), &caller)?;
+                parts.takeover.compare(request.etcd_term)?;
                 if vote.term != *term {
                     *term = vote.term;
                     parts.note(&caller, vote.term, None);
@@ -219,6 +222,7 @@ impl Endpoint {
     ) -> Result<pb::AppendResponse, PeerError> {
         self.admit_to_log(caller)?;
         let term = own_vote(request.vote.as_ref(), caller)?.term;
+        self.parts.takeover.compare(request.etcd_term)?;
         self.parts.note(caller, term, request.leader_holds.as_ref());
         self.parts.permit.given().await?;
         self.heartbeat.notify_waiters();
@@ -251,6 +255,7 @@ impl Endpoint {
     ) -> Result<pb::VoteResponse, PeerError> {
         self.admit_to_log(caller)?;
         let term = own_vote(request.vote.as_ref(), caller)?.term;
+        self.parts.takeover.compare(request.etcd_term)?;
         if request.addressee_has_run {
             self.check_data_loss(caller)?;
         }
@@ -279,7 +284,10 @@ impl Endpoint {
         } else {
             self.parts.raft.vote(request).await
         };
-        Ok(answer.map_err(fatal)?.to_message())
+        Ok(pb::VoteResponse {
+            etcd_term: self.parts.takeover.etcd_term(),
+            ..answer.map_err(fatal)?.to_message()
+        })
     }
 
     /// Stops this member if it has lost its data, because it could otherwise vote twice or cause
@@ -428,7 +436,7 @@ impl Endpoint {
             caller_acknowledged: acknowledged.map(Acknowledged::to_message),
             vote,
             last,
-            etcd_term: etcd_term(&view),
+            etcd_term: self.parts.takeover.etcd_term(),
         })
     }
 
@@ -446,9 +454,4 @@ impl Endpoint {
             last.as_ref().map(log_id_to_message),
         ))
     }
-}
-
-/// The etcd term up to which this member's data was migrated; 0 if the data did not come from etcd.
-fn etcd_term(view: &ReadView) -> u64 {
-    view.takeover_terms().map_or(0, |log| log.committed_term)
 }

@@ -12,7 +12,8 @@
 //! - `leader_contact`: when the leader last sent a message. `stuck`: members whose disk writes are
 //!   stalled. `lag`: how far a member may lag before it gets a snapshot.
 //! - `acknowledged`, `recording`: track what the other members have acknowledged. `permit`: whether
-//!   this member may take part in consensus after startup.
+//!   this member may take part in consensus after startup. `takeover`: whether its data is older
+//!   than etcd's.
 
 pub(crate) mod acknowledged;
 mod caller;
@@ -33,6 +34,7 @@ mod read_index;
 mod recording;
 mod service;
 mod stuck;
+mod takeover;
 mod transport;
 mod unanswered;
 
@@ -40,6 +42,7 @@ pub(crate) use self::{
     acknowledged::Acknowledgements, endpoint::EndpointParts, lag::LagRule,
     leader_contact::LeaderContact, network::Peers, permit::ConsensusPermit,
     read_index::read_position, recording::RecordingTransport, stuck::StuckMembers,
+    takeover::TakeoverCheck,
 };
 pub use self::{
     caller::{Caller, PROTOCOL_MAX, PROTOCOL_MIN},

@@ -109,7 +109,7 @@ impl ConsensusPermit {
 
     /// Stops this member, because its data is older than etcd's. The data was migrated from etcd's
     /// log at term `own`, but etcd later served the cluster again and reached term `theirs`.
-    pub(crate) fn refuse_takeover(&self, own: u64, theirs: u64) -> PeerError {
+    pub(super) fn refuse_takeover(&self, own: u64, theirs: u64) -> PeerError {
         self.phase.send_replace(Phase::Refused);
         let text = self.place.describe_takeover(own, theirs);
         self.faults.raise(&text);

@@ -86,8 +86,7 @@ fn append(previous: Option<pb::LogId>, index: u64) -> pb::AppendRequest {
             log_id: id(TERM, index),
             payload: Some(Payload::Blank(pb::Blank {})),
         }],
-        answer_may_wait: false,
-        leader_holds: None,
+        ..Default::default()
     }
 }
 
