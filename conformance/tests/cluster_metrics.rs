@@ -26,6 +26,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const PEER_PREFIX: &str = "etcd_network_";
 const ACTIVE_PEERS: &str = "etcd_network_active_peers{";
 const DISCONNECTS: &str = "etcd_network_disconnected_peers_total";
+const SEND_FAILURES: &str = "etcd_network_peer_sent_failures_total";
 const SENT: &str = "etcd_network_snapshot_send_success";
 const RECEIVED: &str = "etcd_network_snapshot_receive_success";
 
@@ -214,9 +215,10 @@ async fn pages(kind: Kind) -> [Page; 2] {
         families
     };
     let (leads, mut follows) = (about_others(leader), about_others(away));
-    // An etcd follower counts a disconnect when the leader reopens its connection, so ignore this
-    // metric.
+    // An etcd follower may count a disconnect and a failed message while its connections are being
+    // opened, so ignore these metrics. The leader has both.
     follows.remove(DISCONNECTS);
+    follows.remove(SEND_FAILURES);
     [leads, follows]
 }
 
