@@ -17,7 +17,7 @@ use crate::{
     peer::PeerServices,
     rpc::{ResponseBody, ResponseFuture, RpcServer, ready_response},
 };
-use axum::Router;
+use axum::{Router, response::IntoResponse as _};
 use bytes::Bytes;
 use futures_util::{FutureExt as _, future::Map};
 use http::{
@@ -97,19 +97,14 @@ impl ListenerService {
                 );
             }
         }
-        if let Some(router) = self.0.router.clone() {
-            return Box::pin(async move {
-                let Ok(response) = router.oneshot(request).await;
-                response.map(ResponseBody::Page)
-            });
-        }
-        let Some(pages) = self.0.pages.clone() else {
-            return ready_response(not_found());
-        };
-        let connection = connection.clone();
+        let (handlers, connection) = (self.0.clone(), connection.clone());
         Box::pin(async move {
             let (version, request) = (request.version(), request.map(axum::body::Body::new));
-            let mut answered = pages.answer(request, &connection).await;
+            let mut answered = match (&handlers.router, &handlers.pages) {
+                (Some(router), _) => router.clone().oneshot(request).await.into_response(),
+                (None, Some(pages)) => pages.answer(request, &connection).await,
+                (None, None) => not_found(),
+            };
             if version == Version::HTTP_2 {
                 answered.headers_mut().insert(DATE, date());
             }
@@ -139,9 +134,8 @@ fn date() -> HeaderValue {
     date.try_into().expect("a date is plain text")
 }
 
-fn not_found() -> Response<ResponseBody> {
-    let body = axum::body::Body::from("404 page not found\n");
-    let mut response = Response::new(ResponseBody::Page(body));
+fn not_found() -> Response<axum::body::Body> {
+    let mut response = Response::new("404 page not found\n".into());
     *response.status_mut() = StatusCode::NOT_FOUND;
     response
 }

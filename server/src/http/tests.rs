@@ -258,11 +258,17 @@ async fn a_page_over_http2_has_a_date() {
         is_encrypted: true,
         ..Default::default()
     };
-    let service = ListenerService::new(None, Some(fixture.pages.clone()));
-    let request = Request::get("/version").version(http::Version::HTTP_2);
-    let request = request.body(Body::empty()).unwrap();
-    let Ok(response) = service.for_connection(connection).call(request).await;
-    let date = response.headers()["date"].to_str().unwrap();
-    assert!(httpdate::parse_http_date(date).is_ok(), "{date}");
+    for service in [
+        ListenerService::new(None, Some(fixture.pages.clone())),
+        ListenerService::new(None, None),
+        ListenerService::router(axum::Router::new()),
+    ] {
+        let request = Request::get("/version").version(http::Version::HTTP_2);
+        let request = request.body(Body::empty()).unwrap();
+        let service = service.for_connection(connection.clone());
+        let Ok(response) = service.call(request).await;
+        let date = response.headers()["date"].to_str().unwrap();
+        assert!(httpdate::parse_http_date(date).is_ok(), "{date}");
+    }
     fixture.close().await;
 }
