@@ -7,7 +7,6 @@ use crate::options::Options;
 use crate::report::{Row, Section, compare};
 use crate::stats::{self, median};
 use std::fmt::Write as _;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use sternpost_conformance::target::{Kind, Plan, Target};
@@ -15,6 +14,7 @@ use sternpost_conformance::usage::Sampler;
 use sternpost_conformance::work::greedy::{LISTED, UNREAD_MIB, fill, huge_txn, small, unread};
 use sternpost_conformance::work::raw::{RawGrpcClient, framed};
 use sternpost_proto::etcdserverpb as pb;
+use tokio::task::JoinHandle;
 
 /// Requests of each kind per second. The rate does not depend on the responses.
 const RATE: u64 = 200;
@@ -60,12 +60,21 @@ impl Call {
 /// p50, p99 and maximum of each call, in milliseconds.
 type Window = [[f64; 3]; CALLS.len()];
 
-/// A future that stops background work and waits until it has ended.
-pub type StopWork = Pin<Box<dyn Future<Output = ()> + Send>>;
+/// Background work that has been started.
+pub struct Work {
+    /// Stops the work when it is dropped.
+    _guard: Box<dyn Send>,
+    /// Work that ends by itself. The window is extended until then, because a slow server would
+    /// otherwise do a part of it unobserved.
+    task: Option<JoinHandle<()>>,
+}
 
-/// Returns a future that stops the background work by dropping `work`.
-pub fn stop_on_drop(work: impl Send + 'static) -> StopWork {
-    Box::pin(async { drop(work) })
+/// Background work that goes on until `guard` is dropped.
+pub fn stop_on_drop(guard: impl Send + 'static) -> Work {
+    Work {
+        _guard: Box::new(guard),
+        task: None,
+    }
 }
 
 /// A window with the background work, and one without.
@@ -217,7 +226,7 @@ impl Table {
 pub async fn measure_pairs(
     target: &Target,
     options: &Options,
-    begin: impl AsyncFn() -> StopWork,
+    begin: impl AsyncFn() -> Work,
 ) -> Vec<Pair> {
     let window = Duration::from_secs(options.secs.unwrap_or(WINDOW_SECS));
     let rate = options.rate.unwrap_or(RATE);
@@ -226,12 +235,12 @@ pub async fn measure_pairs(
     for _ in 0..options.rounds.unwrap_or(ALTERNATIONS) {
         tokio::time::sleep(PAUSE).await;
         let _before = sampler.take_peak_mib();
-        let stop = begin().await;
-        let busy = measure_calls(target, rate, window).await;
+        let mut work = begin().await;
+        let busy = measure_calls(target, rate, window, work.task.take()).await;
         let rss_peak = sampler.take_peak_mib();
-        stop.await;
+        drop(work);
         tokio::time::sleep(PAUSE).await;
-        let quiet = measure_calls(target, rate, window).await;
+        let quiet = measure_calls(target, rate, window, None).await;
         pairs.push(Pair {
             busy,
             quiet,
@@ -242,7 +251,7 @@ pub async fn measure_pairs(
     pairs
 }
 
-async fn txn(target: &Target) -> StopWork {
+async fn txn(target: &Target) -> Work {
     let mut client = RawGrpcClient::connect(target.endpoint()).await;
     // Encode the request before the window starts, because encoding takes half a second of CPU
     // time.
@@ -250,15 +259,24 @@ async fn txn(target: &Target) -> StopWork {
     let call = tokio::spawn(async move {
         // Send it in the middle of the first second of the window.
         tokio::time::sleep(PAUSE + Duration::from_millis(500)).await;
-        client.call("Txn", request).await.expect("it is answered")
+        let sent = Instant::now();
+        client.call("Txn", request).await.expect("it is answered");
+        println!("the transaction took {:.2?}", sent.elapsed());
     });
-    Box::pin(async {
-        call.await.expect("it is answered");
-    })
+    Work {
+        task: Some(call),
+        ..stop_on_drop(())
+    }
 }
 
-/// Latencies of all kinds of calls at a fixed rate. Each kind has its own connections.
-async fn measure_calls(target: &Target, rate: u64, window: Duration) -> Window {
+/// Latencies of all kinds of calls at a fixed rate. Each kind has its own connections. The window
+/// lasts at least until `task` has ended.
+async fn measure_calls(
+    target: &Target,
+    rate: u64,
+    window: Duration,
+    task: Option<JoinHandle<()>>,
+) -> Window {
     let mut all = Vec::new();
     for call in CALLS {
         let connections = vec![target.client().await, target.client().await];
@@ -271,8 +289,12 @@ async fn measure_calls(target: &Target, rate: u64, window: Duration) -> Window {
     }
     // Wait, so that the window doesn't include the time it takes to connect.
     tokio::time::sleep(PAUSE).await;
-    let (from, to) = (Instant::now(), Instant::now() + window);
+    let from = Instant::now();
     tokio::time::sleep(window).await;
+    if let Some(task) = task {
+        task.await.expect("the background work succeeds");
+    }
+    let to = Instant::now();
     let mut figures = Window::default();
     for (calls, figures) in all.into_iter().zip(&mut figures) {
         let mut latencies = calls.window(from, to).await;
