@@ -22,6 +22,7 @@ use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::usage::{self, Sampler};
 use sternpost_proto::etcdserverpb as pb;
 use tokio::task::JoinSet;
+use tonic::Code;
 
 /// The number of objects. Their average size is 3.6 kB.
 const OBJECTS: u64 = 5_500_000;
@@ -194,6 +195,11 @@ async fn compact(mut client: Client, every: Duration) {
             physical: false,
         };
         tokio::time::sleep(every).await;
-        client.kv.compact(request).await.expect("it compacts");
+        // etcd rejects requests while it is far behind with applying.
+        while let Err(status) = client.kv.compact(request).await {
+            assert_eq!(status.code(), Code::ResourceExhausted, "{status}");
+            println!("the compaction is repeated: {}", status.message());
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
     }
 }
