@@ -74,17 +74,14 @@ pub async fn section(options: &Options) -> Section {
                 side.follower_mib
             );
         }
-        // The summary shows only catch-up by snapshot, which both servers use with default flags.
-        if mode == "snapshot" {
-            rows.push(Row {
-                name: "catch-up",
-                load: "Puts while a follower receives 200,000 missed ones".to_owned(),
-                throughput: compare(etcd.took_secs, ours.took_secs, " s until it has them"),
-                p99: compare(etcd.p99_ms, ours.p99_ms, " ms"),
-                memory: compare(etcd.follower_mib, ours.follower_mib, " MiB"),
-                ..Row::default()
-            });
-        }
+        rows.push(Row {
+            name: "catch-up",
+            load: format!("Puts while a follower receives 200,000 missed ones by {mode}"),
+            throughput: compare(etcd.took_secs, ours.took_secs, " s until it has them"),
+            p99: compare(etcd.p99_ms, ours.p99_ms, " ms"),
+            memory: compare(etcd.follower_mib, ours.follower_mib, " MiB"),
+            ..Row::default()
+        });
         let name = |what: &str| format!("catch-up by {mode}: {what}");
         checks.push(Check::ratio(
             &name("p99"),

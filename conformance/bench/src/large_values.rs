@@ -43,7 +43,7 @@ pub struct Size {
 pub const SIZES: [Size; 3] = [
     Size {
         name: "values-1k",
-        title: "Large values: 1 KiB, for comparison",
+        title: "Large values: 1 KiB",
         bytes: 1 << 10,
         steady: 2,
     },
@@ -126,12 +126,7 @@ impl Size {
         Section {
             title: self.title.to_owned(),
             text,
-            // The 1 KiB values are measured only for comparison, so they get no row in the summary.
-            rows: if self.name == SIZES[0].name {
-                Vec::new()
-            } else {
-                vec![self.row(&etcd, &ours)]
-            },
+            rows: vec![self.row(&etcd, &ours)],
             checks: self.checks(&etcd, &ours),
         }
     }
@@ -142,10 +137,17 @@ impl Size {
         let name = self.title.trim_start_matches("Large values: ");
         Row {
             name: self.name,
-            load: format!("Values of {name}, {LOADERS} clients; p99 of small puts meanwhile"),
+            load: format!(
+                "Values of {name}, {LOADERS} clients; p99 of small puts meanwhile, and at {} MiB/s",
+                self.steady
+            ),
             cpu: both(|round| round.cpu_ms_per_mib, " ms/MiB"),
             throughput: both(|round| round.mib_per_sec, " MiB/s"),
-            p99: both(|round| round.small[FULL][0].p99, " ms"),
+            p99: [
+                both(|round| round.small[FULL][0].p99, " ms"),
+                both(|round| round.small[STEADY][0].p99, " ms"),
+            ]
+            .join("; "),
             memory: both(|round| round.rss_peak, " MiB"),
         }
     }
