@@ -166,7 +166,7 @@ impl Endpoint {
         let requests = requests.scan(0, move |term, request| {
             let request = request.and_then(|request| {
                 let vote = own_vote(request.vote.as_ref(), &caller)?;
-                parts.takeover.compare(request.etcd_term)?;
+                parts.takeover.admit_leader(request.etcd_term)?;
                 if vote.term != *term {
                     *term = vote.term;
                     parts.note(&caller, vote.term, None);
@@ -222,7 +222,7 @@ impl Endpoint {
     ) -> Result<pb::AppendResponse, PeerError> {
         self.admit_to_log(caller)?;
         let term = own_vote(request.vote.as_ref(), caller)?.term;
-        self.parts.takeover.compare(request.etcd_term)?;
+        self.parts.takeover.admit_leader(request.etcd_term)?;
         self.parts.note(caller, term, request.leader_holds.as_ref());
         self.parts.permit.given().await?;
         self.heartbeat.notify_waiters();

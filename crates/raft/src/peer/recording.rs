@@ -150,7 +150,7 @@ impl PeerChannel for RecordingChannel {
         // All requests of a stream come from the same leader.
         let term = Arc::new(AtomicU64::new(0));
         let sent = term.clone();
-        let mut etcd_term = self.takeover.etcd_term();
+        let mut etcd_term = self.takeover.confirmed_term();
         let requests = requests.map(move |mut request| {
             sent.store(term_of(request.vote.as_ref()), Ordering::Relaxed);
             request.etcd_term = std::mem::take(&mut etcd_term);
@@ -169,7 +169,7 @@ impl PeerChannel for RecordingChannel {
             let (term, named) = (term_of(request.vote.as_ref()), request.previous);
             let holds = durable(&self.log).await;
             request.leader_holds = holds.as_ref().map(log_id_to_message);
-            request.etcd_term = self.takeover.etcd_term();
+            request.etcd_term = self.takeover.confirmed_term();
             let answer = self.channel.append_one(request).await?;
             self.record.on_heartbeat(term, named.as_ref(), answer)
         })

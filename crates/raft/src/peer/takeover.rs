@@ -25,23 +25,36 @@ impl TakeoverCheck {
         terms.map_or(0, |log| log.committed_term)
     }
 
+    /// Like [`Self::etcd_term`], but 0 until the leader has confirmed the takeover. Before that, a
+    /// term that is lower than another member's may only mean that this member is behind.
+    pub(super) fn confirmed_term(&self) -> u64 {
+        let view = self.reads.view();
+        let terms = view.takeover_terms();
+        let confirmed = terms.filter(|_| view.digest_is_comparable());
+        confirmed.map_or(0, |log| log.last_term)
+    }
+
     /// Stops this member if another member's etcd term, `theirs`, shows that its own takeover is
     /// outdated.
     pub(crate) fn compare(&self, theirs: u64) -> Result<(), PeerError> {
-        if theirs == 0 {
-            return Ok(());
-        }
-        let view = self.reads.view();
-        // Skip the check until the leader has confirmed the takeover. Before that, a lower term may
-        // only mean that this member is behind.
-        let own = view
-            .takeover_terms()
-            .filter(|_| view.digest_is_comparable());
-        match own {
-            Some(own) if own.last_term < theirs => {
-                Err(self.permit.refuse_takeover(own.last_term, theirs))
-            }
+        match self.confirmed_term() {
+            own if own > 0 && own < theirs => Err(self.permit.refuse_takeover(own, theirs)),
             _ => Ok(()),
         }
+    }
+
+    /// Like [`Self::compare`], for a leader's confirmed term. Also refuses a leader whose takeover
+    /// is outdated: a leader resumes after a restart without asking for votes.
+    pub(super) fn admit_leader(&self, confirmed: u64) -> Result<(), PeerError> {
+        if confirmed == 0 {
+            return Ok(());
+        }
+        let own = self.etcd_term();
+        if confirmed < own {
+            return Err(PeerError::Refused(format!(
+                "the caller's data was taken over from etcd in term {confirmed}, but etcd has since reached term {own}"
+            )));
+        }
+        self.compare(confirmed)
     }
 }
