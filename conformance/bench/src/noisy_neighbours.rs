@@ -64,8 +64,8 @@ type Window = [[f64; 3]; CALLS.len()];
 pub struct Work {
     /// Stops the work when it is dropped.
     _guard: Box<dyn Send>,
-    /// Work that ends by itself. The window is extended until then, because a slow server would
-    /// otherwise do a part of it unobserved.
+    /// The task that runs a finite job. The measurement lasts until this task has finished, so that
+    /// it covers the whole job even on a slow server.
     task: Option<JoinHandle<()>>,
 }
 
