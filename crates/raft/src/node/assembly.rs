@@ -216,7 +216,6 @@ fn setup(
         transport: options.transport.clone(),
         acknowledged: context.acknowledged.clone(),
         log: context.log.clone(),
-        takeover: context.takeover_check(),
     };
     Setup {
         engine: Engine {
@@ -230,6 +229,7 @@ fn setup(
             reads: context.reads.clone(),
             observer: Arc::new(context.faults.clone()),
             stuck: context.stuck.clone(),
+            takeover: context.takeover_check(),
             lag,
         },
         inboxes,

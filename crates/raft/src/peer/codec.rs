@@ -55,6 +55,7 @@ impl Convert<pb::AppendRequest> for AppendEntriesRequest<TypeConfig> {
             entries: self.entries.iter().map(entry_to_message).collect(),
             answer_may_wait: false,
             leader_holds: None,
+            confirmed_etcd_term: 0,
             etcd_term: 0,
         }
     }

@@ -10,7 +10,7 @@ use super::{
     permit::ConsensusPermit,
     propose::{Intake, Proposals},
     read_index::read_position,
-    takeover::TakeoverCheck,
+    takeover::{self, TakeoverCheck},
     transport::{Incoming, PeerError},
 };
 use crate::{
@@ -166,7 +166,7 @@ impl Endpoint {
         let requests = requests.scan(0, move |term, request| {
             let request = request.and_then(|request| {
                 let vote = own_vote(request.vote.as_ref(), &caller)?;
-                parts.takeover.admit_leader(request.etcd_term)?;
+                parts.takeover.admit_leader(&request)?;
                 if vote.term != *term {
                     *term = vote.term;
                     parts.note(&caller, vote.term, None);
@@ -222,7 +222,7 @@ impl Endpoint {
     ) -> Result<pb::AppendResponse, PeerError> {
         self.admit_to_log(caller)?;
         let term = own_vote(request.vote.as_ref(), caller)?.term;
-        self.parts.takeover.admit_leader(request.etcd_term)?;
+        self.parts.takeover.admit_leader(&request)?;
         self.parts.note(caller, term, request.leader_holds.as_ref());
         self.parts.permit.given().await?;
         self.heartbeat.notify_waiters();
@@ -436,7 +436,7 @@ impl Endpoint {
             caller_acknowledged: acknowledged.map(Acknowledged::to_message),
             vote,
             last,
-            etcd_term: self.parts.takeover.etcd_term(),
+            etcd_term: takeover::etcd_term(&view),
         })
     }
 

@@ -8,6 +8,7 @@ use super::{
     codec::{Convert, transfer_from_message},
     lag::{Lag, LagRule},
     stuck::StuckMembers,
+    takeover::TakeoverCheck,
     transport::{Incoming, PeerChannel, PeerError, Purpose, Route, Transport},
     unanswered::Unanswered,
 };
@@ -62,6 +63,7 @@ pub(crate) struct Peers {
     pub(crate) reads: ReadHandle,
     pub(crate) observer: Arc<dyn Observer>,
     pub(crate) stuck: Arc<StuckMembers>,
+    pub(crate) takeover: TakeoverCheck,
     /// How far members may lag behind.
     pub(crate) lag: LagRule,
 }
@@ -226,12 +228,17 @@ impl Peer {
         pre_vote: bool,
         option: &RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, Failure> {
+        let takeover = &self.peers.takeover;
         let message = pb::VoteRequest {
             pre_vote,
+            etcd_term: takeover.etcd_term(),
             addressee_has_run: self.has_run(),
             ..request.to_message()
         };
-        let call = self.channel.vote(message);
+        let call = async {
+            let answer = self.channel.vote(message).await?;
+            takeover.compare(answer.etcd_term).map(|()| answer)
+        };
         let answer = self.within(option.soft_ttl(), RPCTypes::Vote, call).await?;
         self.read(answer)
     }
@@ -243,13 +250,18 @@ impl Peer {
     {
         let unanswered = Unanswered::default();
         let sent = unanswered.clone();
+        let mut takeover = Some(self.peers.takeover.clone());
         let requests = input.map(move |request| {
             let answer_may_wait = sent.note(&request);
             failpoint!("raftBeforeLeaderSend");
-            pb::AppendRequest {
+            let mut message = pb::AppendRequest {
                 answer_may_wait,
                 ..request.to_message()
+            };
+            if let Some(takeover) = takeover.take() {
+                takeover.name_terms(&mut message);
             }
+            message
         });
         let call = self.channel.append(Box::pin(requests));
         let opened = self
@@ -350,7 +362,9 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let last = request.entries.last().map(|entry| entry.log_id);
         let last = last.or(request.prev_log_id);
         failpoint!("raftBeforeLeaderSend");
-        let call = self.channel.append_one(request.to_message());
+        let mut message = request.to_message();
+        self.peers.takeover.name_terms(&mut message);
+        let call = self.channel.append_one(message);
         let answer = self
             .within(option.soft_ttl(), RPCTypes::AppendEntries, call)
             .await?;

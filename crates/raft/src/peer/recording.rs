@@ -6,12 +6,9 @@
 //! once, without a pause. openraft pauses only after an error, so this transport converts the
 //! refusal to an error. Each heartbeat names the last entry that the member acknowledged. No more
 //! entries are sent until the member accepts such a heartbeat.
-//!
-//! Requests also carry this member's etcd term, for the addressee's [`TakeoverCheck`].
 
 use super::{
     acknowledged::{Acknowledgements, durable},
-    takeover::TakeoverCheck,
     transport::{Call, Incoming, PeerChannel, PeerError, Route, Transport},
 };
 use crate::{
@@ -40,7 +37,6 @@ pub(crate) struct RecordingTransport {
     pub(crate) acknowledged: Arc<Acknowledgements>,
     /// This member's log.
     pub(crate) log: LogStore,
-    pub(crate) takeover: TakeoverCheck,
 }
 
 impl Transport for RecordingTransport {
@@ -53,7 +49,6 @@ impl Transport for RecordingTransport {
             channel: self.transport.channel(route),
             record,
             log: self.log.clone(),
-            takeover: self.takeover.clone(),
         })
     }
 }
@@ -128,7 +123,6 @@ struct RecordingChannel {
     channel: Arc<dyn PeerChannel>,
     record: Record,
     log: LogStore,
-    takeover: TakeoverCheck,
 }
 
 fn term_of(vote: Option<&pb::Vote>) -> u64 {
@@ -150,11 +144,8 @@ impl PeerChannel for RecordingChannel {
         // All requests of a stream come from the same leader.
         let term = Arc::new(AtomicU64::new(0));
         let sent = term.clone();
-        let mut etcd_term = self.takeover.confirmed_term();
-        let requests = requests.map(move |mut request| {
+        let requests = requests.inspect(move |request| {
             sent.store(term_of(request.vote.as_ref()), Ordering::Relaxed);
-            request.etcd_term = std::mem::take(&mut etcd_term);
-            request
         });
         Box::pin(async move {
             let answers = self.channel.append(requests.boxed()).await?;
@@ -169,7 +160,6 @@ impl PeerChannel for RecordingChannel {
             let (term, named) = (term_of(request.vote.as_ref()), request.previous);
             let holds = durable(&self.log).await;
             request.leader_holds = holds.as_ref().map(log_id_to_message);
-            request.etcd_term = self.takeover.confirmed_term();
             let answer = self.channel.append_one(request).await?;
             self.record.on_heartbeat(term, named.as_ref(), answer)
         })
@@ -182,12 +172,10 @@ impl PeerChannel for RecordingChannel {
         } = &self.record;
         let known = acknowledged.of(*member);
         request.addressee_acknowledged = known.map(Acknowledged::to_message);
-        request.etcd_term = self.takeover.etcd_term();
         let (term, is_real) = (term_of(request.vote.as_ref()), !request.pre_vote);
         let call = self.channel.vote(request);
         Box::pin(async move {
             let answer = call.await?;
-            self.takeover.compare(answer.etcd_term)?;
             if answer.granted && is_real {
                 self.record.note(term, None);
             }

@@ -9,7 +9,8 @@
 
 use super::{permit::ConsensusPermit, transport::PeerError};
 use std::sync::Arc;
-use sternpost_storage::ReadHandle;
+use sternpost_proto::internal as pb;
+use sternpost_storage::{ReadHandle, ReadView};
 
 /// Compares this member's takeover with those of other members. Cheap to clone.
 #[derive(Clone)]
@@ -18,43 +19,57 @@ pub(crate) struct TakeoverCheck {
     pub(crate) permit: Arc<ConsensusPermit>,
 }
 
+/// The etcd term up to which this data was migrated; 0 if it did not come from etcd.
+pub(super) fn etcd_term(view: &ReadView) -> u64 {
+    view.takeover_terms().map_or(0, |log| log.committed_term)
+}
+
+/// Like [`etcd_term`], but 0 until the leader has confirmed the takeover. Before that, a term that is
+/// lower than another member's may only mean that this member is behind.
+fn confirmed_term(view: &ReadView) -> u64 {
+    match view.digest_is_comparable() {
+        true => etcd_term(view),
+        false => 0,
+    }
+}
+
 impl TakeoverCheck {
-    /// The etcd term up to which this member's data was migrated; 0 if it did not come from etcd.
+    /// This member's [`etcd_term`].
     pub(super) fn etcd_term(&self) -> u64 {
-        let terms = self.reads.view().takeover_terms();
-        terms.map_or(0, |log| log.committed_term)
+        etcd_term(&self.reads.view())
     }
 
-    /// Like [`Self::etcd_term`], but 0 until the leader has confirmed the takeover. Before that, a
-    /// term that is lower than another member's may only mean that this member is behind.
-    pub(super) fn confirmed_term(&self) -> u64 {
+    /// Adds this leader's terms to a request, for the follower's [`Self::admit_leader`].
+    pub(super) fn name_terms(&self, request: &mut pb::AppendRequest) {
         let view = self.reads.view();
-        let terms = view.takeover_terms();
-        let confirmed = terms.filter(|_| view.digest_is_comparable());
-        confirmed.map_or(0, |log| log.last_term)
+        request.etcd_term = etcd_term(&view);
+        request.confirmed_etcd_term = confirmed_term(&view);
     }
 
     /// Stops this member if another member's etcd term, `theirs`, shows that its own takeover is
     /// outdated.
     pub(crate) fn compare(&self, theirs: u64) -> Result<(), PeerError> {
-        match self.confirmed_term() {
+        match confirmed_term(&self.reads.view()) {
             own if own > 0 && own < theirs => Err(self.permit.refuse_takeover(own, theirs)),
             _ => Ok(()),
         }
     }
 
-    /// Like [`Self::compare`], for a leader's confirmed term. Also refuses a leader whose takeover
-    /// is outdated: a leader resumes after a restart without asking for votes.
-    pub(super) fn admit_leader(&self, confirmed: u64) -> Result<(), PeerError> {
-        if confirmed == 0 {
+    /// Like [`Self::compare`], for a leader's request. Also refuses a leader whose takeover is
+    /// outdated: a leader resumes after a restart without asking for votes.
+    pub(super) fn admit_leader(&self, request: &pb::AppendRequest) -> Result<(), PeerError> {
+        let confirmed = request.confirmed_etcd_term;
+        // A leader that runs an earlier version names only its confirmed term.
+        let theirs = request.etcd_term.max(confirmed);
+        if theirs == 0 {
             return Ok(());
         }
         let own = self.etcd_term();
-        if confirmed < own {
+        if confirmed > 0 && confirmed < own {
             return Err(PeerError::Refused(format!(
                 "the caller's data was taken over from etcd in term {confirmed}, but etcd has since reached term {own}"
             )));
         }
-        self.compare(confirmed)
+        self.compare(theirs)
     }
 }

@@ -113,7 +113,7 @@ pub async fn until(condition: impl Fn() -> bool) {
     }
 }
 
-fn command(verb: Verb) -> Command {
+pub fn command(verb: Verb) -> Command {
     static NEXT_COMMAND_ID: AtomicU64 = AtomicU64::new(1);
     Command {
         header: Some(CommandHeader {
