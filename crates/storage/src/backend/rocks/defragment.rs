@@ -9,7 +9,9 @@
 
 use super::{Database, fault};
 use crate::{error::Fault, schema::Family};
-use rocksdb::{BottommostLevelCompaction, CompactOptions, properties};
+use librocksdb_sys as ffi;
+use rocksdb::{AsColumnFamilyRef as _, AsRawPtr as _, BottommostLevelCompaction, properties};
+use std::ptr::null;
 
 /// `cur` is rewritten if at least 1/N of its bytes are in files that overlap older files, where N
 /// is this constant. After automatic compactions, that share is about 1/10.
@@ -17,9 +19,11 @@ const REPLACED_BYTES_DIVISOR: u64 = 4;
 /// `cur` is also rewritten if at least 1/N of its rows are tombstones, where N is this constant.
 const TOMBSTONE_DIVISOR: u64 = 64;
 
-/// A store with at most this many bytes in files is defragmented without a rate limit. The disk is
-/// then busy for a second or two, and scripts wait no longer than for etcd.
+/// A store with at most this many bytes in files is defragmented without a rate limit, and on
+/// several threads. The disk is then busy for a second or two, and scripts wait no longer than for
+/// etcd.
 const UNTHROTTLED_BYTES_MAX: u64 = 512 << 20;
+const UNTHROTTLED_THREADS: i32 = 2;
 
 /// The number of rows in the files of a family.
 struct RowCounts {
@@ -32,31 +36,33 @@ impl Database {
     pub(super) fn defragment(&self) -> Result<(), Fault> {
         let bytes = self.sum(&Family::ALL, properties::LIVE_SST_FILES_SIZE)? + self.blobs()?.0;
         match bytes <= UNTHROTTLED_BYTES_MAX {
-            true => self.disk_rate.lifted(|| self.remove_garbage()),
-            false => self.remove_garbage(),
+            true => self
+                .disk_rate
+                .lifted(|| self.remove_garbage(UNTHROTTLED_THREADS)),
+            false => self.remove_garbage(1),
         }
     }
 
-    fn remove_garbage(&self) -> Result<(), Fault> {
+    fn remove_garbage(&self, threads: i32) -> Result<(), Fault> {
         self.reporting_errors(|| {
             if self.cur_needs_rewrite()? {
-                self.rewrite(Family::Cur);
+                self.rewrite(Family::Cur, threads);
             }
             let (blobs, dead_blobs) = self.blobs()?;
             if dead_blobs > 0 || blobs > 0 && self.row_counts(Family::Log)?.tombstones > 0 {
-                self.rewrite_large_values()?;
+                self.rewrite_large_values(threads)?;
             } else {
-                self.drop_tombstones(Family::Log)?;
+                self.drop_tombstones(Family::Log, threads)?;
             }
-            self.drop_tombstones(Family::Ver)?;
-            self.rewrite(Family::Meta);
+            self.drop_tombstones(Family::Ver, threads)?;
+            self.rewrite(Family::Meta, threads);
             Ok(())
         })
     }
 
     /// Rewrites `log`, including the blob files that hold its large values.
     pub(super) fn reclaim_large_values(&self) -> Result<(), Fault> {
-        self.reporting_errors(|| self.rewrite_large_values())
+        self.reporting_errors(|| self.rewrite_large_values(1))
     }
 
     /// Runs `compact`, and fails if RocksDB has counted a background error in the meantime. This
@@ -88,20 +94,20 @@ impl Database {
 
     /// Drops tombstones by merging the newer files with the bottommost files that they overlap.
     /// Meant for families whose rows are never overwritten.
-    fn drop_tombstones(&self, family: Family) -> Result<(), Fault> {
-        self.compact(family, BottommostLevelCompaction::Skip);
+    fn drop_tombstones(&self, family: Family, threads: i32) -> Result<(), Fault> {
+        self.compact(family, BottommostLevelCompaction::Skip, threads);
         // Tombstones remain if a snapshot pinned them during an earlier compaction, or if a file
         // was moved down a level without being rewritten.
         if self.row_counts(family)?.tombstones > 0 {
-            self.rewrite(family);
+            self.rewrite(family, threads);
         }
         Ok(())
     }
 
     /// Copies the live large values to new files, so that files with garbage can be deleted.
-    fn rewrite_large_values(&self) -> Result<(), Fault> {
+    fn rewrite_large_values(&self, threads: i32) -> Result<(), Fault> {
         self.set_blob_collection("true")?;
-        self.rewrite(Family::Log);
+        self.rewrite(Family::Log, threads);
         // Turn blob garbage collection off again. Otherwise every compaction would copy all the
         // large values that it comes across.
         self.set_blob_collection("false")
@@ -118,18 +124,25 @@ impl Database {
     }
 
     /// Rewrites all files of a family.
-    fn rewrite(&self, family: Family) {
-        self.compact(family, BottommostLevelCompaction::ForceOptimized);
+    fn rewrite(&self, family: Family, threads: i32) {
+        self.compact(family, BottommostLevelCompaction::ForceOptimized, threads);
     }
 
-    fn compact(&self, family: Family, bottommost: BottommostLevelCompaction) {
-        let mut options = CompactOptions::default();
-        options.set_bottommost_level_compaction(bottommost);
-        // Automatic compactions continue meanwhile.
-        options.set_exclusive_manual_compaction(false);
-        let (from, to) = (None::<&[u8]>, None::<&[u8]>);
-        self.db
-            .compact_range_cf_opt(self.family(family), from, to, &options);
+    /// Compacts a whole family. The `rocksdb` crate has no method for the number of threads.
+    fn compact(&self, family: Family, bottommost: BottommostLevelCompaction, threads: i32) {
+        let family = self.family(family).inner();
+        // SAFETY: `self` keeps the database and the family open, and the options are freed after
+        // their last use. Null keys stand for an unbounded range.
+        unsafe {
+            let options = ffi::rocksdb_compactoptions_create();
+            ffi::rocksdb_compactoptions_set_bottommost_level_compaction(options, bottommost as u8);
+            // Automatic compactions continue meanwhile.
+            ffi::rocksdb_compactoptions_set_exclusive_manual_compaction(options, 0);
+            ffi::rocksdb_compactoptions_set_max_subcompactions(options, threads);
+            let db = self.db.as_raw_ptr();
+            ffi::rocksdb_compact_range_cf_opt(db, family, options, null(), 0, null(), 0);
+            ffi::rocksdb_compactoptions_destroy(options);
+        }
     }
 
     /// Reads the row counts from the properties of all table files. RocksDB's numeric properties
