@@ -1,6 +1,7 @@
 //! Loads a store with puts from many concurrent clients.
 
 use crate::stats::Latencies;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -62,20 +63,20 @@ struct SharedProgress {
     gap_micros: AtomicU64,
 }
 
-/// Puts each key once.
+/// Puts each of these keys once.
 ///
 /// # Panics
 /// When a put fails.
-pub async fn fill(target: &Target, content: Content, keys: u64) -> LoadResult {
+pub async fn fill(target: &Target, content: Content, keys: Range<u64>) -> LoadResult {
     let load = Load {
         content,
-        first: 0,
-        puts: keys,
-        keys,
+        first: keys.start,
+        puts: keys.end - keys.start,
+        keys: keys.end,
         clients: CLIENTS,
     };
     let loaded = run(target, load).await;
-    assert_eq!(loaded.accepted, keys, "the quota is large enough");
+    assert_eq!(loaded.accepted, load.puts, "the quota is large enough");
     loaded
 }
 

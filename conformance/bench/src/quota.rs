@@ -8,8 +8,7 @@ use std::fmt::Write as _;
 use sternpost_conformance::target::{Kind, Plan};
 use sternpost_conformance::work::content::{Content, Kind as Values};
 
-const QUOTA_MIB: u64 = 128;
-const CLIENTS: usize = 100;
+const QUOTA_MIB: u64 = 64;
 /// Sternpost is sent at most this many times as many puts as etcd accepted.
 const FILL_FACTOR_MAX: u64 = 2;
 
@@ -66,7 +65,9 @@ pub async fn section(options: &Options) -> Section {
         if rows.is_empty() {
             rows.push(Row {
                 name: "quota",
-                load: "New keys with 256 bytes each until a quota of 128 MiB is used up".to_owned(),
+                load: format!(
+                    "New keys with 256 bytes each until a quota of {quota_mib} MiB is used up"
+                ),
                 throughput: compare(theirs, accepted, " puts"),
                 ..Row::default()
             });
@@ -101,7 +102,7 @@ async fn fill(
         first: 0,
         puts,
         keys: keys.unwrap_or(u64::MAX),
-        clients: CLIENTS,
+        clients: load::CLIENTS,
     };
     let loaded = load::run(&target, load).await;
     let mut client = target.client().await;

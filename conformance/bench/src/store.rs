@@ -16,6 +16,9 @@ use sternpost_conformance::work::content::{Content, Kind as Values};
 use sternpost_proto::etcdserverpb as pb;
 
 const VALUE_BYTES: usize = 256;
+/// Only the puts of the last keys are measured. Earlier keys are written in transactions, which is
+/// seven times as fast.
+const MEASURED_PUTS_MAX: u64 = 1_000_000;
 /// Number of keys in a page.
 const PAGE: i64 = 500;
 /// Number of pages to request from a slow server, and from a fast one.
@@ -53,7 +56,7 @@ pub const STORES: [Store; 3] = [
     },
     Store {
         name: "load-10m",
-        title: "Ten million keys, random values",
+        title: "The last million of ten million keys, random values",
         keys: 10_000_000,
         values: Values::Random,
         reference: false,
@@ -181,7 +184,12 @@ impl Store {
 
 async fn measure(kind: Kind, content: Content, keys: u64) -> Figures {
     let mut target = Plan::new(kind).flag(load::QUOTA_FLAG).start();
-    let mut loaded = load::fill(&target, content, keys).await;
+    let prepared = keys.saturating_sub(MEASURED_PUTS_MAX);
+    if prepared > 0 {
+        load::prepare(&target, content, prepared, prepared).await;
+        load::settle(&target).await;
+    }
+    let mut loaded = load::fill(&target, content, prepared..keys).await;
     let mut figures = of_load(&mut loaded);
     figures.rss_peak = usage::rss_peak_mib(target.pid());
     load::settle(&target).await;
