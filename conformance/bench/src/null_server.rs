@@ -21,10 +21,12 @@ use std::io::{self, BufRead as _, BufReader};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
+use std::pin::pin;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread;
+use sternpost_executor::Executor;
 use sternpost_proto::etcdserverpb as pb;
 use tokio::sync::{broadcast, mpsc as tasks, oneshot};
 
@@ -142,14 +144,19 @@ async fn connection(socket: TcpStream, shared: Arc<Shared>) -> Result<(), h2::Er
     let (reader, writer) = socket.expect("a new socket is valid").into_split();
     let socket = tokio::io::join(WithoutProbe::new(reader), writer);
     let mut connection = builder.handshake::<_, Bytes>(socket).await?;
-    while let Some(accepted) = connection.accept().await {
-        let (request, response) = accepted?;
-        let shared = shared.clone();
-        tokio::spawn(async move {
-            let _ = answer(request, response, shared).await;
-        });
-    }
-    Ok(())
+    let executor = Executor::default();
+    let streams = executor.spawner();
+    let accepting = pin!(async {
+        while let Some(accepted) = connection.accept().await {
+            let (request, response) = accepted?;
+            let shared = shared.clone();
+            streams.spawn(async move {
+                let _ = answer(request, response, shared).await;
+            });
+        }
+        Ok(())
+    });
+    executor.run(accepting).await
 }
 
 /// Sends one response per message on a keep-alive stream, and a single response for other methods.

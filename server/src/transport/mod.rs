@@ -3,7 +3,8 @@
 //!
 //! Each listener has an accept thread, which hands every new connection to the RPC thread with the
 //! fewest connections. There is one RPC thread per core, each with a single-threaded Tokio runtime,
-//! so a request normally stays on one core.
+//! so a request normally stays on one core. A connection and its streams share one task
+//! (`connection`).
 //!
 //! These layers sit between a socket and the HTTP library:
 //!
@@ -18,6 +19,7 @@
 
 mod accept;
 mod authority;
+mod connection;
 mod filter;
 mod frame;
 #[cfg(test)]
