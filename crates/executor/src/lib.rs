@@ -42,7 +42,7 @@ impl Spawner {
 /// Runs one connection and its streams. Dropping it drops the streams.
 pub struct Executor {
     queue: Arc<Queue>,
-    connection: Member,
+    connection: Schedule,
     /// Slots are reused, and so are their wakers.
     slots: Vec<Slot>,
     free_slots: Vec<usize>,
@@ -51,12 +51,12 @@ pub struct Executor {
 }
 
 struct Slot {
-    member: Member,
+    schedule: Schedule,
     stream: Option<Stream>,
 }
 
 /// The scheduling state of a future.
-struct Member {
+struct Schedule {
     signal: Arc<Signal>,
     /// Raises `signal`.
     waker: Waker,
@@ -64,7 +64,7 @@ struct Member {
     polls: (u64, u8),
 }
 
-impl Member {
+impl Schedule {
     fn new(queue: &Arc<Queue>, place: Place) -> Self {
         let signal = Arc::new(Signal::new(queue, place));
         Self {
@@ -94,7 +94,7 @@ impl Default for Executor {
     fn default() -> Self {
         let queue = Arc::<Queue>::default();
         Self {
-            connection: Member::new(&queue, Place::Connection),
+            connection: Schedule::new(&queue, Place::Connection),
             queue,
             slots: Vec::new(),
             free_slots: Vec::new(),
@@ -133,7 +133,7 @@ impl Executor {
                     let cx = self.connection.begin_poll(self.turn);
                     cx.map(|mut cx| connection.as_mut().poll(&mut cx))
                 }
-                Place::Slot(slot) => self.poll_stream(slot).map(|()| Poll::Pending),
+                Place::Slot(slot) => self.poll_stream(slot).then_some(Poll::Pending),
             };
             match polled {
                 Some(Poll::Ready(output)) => return Poll::Ready(output),
@@ -155,31 +155,33 @@ impl Executor {
         let index = self.free_slots.pop().unwrap_or(self.slots.len());
         if index == self.slots.len() {
             self.slots.push(Slot {
-                member: Member::new(&self.queue, Place::Slot(index)),
+                schedule: Schedule::new(&self.queue, Place::Slot(index)),
                 stream: None,
             });
         }
         let slot = &mut self.slots[index];
         slot.stream = Some(stream);
-        slot.member.polls = (0, 0);
+        slot.schedule.polls = (0, 0);
         index
     }
 
-    /// Polls the stream in a slot. Returns `None` if the stream must wait for the next turn.
-    fn poll_stream(&mut self, index: usize) -> Option<()> {
-        let Slot { member, stream } = &mut self.slots[index];
+    /// Polls the stream in a slot. Returns false if the stream must wait for the next turn.
+    fn poll_stream(&mut self, index: usize) -> bool {
+        let Slot { schedule, stream } = &mut self.slots[index];
         let Some(running) = stream else {
             // The waker has outlived its stream.
-            member.signal.clear();
-            return Some(());
+            schedule.signal.clear();
+            return true;
         };
-        let mut cx = member.begin_poll(self.turn)?;
+        let Some(mut cx) = schedule.begin_poll(self.turn) else {
+            return false;
+        };
         let polled = catch_unwind(AssertUnwindSafe(|| running.as_mut().poll(&mut cx)));
         if !matches!(polled, Ok(Poll::Pending)) {
             *stream = None;
             self.free_slots.push(index);
         }
-        Some(())
+        true
     }
 }
 
