@@ -10,12 +10,13 @@
 //! notification may promise this revision and no newer one, although the store may be ahead.
 
 mod events;
+mod history;
 
 use super::{
     encode::{Notice, Response},
     permission::Permission,
     registry::{Form, Registry, Selector, Watch, WatcherKey},
-    session::{End, Load, Session},
+    session::{End, Load, Origin, Session},
 };
 use crate::error::{ApiError, cancel_reason};
 use slab::Slab;
@@ -27,6 +28,10 @@ pub type SessionKey = u32;
 
 /// The watch ID in responses that belong to no watch.
 const NO_WATCH: i64 = -1;
+
+/// Events from the history may fill this multiple of a queue's limit. A turn needs more space in a
+/// queue than in the history, because of previous values and of watches with overlapping ranges.
+const HISTORY_LIMIT_FACTOR: usize = 8;
 
 /// Limits for the memory of a hub and its streams.
 #[derive(Clone, Copy, Debug)]
@@ -170,7 +175,7 @@ impl Delivery {
 
     /// Whether the client has read enough responses for the server to accept another request.
     pub fn has_capacity(&self, key: SessionKey) -> bool {
-        self.sessions[key as usize].queued_bytes() < self.queue_limit()
+        self.has_space(key, Origin::New)
     }
 
     /// The number of watches of a stream.
@@ -191,15 +196,6 @@ impl Delivery {
             if session.require_leader {
                 session.end(End::NoLeader);
             }
-        }
-    }
-
-    /// Ends every stream in which a watcher is catching up.
-    pub fn end_catching_up(&mut self, end: End) {
-        for watcher in self.registry.catching_up_in(i64::MIN, i64::MAX) {
-            let session = self.registry.get(watcher).watch.session;
-            self.sessions[session as usize].end(end);
-            self.stall(watcher);
         }
     }
 
@@ -382,22 +378,14 @@ impl Delivery {
             && self.matched >= watch.start_revision.max(watch.next_revision - 1)
     }
 
-    /// Marks a watcher as stalled until its stream's queue has space.
-    fn stall(&mut self, key: WatcherKey) {
-        self.registry.set_stalled(key);
-        let session = self.registry.get(key).watch.session;
-        self.sessions[session as usize].stalled.insert(key);
-    }
-
-    /// Lets the stalled watchers of a stream catch up once its queue is at most half full.
-    fn resume(&mut self, key: SessionKey) {
-        let limit = self.queue_limit();
-        let session = &mut self.sessions[key as usize];
-        if session.queued_bytes() <= limit / 2 {
-            for watcher in std::mem::take(&mut session.stalled) {
-                self.registry.set_catching_up(watcher);
-            }
-        }
+    /// Whether a stream's queue has space for another response of this origin. Each origin has its
+    /// own limit, so that a watcher that catches up doesn't stall the synced watchers of its stream.
+    fn has_space(&self, key: SessionKey, origin: Origin) -> bool {
+        let limit = match origin {
+            Origin::New => self.queue_limit(),
+            Origin::History => self.queue_limit() * HISTORY_LIMIT_FACTOR,
+        };
+        self.sessions[key as usize].bytes_from(origin) < limit
     }
 
     fn queue_limit(&self) -> usize {
@@ -420,11 +408,11 @@ impl Delivery {
     }
 
     fn notify(&mut self, key: SessionKey, notice: Notice) {
-        self.queue(key, Response::Notice(notice), 0);
+        self.queue(key, Response::Notice(notice), 0, Origin::New);
     }
 
-    fn queue(&mut self, key: SessionKey, response: Response, events: u64) {
-        let load = self.sessions[key as usize].push(response, events);
+    fn queue(&mut self, key: SessionKey, response: Response, events: u64, origin: Origin) {
+        let load = self.sessions[key as usize].push(response, events, origin);
         self.queued.bytes += load.bytes;
         self.queued.events += load.events;
         self.events_ever += events;

@@ -113,29 +113,57 @@ impl Response {
     }
 }
 
+/// The cached encodings of one event.
+#[derive(Clone, Default)]
+pub struct Encodings {
+    plain: Option<Bytes>,
+    with_previous: Option<Bytes>,
+}
+
+impl Encodings {
+    /// Returns the encoded event. With `prev_kv`, the first call reads the previous key-value pair
+    /// from `view`.
+    pub fn get(&mut self, view: &ReadView, event: &Event, prev_kv: bool) -> Result<Bytes, Fault> {
+        let slot = if prev_kv && event.previous.is_some() {
+            &mut self.with_previous
+        } else {
+            &mut self.plain
+        };
+        if let Some(bytes) = slot {
+            return Ok(bytes.clone());
+        }
+        let prev_kv = if prev_kv { view.previous(event)? } else { None };
+        Ok(slot.insert(encode_event(event, prev_kv)).clone())
+    }
+}
+
 /// Events that are delivered together, with a cache of their encodings.
 pub struct EventBatch<'a> {
     view: &'a ReadView,
     events: Vec<&'a Event>,
-    encoded: Vec<Encoded>,
+    encodings: Vec<Encodings>,
     fragment_bytes: usize,
-}
-
-#[derive(Clone, Default)]
-struct Encoded {
-    plain: Option<Bytes>,
-    with_previous: Option<Bytes>,
 }
 
 impl<'a> EventBatch<'a> {
     /// A batch without any encodings yet. Previous key-value pairs are read from `view`. Responses
     /// for watches with `fragment` are split at `fragment_bytes`.
     pub fn new(view: &'a ReadView, events: Vec<&'a Event>, fragment_bytes: usize) -> Self {
-        let encoded = vec![Encoded::default(); events.len()];
+        let encodings = vec![Encodings::default(); events.len()];
+        Self::with_encodings(view, events, encodings, fragment_bytes)
+    }
+
+    /// Like [`EventBatch::new`], with the encodings that each event already has.
+    pub fn with_encodings(
+        view: &'a ReadView,
+        events: Vec<&'a Event>,
+        encodings: Vec<Encodings>,
+        fragment_bytes: usize,
+    ) -> Self {
         Self {
             view,
             events,
-            encoded,
+            encodings,
             fragment_bytes,
         }
     }
@@ -157,12 +185,12 @@ impl<'a> EventBatch<'a> {
         let mut payload = Payload::default();
         let mut run: Vec<Bytes> = Vec::new();
         let mut run_bytes = FIELDS_BEFORE_EVENTS_BYTES;
-        for hit in hits {
-            let is_delete = self.events[*hit as usize].is_delete();
+        for hit in hits.iter().map(|hit| *hit as usize) {
+            let is_delete = self.events[hit].is_delete();
             if (is_delete && form.skip_deletes) || (!is_delete && form.skip_puts) {
                 continue;
             }
-            let event = self.event(*hit as usize, form.prev_kv)?;
+            let event = self.encodings[hit].get(self.view, self.events[hit], form.prev_kv)?;
             if form.fragment && !run.is_empty() && run_bytes + event.len() >= self.fragment_bytes {
                 payload.parts.push(concatenate(&mut run));
                 run_bytes = FIELDS_BEFORE_EVENTS_BYTES;
@@ -175,26 +203,6 @@ impl<'a> EventBatch<'a> {
             payload.parts.push(concatenate(&mut run));
         }
         Ok(payload)
-    }
-
-    fn event(&mut self, number: usize, prev_kv: bool) -> Result<Bytes, Fault> {
-        let (event, encoded) = (self.events[number], &mut self.encoded[number]);
-        let slot = if prev_kv && event.previous.is_some() {
-            &mut encoded.with_previous
-        } else {
-            &mut encoded.plain
-        };
-        if let Some(bytes) = slot {
-            return Ok(bytes.clone());
-        }
-        let prev_kv = if prev_kv {
-            self.view.previous(event)?
-        } else {
-            None
-        };
-        let bytes = encode_event(event, prev_kv);
-        *slot = Some(bytes.clone());
-        Ok(bytes)
     }
 }
 

@@ -6,36 +6,38 @@
 //! watchers doesn't wake the hub: the thread that applies the batch briefly takes the lock around
 //! [`Delivery`], and moves the hub past it. That lock is never held across an await.
 //!
-//! Watchers that are behind take turns. In each turn, the hub reads one batch from the history.
-//! Long reads run on the runtime's blocking pool. If a watcher lacks only the last few revisions,
-//! the hub reads them on its own thread, so that the watcher can catch up even if new events arrive
+//! Watchers that are behind take turns. In each turn, the hub reads one batch from the history, and
+//! then the previous values that the watchers need. Long reads run on the runtime's blocking pool.
+//! Short ones run on the hub's own thread, so that a watcher can catch up even if new events arrive
 //! very fast.
 
 use super::{
     delivery::{Counts, Delivery, Limits},
     session::End,
+    turn::{Turn, TurnLimits},
 };
 use parking_lot::Mutex;
 use std::{collections::HashMap, future::pending, sync::Arc, time::Duration};
 use sternpost_metrics::Metrics;
 use sternpost_raft::{FeedItem, FeedReader, Leadership, RaftNode};
-use sternpost_storage::{ReadError, ReadView, RevisionEvents};
+use sternpost_storage::{ReadError, ReadView};
 use tokio::{
     runtime::{Handle, Id as RuntimeId},
     sync::{Notify, watch::Receiver},
-    task::{JoinHandle, yield_now},
+    task::{spawn_blocking, yield_now},
     time::{Instant, sleep_until},
 };
 
-/// The maximum number of revisions in a turn. etcd has the same limit per response.
-const TURN_REVISIONS_MAX: usize = 1000;
+/// etcd has the same limit on the revisions of a response. The limits on bytes keep a turn short, and
+/// a slow stream cheap.
+const TURN_LIMITS: TurnLimits = TurnLimits {
+    revisions: 1000,
+    bytes: 1 << 20,
+    bytes_with_previous: 3 << 20,
+};
 
-/// The maximum number of bytes in a turn, so that a turn is short and a slow stream costs little.
-const TURN_BYTES_MAX: usize = 1 << 20;
-
-/// If a watcher is behind by fewer than this many revisions, it is served on the hub's thread,
-/// because recent revisions are still in memory.
-const INLINE_REVISIONS_MAX: i64 = 64;
+/// A read of fewer than this many revisions or previous values runs on the hub's thread.
+const INLINE_READS_MAX: usize = 64;
 
 /// If there is no leader for this many election timeouts, streams that require a leader end.
 const LEADERLESS_ELECTIONS_MAX: u32 = 3;
@@ -99,9 +101,6 @@ struct State {
     delivery: Delivery,
     reported: Counts,
 }
-
-/// The result of a turn: its first revision, the view that was read, and the events.
-type HistoryRead = (i64, Arc<ReadView>, Result<Vec<RevisionEvents>, ReadError>);
 
 impl Hub {
     fn new(node: RaftNode, metrics: Metrics, options: HubOptions) -> Self {
@@ -171,48 +170,27 @@ impl Hub {
             let state = state.try_lock();
             state.is_some_and(|mut state| state.delivery.try_pass(published))
         });
-        let mut leadership = self.node.leadership();
-        let mut leaderless_until = self.deadline(&leadership);
-        let mut turn: Option<JoinHandle<HistoryRead>> = None;
-        loop {
-            tokio::select! {
-                followed = self.follow(&mut feed) => {
-                    if !followed {
-                        return self.with(|delivery| delivery.end_all(End::Stopped));
-                    }
-                }
-                read = finished(&mut turn) => {
-                    turn = None;
-                    self.serve(read);
-                }
-                () = self.history_wanted.notified(), if turn.is_none() => {
-                    turn = self.begin_turn();
-                    // Many short turns in a row must not block the thread's connections.
-                    yield_now().await;
-                }
-                () = changed(&mut leadership) => leaderless_until = self.deadline(&leadership),
-                () = elapsed(leaderless_until) => {
-                    leaderless_until = None;
-                    self.with(Delivery::end_leaderless);
-                }
-            }
+        tokio::select! {
+            () = self.follow(feed) => self.with(|delivery| delivery.end_all(End::Stopped)),
+            () = self.serve_history() => {},
+            () = self.follow_leadership() => {},
         }
     }
 
-    /// Delivers the next item of the feed. Returns false if the feed has ended.
-    async fn follow(&self, feed: &mut FeedReader) -> bool {
-        match feed.next().await {
-            Some(FeedItem::Next(published)) => self.with(|delivery| {
-                self.check_permissions(delivery, &published.view);
-                delivery.publish(&published);
-            }),
-            Some(FeedItem::Lagged(view)) => self.with(|delivery| {
-                self.check_permissions(delivery, &view);
-                delivery.skip_to(view.revision());
-            }),
-            None => return false,
+    /// Delivers the items of the feed until it ends.
+    async fn follow(&self, mut feed: FeedReader) {
+        while let Some(item) = feed.next().await {
+            self.with(|delivery| match &item {
+                FeedItem::Next(published) => {
+                    self.check_permissions(delivery, &published.view);
+                    delivery.publish(published);
+                }
+                FeedItem::Lagged(view) => {
+                    self.check_permissions(delivery, view);
+                    delivery.skip_to(view.revision());
+                }
+            });
         }
-        true
     }
 
     /// Cancels watches that are no longer permitted. This happens before events of `view` are
@@ -221,38 +199,56 @@ impl Hub {
         delivery.check_permissions(view, || self.node.reads().view());
     }
 
-    /// Serves the next watcher directly, or starts a read on the blocking pool.
-    fn begin_turn(&self) -> Option<JoinHandle<HistoryRead>> {
-        let view = self.node.reads().view();
-        let from = self.with(|delivery| {
-            delivery.cancel_compacted(view.compact_revision());
-            delivery.next_turn()
-        })?;
-        let behind = view.revision() - from;
-        let read = move || {
-            let history = view.history(from, TURN_REVISIONS_MAX, TURN_BYTES_MAX);
-            (from, view, history)
-        };
-        if behind < INLINE_REVISIONS_MAX {
-            self.serve(read());
-            return None;
+    /// Takes turns whenever watchers are behind. Never returns.
+    async fn serve_history(&self) {
+        loop {
+            self.history_wanted.notified().await;
+            if let Err(error) = self.take_turn().await {
+                tracing::error!(%error, "watch history can't be read; closing the streams that need it");
+                self.with(|delivery| delivery.end_catching_up(End::Fault));
+            }
+            // Many short turns in a row must not block the thread's connections.
+            yield_now().await;
         }
-        Some(tokio::task::spawn_blocking(read))
     }
 
-    fn serve(&self, (from, view, history): HistoryRead) {
+    async fn take_turn(&self) -> Result<(), ReadError> {
+        let view = self.node.reads().view();
+        let Some(from) = self.with(|delivery| {
+            delivery.cancel_compacted(view.compact_revision());
+            delivery.next_turn()
+        }) else {
+            return Ok(());
+        };
+        let revisions = usize::try_from(view.revision() - from).unwrap_or(0);
+        let mut turn = run_read(revisions, move || Turn::read(view, from, TURN_LIMITS)).await?;
+        let wanted = self.with(|delivery| delivery.previous_wanted(&turn));
+        let turn = run_read(wanted.len(), move || {
+            turn.read_previous(&wanted);
+            turn
+        })
+        .await;
+        // Permissions may have changed, and revisions may have been compacted, during the reads.
         let compacted = self.node.reads().view().compact_revision();
-        match history {
-            Ok(history) => self.with(|delivery| {
-                // Permissions may have changed, and revisions may have been compacted, during the
-                // read.
-                self.check_permissions(delivery, &view);
-                delivery.cancel_compacted(compacted);
-                delivery.catch_up(from, &history, &view);
-            }),
-            Err(error) => {
-                tracing::error!(%error, from, "watch history can't be read; closing the streams that need it");
-                self.with(|delivery| delivery.end_catching_up(End::Fault));
+        self.with(|delivery| {
+            self.check_permissions(delivery, &turn.view);
+            delivery.cancel_compacted(compacted);
+            delivery.catch_up(&turn);
+        });
+        Ok(())
+    }
+
+    /// Ends the streams that require a leader whenever there is none for too long. Never returns.
+    async fn follow_leadership(&self) {
+        let mut leadership = self.node.leadership();
+        let mut leaderless_until = self.deadline(&leadership);
+        loop {
+            tokio::select! {
+                () = changed(&mut leadership) => leaderless_until = self.deadline(&leadership),
+                () = elapsed(leaderless_until) => {
+                    leaderless_until = None;
+                    self.with(Delivery::end_leaderless);
+                }
             }
         }
     }
@@ -265,11 +261,13 @@ impl Hub {
     }
 }
 
-async fn finished(turn: &mut Option<JoinHandle<HistoryRead>>) -> HistoryRead {
-    match turn {
-        Some(read) => read.await.expect("a read of history does not panic"),
-        None => pending().await,
+/// Runs a read of `count` revisions or values: directly if it is short, otherwise on the blocking pool.
+async fn run_read<T: Send + 'static>(count: usize, read: impl FnOnce() -> T + Send + 'static) -> T {
+    if count < INLINE_READS_MAX {
+        return read();
     }
+    let read = spawn_blocking(read).await;
+    read.expect("a read of history does not panic")
 }
 
 /// Waits for a leadership change. Never returns once the node has stopped.

@@ -1,8 +1,8 @@
 //! The watchers of one hub (the task that serves an RPC thread's watch streams), and the index that
 //! matches events to them. This module uses no clocks or channels.
 //!
-//! Watchers with the same key or range form a group, so an event is matched once per distinct range
-//! instead of once per watcher. A watcher is in one of three states:
+//! Synced watchers with the same key or range form a group, so an event is matched once per distinct
+//! range instead of once per watcher. A watcher is in one of three states:
 //!
 //! - Synced: all events matched so far are in its queue. New events reach it through its group.
 //! - Catching up: it needs events from the history, and takes turns with other watchers.
@@ -18,7 +18,7 @@ use super::{
 };
 use bytes::Bytes;
 use slab::Slab;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use sternpost_storage::Event;
 
 /// The key of a watcher in this registry.
@@ -103,11 +103,13 @@ pub struct Watcher {
     /// True if no event was sent since the last tick of the timer for progress notifications.
     pub quiet: bool,
     state: WatcherState,
+    /// Orders the watchers that are catching up by how long they have waited for a turn.
+    ticket: u64,
 }
 
 enum WatcherState {
     Synced(GroupSlot),
-    CatchingUp { group_slot: GroupSlot, ticket: u64 },
+    CatchingUp,
     Stalled,
 }
 
@@ -125,24 +127,25 @@ pub type Hits = (GroupKey, Vec<u32>);
 pub struct Registry {
     watchers: Slab<Watcher>,
     synced: Index,
-    unsynced: Index,
     /// The watchers that are catching up, sorted by the next revision that they need.
     by_revision: BTreeSet<(i64, WatcherKey)>,
-    /// The watchers that are catching up, in the order of their turns.
-    turns: BTreeMap<u64, WatcherKey>,
+    /// The watchers that are catching up, sorted by their tickets.
+    by_ticket: BTreeSet<(u64, WatcherKey)>,
     tickets: u64,
-    /// Whether the last turn was taken from `turns`.
-    was_round_robin: bool,
+    /// Whether the next turn goes to the watcher that is furthest behind.
+    is_furthest_next: bool,
     synced_total: usize,
 }
 
 impl Registry {
     /// Adds a watch. Unless `synced` is set, the watch first catches up from its `next_revision`.
     pub fn insert(&mut self, watch: Watch, synced: bool) -> WatcherKey {
+        self.tickets += 1;
         let slot = self.watchers.insert(Watcher {
             watch,
             quiet: true,
             state: WatcherState::Stalled,
+            ticket: self.tickets,
         });
         let key = WatcherKey::try_from(slot).expect("fewer watchers than u32::MAX");
         if synced {
@@ -198,16 +201,13 @@ impl Registry {
         self.watchers[key as usize].state = WatcherState::Synced(group_slot);
     }
 
-    /// Marks a watcher as catching up, and puts it at the end of the queue for turns.
+    /// Marks a watcher as catching up. If it was stalled, it gets its place in the line back.
     pub fn set_catching_up(&mut self, key: WatcherKey) {
         self.leave(key);
-        let watch = &self.watchers[key as usize].watch;
-        let group_slot = self.unsynced.join(&watch.selector, key);
-        self.by_revision.insert((watch.next_revision, key));
-        let ticket = self.tickets;
-        self.tickets += 1;
-        self.turns.insert(ticket, key);
-        self.watchers[key as usize].state = WatcherState::CatchingUp { group_slot, ticket };
+        let watcher = &mut self.watchers[key as usize];
+        watcher.state = WatcherState::CatchingUp;
+        self.by_revision.insert((watcher.watch.next_revision, key));
+        self.by_ticket.insert((watcher.ticket, key));
     }
 
     /// Marks a watcher as stalled.
@@ -215,13 +215,18 @@ impl Registry {
         self.leave(key);
     }
 
-    /// Records that a watcher has received everything before `next_revision`.
+    /// Records that a watcher has received everything before `next_revision`, and moves it to the
+    /// end of the line for turns.
     pub fn advance(&mut self, key: WatcherKey, next_revision: i64) {
+        let is_catching_up = matches!(self.get(key).state, WatcherState::CatchingUp);
+        if is_catching_up {
+            self.leave(key);
+        }
+        self.tickets += 1;
         let watcher = &mut self.watchers[key as usize];
-        let before = std::mem::replace(&mut watcher.watch.next_revision, next_revision);
-        if let WatcherState::CatchingUp { .. } = watcher.state {
-            self.by_revision.remove(&(before, key));
-            self.by_revision.insert((next_revision, key));
+        (watcher.watch.next_revision, watcher.ticket) = (next_revision, self.tickets);
+        if is_catching_up {
+            self.set_catching_up(key);
         }
     }
 
@@ -229,29 +234,24 @@ impl Registry {
     ///
     /// Every other turn goes to the watcher that is furthest behind. A turn also serves all watchers
     /// that need the same revisions, so they merge instead of reading the history separately. The
-    /// other turns are round-robin, so that a watcher that lacks few events doesn't wait long.
-    pub fn next_turn(&mut self) -> Option<WatcherKey> {
-        let (_, furthest) = *self.by_revision.first()?;
-        self.was_round_robin = !self.was_round_robin;
-        if !self.was_round_robin {
-            return Some(furthest);
+    /// other turns go to the watcher that has waited longest, so that one that lacks few events
+    /// isn't held up by one that lacks many.
+    pub fn next_in_line(&self) -> Option<WatcherKey> {
+        if self.is_furthest_next {
+            self.by_revision.first().map(|(_, key)| *key)
+        } else {
+            self.by_ticket.first().map(|(_, key)| *key)
         }
-        let (_, key) = self.turns.pop_first()?;
-        let next = self.tickets;
-        self.tickets += 1;
-        self.turns.insert(next, key);
-        match &mut self.watchers[key as usize].state {
-            WatcherState::CatchingUp { ticket, .. } => *ticket = next,
-            WatcherState::Synced(_) | WatcherState::Stalled => {
-                unreachable!("only watchers that catch up have a ticket")
-            }
-        }
-        Some(key)
+    }
+
+    /// Records that the watcher from [`Registry::next_in_line`] has been given a turn.
+    pub fn count_turn(&mut self) {
+        self.is_furthest_next = !self.is_furthest_next;
     }
 
     /// Whether any watcher is catching up.
     pub fn has_turns(&self) -> bool {
-        !self.turns.is_empty()
+        !self.by_ticket.is_empty()
     }
 
     /// The watchers that are catching up from a revision in `from..=to`, sorted by that revision.
@@ -284,47 +284,25 @@ impl Registry {
         self.synced.match_events(events)
     }
 
-    /// Matches each event once against the watchers that are catching up.
-    pub fn match_catching_up(&mut self, events: &[&Event]) -> Vec<Hits> {
-        self.unsynced.match_events(events)
-    }
-
     /// Copies the synced watchers of a group into `members`.
     pub fn synced_members(&self, group: GroupKey, members: &mut Vec<WatcherKey>) {
         members.clear();
         members.extend_from_slice(&self.synced.groups[group as usize].members);
     }
 
-    /// The group of a watcher that is catching up; `None` for other watchers.
-    pub fn catching_up_group(&self, key: WatcherKey) -> Option<GroupKey> {
-        match self.get(key).state {
-            WatcherState::CatchingUp { group_slot, .. } => Some(group_slot.group),
-            WatcherState::Synced(_) | WatcherState::Stalled => None,
-        }
-    }
-
     fn leave(&mut self, key: WatcherKey) {
         let watcher = &mut self.watchers[key as usize];
-        let state = std::mem::replace(&mut watcher.state, WatcherState::Stalled);
-        let (index, group_slot) = match state {
-            WatcherState::Stalled => return,
+        match std::mem::replace(&mut watcher.state, WatcherState::Stalled) {
+            WatcherState::Stalled => {}
+            WatcherState::CatchingUp => {
+                self.by_revision.remove(&(watcher.watch.next_revision, key));
+                self.by_ticket.remove(&(watcher.ticket, key));
+            }
             WatcherState::Synced(group_slot) => {
                 self.synced_total -= 1;
-                (&mut self.synced, group_slot)
-            }
-            WatcherState::CatchingUp { group_slot, ticket } => {
-                self.by_revision.remove(&(watcher.watch.next_revision, key));
-                self.turns.remove(&ticket);
-                (&mut self.unsynced, group_slot)
-            }
-        };
-        if let Some(moved) = index.leave(group_slot) {
-            match &mut self.watchers[moved as usize].state {
-                WatcherState::Synced(other)
-                | WatcherState::CatchingUp {
-                    group_slot: other, ..
-                } => other.position = group_slot.position,
-                WatcherState::Stalled => unreachable!("a stalled watcher is in no group"),
+                if let Some(moved) = self.synced.leave(group_slot) {
+                    self.watchers[moved as usize].state = WatcherState::Synced(group_slot);
+                }
             }
         }
     }

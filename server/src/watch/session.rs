@@ -24,6 +24,15 @@ pub enum End {
     Fault,
 }
 
+/// Where a response comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// It is a notice, or contains events that were just published.
+    New,
+    /// It contains events that were read from the history.
+    History,
+}
+
 /// A watch stream. It has no task: the stream's owner polls it.
 #[derive(Default)]
 pub struct Session {
@@ -38,7 +47,8 @@ pub struct Session {
     pub awaited_progress: Option<i64>,
     next_id: i64,
     queue: VecDeque<Queued>,
-    queued_bytes: usize,
+    /// The size of the queued responses, indexed by [`Origin`].
+    bytes: [usize; 2],
     end: Option<End>,
     waker: Option<Waker>,
 }
@@ -49,6 +59,7 @@ struct Queued {
     /// response aren't counted again.
     cost: usize,
     events: u64,
+    origin: Origin,
 }
 
 /// An amount of queued data: either the size of a queue, or a change in that size.
@@ -85,19 +96,24 @@ impl Session {
 
     /// The size of the queued responses.
     pub fn queued_bytes(&self) -> usize {
-        self.queued_bytes
+        self.bytes.iter().sum()
+    }
+
+    /// The size of the queued responses of one origin.
+    pub fn bytes_from(&self, origin: Origin) -> usize {
+        self.bytes[origin as usize]
     }
 
     /// The total size of the queued responses, and how many events they contain.
     pub fn load(&self) -> Load {
         Load {
-            bytes: self.queued_bytes,
+            bytes: self.queued_bytes(),
             events: self.queue.iter().map(|queued| queued.events).sum(),
         }
     }
 
     /// Queues a response with this number of events. Returns how much the queue has grown.
-    pub fn push(&mut self, response: Response, events: u64) -> Load {
+    pub fn push(&mut self, response: Response, events: u64, origin: Origin) -> Load {
         let bytes = response.event_bytes();
         let shared = self
             .queue
@@ -108,8 +124,9 @@ impl Session {
             response,
             cost,
             events,
+            origin,
         });
-        self.queued_bytes += cost;
+        self.bytes[origin as usize] += cost;
         self.wake();
         Load {
             bytes: cost,
@@ -123,8 +140,9 @@ impl Session {
             response,
             cost,
             events,
+            origin,
         } = self.queue.pop_front()?;
-        self.queued_bytes -= cost;
+        self.bytes[origin as usize] -= cost;
         if self.queue.is_empty() {
             self.queue.shrink_to(QUEUE_SLOTS_KEPT);
         }

@@ -1,19 +1,18 @@
-//! Queues events for watchers. New events are queued when they are published, and old events are
-//! read from the history in batches.
+//! Queues new events for the synced watchers, as the events are published.
 
 use super::{Delivery, auth_state};
 use crate::watch::{
-    encode::{EventBatch, Notice, Payload, Response},
-    registry::{Form, Watch, WatcherKey},
-    session::End,
+    encode::{EventBatch, Payload, Response},
+    registry::{Form, WatcherKey},
+    session::{End, Origin},
 };
-use std::{collections::HashMap, sync::Arc};
+use std::sync::Arc;
 use sternpost_raft::Published;
 use sternpost_storage::{Event, ReadView, RevisionEvents};
 
 /// A cache of encoded payloads, keyed by the requested form (`prev_kv`, filters and `fragment`) and
 /// the first event, so that watchers can share the payloads.
-type Memo = Vec<((Form, usize), Payload)>;
+pub(super) type Memo = Vec<((Form, usize), Payload)>;
 
 /// [`Delivery::try_pass`] checks at most this many events, because it delays the responses to writes.
 const PASSED_EVENTS_MAX: usize = 32;
@@ -93,7 +92,12 @@ impl Delivery {
             let mut memo = Memo::new();
             self.registry.synced_members(group, &mut members);
             for key in &members {
-                if !self.send(*key, &mut batch, &hits, revision, &mut memo) {
+                let Some(payload) = self.encode_for(*key, &mut batch, &hits, &mut memo) else {
+                    continue;
+                };
+                if self.has_space(self.registry.get(*key).watch.session, Origin::New) {
+                    self.send(*key, payload, revision, Origin::New);
+                } else {
                     self.registry.advance(*key, revision);
                     self.stall(*key);
                 }
@@ -102,19 +106,17 @@ impl Delivery {
         self.members = members;
     }
 
-    /// Queues a watcher's matching events, except for those that it has already received. `hits`
-    /// holds their indexes in the batch. Returns false if the queue is full.
-    fn send(
+    /// Encodes a watcher's matching events, except for those that it has already received. `hits`
+    /// holds their indexes in the batch. Returns `None` if there is nothing to send.
+    pub(super) fn encode_for<'m>(
         &mut self,
         key: WatcherKey,
         batch: &mut EventBatch<'_>,
         hits: &[u32],
-        revision: i64,
-        memo: &mut Memo,
-    ) -> bool {
+        memo: &'m mut Memo,
+    ) -> Option<&'m Payload> {
         let watch = &self.registry.get(key).watch;
-        let (session, watch_id, form) = (watch.session, watch.id, watch.form);
-        let first = batch.first_from(hits, watch.next_revision);
+        let (form, first) = (watch.form, batch.first_from(hits, watch.next_revision));
         let known = memo.iter().position(|(which, _)| *which == (form, first));
         let index = match known {
             Some(index) => index,
@@ -125,91 +127,35 @@ impl Delivery {
                 }
                 Err(fault) => {
                     tracing::error!(%fault, "watch events can't be read; closing the stream");
-                    self.sessions[session as usize].end(End::Fault);
-                    return true;
+                    self.sessions[watch.session as usize].end(End::Fault);
+                    return None;
                 }
             },
         };
-        let payload = &memo[index].1;
-        let Some(last) = payload.parts.len().checked_sub(1) else {
-            return true;
-        };
-        if !self.has_capacity(session) {
-            return false;
-        }
+        Some(&memo[index].1).filter(|payload| payload.events > 0)
+    }
+
+    /// Queues encoded events for a watcher. `revision` goes into the header of the responses.
+    pub(super) fn send(
+        &mut self,
+        key: WatcherKey,
+        payload: &Payload,
+        revision: i64,
+        origin: Origin,
+    ) {
+        let watcher = self.registry.get_mut(key);
+        watcher.quiet = false;
+        let (session, watch_id) = (watcher.watch.session, watcher.watch.id);
         for (number, part) in payload.parts.iter().enumerate() {
+            let fragment = number + 1 < payload.parts.len();
             let response = Response::Events {
                 revision,
                 watch_id,
-                fragment: number < last,
+                fragment,
                 events: part.clone(),
             };
-            let events = if number == last { payload.events } else { 0 };
-            self.queue(session, response, events);
-        }
-        self.registry.get_mut(key).quiet = false;
-        true
-    }
-
-    /// Whether any watcher needs events from the history.
-    pub fn wants_history(&self) -> bool {
-        self.registry.has_turns()
-    }
-
-    /// Cancels the watchers that are catching up and need compacted revisions.
-    pub fn cancel_compacted(&mut self, compact_revision: i64) {
-        for watcher in self.registry.catching_up_in(i64::MIN, compact_revision - 1) {
-            let Watch { session, id, .. } = self.registry.get(watcher).watch;
-            self.remove_watch(session, id);
-            let notice = Notice {
-                watch_id: id,
-                canceled: true,
-                compact_revision,
-                ..Notice::default()
-            };
-            self.notify(session, notice);
-        }
-    }
-
-    /// Selects the next watcher to serve from the history, and returns the first revision that it
-    /// needs. Watchers that need compacted revisions must be cancelled first, with
-    /// [`Delivery::cancel_compacted`].
-    pub fn next_turn(&mut self) -> Option<i64> {
-        let watcher = self.registry.next_turn()?;
-        Some(self.registry.get(watcher).watch.next_revision)
-    }
-
-    /// Delivers events that were read from the history. `history` starts at revision `from` and has
-    /// no gaps. If `history` is empty, there are no events up to the revision of `view`. Watchers
-    /// that have caught up become synced.
-    pub fn catch_up(&mut self, from: i64, history: &[RevisionEvents], view: &ReadView) {
-        let to = history.last().map_or(view.revision(), |last| last.revision);
-        let due = self.registry.catching_up_in(from, to);
-        let events: Vec<&Event> = history
-            .iter()
-            .flat_map(|revision| &revision.events)
-            .collect();
-        let mut batch = EventBatch::new(view, events, self.limits.fragment_bytes);
-        let hits = self.registry.match_catching_up(batch.events());
-        let mut hits: HashMap<_, _> = hits
-            .into_iter()
-            .map(|(group, hits)| (group, (hits, Memo::new())))
-            .collect();
-        for key in due {
-            let group = self
-                .registry
-                .catching_up_group(key)
-                .expect("a due watcher is catching up");
-            if let Some((hits, memo)) = hits.get_mut(&group)
-                && !self.send(key, &mut batch, hits, view.revision(), memo)
-            {
-                self.stall(key);
-                continue;
-            }
-            self.registry.advance(key, to + 1);
-            if to >= self.matched {
-                self.registry.set_synced(key);
-            }
+            let events = if fragment { 0 } else { payload.events };
+            self.queue(session, response, events, origin);
         }
     }
 }

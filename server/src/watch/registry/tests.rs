@@ -2,6 +2,7 @@
 
 use super::*;
 use proptest::prelude::*;
+use std::collections::BTreeMap;
 use sternpost_storage::{Change, Revision};
 
 fn key() -> impl Strategy<Value = Vec<u8>> {
@@ -87,7 +88,7 @@ impl Model {
             .copied()
     }
 
-    fn matches(&self, state: State, events: &[Event]) -> BTreeMap<WatcherKey, Vec<u32>> {
+    fn matches(&self, events: &[Event]) -> BTreeMap<WatcherKey, Vec<u32>> {
         let mut found = BTreeMap::new();
         for (key, (range, at, _)) in &self.watchers {
             let hits: Vec<u32> = (0u32..)
@@ -95,7 +96,7 @@ impl Model {
                 .filter(|(_, event)| holds(range, &event.key))
                 .map(|(number, _)| number)
                 .collect();
-            if *at == state && !hits.is_empty() {
+            if *at == State::Synced && !hits.is_empty() {
                 found.insert(*key, hits);
             }
         }
@@ -103,24 +104,11 @@ impl Model {
     }
 }
 
-fn matched(
-    registry: &mut Registry,
-    state: State,
-    events: &[Event],
-) -> BTreeMap<WatcherKey, Vec<u32>> {
+fn matched(registry: &mut Registry, events: &[Event]) -> BTreeMap<WatcherKey, Vec<u32>> {
     let events: Vec<&Event> = events.iter().collect();
-    let hits = match state {
-        State::Synced => registry.match_synced(&events),
-        _ => registry.match_catching_up(&events),
-    };
-    let index = if state == State::Synced {
-        &registry.synced
-    } else {
-        &registry.unsynced
-    };
     let mut found = BTreeMap::new();
-    for (group, hits) in hits {
-        for key in &index.groups[group as usize].members {
+    for (group, hits) in registry.match_synced(&events) {
+        for key in &registry.synced.groups[group as usize].members {
             assert!(
                 found.insert(*key, hits.clone()).is_none(),
                 "a watcher belongs to only one group"
@@ -176,12 +164,7 @@ fn apply(registry: &mut Registry, model: &mut Model, op: Op) -> Result<(), TestC
         }
         Op::Match(keys) => {
             let events: Vec<Event> = keys.iter().map(|key| event(key)).collect();
-            for state in [State::Synced, State::CatchingUp] {
-                prop_assert_eq!(
-                    matched(registry, state, &events),
-                    model.matches(state, &events)
-                );
-            }
+            prop_assert_eq!(matched(registry, &events), model.matches(&events));
         }
     }
     Ok(())
@@ -209,28 +192,27 @@ proptest! {
 }
 
 #[test]
-fn catch_up_turns_alternate_between_round_robin_and_the_watcher_furthest_behind() {
+fn turns_alternate_between_the_longest_wait_and_the_watcher_furthest_behind() {
     let mut registry = Registry::default();
-    let keys: Vec<_> = (0..3)
-        .map(|_| registry.insert(watch(b"a", b"").expect("one key"), false))
-        .collect();
-    for (key, next) in keys.iter().zip([1000, 500, 100]) {
-        registry.advance(*key, next);
+    for next in [1000, 500, 100] {
+        let key = registry.insert(watch(b"a", b"").expect("one key"), false);
+        registry.advance(key, next);
     }
-    let round = |registry: &mut Registry| {
-        (0..6)
-            .filter_map(|_| registry.next_turn())
-            .collect::<Vec<_>>()
+    let take_turn = |registry: &mut Registry| {
+        let key = registry.next_in_line().expect("a watcher is behind");
+        registry.count_turn();
+        registry.advance(key, registry.get(key).watch.next_revision + 1);
+        key
     };
     assert_eq!(
-        round(&mut registry),
-        [0, 2, 1, 2, 2, 2].map(|nth| keys[nth])
+        [(); 6].map(|()| take_turn(&mut registry)),
+        [0, 2, 1, 2, 0, 2]
     );
-    registry.set_synced(keys[2]);
-    assert_eq!(
-        round(&mut registry),
-        [0, 1, 1, 1, 0, 1].map(|nth| keys[nth])
-    );
+    registry.set_synced(2);
+    // A stall doesn't cost a watcher its place.
+    registry.set_stalled(1);
+    registry.set_catching_up(1);
+    assert_eq!([(); 4].map(|()| take_turn(&mut registry)), [1, 1, 0, 1]);
 }
 
 #[test]

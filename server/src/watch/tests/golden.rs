@@ -106,11 +106,7 @@ impl Script {
             return "no watcher is catching up\n".to_owned();
         };
         self.world.serve(&turn);
-        let last = turn
-            .history
-            .last()
-            .map_or(turn.from - 1, |last| last.revision);
-        format!("history {}..={last}\n", turn.from)
+        format!("history {}..={}\n", turn.from, turn.to)
     }
 
     fn read(&mut self, name: &str, count: i64) -> String {

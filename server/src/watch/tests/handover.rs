@@ -127,6 +127,7 @@ struct Run {
 impl Run {
     fn new() -> Self {
         let mut world = World::new(LIMITS);
+        world.bytes_with_previous = 50;
         let keys = (0..STREAMS).map(|_| world.delivery.open(false)).collect();
         Self {
             world,

@@ -1,6 +1,7 @@
 //! Tests of `Delivery` on an in-memory state machine. The test controls in which order the hub (the
 //! task that drives `Delivery` in the server) and the clients proceed.
 
+mod catch_up;
 mod golden;
 mod handover;
 
@@ -9,14 +10,14 @@ use super::{
     encode::Head,
     permission::Permission,
     session::End,
+    turn::{Turn, TurnLimits},
 };
 use prost::{Message, bytes::BufMut};
 use std::{collections::VecDeque, sync::Arc, task::Waker};
 use sternpost_proto::etcdserverpb as pb;
 use sternpost_raft::Published;
 use sternpost_storage::{
-    Entry, EntryPayload, LogMark, ReadHandle, ReadView, RevisionEvents, StateMachine,
-    StorageOptions,
+    Entry, EntryPayload, LogMark, ReadHandle, RevisionEvents, StateMachine, StorageOptions,
 };
 
 /// A store, a feed of its applied changes, and the `Delivery` that consumes the feed.
@@ -26,13 +27,8 @@ struct World {
     index: u64,
     feed: VecDeque<Published>,
     delivery: Delivery,
-}
-
-/// Events that were read from the history but not delivered yet.
-struct Turn {
-    from: i64,
-    view: Arc<ReadView>,
-    history: Vec<RevisionEvents>,
+    /// The limit of a turn for events with previous values.
+    bytes_with_previous: usize,
 }
 
 impl World {
@@ -47,6 +43,7 @@ impl World {
             index: 0,
             feed: VecDeque::new(),
             delivery,
+            bytes_with_previous: usize::MAX,
         }
     }
 
@@ -137,20 +134,20 @@ impl World {
         let view = self.reads.view();
         self.delivery.cancel_compacted(view.compact_revision());
         let from = self.delivery.next_turn()?;
-        let history = view
-            .history(from, revisions_max, usize::MAX)
-            .expect("not compacted");
-        Some(Turn {
-            from,
-            view,
-            history,
-        })
+        let limits = TurnLimits {
+            revisions: revisions_max,
+            bytes: usize::MAX,
+            bytes_with_previous: self.bytes_with_previous,
+        };
+        let mut turn = Turn::read(view, from, limits).expect("not compacted");
+        turn.read_previous(&self.delivery.previous_wanted(&turn));
+        Some(turn)
     }
 
     fn serve(&mut self, turn: &Turn) {
         self.delivery
             .cancel_compacted(self.reads.view().compact_revision());
-        self.delivery.catch_up(turn.from, &turn.history, &turn.view);
+        self.delivery.catch_up(turn);
     }
 
     /// The next response of a stream, decoded from the bytes that a client would receive.

@@ -1,0 +1,133 @@
+//! Serves the watchers that are behind from the history, one turn at a time.
+//!
+//! The watchers of a stream advance together. A stream that has space in its queue takes a whole
+//! turn, and no turn is read for a stream that has none. Otherwise the watchers would spread out over
+//! the history, and each revision would be read many times.
+
+use super::{Delivery, SessionKey, events::Memo};
+use crate::watch::{
+    encode::Notice,
+    registry::{Watch, WatcherKey},
+    session::{End, Origin},
+    turn::{Matches, Turn},
+};
+use std::collections::HashMap;
+
+impl Delivery {
+    /// Whether any watcher needs events from the history.
+    pub fn wants_history(&self) -> bool {
+        self.registry.has_turns()
+    }
+
+    /// Cancels the watchers that are catching up and need compacted revisions.
+    pub fn cancel_compacted(&mut self, compact_revision: i64) {
+        for watcher in self.registry.catching_up_in(i64::MIN, compact_revision - 1) {
+            let Watch { session, id, .. } = self.registry.get(watcher).watch;
+            self.remove_watch(session, id);
+            let notice = Notice {
+                watch_id: id,
+                canceled: true,
+                compact_revision,
+                ..Notice::default()
+            };
+            self.notify(session, notice);
+        }
+    }
+
+    /// Ends every stream in which a watcher is catching up.
+    pub fn end_catching_up(&mut self, end: End) {
+        for watcher in self.registry.catching_up_in(i64::MIN, i64::MAX) {
+            let session = self.registry.get(watcher).watch.session;
+            self.sessions[session as usize].end(end);
+            self.stall(watcher);
+        }
+    }
+
+    /// Selects the next watcher to serve from the history, and returns the first revision that it
+    /// needs. Watchers that need compacted revisions must be cancelled first, with
+    /// [`Delivery::cancel_compacted`].
+    pub fn next_turn(&mut self) -> Option<i64> {
+        loop {
+            let key = self.registry.next_in_line()?;
+            let watch = &self.registry.get(key).watch;
+            if self.accepts_turn(watch.session) {
+                let from = watch.next_revision;
+                self.registry.count_turn();
+                return Some(from);
+            }
+            self.stall(key);
+        }
+    }
+
+    /// The events of a turn that watchers need with their previous values.
+    pub fn previous_wanted(&self, turn: &Turn) -> Vec<u32> {
+        let due = self.registry.catching_up_in(turn.from, turn.to);
+        let matches = due
+            .into_iter()
+            .map(|key| &self.registry.get(key).watch)
+            .filter(|watch| watch.form.prev_kv && self.accepts_turn(watch.session))
+            .map(|watch| turn.matches(&watch.selector));
+        turn.hits(matches.collect())
+    }
+
+    /// Delivers the events of a turn. Watchers that have caught up become synced.
+    pub fn catch_up(&mut self, turn: &Turn) {
+        let mut batch = turn.batch(self.limits.fragment_bytes);
+        let mut shared: HashMap<Matches, (Vec<u32>, Memo)> = HashMap::new();
+        for key in self.take_due(turn) {
+            let watch = &self.registry.get(key).watch;
+            let matches = turn.matches(&watch.selector);
+            if !matches.is_empty() {
+                if !self.has_space(watch.session, Origin::History) {
+                    self.stall(key);
+                    continue;
+                }
+                let (hits, memo) = shared
+                    .entry(matches.clone())
+                    .or_insert_with(|| (turn.hits(vec![matches]), Memo::new()));
+                if let Some(payload) = self.encode_for(key, &mut batch, hits, memo) {
+                    self.send(key, payload, turn.view.revision(), Origin::History);
+                }
+            }
+            self.registry.advance(key, turn.to + 1);
+            if turn.to >= self.matched {
+                self.registry.set_synced(key);
+            }
+        }
+    }
+
+    /// Returns the watchers that a turn serves, and stalls those whose queues are full.
+    fn take_due(&mut self, turn: &Turn) -> Vec<WatcherKey> {
+        let mut due = self.registry.catching_up_in(turn.from, turn.to);
+        due.retain(|key| {
+            let accepts = self.accepts_turn(self.registry.get(*key).watch.session);
+            if !accepts {
+                self.stall(*key);
+            }
+            accepts
+        });
+        due
+    }
+
+    fn accepts_turn(&self, key: SessionKey) -> bool {
+        self.sessions[key as usize].queued_bytes() < self.queue_limit()
+    }
+
+    /// Marks a watcher as stalled until its stream's queue has space.
+    pub(super) fn stall(&mut self, key: WatcherKey) {
+        self.registry.set_stalled(key);
+        let session = self.registry.get(key).watch.session;
+        self.sessions[session as usize].stalled.insert(key);
+    }
+
+    /// Lets the stalled watchers of a stream catch up once its queue is at most half full.
+    pub(super) fn resume(&mut self, key: SessionKey) {
+        let limit = self.queue_limit();
+        let session = &mut self.sessions[key as usize];
+        if session.queued_bytes() <= limit / 2 {
+            for watcher in std::mem::take(&mut session.stalled) {
+                self.registry.set_catching_up(watcher);
+            }
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! Tests how much work it takes to catch up. If watchers catch up more slowly than new events
+//! arrive, one short delay makes them fall behind for good.
+
+use super::*;
+use crate::watch::registry::{Form, Selector};
+use sternpost_storage::testing::script::{Step, parse};
+
+const KEYS: usize = 100;
+const VALUE_BYTES: usize = 1000;
+const TURN_REVISIONS: usize = 10;
+
+/// As in production, the values of a turn are as large as a full queue.
+const LIMITS: Limits = Limits {
+    queue_bytes: TURN_REVISIONS * VALUE_BYTES,
+    ..Limits::new(1 << 20)
+};
+
+/// One stream that has a watch with `prev_kv` for each key, and one for all keys.
+struct Stream {
+    world: World,
+    key: SessionKey,
+}
+
+impl Stream {
+    /// The watchers are synced, and each key has a value.
+    fn new() -> Self {
+        let mut world = World::new(LIMITS);
+        let key = world.delivery.open(false);
+        let mut stream = Self { world, key };
+        stream.put_all(1);
+        stream.world.lag();
+        for number in 0..KEYS {
+            stream.watch(&format!("k{number}"), "");
+        }
+        stream.watch("k", "l");
+        stream
+    }
+
+    fn watch(&mut self, key: &str, range_end: &str) {
+        let request = CreateRequest {
+            selector: Selector::parse(key.as_bytes(), range_end.as_bytes()),
+            start_revision: 0,
+            watch_id: 0,
+            form: Form {
+                prev_kv: true,
+                ..Form::default()
+            },
+            progress_notify: false,
+        };
+        assert!(self.world.create(self.key, request));
+        assert_eq!(self.read(), 0);
+    }
+
+    fn put(&mut self, key: &str) {
+        self.write(&format!("put {key} {}", "v".repeat(VALUE_BYTES)));
+    }
+
+    fn write(&mut self, statement: &str) {
+        for step in parse(statement).expect("a statement") {
+            let Step::Apply(payloads) = step else {
+                panic!("{statement} writes")
+            };
+            self.world.apply(payloads);
+        }
+    }
+
+    fn put_all(&mut self, rounds: usize) {
+        for number in 0..rounds * KEYS {
+            self.put(&format!("k{}", number % KEYS));
+        }
+    }
+
+    /// Takes turns until the hub has to wait for the client. Returns how many revisions were read.
+    fn take_turns(&mut self) -> usize {
+        let mut revisions = 0;
+        while let Some(turn) = self.world.read_history(TURN_REVISIONS) {
+            self.world.serve(&turn);
+            revisions += usize::try_from(turn.to + 1 - turn.from).expect("a count");
+        }
+        revisions
+    }
+
+    /// Empties the queue. Returns the number of events.
+    fn read(&mut self) -> usize {
+        std::iter::from_fn(|| self.world.receive(self.key))
+            .map(|response| response.expect("the stream stays open").events.len())
+            .sum()
+    }
+
+    /// Catches up. Returns how many revisions the hub has read and how many events it has sent.
+    fn catch_up(&mut self) -> (usize, usize) {
+        let (mut revisions, mut events) = (0, 0);
+        while self.slow_watchers() > 0 {
+            revisions += self.take_turns();
+            events += self.read();
+        }
+        (revisions, events)
+    }
+
+    fn slow_watchers(&self) -> usize {
+        self.world.delivery.counts().slow_watchers
+    }
+}
+
+#[test]
+fn watchers_that_fell_behind_together_read_the_history_once() {
+    let mut stream = Stream::new();
+    stream.put_all(5);
+    stream.world.lag();
+    assert_eq!(stream.catch_up(), (5 * KEYS, 10 * KEYS));
+}
+
+#[test]
+fn watchers_that_stalled_one_by_one_read_the_history_at_most_twice() {
+    let mut stream = Stream::new();
+    stream.put_all(5);
+    while stream.world.publish() {}
+    assert_eq!(stream.slow_watchers(), KEYS + 1);
+    let (revisions, events) = stream.catch_up();
+    assert_eq!(events, 10 * KEYS);
+    assert!(revisions <= 2 * 5 * KEYS, "{revisions}");
+}
+
+#[test]
+fn events_from_the_history_do_not_stall_synced_watchers() {
+    let mut stream = Stream::new();
+    stream.put_all(1);
+    stream.world.lag();
+    stream.watch("new", "");
+    stream.take_turns();
+    let slow_watchers = stream.slow_watchers();
+    stream.put("new");
+    assert!(stream.world.publish());
+    assert_eq!(stream.slow_watchers(), slow_watchers);
+}
+
+#[test]
+fn large_previous_values_shorten_a_turn() {
+    let mut stream = Stream::new();
+    stream.world.bytes_with_previous = 3 * VALUE_BYTES;
+    for number in 0..KEYS {
+        stream.write(&format!("delete k{number}"));
+    }
+    stream.world.lag();
+    let turn = stream
+        .world
+        .read_history(KEYS)
+        .expect("watchers are behind");
+    assert_eq!(turn.to + 1 - turn.from, 3);
+    assert_eq!(stream.catch_up(), (KEYS, 2 * KEYS));
+}
+
+#[test]
+fn many_overlapping_watches_do_not_fill_a_queue_without_limit() {
+    let mut stream = Stream::new();
+    for number in 0..KEYS {
+        stream.watch(&format!("k{number}"), "l");
+    }
+    stream.put_all(1);
+    stream.world.lag();
+    stream.take_turns();
+    // The first turn has more than 500 events for these watchers.
+    let events = stream.read();
+    assert!((1..100).contains(&events), "{events}");
+}
