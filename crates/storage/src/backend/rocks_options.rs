@@ -30,9 +30,9 @@ const ARENA_BLOCK_BYTES: usize = 4 << 10;
 /// The family `cur` (the current version of each key) isn't part of dbSize, so its memtable may
 /// grow in larger steps.
 const CUR_ARENA_BLOCK_BYTES: usize = 64 << 10;
-/// The family `log`, which holds the history of events, is read sequentially, so its blocks may be
-/// large.
-const LOG_BLOCK_BYTES: usize = 32 << 10;
+/// The family `log` holds the history of events. Larger blocks compress slightly better, but each
+/// lookup of a value decompresses a whole block.
+const LOG_BLOCK_BYTES: usize = 16 << 10;
 /// The other families are mostly read by point lookups.
 const BLOCK_BYTES: usize = 4 << 10;
 const METADATA_BLOCK_BYTES: usize = 4 << 10;
