@@ -37,7 +37,8 @@ const HISTORY_LIMIT_FACTOR: usize = 8;
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// The size at which a queue counts as full. A queue can exceed this size by one payload,
-    /// because the events of a revision are never split.
+    /// because the events of a revision are never split. Events from the history have a separate,
+    /// higher limit.
     pub queue_bytes: usize,
     /// If all queues together are larger than this, the much lower `reduced_queue_bytes` applies to
     /// each queue, so that many slow streams can't exhaust the memory.

@@ -19,7 +19,7 @@ pub enum End {
 
 impl End {
     /// Whether `key` lies before this end.
-    fn is_after(&self, key: &[u8]) -> bool {
+    pub fn is_after(&self, key: &[u8]) -> bool {
         match self {
             Self::Before(end) => end.as_ref() > key,
             Self::Open => true,

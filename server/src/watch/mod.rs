@@ -10,7 +10,8 @@
 //! Every watcher receives every event of its keys, beginning at its start revision. The events
 //! arrive in order and exactly once, and all events of a revision arrive together. A watcher is
 //! behind if it starts in the past or if its stream's queue fills up. It is then served from the
-//! history, one [`turn`] at a time, until it has caught up. Neither the apply thread nor a hub ever waits for a client.
+//! history, one [`turn`] at a time, until it has caught up. Neither the apply thread nor a hub ever
+//! waits for a client.
 
 pub mod delivery;
 pub mod encode;

@@ -5,7 +5,6 @@
 
 use super::{
     encode::{Encodings, EventBatch},
-    intervals::End,
     registry::Selector,
 };
 use std::{ops::Range, sync::Arc};
@@ -67,8 +66,7 @@ impl Turn {
         let start = self.by_key.partition_point(|index| key(index) < first);
         let count = self.by_key[start..].partition_point(|index| match selector {
             Selector::Key(only) => key(index) == only,
-            Selector::Range(_, End::Before(end)) => key(index) < end,
-            Selector::Range(_, End::Open) => true,
+            Selector::Range(_, end) => end.is_after(key(index)),
         });
         start..start + count
     }

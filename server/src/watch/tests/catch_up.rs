@@ -3,7 +3,6 @@
 
 use super::*;
 use crate::watch::registry::{Form, Selector};
-use sternpost_storage::testing::script::{Step, parse};
 
 const KEYS: usize = 100;
 const VALUE_BYTES: usize = 1000;
@@ -52,16 +51,8 @@ impl Stream {
     }
 
     fn put(&mut self, key: &str) {
-        self.write(&format!("put {key} {}", "v".repeat(VALUE_BYTES)));
-    }
-
-    fn write(&mut self, statement: &str) {
-        for step in parse(statement).expect("a statement") {
-            let Step::Apply(payloads) = step else {
-                panic!("{statement} writes")
-            };
-            self.world.apply(payloads);
-        }
+        self.world
+            .write(&format!("put {key} {}", "v".repeat(VALUE_BYTES)));
     }
 
     fn put_all(&mut self, rounds: usize) {
@@ -139,7 +130,7 @@ fn large_previous_values_shorten_a_turn() {
     let mut stream = Stream::new();
     stream.world.bytes_with_previous = 3 * VALUE_BYTES;
     for number in 0..KEYS {
-        stream.write(&format!("delete k{number}"));
+        stream.world.write(&format!("delete k{number}"));
     }
     stream.world.lag();
     let turn = stream
@@ -162,4 +153,15 @@ fn many_overlapping_watches_do_not_fill_a_queue_without_limit() {
     // The first turn has more than 500 events for these watchers.
     let events = stream.read();
     assert!((1..100).contains(&events), "{events}");
+}
+
+#[test]
+fn a_range_without_an_end_gets_its_events_from_the_history() {
+    let mut stream = Stream::new();
+    stream.watch("x", "\0");
+    for key in ["z", "w", "x"] {
+        stream.put(key);
+    }
+    stream.world.lag();
+    assert_eq!(stream.catch_up(), (3, 2));
 }

@@ -21,7 +21,6 @@ use super::*;
 use crate::watch::registry::{Form, Selector};
 use std::{collections::BTreeMap, env, fmt::Write, fs, path::Path};
 use sternpost_proto::mvccpb;
-use sternpost_storage::testing::script::{Step, parse};
 
 /// Limits that are small enough for a script to fill a queue and to split a response.
 const LIMITS: Limits = Limits {
@@ -84,18 +83,9 @@ impl Script {
             ["leaderless"] => self.world.delivery.end_leaderless(),
             ["stop"] => self.world.delivery.end_all(End::Stopped),
             ["counts"] => writeln!(output, "{:?}", self.world.delivery.counts()).expect("a string"),
-            _ => self.apply(line),
+            _ => drop(self.world.write(line)),
         }
         output
-    }
-
-    fn apply(&mut self, line: &str) {
-        for step in parse(line).unwrap_or_else(|error| panic!("{line}: {error}")) {
-            match step {
-                Step::Apply(payloads) => drop(self.world.apply(payloads)),
-                other => panic!("{line}: {other:?} is not supported here"),
-            }
-        }
     }
 
     fn history(&mut self, revisions_max: i64) -> String {

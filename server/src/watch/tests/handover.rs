@@ -8,7 +8,6 @@ use crate::watch::registry::{Form, Selector};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use sternpost_proto::mvccpb::{self, event::EventType};
-use sternpost_storage::testing::script::{Step, parse};
 
 const STREAMS: usize = 3;
 
@@ -142,25 +141,20 @@ impl Run {
     }
 
     fn write(&mut self, statement: &str) {
-        for step in parse(statement).expect("a statement") {
-            let Step::Apply(payloads) = step else {
-                panic!("{statement} writes")
-            };
-            for revision in self.world.apply(payloads) {
-                for event in &revision.events {
-                    let kv = event.key_value();
-                    let value = (!event.is_delete()).then(|| kv.value.to_vec());
-                    let before = match &value {
-                        Some(value) => self.state.insert(kv.key.to_vec(), value.clone()),
-                        None => self.state.remove(kv.key.as_ref()),
-                    };
-                    self.history.push(Seen {
-                        revision: revision.revision,
-                        key: kv.key.to_vec(),
-                        value,
-                        before,
-                    });
-                }
+        for revision in self.world.write(statement) {
+            for event in &revision.events {
+                let kv = event.key_value();
+                let value = (!event.is_delete()).then(|| kv.value.to_vec());
+                let before = match &value {
+                    Some(value) => self.state.insert(kv.key.to_vec(), value.clone()),
+                    None => self.state.remove(kv.key.as_ref()),
+                };
+                self.history.push(Seen {
+                    revision: revision.revision,
+                    key: kv.key.to_vec(),
+                    value,
+                    before,
+                });
             }
         }
     }

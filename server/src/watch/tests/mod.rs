@@ -18,6 +18,7 @@ use sternpost_proto::etcdserverpb as pb;
 use sternpost_raft::Published;
 use sternpost_storage::{
     Entry, EntryPayload, LogMark, ReadHandle, RevisionEvents, StateMachine, StorageOptions,
+    testing::script::{Step, parse},
 };
 
 /// A store, a feed of its applied changes, and the `Delivery` that consumes the feed.
@@ -88,6 +89,16 @@ impl World {
             view: batch.view,
         });
         revisions
+    }
+
+    /// Applies a statement in the script language of `storage`.
+    fn write(&mut self, statement: &str) -> Vec<Arc<RevisionEvents>> {
+        let steps = parse(statement).unwrap_or_else(|error| panic!("{statement}: {error}"));
+        let apply = |step| match step {
+            Step::Apply(payloads) => self.apply(payloads),
+            other => panic!("{statement}: {other:?} is not supported here"),
+        };
+        steps.into_iter().flat_map(apply).collect()
     }
 
     /// Delivers the next batch from the feed. Returns false if there is none.
