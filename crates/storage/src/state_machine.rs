@@ -4,7 +4,7 @@
 //! [`StateMachine::apply_batch`]. Their changes are written atomically, together with the *applied
 //! mark*, the position of the last applied entry. Then a new view (a consistent snapshot of the
 //! store) is published to readers. Between batches, the thread calls
-//! [`StateMachine::compaction_step`] to delete compacted rows.
+//! [`StateMachine::execute_compaction`] to delete compacted rows.
 //!
 //! After a crash, the store is in the state of its last flush. The raft log is
 //! replayed from there, and entries up to the applied mark are skipped.
@@ -16,7 +16,7 @@ use crate::{
     failpoint,
     ids::LogMark,
     mvcc::{
-        compaction::{self, CompactionProgress},
+        compaction::{self, CompactionPlan, CompactionProgress},
         writer::Writer,
     },
     read::{PublishedState, ReadHandle, ReadView, StateDigest},
@@ -231,16 +231,26 @@ impl StateMachine {
         AppliedBatch { outcomes, view }
     }
 
-    /// Deletes up to `rows_max` rows that are obsolete at the compact revision, and publishes a
-    /// view. A `rows_max` below four is raised to four, because one event can make four rows
-    /// obsolete. Call this between batches until the result says `done`.
+    /// Plans and executes a step that deletes up to `rows_max` rows. A `rows_max` below four is
+    /// raised to four, because one event can make four rows obsolete.
+    pub fn compaction_step(&mut self, rows_max: usize) -> Result<CompactionProgress, Fault> {
+        let Writer { backend, state, .. } = &self.writer;
+        let plan = compaction::plan(&**backend, state, rows_max)?;
+        self.execute_compaction(plan)
+    }
+
+    /// Deletes the obsolete rows that [`ReadView::plan_compaction`] has found, and publishes a view.
+    /// Call this between batches until the result says `done`.
     ///
     /// If [`Self::try_apply_batch`] has left a batch incomplete, this step also writes that batch's
     /// changes. They aren't published until the batch is complete and its results are returned.
-    pub fn compaction_step(&mut self, rows_max: usize) -> Result<CompactionProgress, Fault> {
+    pub fn execute_compaction(
+        &mut self,
+        plan: CompactionPlan,
+    ) -> Result<CompactionProgress, Fault> {
         self.guarded(|machine| {
             let before = machine.writer.state;
-            let progress = compaction::step(&mut machine.writer, rows_max)?;
+            let progress = compaction::execute(&mut machine.writer, plan)?;
             // Don't publish a view while a batch is incomplete. The view would reveal that batch's
             // changes before its events are delivered.
             if machine.writer.state != before && machine.incomplete_results.is_empty() {

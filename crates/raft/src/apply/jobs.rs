@@ -27,7 +27,7 @@ use sternpost_proto::{
     etcdserverpb::{self as pb, request_op::Request},
     internal::command::Verb,
 };
-use sternpost_storage::StateMachine;
+use sternpost_storage::{CompactionPlan, StateMachine};
 use tokio::sync::oneshot;
 
 /// The capacity of the job queue. It holds at most one chunk from openraft, one request from the
@@ -56,9 +56,9 @@ pub(crate) struct Chunk {
     pub(crate) done: oneshot::Sender<()>,
 }
 
-/// A request to remove up to `rows_max` dead rows.
+/// A request to remove dead rows.
 pub(crate) struct CompactionStep {
-    pub(crate) rows_max: usize,
+    pub(crate) plan: CompactionPlan,
     pub(crate) done: SyncSender<CompactionResult>,
 }
 
@@ -126,10 +126,10 @@ impl JobSender {
     }
 
     /// Runs one compaction step and waits for it. `None` if the apply thread has exited.
-    pub(crate) fn compaction_step(&self, rows_max: usize) -> Option<CompactionResult> {
+    pub(crate) fn compaction_step(&self, plan: CompactionPlan) -> Option<CompactionResult> {
         let (done, progress) = sync_channel(1);
         self.jobs
-            .send(Job::Compact(CompactionStep { rows_max, done }))
+            .send(Job::Compact(CompactionStep { plan, done }))
             .ok()?;
         progress.recv().ok()
     }
@@ -242,7 +242,7 @@ impl ApplyLoop {
         let due = free || self.passed >= CHUNKS_BEFORE_COMPACTION;
         if let Some(step) = self.deferred.take_if(|_| due) {
             self.passed = Duration::ZERO;
-            let Some(result) = worker.compaction_step(step.rows_max) else {
+            let Some(result) = worker.compaction_step(step.plan) else {
                 return false;
             };
             let _ = step.done.send(result);

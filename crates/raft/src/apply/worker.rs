@@ -19,8 +19,9 @@ use std::{
 };
 use sternpost_proto::internal::command::Verb;
 use sternpost_storage::{
-    Applied, AppliedBatch, CompactionProgress, Entry as StoredEntry, EntryPayload as StoredPayload,
-    Fault, LogMark, ReadHandle, StateChange, StateMachine, StorageOptions, failpoint,
+    Applied, AppliedBatch, CompactionPlan, CompactionProgress, Entry as StoredEntry,
+    EntryPayload as StoredPayload, Fault, LogMark, ReadHandle, StateChange, StateMachine,
+    StorageOptions, failpoint,
 };
 
 /// The result of a compaction step.
@@ -197,10 +198,10 @@ impl ApplyWorker {
         }
     }
 
-    /// Runs one compaction step, which removes up to `rows_max` rows; `None` after a fault.
-    pub(super) fn compaction_step(&mut self, rows_max: usize) -> Option<CompactionResult> {
+    /// Runs one compaction step, which removes the rows of `plan`; `None` after a fault.
+    pub(super) fn compaction_step(&mut self, plan: CompactionPlan) -> Option<CompactionResult> {
         let started = Instant::now();
-        let progress = match self.machine.compaction_step(rows_max) {
+        let progress = match self.machine.execute_compaction(plan) {
             Ok(progress) => progress,
             Err(fault) => {
                 self.faults.raise(&fault.to_string());

@@ -6,7 +6,10 @@
 //! after the flush has completed. So any change that the store loses in a crash is still in the
 //! log.
 
-use super::{compaction_pace::CompactionPace, purger::Purger};
+use super::{
+    compaction_pace::{CompactionPace, StepCost},
+    purger::Purger,
+};
 use crate::{
     apply::{Feed, HousekeeperSignal, HousekeeperWakeups, JobSender, OldView},
     state::{Positions, Snapshots},
@@ -151,7 +154,7 @@ impl HousekeeperLoop {
             self.flush_if_due()?;
             self.housekeeper.purger.check();
             if self.compaction_is_due() {
-                self.run_compaction_step();
+                self.run_compaction_step()?;
             }
             self.defragment()?;
             self.clean_up();
@@ -277,26 +280,29 @@ impl HousekeeperLoop {
         self.compaction.wanted_since.is_some() && self.compaction.due <= Instant::now()
     }
 
-    /// Runs one compaction step.
-    fn run_compaction_step(&mut self) {
+    /// Runs one compaction step. This thread finds the dead rows, so that no write waits while the
+    /// history is read. The apply thread only deletes them.
+    fn run_compaction_step(&mut self) -> Result<(), Fault> {
         let since = *self
             .compaction
             .wanted_since
             .get_or_insert_with(Instant::now);
-        let Some(step) = self
-            .housekeeper
-            .worker
-            .compaction_step(self.compaction.rows)
-        else {
-            return;
+        let (begun, view) = (Instant::now(), self.housekeeper.reads.view());
+        let plan = view.plan_compaction(self.compaction.rows)?;
+        let reading = begun.elapsed();
+        drop(view);
+        let Some(step) = self.housekeeper.worker.compaction_step(plan) else {
+            return Ok(());
         };
-        self.compaction.pace(
-            step.progress.rows_deleted,
-            step.took,
-            self.housekeeper.counters.is_stalled(),
-        );
+        let cost = StepCost {
+            reading,
+            deleting: step.took,
+            rows_deleted: step.progress.rows_deleted,
+        };
+        let is_stalled = self.housekeeper.counters.is_stalled();
+        self.compaction.pace(cost, is_stalled);
         if !step.progress.done {
-            return;
+            return Ok(());
         }
         self.housekeeper
             .removed_up_to
@@ -308,6 +314,7 @@ impl HousekeeperLoop {
             // removal.
             self.housekeeper.worker.publish_view();
         }
+        Ok(())
     }
 
     /// Starts and completes defragmentations, one at a time. A separate thread rewrites the files,
@@ -419,7 +426,7 @@ impl HousekeeperLoop {
     }
 
     /// Removes all rows that are dead at the current compact revision. No pauses are needed between
-    /// the steps, because a step takes only a millisecond and the apply thread gives committed
+    /// the steps, because a step takes only a millisecond on the apply thread, which gives committed
     /// entries priority over steps.
     fn finish_compaction(&mut self) -> Result<(), Fault> {
         let target = self.housekeeper.reads.view().compact_revision();
@@ -427,7 +434,7 @@ impl HousekeeperLoop {
             && *self.housekeeper.removed_up_to.borrow() < target
             && !self.is_ending()
         {
-            self.run_compaction_step();
+            self.run_compaction_step()?;
             self.flush_if_due()?;
         }
         Ok(())

@@ -72,14 +72,33 @@ pub(crate) trait Read: Send + Sync {
         &'a self,
         family: Family,
         from: &[u8],
+        until: Option<&[u8]>,
     ) -> Result<Box<dyn Scan + 'a>, Fault> {
-        self.scan(family, from, None)
+        self.scan(family, from, until)
     }
 
     /// Verifies the checksums of all files except blob files, which hold the
     /// large values. A large value is verified when it is read.
     fn verify_files(&self) -> Result<(), Fault> {
         Ok(())
+    }
+}
+
+/// A state whose scans all use [`Read::scan_uncached`].
+pub(crate) struct Uncached<'r>(pub &'r dyn Read);
+
+impl Read for Uncached<'_> {
+    fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, Fault> {
+        self.0.get(family, key, found)
+    }
+
+    fn scan<'a>(
+        &'a self,
+        family: Family,
+        from: &[u8],
+        until: Option<&[u8]>,
+    ) -> Result<Box<dyn Scan + 'a>, Fault> {
+        self.0.scan_uncached(family, from, until)
     }
 }
 

@@ -424,11 +424,12 @@ impl Read for RocksSnapshot {
         &'a self,
         family: Family,
         from: &[u8],
+        until: Option<&[u8]>,
     ) -> Result<Box<dyn Scan + 'a>, Fault> {
         let mut options = ReadOptions::default();
         options.set_snapshot(&self.snapshot);
         options.fill_cache(false);
-        self.database.scan(options, family, from, None)
+        self.database.scan(options, family, from, until)
     }
 }
 

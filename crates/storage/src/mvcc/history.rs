@@ -126,7 +126,7 @@ pub(crate) fn revisions(
                     events: Vec::new(),
                 });
             }
-            bytes += row.key.len() + value_bytes(&row);
+            bytes += size(&row);
             if let Some(last) = all.last_mut() {
                 last.events.push(event);
             }
@@ -136,10 +136,11 @@ pub(crate) fn revisions(
     Ok(all)
 }
 
-fn value_bytes(row: &LogRow<'_>) -> usize {
+/// The size of an event's key and value.
+pub(crate) fn size(row: &LogRow<'_>) -> usize {
     match row.change {
-        LogChange::Put { value, .. } => value.len(),
-        LogChange::Delete | LogChange::Bump => 0,
+        LogChange::Put { value, .. } => row.key.len() + value.len(),
+        LogChange::Delete | LogChange::Bump => row.key.len(),
     }
 }
 

@@ -24,7 +24,7 @@ impl RowScrubber {
         let mut read = 0;
         let from = std::mem::take(&mut self.next);
         let ended = (|| {
-            let mut scan = view.snapshot().scan_uncached(*family, &from)?;
+            let mut scan = view.snapshot().scan_uncached(*family, &from, None)?;
             while let Some((key, row)) = scan.item() {
                 if read >= bytes_max {
                     self.next = key.to_vec();

@@ -10,6 +10,7 @@ use crate::{
     ids::{LeaseId, LogMark, MemberId},
     lease::{self, LeaseInfo},
     mvcc::{
+        compaction::{self, CompactionPlan},
         compare::{self, TxnPath},
         count::CountTable,
         history,
@@ -137,6 +138,12 @@ impl ReadView {
     /// Whether all rows that are obsolete at the compact revision have been deleted.
     pub fn compaction_finished(&self) -> bool {
         self.state.finished_compaction >= self.state.compact_revision
+    }
+
+    /// Finds the rows for the next step of the compaction, at most `rows_max`. This may read several
+    /// MiB from disk.
+    pub fn plan_compaction(&self, rows_max: usize) -> Result<CompactionPlan, Fault> {
+        compaction::plan(self.snapshot(), &self.state, rows_max)
     }
 
     /// Whether the history still has every change after `revision`. Compactions delete changes that
