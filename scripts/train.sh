@@ -67,7 +67,7 @@ common_loads() {
 housekeeping() {
     load 2 8 put --key-space-size=200 --total=600 --val-size=100000
     # A watch that catches up with the history, until it is stopped.
-    timeout 5 etcdctl "${connect[@]}" watch '' --prefix --prev-kv --rev=1 >/dev/null || true
+    timeout 5 etcdctl "${connect[@]}" watch '' --prefix --prev-kv --rev=1 >/dev/null || [ $? = 124 ]
     ctl endpoint hashkv
     ctl snapshot save "$work/snapshot" 2>/dev/null
     ctl del --from-key $'\x02'
