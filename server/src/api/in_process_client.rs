@@ -3,18 +3,13 @@
 //! so the same permissions, quota and limits apply.
 
 use super::{kv, lease, txn, watch::status_of};
-use crate::{
-    actor::Actor,
-    services::Services,
-    watch::stream::{Framed, WatchStream},
-};
+use crate::{actor::Actor, services::Services, watch::stream::WatchStream};
 use bytes::Bytes;
 use futures_util::{
     StreamExt as _,
     stream::{self, Iter},
 };
-use prost::Message as _;
-use std::{array::IntoIter, sync::Arc};
+use std::{array::IntoIter, collections::VecDeque, sync::Arc};
 use sternpost_proto::{
     etcdserverpb::{self as pb, watch_request::RequestUnion},
     mvccpb,
@@ -93,26 +88,27 @@ impl InProcessClient {
             request_union: Some(RequestUnion::CreateRequest(create)),
         };
         let interval = member.config.progress_notify_interval();
-        Changes(WatchStream::open(
-            hubs.current(),
-            self.actor.clone(),
-            stream::iter([Ok(request)]),
-            false,
-            interval,
-        ))
+        let (actor, requests) = (self.actor.clone(), stream::iter([Ok(request)]));
+        Changes {
+            stream: WatchStream::open(hubs.current(), actor, requests, false, interval),
+            received: VecDeque::new(),
+        }
     }
 }
 
 type OneRequest = Iter<IntoIter<Result<pb::WatchRequest, Status>, 1>>;
 
 /// The events of a watch.
-pub struct Changes(WatchStream<OneRequest>);
+pub struct Changes {
+    stream: WatchStream<OneRequest>,
+    /// The rest of the last batch.
+    received: VecDeque<pb::WatchResponse>,
+}
 
 impl Changes {
     /// The next events; `None` if a compaction removed events that weren't delivered yet.
     pub async fn next(&mut self) -> Result<Option<pb::WatchResponse>, Status> {
-        while let Some(framed) = self.0.next().await {
-            let response = decode_response(framed.map_err(status_of)?)?;
+        while let Some(response) = self.next_response().await? {
             if response.canceled && response.compact_revision == 0 {
                 return Err(Status::failed_precondition(response.cancel_reason));
             }
@@ -125,19 +121,20 @@ impl Changes {
         }
         Ok(None)
     }
-}
 
-/// Builds a complete response by decoding its pre-encoded events.
-fn decode_response(framed: Framed) -> Result<pb::WatchResponse, Status> {
-    let (header, fields, events) = framed.response.into_parts(framed.head);
-    let events = pb::WatchResponse::decode(events)
-        .map_err(|error| Status::internal(error.to_string()))?
-        .events;
-    Ok(pb::WatchResponse {
-        header: Some(header),
-        events,
-        ..fields
-    })
+    async fn next_response(&mut self) -> Result<Option<pb::WatchResponse>, Status> {
+        if self.received.is_empty()
+            && let Some(batch) = self.stream.next().await
+        {
+            let batch = batch.map_err(status_of)?;
+            for response in batch.responses {
+                let messages = response.into_messages(batch.head);
+                let messages = messages.map_err(|error| Status::internal(error.to_string()))?;
+                self.received.extend(messages);
+            }
+        }
+        Ok(self.received.pop_front())
+    }
 }
 
 /// Converts an error to the form in which etcd's Lock and Election services return it. etcd builds

@@ -1,35 +1,41 @@
 //! The Watch service: decodes requests and encodes responses.
 //!
 //! The codec is written by hand instead of generated, for two reasons. First, events are already
-//! encoded and shared between watchers. Second, the buffers of a stream must start small, because
-//! most streams are idle.
+//! encoded and shared between watchers. Second, most streams are idle, and an idle stream must not
+//! keep large buffers.
 
 use crate::{
     actor::Actor,
     error::ApiError,
-    rpc::{Methods, Requests, encoded},
+    rpc::{Methods, PREFIX_LEN, Requests, encoded, prefix},
     services::Services,
     watch::{
+        response::{Events, FIELDS_BYTES, Head, Response},
         session::End,
-        stream::{Ended, Framed, WatchStream},
+        stream::{Batch, Ended, WatchStream},
     },
 };
 use axum::body::Body;
-use bytes::BufMut;
+use bytes::Bytes;
 use futures_util::StreamExt as _;
-use prost::Message;
+use prost::{
+    Message as _,
+    encoding::{bool, int64, message},
+};
 use std::{sync::Arc, time::Duration};
 use sternpost_proto::etcdserverpb as pb;
 use tonic::{
     Code, Status,
-    codec::{BufferSettings, DecodeBuf, Decoder, EncodeBuf, Encoder},
+    codec::{BufferSettings, DecodeBuf, Decoder},
 };
 
-/// Initial size of a stream's two buffers. An idle stream's buffers stay this small.
+/// Initial size of a stream's buffer for requests. An idle stream's buffer stays this small.
 const IDLE_BUFFER_BYTES: usize = 256;
 
-/// Ready responses are batched up to this size.
-const BATCH_BYTES: usize = 32 << 10;
+/// Field numbers in a `WatchResponse`.
+const HEADER_FIELD: u32 = 1;
+const WATCH_ID_FIELD: u32 = 2;
+const FRAGMENT_FIELD: u32 = 7;
 
 /// Adds the service's only method.
 pub fn add(methods: Methods, services: &Arc<Services>) -> Methods {
@@ -59,8 +65,9 @@ fn open(services: &Services, actor: Actor, requests: Requests) -> Body {
             }
             status_of(ended)
         })
+        .and_then(encode)
     });
-    encoded(ResponseEncoder::default(), stream)
+    encoded(stream)
 }
 
 /// The interval between progress notifications of one stream. It has up to 10 % of jitter, so that
@@ -82,62 +89,42 @@ pub fn status_of(ended: Ended<Status>) -> Status {
     }
 }
 
-/// An upper bound on the encoded size of the `WatchResponse` fields between the header and the
-/// events. The bound doesn't hold if the response has a cancel reason.
-const FIELDS_BYTES_MAX: usize = 64;
-
-/// Field number of `header` in a `WatchResponse`.
-const HEADER_FIELD: u32 = 1;
-
-/// Encodes responses. When hundreds of watchers watch one key, encoding is a hot loop and all
-/// responses have the same header. The encoded header is therefore cached.
-#[derive(Default)]
-struct ResponseEncoder {
-    header: pb::ResponseHeader,
-    /// The cached header, encoded as the first field of a response.
-    encoded: Vec<u8>,
-}
-
-impl ResponseEncoder {
-    fn put_header(&mut self, header: pb::ResponseHeader, target: &mut impl BufMut) {
-        if self.encoded.is_empty() || self.header != header {
-            self.encoded.clear();
-            prost::encoding::message::encode(HEADER_FIELD, &header, &mut self.encoded);
-            self.header = header;
+/// Encodes a batch as gRPC messages, in one buffer.
+fn encode(batch: Batch) -> Result<Bytes, Status> {
+    let bytes = batch.responses.iter().map(Response::encoded_bytes).sum();
+    let mut target = Vec::with_capacity(bytes);
+    for response in batch.responses {
+        match response {
+            Response::Events(events) => put_events(&events, batch.head, &mut target)?,
+            Response::Notice(notice) => {
+                let message = notice.into_message(batch.head).encode_to_vec();
+                target.extend_from_slice(&prefix(message.len())?);
+                target.extend_from_slice(&message);
+            }
         }
-        target.put_slice(&self.encoded);
     }
+    Ok(target.into())
 }
 
-impl Encoder for ResponseEncoder {
-    type Item = Framed;
-    type Error = Status;
-
-    fn encode(&mut self, item: Framed, target: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        let (header, fields, events) = item.response.into_parts(item.head);
-        target.reserve(2 * FIELDS_BYTES_MAX + events.len());
-        self.put_header(header, target);
-        put_fields(&fields, target);
-        target.put_slice(&events);
-        Ok(())
+/// Appends a message for each watch. The fields are in the order of their numbers, as in etcd.
+fn put_events(events: &Events, head: Head, target: &mut Vec<u8>) -> Result<(), Status> {
+    let mut header = Vec::with_capacity(FIELDS_BYTES);
+    message::encode(HEADER_FIELD, &head.at(events.revision), &mut header);
+    for watch_id in &events.watch_ids {
+        let start = target.len();
+        target.extend_from_slice(&[0; PREFIX_LEN]);
+        target.extend_from_slice(&header);
+        if *watch_id != 0 {
+            int64::encode(WATCH_ID_FIELD, watch_id, target);
+        }
+        if events.fragment {
+            bool::encode(FRAGMENT_FIELD, &true, target);
+        }
+        target.extend_from_slice(&events.encoded);
+        let prefix = prefix(target.len() - start - PREFIX_LEN)?;
+        target[start..][..PREFIX_LEN].copy_from_slice(&prefix);
     }
-
-    fn buffer_settings(&self) -> BufferSettings {
-        BufferSettings::new(IDLE_BUFFER_BYTES, BATCH_BYTES)
-    }
-}
-
-/// Encodes the fields into an array first, so that the body gets one large write instead of many
-/// single bytes.
-fn put_fields(fields: &pb::WatchResponse, target: &mut impl BufMut) {
-    let mut front = [0; FIELDS_BYTES_MAX];
-    let mut rest = &mut front[..];
-    if fields.encode(&mut rest).is_ok() {
-        let used = FIELDS_BYTES_MAX - rest.len();
-        target.put_slice(&front[..used]);
-    } else {
-        fields.encode_raw(target);
-    }
+    Ok(())
 }
 
 struct RequestDecoder;
@@ -156,38 +143,48 @@ impl Decoder for RequestDecoder {
     }
 
     fn buffer_settings(&self) -> BufferSettings {
-        BufferSettings::new(IDLE_BUFFER_BYTES, BATCH_BYTES)
+        // The second limit applies only to encoders.
+        BufferSettings::new(IDLE_BUFFER_BYTES, 0)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{rpc::put_frame, watch::response::Notice};
+    use sternpost_proto::mvccpb;
 
     #[test]
-    fn header_and_fields_round_trip() {
-        let mut encoder = ResponseEncoder::default();
-        for reason_bytes in 0..2 * FIELDS_BYTES_MAX {
-            // Each header is used twice, so that the second response takes it from the cache.
-            let header = pb::ResponseHeader {
-                cluster_id: u64::MAX,
-                member_id: 1,
-                revision: reason_bytes as i64 / 2,
-                raft_term: 2,
-            };
-            let fields = pb::WatchResponse {
-                watch_id: -1,
-                cancel_reason: "x".repeat(reason_bytes),
-                ..Default::default()
-            };
-            let mut bytes = Vec::new();
-            encoder.put_header(header, &mut bytes);
-            put_fields(&fields, &mut bytes);
-            let expected = pb::WatchResponse {
-                header: Some(header),
-                ..fields
-            };
-            assert_eq!(pb::WatchResponse::decode(bytes.as_slice()), Ok(expected));
+    fn a_batch_has_the_bytes_of_the_generated_encoder() {
+        let list = pb::WatchResponse {
+            events: vec![mvccpb::Event::default(); 2],
+            ..Default::default()
+        };
+        let events = |revision, fragment| {
+            Response::Events(Events {
+                revision,
+                watch_ids: vec![0, 1, 128, -7, i64::MAX],
+                fragment,
+                encoded: list.encode_to_vec().into(),
+            })
+        };
+        let notice = Response::Notice(Notice {
+            watch_id: -1,
+            cancel_reason: "x".repeat(200).into(),
+            ..Notice::default()
+        });
+        let responses = vec![events(2, true), notice, events(i64::MAX, false)];
+        let head = Head {
+            cluster_id: u64::MAX,
+            member_id: 1,
+            raft_term: 2,
+        };
+        let mut expected = bytes::BytesMut::new();
+        for response in responses.clone() {
+            for message in response.into_messages(head).unwrap() {
+                put_frame(&message, &mut expected).unwrap();
+            }
         }
+        assert_eq!(encode(Batch { head, responses }).unwrap(), expected);
     }
 }

@@ -3,9 +3,16 @@
 use crate::memory::{CALL_BYTES, MemoryReservation};
 use axum::body::Body;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use futures_util::Stream;
+use futures_util::{Stream, stream::poll_fn};
+use http::HeaderMap;
+use http_body::Frame;
+use http_body_util::StreamBody;
 use prost::Message;
-use std::{collections::VecDeque, marker::PhantomData};
+use std::{
+    collections::VecDeque,
+    marker::PhantomData,
+    task::{Poll, ready},
+};
 use tonic::{
     Status,
     codec::{EncodeBody, EncodeBuf, Encoder, SingleMessageCompressionOverride},
@@ -131,22 +138,29 @@ pub fn prefix(length: usize) -> Result<[u8; PREFIX_LEN], Status> {
 pub fn answers<A: Message + 'static>(
     answers: impl Stream<Item = Result<A, Status>> + Send + 'static,
 ) -> Body {
-    encoded(Plain(PhantomData), answers)
-}
-
-/// Encodes a stream of responses with a custom encoder.
-pub fn encoded<E>(
-    encoder: E,
-    answers: impl Stream<Item = Result<E::Item, Status>> + Send + 'static,
-) -> Body
-where
-    E: Encoder<Error = Status> + Send + 'static,
-{
     // Don't compress the response. etcd compresses responses only if the request was compressed.
     let by_request = SingleMessageCompressionOverride::default();
-    Body::new(EncodeBody::new_server(
-        encoder, answers, None, by_request, None,
-    ))
+    let body = EncodeBody::new_server(Plain(PhantomData), answers, None, by_request, None);
+    Body::new(body)
+}
+
+/// Sends buffers of encoded messages, and then the status: the first error, or OK.
+pub fn encoded(buffers: impl Stream<Item = Result<Bytes, Status>> + Send + 'static) -> Body {
+    let mut buffers = Some(Box::pin(buffers));
+    Body::new(StreamBody::new(poll_fn(move |cx| {
+        let Some(open) = &mut buffers else {
+            return Poll::Ready(None);
+        };
+        let status = match ready!(open.as_mut().poll_next(cx)) {
+            Some(Ok(buffer)) => return Poll::Ready(Some(Ok(Frame::data(buffer)))),
+            Some(Err(status)) => status,
+            None => Status::ok(""),
+        };
+        buffers = None;
+        let mut trailers = HeaderMap::new();
+        let added = status.add_header(&mut trailers);
+        Poll::Ready(Some(added.map(|()| Frame::trailers(trailers))))
+    })))
 }
 
 struct Plain<A>(PhantomData<fn(A)>);

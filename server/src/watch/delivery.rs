@@ -13,9 +13,9 @@ mod events;
 mod history;
 
 use super::{
-    encode::{Notice, Response},
     permission::Permission,
     registry::{Form, Registry, Selector, Watch, WatcherKey},
+    response::{Notice, Response},
     session::{End, Load, Origin, Session},
 };
 use crate::error::{ApiError, cancel_reason};
@@ -29,9 +29,10 @@ pub type SessionKey = u32;
 /// The watch ID in responses that belong to no watch.
 const NO_WATCH: i64 = -1;
 
-/// Events from the history may fill this multiple of a queue's limit. A turn needs more space in a
-/// queue than in the history, because of previous values and of watches with overlapping ranges.
-const HISTORY_LIMIT_FACTOR: usize = 8;
+/// Bursts of new events, and events from the history, may fill this multiple of a queue's limit. A
+/// turn needs more space in a queue than in the history, because of previous values and of watches
+/// with overlapping ranges.
+const BURST_FACTOR: usize = 8;
 
 /// Limits for the memory of a hub and its streams.
 #[derive(Clone, Copy, Debug)]
@@ -40,6 +41,10 @@ pub struct Limits {
     /// because the events of a revision are never split. Events from the history have a separate,
     /// higher limit.
     pub queue_bytes: usize,
+    /// While all queues together are smaller than this, a queue takes several times `queue_bytes` of
+    /// new events. One batch of applied writes can exceed `queue_bytes`, however fast the client is,
+    /// and catching up costs much more than queuing.
+    pub bursts_bytes: usize,
     /// If all queues together are larger than this, the much lower `reduced_queue_bytes` applies to
     /// each queue, so that many slow streams can't exhaust the memory.
     pub all_queues_bytes: usize,
@@ -55,6 +60,7 @@ impl Limits {
     pub const fn new(fragment_bytes: usize) -> Self {
         Self {
             queue_bytes: 1 << 20,
+            bursts_bytes: 16 << 20,
             all_queues_bytes: 64 << 20,
             reduced_queue_bytes: 16 << 10,
             fragment_bytes,
@@ -383,8 +389,8 @@ impl Delivery {
     /// own limit, so that a watcher that catches up doesn't stall the synced watchers of its stream.
     fn has_space(&self, key: SessionKey, origin: Origin) -> bool {
         let limit = match origin {
-            Origin::New => self.queue_limit(),
-            Origin::History => self.queue_limit() * HISTORY_LIMIT_FACTOR,
+            Origin::New if self.queued.bytes >= self.limits.bursts_bytes => self.queue_limit(),
+            Origin::New | Origin::History => self.queue_limit() * BURST_FACTOR,
         };
         self.sessions[key as usize].bytes_from(origin) < limit
     }
@@ -409,14 +415,14 @@ impl Delivery {
     }
 
     fn notify(&mut self, key: SessionKey, notice: Notice) {
-        self.queue(key, Response::Notice(notice), 0, Origin::New);
+        let load = self.sessions[key as usize].push_notice(notice);
+        self.count_queued(load);
     }
 
-    fn queue(&mut self, key: SessionKey, response: Response, events: u64, origin: Origin) {
-        let load = self.sessions[key as usize].push(response, events, origin);
+    fn count_queued(&mut self, load: Load) {
         self.queued.bytes += load.bytes;
         self.queued.events += load.events;
-        self.events_ever += events;
+        self.events_ever += load.events;
     }
 }
 

@@ -6,112 +6,14 @@
 //! requested the same form share the bytes. A response consists of a short header and a copy of
 //! these bytes.
 
-use super::registry::Form;
+use super::{registry::Form, response::FIELDS_BYTES};
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message as _;
-use std::borrow::Cow;
-use sternpost_proto::{etcdserverpb as pb, mvccpb};
+use sternpost_proto::mvccpb;
 use sternpost_storage::{Event, Fault, ReadView};
 
 /// The number of the field `events` in a `WatchResponse`.
 const EVENTS_FIELD: u32 = 11;
-
-/// The maximum size of the fields before `events`, used to decide where to split a response. These
-/// fields are the watch ID and the header, which holds IDs, the revision and the term.
-const FIELDS_BEFORE_EVENTS_BYTES: usize = 64;
-
-/// A response in the queue of its stream.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Response {
-    /// Events of one watch.
-    Events {
-        /// The field `header.revision`.
-        revision: i64,
-        /// The watch ID.
-        watch_id: i64,
-        /// Whether more events of the same revision follow.
-        fragment: bool,
-        /// The encoded list of events, which ends the response.
-        events: Bytes,
-    },
-    /// A response without events.
-    Notice(Notice),
-}
-
-/// A response without events.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Notice {
-    /// The field `header.revision`.
-    pub revision: i64,
-    /// The watch ID, or -1.
-    pub watch_id: i64,
-    /// Whether this responds to a create request.
-    pub created: bool,
-    /// Whether the watch has ended, or was not created.
-    pub canceled: bool,
-    /// The compact revision, if a compaction has ended the watch.
-    pub compact_revision: i64,
-    /// Why the watch has ended. Empty if a compaction ended it.
-    pub cancel_reason: Cow<'static, str>,
-}
-
-/// The header fields that don't depend on the watch.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Head {
-    /// The cluster ID.
-    pub cluster_id: u64,
-    /// The member ID.
-    pub member_id: u64,
-    /// The raft term.
-    pub raft_term: u64,
-}
-
-impl Response {
-    /// The encoded events; empty for a notice.
-    pub fn event_bytes(&self) -> &Bytes {
-        static NONE: Bytes = Bytes::new();
-        match self {
-            Self::Events { events, .. } => events,
-            Self::Notice(_) => &NONE,
-        }
-    }
-
-    /// Splits the response into header, other fields and encoded events.
-    pub fn into_parts(self, head: Head) -> (pb::ResponseHeader, pb::WatchResponse, Bytes) {
-        let header = |revision| pb::ResponseHeader {
-            cluster_id: head.cluster_id,
-            member_id: head.member_id,
-            revision,
-            raft_term: head.raft_term,
-        };
-        match self {
-            Self::Events {
-                revision,
-                watch_id,
-                fragment,
-                events,
-            } => {
-                let fields = pb::WatchResponse {
-                    watch_id,
-                    fragment,
-                    ..Default::default()
-                };
-                (header(revision), fields, events)
-            }
-            Self::Notice(notice) => {
-                let fields = pb::WatchResponse {
-                    watch_id: notice.watch_id,
-                    created: notice.created,
-                    canceled: notice.canceled,
-                    compact_revision: notice.compact_revision,
-                    cancel_reason: notice.cancel_reason.into_owned(),
-                    ..Default::default()
-                };
-                (header(notice.revision), fields, Bytes::new())
-            }
-        }
-    }
-}
 
 /// The cached encodings of one event.
 #[derive(Clone, Default)]
@@ -184,7 +86,7 @@ impl<'a> EventBatch<'a> {
     pub fn encode(&mut self, hits: &[u32], form: Form) -> Result<Payload, Fault> {
         let mut payload = Payload::default();
         let mut run: Vec<Bytes> = Vec::new();
-        let mut run_bytes = FIELDS_BEFORE_EVENTS_BYTES;
+        let mut run_bytes = FIELDS_BYTES;
         for hit in hits.iter().map(|hit| *hit as usize) {
             let is_delete = self.events[hit].is_delete();
             if (is_delete && form.skip_deletes) || (!is_delete && form.skip_puts) {
@@ -193,7 +95,7 @@ impl<'a> EventBatch<'a> {
             let event = self.encodings[hit].get(self.view, self.events[hit], form.prev_kv)?;
             if form.fragment && !run.is_empty() && run_bytes + event.len() >= self.fragment_bytes {
                 payload.parts.push(concatenate(&mut run));
-                run_bytes = FIELDS_BEFORE_EVENTS_BYTES;
+                run_bytes = FIELDS_BYTES;
             }
             run_bytes += event.len();
             payload.events += 1;

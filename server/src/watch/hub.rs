@@ -34,10 +34,15 @@ const TURN_LIMITS: TurnLimits = TurnLimits {
     revisions: 1000,
     bytes: 1 << 20,
     bytes_with_previous: 3 << 20,
+    threads: 4,
 };
 
 /// A read of fewer than this many revisions or previous values runs on the hub's thread.
 const INLINE_READS_MAX: usize = 64;
+
+/// While the feed has more items, the hub lets the connections of its thread run after this time. An
+/// item can take long if its previous values are read from disk.
+const TIME_SLICE: Duration = Duration::from_millis(1);
 
 /// If there is no leader for this many election timeouts, streams that require a leader end.
 const LEADERLESS_ELECTIONS_MAX: u32 = 3;
@@ -180,17 +185,30 @@ impl Hub {
     /// Delivers the items of the feed until it ends.
     async fn follow(&self, mut feed: FeedReader) {
         while let Some(item) = feed.next().await {
-            self.with(|delivery| match &item {
-                FeedItem::Next(published) => {
-                    self.check_permissions(delivery, &published.view);
-                    delivery.publish(published);
+            self.deliver(item);
+            let mut begun = None;
+            while let Some(item) = feed.try_next() {
+                let begun = *begun.get_or_insert_with(Instant::now);
+                self.deliver(item);
+                if begun.elapsed() > TIME_SLICE {
+                    yield_now().await;
+                    break;
                 }
-                FeedItem::Lagged(view) => {
-                    self.check_permissions(delivery, view);
-                    delivery.skip_to(view.revision());
-                }
-            });
+            }
         }
+    }
+
+    fn deliver(&self, item: FeedItem) {
+        self.with(|delivery| match &item {
+            FeedItem::Next(published) => {
+                self.check_permissions(delivery, &published.view);
+                delivery.publish(published);
+            }
+            FeedItem::Lagged(view) => {
+                self.check_permissions(delivery, view);
+                delivery.skip_to(view.revision());
+            }
+        });
     }
 
     /// Cancels watches that are no longer permitted. This happens before events of `view` are

@@ -4,7 +4,7 @@
 //! changes carries the change to each RPC thread's [`hub`], the task that serves that thread's
 //! watch streams. [`delivery`] looks up the key in the [`registry`] and finds one group with the
 //! watchers of that range. [`encode`] converts the event to bytes once, and each stream's
-//! [`session`] queues a reference to these bytes. A [`stream`] is the asynchronous side of a
+//! [`session`] queues a [`response`] that refers to these bytes. A [`stream`] is the asynchronous side of a
 //! session, and `api/watch.rs` connects it to gRPC.
 //!
 //! Every watcher receives every event of its keys, beginning at its start revision. The events
@@ -14,11 +14,12 @@
 //! waits for a client.
 
 pub mod delivery;
-pub mod encode;
+mod encode;
 pub mod hub;
 mod intervals;
 pub mod permission;
 pub mod registry;
+pub mod response;
 pub mod session;
 pub mod stream;
 mod timing;

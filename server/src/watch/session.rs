@@ -4,7 +4,11 @@
 //! marked as stalled, and catch up from the history after the client has read enough. So a slow
 //! client costs a fixed amount of memory and delays no other client.
 
-use super::{encode::Response, registry::WatcherKey};
+use super::{
+    registry::WatcherKey,
+    response::{Events, Notice, Response},
+};
+use bytes::Bytes;
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     task::Waker,
@@ -12,6 +16,10 @@ use std::{
 
 /// The capacity that an empty queue keeps.
 const QUEUE_SLOTS_KEPT: usize = 64;
+
+/// Responses are merged into one item of the queue until they have this size on the wire. The limit
+/// keeps the buffer small in which an item is encoded.
+const MERGED_BYTES_MAX: usize = 16 << 10;
 
 /// Why the server ended a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,6 +68,21 @@ struct Queued {
     cost: usize,
     events: u64,
     origin: Origin,
+}
+
+/// One response with events, for any watch that wants them.
+#[derive(Clone, Copy)]
+pub struct Part<'a> {
+    /// The field `header.revision`.
+    pub revision: i64,
+    /// Whether more events of the same revision follow.
+    pub fragment: bool,
+    /// The encoded list of events.
+    pub encoded: &'a Bytes,
+    /// The number of events that the metrics count for this response.
+    pub events: u64,
+    /// Where the events come from.
+    pub origin: Origin,
 }
 
 /// An amount of queued data: either the size of a queue, or a change in that size.
@@ -112,26 +135,54 @@ impl Session {
         }
     }
 
-    /// Queues a response with this number of events. Returns how much the queue has grown.
-    pub fn push(&mut self, response: Response, events: u64, origin: Origin) -> Load {
-        let bytes = response.event_bytes();
-        let shared = self
-            .queue
-            .back()
-            .is_some_and(|last| last.response.event_bytes().as_ptr() == bytes.as_ptr());
-        let cost = size_of::<Queued>() + if shared { 0 } else { bytes.len() };
-        self.queue.push_back(Queued {
-            response,
-            cost,
-            events,
-            origin,
-        });
-        self.bytes[origin as usize] += cost;
-        self.wake();
-        Load {
-            bytes: cost,
-            events,
+    /// Queues a response without events. Returns how much the queue has grown.
+    pub fn push_notice(&mut self, notice: Notice) -> Load {
+        self.push(Queued {
+            response: Response::Notice(notice),
+            cost: size_of::<Queued>(),
+            events: 0,
+            origin: Origin::New,
+        })
+    }
+
+    /// Queues events for a watch. Returns how much the queue has grown.
+    pub fn push_events(&mut self, watch_id: i64, part: Part<'_>) -> Load {
+        let mut cost = size_of::<Queued>() + part.encoded.len();
+        if let Some(queued) = self.queue.back_mut()
+            && let Response::Events(last) = &mut queued.response
+            && std::ptr::eq(last.encoded.as_ref(), part.encoded.as_ref())
+        {
+            let is_alike = (last.revision, last.fragment, queued.origin)
+                == (part.revision, part.fragment, part.origin);
+            if is_alike && last.encoded_bytes() < MERGED_BYTES_MAX {
+                last.watch_ids.push(watch_id);
+                let (bytes, events) = (size_of_val(&watch_id), part.events);
+                queued.cost += bytes;
+                queued.events += events;
+                self.bytes[part.origin as usize] += bytes;
+                return Load { bytes, events };
+            }
+            cost = size_of::<Queued>();
         }
+        self.push(Queued {
+            response: Response::Events(Events {
+                revision: part.revision,
+                watch_ids: vec![watch_id],
+                fragment: part.fragment,
+                encoded: part.encoded.clone(),
+            }),
+            cost,
+            events: part.events,
+            origin: part.origin,
+        })
+    }
+
+    fn push(&mut self, queued: Queued) -> Load {
+        let (bytes, events) = (queued.cost, queued.events);
+        self.bytes[queued.origin as usize] += bytes;
+        self.queue.push_back(queued);
+        self.wake();
+        Load { bytes, events }
     }
 
     /// Takes the oldest response from the queue. Also returns how much the queue has shrunk.
@@ -178,5 +229,66 @@ impl Session {
         if let Some(waker) = self.waker.take() {
             waker.wake();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn part(revision: i64, encoded: &Bytes) -> Part<'_> {
+        Part {
+            revision,
+            fragment: false,
+            encoded,
+            events: 1,
+            origin: Origin::New,
+        }
+    }
+
+    /// Empties the queue. Returns the watch IDs of each item.
+    fn drain(session: &mut Session) -> Vec<Vec<i64>> {
+        let ids = std::iter::from_fn(|| match session.pop()?.0 {
+            Response::Events(events) => Some(events.watch_ids),
+            Response::Notice(notice) => Some(vec![notice.watch_id]),
+        });
+        let ids = ids.collect();
+        assert_eq!(session.load(), Load::default());
+        ids
+    }
+
+    #[test]
+    fn only_consecutive_responses_that_differ_in_nothing_but_the_watch_are_merged() {
+        let (one, other) = (Bytes::from(vec![1]), Bytes::from(vec![2]));
+        let mut session = Session::default();
+        let fragment = Part {
+            fragment: true,
+            ..part(3, &other)
+        };
+        let old = Part {
+            origin: Origin::History,
+            ..fragment
+        };
+        let (first, later) = (part(2, &one), part(3, &other));
+        let parts = [first, first, part(3, &one), later, fragment, old];
+        for (watch_id, part) in (1..).zip(parts) {
+            session.push_events(watch_id, part);
+        }
+        session.push_notice(Notice::default());
+        session.push_events(7, old);
+        assert_eq!(session.load().events, 7);
+        let expected: [&[i64]; 7] = [&[1, 2], &[3], &[4], &[5], &[6], &[0], &[7]];
+        assert_eq!(drain(&mut session), expected);
+    }
+
+    #[test]
+    fn an_item_stays_small_on_the_wire_and_shared_bytes_count_once() {
+        let encoded = Bytes::from(vec![1; MERGED_BYTES_MAX / 2]);
+        let mut session = Session::default();
+        for watch_id in 0..5 {
+            session.push_events(watch_id, part(2, &encoded));
+        }
+        assert!(session.queued_bytes() < 2 * encoded.len());
+        assert_eq!(drain(&mut session), [vec![0, 1], vec![2, 3], vec![4]]);
     }
 }

@@ -7,17 +7,16 @@
 
 use super::{
     delivery::{CreateRequest, SessionKey},
-    encode::{Head, Response},
     hub::Hub,
     permission::Permission,
     registry::{Form, Selector},
+    response::{Head, Response},
     session::End,
     timing::Burst,
 };
 use crate::{actor::Actor, audit::describe_watch, error::ApiError, memory::MemoryReservation};
 use futures_util::Stream;
 use std::{
-    collections::VecDeque,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
@@ -30,10 +29,9 @@ use tonic::Code;
 
 use pb::{watch_create_request::FilterType, watch_request::RequestUnion};
 
-/// The limits of a batch of responses. The stream checks for a new request after each batch, so that
-/// requests don't starve.
-const BATCH_RESPONSES_MAX: usize = 64;
-const BATCH_BYTES_MAX: usize = 16 << 10;
+/// A batch of responses ends at this size. The stream checks for a new request after each batch, so
+/// that requests don't starve.
+const BATCH_BYTES_MAX: usize = 32 << 10;
 
 /// The maximum number of requests handled in one poll. The limit keeps a stream from delaying other
 /// connections.
@@ -42,12 +40,12 @@ const REQUESTS_PER_POLL: u32 = 64;
 /// The approximate memory of a watch.
 const WATCH_BYTES: usize = 512;
 
-/// A queued response, with the header fields that are needed to encode it.
-pub struct Framed {
+/// Responses that are sent together.
+pub struct Batch {
     /// The header fields that don't depend on the watch.
     pub head: Head,
-    /// The response.
-    pub response: Response,
+    /// At least one response.
+    pub responses: Vec<Response>,
 }
 
 /// Why a stream ended.
@@ -64,11 +62,8 @@ pub struct WatchStream<R> {
     hub: Arc<Hub>,
     actor: Actor,
     key: SessionKey,
-    head: Head,
     /// `None` after the client has closed its side.
     requests: Option<R>,
-    /// Responses that have left the queue and are sent next.
-    batch: VecDeque<Response>,
     /// Whether a batch was taken since the last check for a request.
     is_requests_turn: bool,
     burst: Burst,
@@ -89,21 +84,13 @@ impl<R> WatchStream<R> {
         progress_interval: Duration,
     ) -> Self {
         let key = hub.with(|delivery| delivery.open(require_leader));
-        let identity = hub.node().identity();
-        let head = Head {
-            cluster_id: identity.cluster_id,
-            member_id: identity.member_id,
-            raft_term: 0,
-        };
         let ticker = Ticker::new(progress_interval);
         Self {
             charge: actor.account().charge(0),
             hub,
             actor,
             key,
-            head,
             requests: Some(requests),
-            batch: VecDeque::new(),
             is_requests_turn: false,
             burst: Burst::default(),
             ticker,
@@ -153,47 +140,43 @@ impl<R> WatchStream<R> {
 
     /// Takes a batch of responses from the stream's queue. The hub's lock and the shared metrics cost
     /// as much as encoding a response, so they are touched once per batch.
-    fn take_batch(&mut self, cx: &Context<'_>) -> Result<(), End> {
-        let (key, burst, batch) = (self.key, &mut self.burst, &mut self.batch);
+    fn take_responses(&mut self, cx: &Context<'_>) -> Result<Vec<Response>, End> {
+        let (key, burst) = (self.key, &mut self.burst);
         self.hub.with(|delivery| {
-            let mut bytes = 0;
-            while batch.len() < BATCH_RESPONSES_MAX
-                && bytes < BATCH_BYTES_MAX
+            let (mut responses, mut bytes) = (Vec::new(), 0);
+            while bytes < BATCH_BYTES_MAX
                 && let Some((response, events)) = delivery.poll(key, cx.waker()).transpose()?
             {
-                bytes += response.event_bytes().len();
+                bytes += response.encoded_bytes();
                 burst.add(&response, events);
-                batch.push_back(response);
+                responses.push(response);
             }
-            Ok(())
-        })?;
-        self.head.raft_term = self.hub.node().term();
-        Ok(())
-    }
-
-    /// Returns the next response of the current batch.
-    fn next_of_batch(&mut self) -> Option<Framed> {
-        let response = self.batch.pop_front()?;
-        failpoint!("beforeSendWatchResponse");
-        Some(Framed {
-            head: self.head,
-            response,
+            Ok(responses)
         })
     }
 
-    /// Starts the next batch, and returns its first response.
-    fn poll_batch<E>(&mut self, cx: &Context<'_>) -> Option<Result<Framed, Ended<E>>> {
-        if let Err(end) = self.take_batch(cx) {
-            self.finished = true;
-            return Some(Err(Ended::Server(end)));
-        }
-        self.is_requests_turn = !self.batch.is_empty();
-        if self.batch.is_empty() {
+    /// Returns the next batch, unless the queue is empty.
+    fn poll_batch<E>(&mut self, cx: &Context<'_>) -> Option<Result<Batch, Ended<E>>> {
+        let responses = match self.take_responses(cx) {
+            Ok(responses) => responses,
+            Err(end) => {
+                self.finished = true;
+                return Some(Err(Ended::Server(end)));
+            }
+        };
+        self.is_requests_turn = !responses.is_empty();
+        if responses.is_empty() {
             self.burst.finish(&self.hub.metrics().watch);
-            // Most streams are idle most of the time.
-            self.batch = VecDeque::new();
+            return None;
         }
-        self.next_of_batch().map(Ok)
+        failpoint!("beforeSendWatchResponse");
+        let node = self.hub.node();
+        let head = Head {
+            cluster_id: node.identity().cluster_id,
+            member_id: node.identity().member_id,
+            raft_term: node.term(),
+        };
+        Some(Ok(Batch { head, responses }))
     }
 }
 
@@ -234,15 +217,12 @@ impl<R, E> Stream for WatchStream<R>
 where
     R: Stream<Item = Result<pb::WatchRequest, E>> + Unpin,
 {
-    type Item = Result<Framed, Ended<E>>;
+    type Item = Result<Batch, Ended<E>>;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
         if this.finished {
             return Poll::Ready(None);
-        }
-        if let Some(response) = this.next_of_batch() {
-            return Poll::Ready(Some(Ok(response)));
         }
         if this.ticker.poll(cx) {
             let key = this.key;
@@ -250,16 +230,16 @@ where
         }
         for _ in 0..REQUESTS_PER_POLL {
             if !this.is_requests_turn
-                && let Some(response) = this.poll_batch(cx)
+                && let Some(batch) = this.poll_batch(cx)
             {
-                return Poll::Ready(Some(response));
+                return Poll::Ready(Some(batch));
             }
             match this.poll_request(cx) {
                 Ok(true) => {}
                 Ok(false) => {
                     return this
                         .poll_batch(cx)
-                        .map_or(Poll::Pending, |response| Poll::Ready(Some(response)));
+                        .map_or(Poll::Pending, |batch| Poll::Ready(Some(batch)));
                 }
                 Err(ended) => return Poll::Ready(Some(Err(ended))),
             }

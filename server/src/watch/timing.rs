@@ -3,7 +3,7 @@
 //! The clock is read once per burst instead of once per response, because hundreds of watchers of
 //! one key get their responses together. As in etcd, the time includes waiting for the client.
 
-use super::encode::Response;
+use super::response::Response;
 use std::time::{Duration, Instant};
 use sternpost_metrics::Watch;
 
@@ -24,8 +24,8 @@ impl Burst {
         match response {
             Response::Notice(notice) if notice.created || notice.canceled => self.controls += 1,
             Response::Notice(_) => self.progress += 1,
-            Response::Events { .. } => {
-                self.responses += 1;
+            Response::Events(merged) => {
+                self.responses += merged.watch_ids.len() as u32;
                 self.events += events;
             }
         }
@@ -61,19 +61,19 @@ impl Burst {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::watch::encode::Notice;
+    use crate::watch::response::{Events, Notice};
     use bytes::Bytes;
     use sternpost_metrics::Metrics;
 
     #[test]
     fn a_burst_counts_each_response_once() {
         let metrics = Metrics::default();
-        let events = Response::Events {
+        let events = Response::Events(Events {
             revision: 2,
-            watch_id: 0,
+            watch_ids: vec![0, 1],
             fragment: false,
-            events: Bytes::new(),
-        };
+            encoded: Bytes::new(),
+        });
         let notice = |created| {
             Response::Notice(Notice {
                 created,
@@ -84,8 +84,8 @@ mod tests {
         burst.finish(&metrics.watch);
         burst.add(&notice(true), 0);
         burst.add(&notice(false), 0);
-        burst.add(&events, 3);
-        burst.add(&events, 1);
+        burst.add(&events, 6);
+        burst.add(&events, 2);
         burst.finish(&metrics.watch);
         burst.finish(&metrics.watch);
         let watch = &metrics.watch;
@@ -96,6 +96,6 @@ mod tests {
             &watch.send_per_event,
         ]
         .map(|histogram| histogram.get_sample_count());
-        assert_eq!(counts, [1, 1, 2, 2]);
+        assert_eq!(counts, [1, 1, 4, 4]);
     }
 }

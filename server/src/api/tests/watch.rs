@@ -308,7 +308,7 @@ async fn ten_thousand_streams() {
 #[tokio::test]
 async fn slow_client_does_not_delay_other_watchers() {
     const PUTS: usize = 400;
-    let value = "v".repeat(8 << 10);
+    let value = "v".repeat(64 << 10);
     let mut server = TestServer::start().await;
     let mut client = server.watch_client();
     let mut idle = TestStream::open(&mut client).await;
@@ -320,9 +320,9 @@ async fn slow_client_does_not_delay_other_watchers() {
         busy.events(1).await;
     }
     let watch = &server.member.metrics.watch;
-    assert_eq!(watch.slow_watchers.get(), 1, "3 MiB don't fit its queue");
+    assert_eq!(watch.slow_watchers.get(), 1, "25 MiB don't fit its queue");
     let waiting = watch.pending_events.get();
-    assert!((100..200).contains(&waiting), "{waiting} events of 8 KiB");
+    assert!((100..200).contains(&waiting), "{waiting} events of 64 KiB");
 
     let mut events = Vec::new();
     while events.len() < PUTS {

@@ -2,9 +2,9 @@
 
 use super::{Delivery, auth_state};
 use crate::watch::{
-    encode::{EventBatch, Payload, Response},
+    encode::{EventBatch, Payload},
     registry::{Form, WatcherKey},
-    session::{End, Origin},
+    session::{End, Origin, Part},
 };
 use std::sync::Arc;
 use sternpost_raft::Published;
@@ -146,16 +146,17 @@ impl Delivery {
         let watcher = self.registry.get_mut(key);
         watcher.quiet = false;
         let (session, watch_id) = (watcher.watch.session, watcher.watch.id);
-        for (number, part) in payload.parts.iter().enumerate() {
+        for (number, encoded) in payload.parts.iter().enumerate() {
             let fragment = number + 1 < payload.parts.len();
-            let response = Response::Events {
+            let part = Part {
                 revision,
-                watch_id,
                 fragment,
-                events: part.clone(),
+                encoded,
+                events: if fragment { 0 } else { payload.events },
+                origin,
             };
-            let events = if fragment { 0 } else { payload.events };
-            self.queue(session, response, events, origin);
+            let load = self.sessions[session as usize].push_events(watch_id, part);
+            self.count_queued(load);
         }
     }
 }

@@ -6,8 +6,8 @@
 
 use super::{Delivery, SessionKey, events::Memo};
 use crate::watch::{
-    encode::Notice,
     registry::{Watch, WatcherKey},
+    response::Notice,
     session::{End, Origin},
     turn::{Matches, Turn},
 };

@@ -11,6 +11,7 @@ const TURN_REVISIONS: usize = 10;
 /// As in production, the values of a turn are as large as a full queue.
 const LIMITS: Limits = Limits {
     queue_bytes: TURN_REVISIONS * VALUE_BYTES,
+    bursts_bytes: 0,
     ..Limits::new(1 << 20)
 };
 
@@ -23,7 +24,11 @@ struct Stream {
 impl Stream {
     /// The watchers are synced, and each key has a value.
     fn new() -> Self {
-        let mut world = World::new(LIMITS);
+        Self::with(LIMITS)
+    }
+
+    fn with(limits: Limits) -> Self {
+        let mut world = World::new(limits);
         let key = world.delivery.open(false);
         let mut stream = Self { world, key };
         stream.put_all(1);
@@ -113,6 +118,25 @@ fn watchers_that_stalled_one_by_one_read_the_history_at_most_twice() {
 }
 
 #[test]
+fn a_burst_stalls_no_watcher_while_the_queues_have_memory_to_spare() {
+    for (bursts_bytes, stalls) in [(usize::MAX, false), (2 * LIMITS.queue_bytes, true)] {
+        let mut stream = Stream::with(Limits {
+            bursts_bytes,
+            ..LIMITS
+        });
+        for number in 0..2 * TURN_REVISIONS {
+            stream.put(&format!("k{number}"));
+        }
+        while stream.world.publish() {}
+        assert_eq!(stream.slow_watchers() > 0, stalls);
+        // A client that stops reading is still limited.
+        stream.put_all(1);
+        while stream.world.publish() {}
+        assert!(stream.slow_watchers() > 0);
+    }
+}
+
+#[test]
 fn events_from_the_history_do_not_stall_synced_watchers() {
     let mut stream = Stream::new();
     stream.put_all(1);
@@ -139,6 +163,27 @@ fn large_previous_values_shorten_a_turn() {
         .expect("watchers are behind");
     assert_eq!(turn.to + 1 - turn.from, 3);
     assert_eq!(stream.catch_up(), (KEYS, 2 * KEYS));
+}
+
+#[test]
+fn threads_that_share_a_turn_keep_its_limit_and_each_previous_value() {
+    let mut stream = Stream::with(Limits::new(1 << 20));
+    (stream.world.threads, stream.world.bytes_with_previous) = (3, 40 * VALUE_BYTES);
+    for number in 0..KEYS {
+        stream.world.write(&format!("delete k{number}"));
+    }
+    stream.world.lag();
+    let turn = stream.world.read_history(KEYS).expect("a turn");
+    let revisions = usize::try_from(turn.to + 1 - turn.from).expect("a count");
+    assert!((38..=42).contains(&revisions), "{revisions}");
+    stream.world.serve(&turn);
+    let events: Vec<_> = std::iter::from_fn(|| stream.world.receive(stream.key))
+        .flat_map(|response| response.expect("the stream stays open").events)
+        .collect();
+    assert_eq!(events.len(), 2 * revisions);
+    for event in events {
+        assert_eq!(event.prev_kv.map(|kv| kv.key), event.kv.map(|kv| kv.key));
+    }
 }
 
 #[test]

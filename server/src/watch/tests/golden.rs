@@ -25,6 +25,7 @@ use sternpost_proto::mvccpb;
 /// Limits that are small enough for a script to fill a queue and to split a response.
 const LIMITS: Limits = Limits {
     queue_bytes: 1000,
+    bursts_bytes: 0,
     all_queues_bytes: 5000,
     reduced_queue_bytes: 200,
     fragment_bytes: 200,
@@ -47,7 +48,7 @@ impl Script {
             }
             ["close", name] => {
                 let key = self.streams.remove(*name).expect("an open stream");
-                self.world.delivery.close(key);
+                self.world.close(key);
             }
             ["create", name, range, options @ ..] => {
                 self.world

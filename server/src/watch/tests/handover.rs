@@ -14,6 +14,7 @@ const STREAMS: usize = 3;
 /// Limits that are so low that queues fill after a few events.
 const LIMITS: Limits = Limits {
     queue_bytes: 700,
+    bursts_bytes: 1000,
     all_queues_bytes: 1600,
     reduced_queue_bytes: 150,
     fragment_bytes: 1 << 20,

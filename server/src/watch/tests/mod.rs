@@ -7,13 +7,16 @@ mod handover;
 
 use super::{
     delivery::{CreateRequest, Delivery, Limits, SessionKey},
-    encode::Head,
     permission::Permission,
+    response::Head,
     session::End,
     turn::{Turn, TurnLimits},
 };
-use prost::{Message, bytes::BufMut};
-use std::{collections::VecDeque, sync::Arc, task::Waker};
+use std::{
+    collections::{HashMap, VecDeque},
+    sync::Arc,
+    task::Waker,
+};
 use sternpost_proto::etcdserverpb as pb;
 use sternpost_raft::Published;
 use sternpost_storage::{
@@ -28,8 +31,12 @@ struct World {
     index: u64,
     feed: VecDeque<Published>,
     delivery: Delivery,
+    /// Responses that have left the queue of a stream, and that its client has not read yet.
+    in_transit: HashMap<SessionKey, VecDeque<pb::WatchResponse>>,
     /// The limit of a turn for events with previous values.
     bytes_with_previous: usize,
+    /// The number of threads that read previous values.
+    threads: usize,
 }
 
 impl World {
@@ -44,7 +51,9 @@ impl World {
             index: 0,
             feed: VecDeque::new(),
             delivery,
+            in_transit: HashMap::new(),
             bytes_with_previous: usize::MAX,
+            threads: 1,
         }
     }
 
@@ -149,6 +158,7 @@ impl World {
             revisions: revisions_max,
             bytes: usize::MAX,
             bytes_with_previous: self.bytes_with_previous,
+            threads: self.threads,
         };
         let mut turn = Turn::read(view, from, limits).expect("not compacted");
         turn.read_previous(&self.delivery.previous_wanted(&turn));
@@ -161,23 +171,27 @@ impl World {
         self.delivery.catch_up(turn);
     }
 
-    /// The next response of a stream, decoded from the bytes that a client would receive.
+    /// The next response of a stream, as a client would decode it.
     fn receive(&mut self, key: SessionKey) -> Option<Result<pb::WatchResponse, End>> {
-        let response = match self.delivery.poll(key, Waker::noop())? {
-            Ok((response, _)) => response,
-            Err(end) => return Some(Err(end)),
-        };
-        let (header, fields, events) = response.into_parts(Head {
-            cluster_id: 1,
-            member_id: 2,
-            raft_term: 3,
-        });
-        let mut bytes = fields.encode_to_vec();
-        bytes.put_slice(&events);
-        let fields = pb::WatchResponse::decode(bytes.as_slice()).expect("a response");
-        Some(Ok(pb::WatchResponse {
-            header: Some(header),
-            ..fields
-        }))
+        let in_transit = self.in_transit.entry(key).or_default();
+        if in_transit.is_empty() {
+            let response = match self.delivery.poll(key, Waker::noop())? {
+                Ok((response, _)) => response,
+                Err(end) => return Some(Err(end)),
+            };
+            let head = Head {
+                cluster_id: 1,
+                member_id: 2,
+                raft_term: 3,
+            };
+            in_transit.extend(response.into_messages(head).expect("valid events"));
+        }
+        in_transit.pop_front().map(Ok)
+    }
+
+    /// Closes a stream. Its key may then be reused.
+    fn close(&mut self, key: SessionKey) {
+        self.in_transit.remove(&key);
+        self.delivery.close(key);
     }
 }
