@@ -171,6 +171,15 @@ fn a_body_over_the_limit_is_answered() {
     }
 }
 
+/// An empty request grants a lease with the minimum TTL. Such leases must not expire between the
+/// requests that compare the lists of two servers.
+fn wait_until_leases_expire(target: &Target) {
+    wait::until("the leases to expire", Duration::from_secs(30), || {
+        let list = post(target, "/v3/lease/leases", "{}");
+        list.body.get("leases").is_none().then_some(())
+    });
+}
+
 #[test]
 fn every_path_responds_like_etcd() {
     let targets = both();
@@ -195,6 +204,7 @@ fn every_path_responds_like_etcd() {
             check("POST", path, &[], " \n");
         }
     }
+    targets.iter().for_each(wait_until_leases_expire);
     GOOD.iter()
         .for_each(|(path, body)| check("POST", path, &[], body));
     for path in [

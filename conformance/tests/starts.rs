@@ -5,6 +5,7 @@ use std::process::Command;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
+use sternpost_conformance::gateway;
 use sternpost_conformance::modes;
 use sternpost_conformance::network::Network;
 use sternpost_conformance::starts::{self, Outcome, Start};
@@ -109,6 +110,10 @@ fn signals_change_how_much_is_logged() {
     };
     assert!(!target.log_text().contains("\"level\":\"debug\""));
     send("-USR1");
+    wait_for("\"log-level\":\"debug\"");
+    // An idle member has nothing to log.
+    let put = gateway::post(&target, "/v3/kv/put", r#"{"key":"aw=="}"#);
+    assert_eq!(put.status, 200);
     wait_for("\"level\":\"debug\"");
     send("-USR2");
     wait_for("\"log-level\":\"info\"");
