@@ -22,7 +22,6 @@ use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::usage::{self, Sampler};
 use sternpost_proto::etcdserverpb as pb;
 use tokio::task::JoinSet;
-use tonic::Code;
 
 /// The number of objects. Their average size is 3.6 kB.
 const OBJECTS: u64 = 5_500_000;
@@ -195,9 +194,10 @@ async fn compact(mut client: Client, every: Duration) {
             physical: false,
         };
         tokio::time::sleep(every).await;
-        // etcd rejects requests while it is far behind with applying.
+        // etcd rejects requests while it is far behind with applying. For a compaction, that error
+        // has no specific code.
         while let Err(status) = client.kv.compact(request).await {
-            assert_eq!(status.code(), Code::ResourceExhausted, "{status}");
+            assert_eq!(status.message(), "etcdserver: too many requests");
             println!("the compaction is repeated: {}", status.message());
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
