@@ -73,15 +73,6 @@ impl Head {
 }
 
 impl Events {
-    /// The fields that all responses have in common, except for the events.
-    pub fn shared_fields(&self, head: Head) -> pb::WatchResponse {
-        pb::WatchResponse {
-            header: Some(head.at(self.revision)),
-            fragment: self.fragment,
-            ..Default::default()
-        }
-    }
-
     /// The approximate size of all responses when they are encoded.
     pub fn encoded_bytes(&self) -> usize {
         self.watch_ids.len() * (FIELDS_BYTES + self.encoded.len())
@@ -117,7 +108,11 @@ impl Response {
         match self {
             Self::Notice(notice) => Ok(vec![notice.into_message(head)]),
             Self::Events(events) => {
-                let mut shared = events.shared_fields(head);
+                let mut shared = pb::WatchResponse {
+                    header: Some(head.at(events.revision)),
+                    fragment: events.fragment,
+                    ..Default::default()
+                };
                 shared.merge(events.encoded)?;
                 let of_watch = |watch_id| pb::WatchResponse {
                     watch_id,
