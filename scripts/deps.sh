@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Checks for the programs that a build needs. With the argument `clients` it also checks for those
 # that the client libraries of other languages need, with `browser` for those of the console's tests.
+# With `layout VERSION` it tries to install that version of BOLT, for scripts/layout.sh.
 # As root it installs missing packages with apt; otherwise it prints what to install.
 set -euo pipefail
 
@@ -52,6 +53,7 @@ install() {
 optional=()
 command -v valgrind >/dev/null || optional+=(valgrind)
 command -v clang++ >/dev/null || optional+=(clang)
+[ "${1:-}" != layout ] || optional+=("bolt-$2" "libbolt-$2-dev")
 if [ ${#optional[@]} -gt 0 ] && may_install; then
   install --no-install-recommends "${optional[@]}" 2>/dev/null ||
     echo "continuing without ${optional[*]}: the installation failed"

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Builds the release binary. With LLVM's tools it is optimised by a profile (docs/adr/0023): an
 # instrumented server runs the loads of scripts/train.sh, then the Rust code and RocksDB are compiled
-# again. Without the tools, or with PGO=0, it is a plain build, which takes a third of the time.
+# again, and scripts/layout.sh rearranges the result. Without the tools, or with PGO=0, it is a plain
+# build, which takes a third of the time.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 : "${CARGO_TARGET_DIR:?run this with: make release}" "${STERNPOST_LIBRARIES:?}"
@@ -13,6 +14,7 @@ tools=$STERNPOST_LIBRARIES/llvm-$llvm
 export PATH=$PATH:$tools/bin
 work=$CARGO_TARGET_DIR/pgo
 profile=$work/sternpost.profdata
+export BOLT=llvm-bolt-$llvm
 
 plain() {
     echo "building without profile-guided optimisation: $1"
@@ -61,20 +63,35 @@ train() {
 
 optimise() {
     [ "$work/optimised/rocksdb/librocksdb.a" -nt "$profile" ] || rocksdb optimised "-fprofile-use=$profile"
-    server optimised "'-Cprofile-use=$profile'"
+    # scripts/layout.sh needs the relocations.
+    server optimised "'-Cprofile-use=$profile'" -Clink-arg=-Wl,--emit-relocs
+}
+
+has_bolt() {
+    command -v "$BOLT" >/dev/null || scripts/deps.sh layout "$llvm"
+    command -v "$BOLT" >/dev/null
 }
 
 [ "${PGO:-1}" != 0 ] || plain "PGO=0"
 [ -f .cargo/libraries.toml ] || plain "it needs Linux on x86-64"
 has_tools || install_tools || plain "it needs llvm-profdata-$llvm and clang++-$llvm, or micromamba to install them"
 
-echo "step 1 of 3: building an instrumented server (PGO=0 skips the first two steps)"
+echo "step 1 of 4: building an instrumented server (PGO=0 builds without a profile, in one step)"
 instrument
 instrumented=$work/instrumented/$host/release/sternpost
-echo "step 2 of 3: recording a profile"
+echo "step 2 of 4: recording a profile"
 [[ $profile -nt $instrumented && $profile -nt scripts/train.sh ]] || train "$instrumented"
-echo "step 3 of 3: building the optimised server"
+echo "step 3 of 4: building the optimised server"
 optimise
+built=$work/optimised/$host/release/sternpost
+if has_bolt; then
+    echo "step 4 of 4: recording a second profile, and rearranging the code by it"
+    rearranged=$work/layout/sternpost
+    [[ $rearranged -nt $built && $rearranged -nt scripts/layout.sh ]] || scripts/layout.sh "$built" "$work/layout"
+    built=$rearranged
+else
+    echo "skipping step 4 of 4, which rearranges the code: it needs $BOLT (Debian: bolt-$llvm and libbolt-$llvm-dev)"
+fi
 # Replaces the file instead of writing to it: it is a link to cargo's plain build.
-install -D "$work/optimised/$host/release/sternpost" "$CARGO_TARGET_DIR/release/sternpost"
+install -D "$built" "$CARGO_TARGET_DIR/release/sternpost"
 echo "built $CARGO_TARGET_DIR/release/sternpost"
