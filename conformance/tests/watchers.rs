@@ -10,14 +10,18 @@ use sternpost_conformance::ordered_watch::{self, OrderedWatch};
 use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::usage::Sampler;
 use sternpost_conformance::wait;
+use sternpost_conformance::wire::Wire;
 use sternpost_conformance::work::watches::{Spread, Watches};
-use sternpost_proto::etcdserverpb as pb;
+use sternpost_proto::etcdserverpb::{self as pb, watch_client::WatchClient};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 const WATCHES: u64 = 3000;
 /// Watch requests sent while the server is paused.
 const REQUESTS: u64 = 60_000;
+/// The client's h2 also closes a connection with many small unread frames: if 256 bytes for each of
+/// them exceed half of this window. All responses may be unread when the machine is busy.
+const CLIENT_WINDOW_BYTES: u32 = 64 << 20;
 /// Time limit, on a busy machine, for the socket buffers to fill up with requests.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Total size of the events that the stalled watcher leaves unread: far more than the server may
@@ -74,7 +78,9 @@ async fn unread_events_are_not_kept_in_memory() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_burst_of_small_requests_does_not_close_the_connection() {
     let target = Plan::new(Kind::Sternpost).without_fsync().start();
-    let mut watch = target.client().await.watch;
+    let address = Wire::address(target.endpoint(), target.credentials())
+        .initial_connection_window_size(CLIENT_WINDOW_BYTES);
+    let mut watch = WatchClient::new(Wire::lazy(&address, target.credentials()));
     let (requests, queue) = mpsc::channel(1);
     requests
         .send(create(0))
