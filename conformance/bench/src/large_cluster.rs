@@ -2,6 +2,7 @@
 //! list objects and hold 5,000 watches, and a compaction runs every five minutes.
 
 mod objects;
+mod overload;
 mod readers;
 
 use crate::budget::{Check, Limit, number};
@@ -22,6 +23,7 @@ use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::usage::{self, Sampler};
 use sternpost_proto::etcdserverpb as pb;
 use tokio::task::JoinSet;
+use tonic::Code;
 
 /// The number of objects. Their average size is 3.6 kB.
 const OBJECTS: u64 = 5_500_000;
@@ -194,12 +196,13 @@ async fn compact(mut client: Client, every: Duration) {
             physical: false,
         };
         tokio::time::sleep(every).await;
-        // etcd rejects requests while it is far behind with applying. For a compaction, that error
-        // has no specific code.
-        while let Err(status) = client.kv.compact(request).await {
-            assert_eq!(status.message(), "etcdserver: too many requests");
-            println!("the compaction is repeated: {}", status.message());
-            tokio::time::sleep(Duration::from_secs(1)).await;
+        let compacted = overload::retry(|| {
+            let mut kv = client.kv.clone();
+            async move { kv.compact(request).await }
+        });
+        // An attempt that timed out may have taken effect. The revision is then compacted already.
+        if let Err(status) = compacted.await {
+            assert_eq!(status.code(), Code::OutOfRange, "{status}");
         }
     }
 }

@@ -19,6 +19,8 @@ use tonic::{Code, Status};
 const CONNECTIONS: usize = 10;
 /// Time limit for a call.
 const ANSWER_LIMIT: Duration = Duration::from_secs(120);
+/// The pause before a failed call is repeated. Without it, the attempts would add to the overload.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The calls to send.
 #[derive(Clone)]
@@ -199,6 +201,7 @@ async fn send(
             *shared.failed.lock().expect("no holder panics") = Some(failed);
             return;
         }
+        tokio::time::sleep(RETRY_PAUSE).await;
     }
     let mut answered = shared.answered.lock().expect("no holder panics");
     answered.push((number, due.elapsed()));

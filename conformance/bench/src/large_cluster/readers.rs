@@ -2,6 +2,7 @@
 //! pages or as a stream.
 
 use super::objects::{CONFIG_MAPS, NAMESPACES, PODS, RESOURCES};
+use super::overload::retry;
 use crate::stats::Latencies;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -71,13 +72,16 @@ pub async fn receive(
 
 /// Lists all pods in pages, again and again.
 pub async fn list_pages(client: Client, latencies: Recorded) {
-    let mut kv = client.kv.max_decoding_message_size(usize::MAX);
+    let kv = client.kv.max_decoding_message_size(usize::MAX);
     let mut request = PODS.range(None);
     request.limit = PAGE_KEYS;
     loop {
         let sent = Instant::now();
-        let page = kv.range(request.clone()).await;
-        let page = page.expect("a page is answered").into_inner();
+        let page = retry(|| {
+            let (mut kv, request) = (kv.clone(), request.clone());
+            async move { kv.range(request).await }
+        });
+        let page = page.await.expect("a page is answered").into_inner();
         record(&latencies, sent);
         request.key = match page.kvs.last().filter(|_| page.more) {
             Some(last) => [&last.key[..], b"\0"].concat().into(),
@@ -89,7 +93,7 @@ pub async fn list_pages(client: Client, latencies: Recorded) {
 
 /// Lists the config maps of some namespaces as a stream, again and again.
 pub async fn list_streams(client: Client, latencies: Recorded) {
-    let mut kv = client.kv.max_decoding_message_size(usize::MAX);
+    let kv = client.kv.max_decoding_message_size(usize::MAX);
     for first in (0..NAMESPACES).step_by(STREAM_NAMESPACES as usize).cycle() {
         let last = first + STREAM_NAMESPACES - 1;
         let request = pb::RangeRequest {
@@ -97,14 +101,15 @@ pub async fn list_streams(client: Client, latencies: Recorded) {
             ..CONFIG_MAPS.range(Some(first))
         };
         let sent = Instant::now();
-        let parts = kv.range_stream(request).await;
-        let mut parts = parts.expect("a stream is opened").into_inner();
-        while parts
-            .message()
-            .await
-            .expect("the stream ends cleanly")
-            .is_some()
-        {}
+        let listed = retry(|| {
+            let (mut kv, request) = (kv.clone(), request.clone());
+            async move {
+                let mut parts = kv.range_stream(request).await?.into_inner();
+                while parts.message().await?.is_some() {}
+                Ok(())
+            }
+        });
+        listed.await.expect("the stream ends cleanly");
         record(&latencies, sent);
         sleep(STREAM_PAUSE).await;
     }
