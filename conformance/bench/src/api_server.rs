@@ -17,6 +17,8 @@ use tokio::task::JoinSet;
 
 const CLIENTS: u64 = 20;
 const OBJECTS: u64 = 2000;
+/// A step takes only a second or two, so a median needs more rounds than in other sections.
+const ROUNDS: usize = 9;
 const NAMESPACES: &str = "/api/v1/namespaces";
 const CONFIG_MAPS: &str = "/api/v1/namespaces/bench/configmaps";
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/bench/leases";
@@ -70,7 +72,7 @@ pub async fn section(options: &Options) -> Section {
     let objects = options.keys.unwrap_or(OBJECTS);
     let mut samples = STEPS.map(|_| [Vec::new(), Vec::new()]);
     let mut version = String::new();
-    for _ in 0..options.rounds.unwrap_or(3) {
+    for _ in 0..options.rounds.unwrap_or(ROUNDS) {
         for (side, kind) in [Kind::Etcd, Kind::Sternpost].into_iter().enumerate() {
             let store = Target::fresh(kind);
             let url = store.credentials().url(store.endpoint());
