@@ -12,7 +12,7 @@ const STEP_ROWS_MIN: usize = 16;
 /// The pauses are this many times longer while the storage engine is stalling writes.
 const STALL_PAUSE_FACTOR: u32 = 10;
 
-/// What one step has cost.
+/// The cost of one step.
 #[derive(Clone, Copy)]
 pub(crate) struct StepCost {
     /// The time for finding the rows in the history.

@@ -52,6 +52,11 @@ const DELETION_TRIGGER: usize = 64;
 const DELETION_RATIO: f64 = 0.5;
 /// Files are kept small, because the file system takes a long time to free a large deleted file.
 const TARGET_FILE_BYTES: u64 = 16 << 20;
+/// The files of `log` are smaller still. An MVCC compaction mostly deletes the oldest rows, and the
+/// live rows in the same file have to be compressed again. The size doubles with each level that a
+/// growing store adds (at about 1.3 GB and at 13 GB), which limits the number of files.
+const LOG_FILE_BYTES: u64 = 4 << 20;
+const LOG_FILE_GROWTH: i32 = 2;
 /// The rate at which files are deleted after a compaction has replaced them.
 /// Deleting them all at once would keep the disk busy for several hundred
 /// milliseconds, especially if the file system discards free blocks (RocksDB's
@@ -95,16 +100,19 @@ pub(super) fn database(storage: &StorageOptions, cache: &Cache, rate: &DiskRate)
     options
 }
 
-/// Starts one flush thread and one compaction thread, which all databases in the process share. The
-/// threads inherit the priority of the calling thread. Without this call, they are started when a
-/// database is opened.
+/// Starts one flush thread and two compaction threads, which all databases in the process share. The
+/// threads inherit the priority of the calling thread. Without this call, one of each is started
+/// when a database is opened.
+///
+/// Automatic compactions run one at a time. The second thread is for a defragmentation, which would
+/// otherwise have to wait for them.
 pub fn start_engine_threads() {
     let Ok(mut env) = Env::new() else {
         // Ignore the error. It is reported later, when a database is opened.
         return;
     };
     env.set_high_priority_background_threads(1);
-    env.set_low_priority_background_threads(1);
+    env.set_low_priority_background_threads(2);
 }
 
 /// Sets the rate at which files are deleted. The `rocksdb` crate has no method for this setting.
@@ -169,6 +177,8 @@ fn one_family(family: Family, options: &StorageOptions, cache: &Cache) -> Option
     );
     match family {
         Family::Log => {
+            family_options.set_target_file_size_base(LOG_FILE_BYTES);
+            family_options.set_target_file_size_multiplier(LOG_FILE_GROWTH);
             family_options.set_bottommost_compression_type(DBCompressionType::Zstd);
             family_options.set_bottommost_compression_options(WINDOW_BITS, ZSTD_LEVEL, 0, 0, true);
             // Large values are written once, during the flush. Compactions only

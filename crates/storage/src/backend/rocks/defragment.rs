@@ -11,7 +11,7 @@ use super::{Database, fault};
 use crate::{error::Fault, schema::Family};
 use librocksdb_sys as ffi;
 use rocksdb::{AsColumnFamilyRef as _, AsRawPtr as _, BottommostLevelCompaction, properties};
-use std::ptr::null;
+use std::{ptr::null, thread};
 
 /// `cur` is rewritten if at least 1/N of its bytes are in files that overlap older files, where N
 /// is this constant. After automatic compactions, that share is about 1/10.
@@ -23,6 +23,7 @@ const TOMBSTONE_DIVISOR: u64 = 64;
 /// several threads. The disk is then busy for a second or two, and scripts wait no longer than for
 /// etcd.
 const UNTHROTTLED_BYTES_MAX: u64 = 512 << 20;
+/// The number of threads for each column family.
 const UNTHROTTLED_THREADS: i32 = 2;
 
 /// The number of rows in the files of a family.
@@ -35,29 +36,44 @@ impl Database {
     /// Rewrites the files that contain garbage.
     pub(super) fn defragment(&self) -> Result<(), Fault> {
         let bytes = self.sum(&Family::ALL, properties::LIVE_SST_FILES_SIZE)? + self.blobs()?.0;
-        match bytes <= UNTHROTTLED_BYTES_MAX {
-            true => self
-                .disk_rate
-                .lifted(|| self.remove_garbage(UNTHROTTLED_THREADS)),
-            false => self.remove_garbage(1),
-        }
+        self.reporting_errors(|| {
+            if bytes <= UNTHROTTLED_BYTES_MAX {
+                return self.disk_rate.lifted(|| self.defragment_in_parallel());
+            }
+            self.defragment_cur(1)?;
+            self.defragment_others(1)
+        })
     }
 
-    fn remove_garbage(&self, threads: i32) -> Result<(), Fault> {
-        self.reporting_errors(|| {
-            if self.cur_needs_rewrite()? {
-                self.rewrite(Family::Cur, threads);
+    fn defragment_in_parallel(&self) -> Result<(), Fault> {
+        thread::scope(|scope| {
+            let cur = || self.defragment_cur(UNTHROTTLED_THREADS);
+            let helper = thread::Builder::new().spawn_scoped(scope, cur);
+            self.defragment_others(UNTHROTTLED_THREADS)?;
+            match helper {
+                Ok(helper) => helper.join().expect("a compaction does not panic"),
+                Err(_) => cur(),
             }
-            let (blobs, dead_blobs) = self.blobs()?;
-            if dead_blobs > 0 || blobs > 0 && self.row_counts(Family::Log)?.tombstones > 0 {
-                self.rewrite_large_values(threads)?;
-            } else {
-                self.drop_tombstones(Family::Log, threads)?;
-            }
-            self.drop_tombstones(Family::Ver, threads)?;
-            self.rewrite(Family::Meta, threads);
-            Ok(())
         })
+    }
+
+    fn defragment_cur(&self, threads: i32) -> Result<(), Fault> {
+        if self.cur_needs_rewrite()? {
+            self.rewrite(Family::Cur, threads);
+        }
+        Ok(())
+    }
+
+    fn defragment_others(&self, threads: i32) -> Result<(), Fault> {
+        let (blobs, dead_blobs) = self.blobs()?;
+        if dead_blobs > 0 || blobs > 0 && self.row_counts(Family::Log)?.tombstones > 0 {
+            self.rewrite_large_values(threads)?;
+        } else {
+            self.drop_tombstones(Family::Log, threads)?;
+        }
+        self.drop_tombstones(Family::Ver, threads)?;
+        self.rewrite(Family::Meta, threads);
+        Ok(())
     }
 
     /// Rewrites `log`, including the blob files that hold its large values.
