@@ -14,7 +14,7 @@ use h2::{
     server::{Builder, SendResponse},
 };
 use http::{HeaderMap, HeaderValue, Request, Response};
-use probe::WithoutProbe;
+use probe::OneProbe;
 use prost::Message;
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader};
@@ -141,8 +141,7 @@ async fn connection(socket: TcpStream, shared: Arc<Shared>) -> Result<(), h2::Er
     let mut builder = Builder::new();
     builder.initial_window_size(STREAM_WINDOW_BYTES);
     builder.initial_connection_window_size(CONNECTION_WINDOW_BYTES);
-    let (reader, writer) = socket.expect("a new socket is valid").into_split();
-    let socket = tokio::io::join(WithoutProbe::new(reader), writer);
+    let socket = OneProbe::new(socket.expect("a new socket is valid"));
     let mut connection = builder.handshake::<_, Bytes>(socket).await?;
     let executor = Executor::default();
     let streams = executor.spawner();

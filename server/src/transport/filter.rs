@@ -210,7 +210,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for FrameFilter<S> {
 #[cfg(test)]
 mod tests {
     use super::{
-        super::probe::{HOLD_MAX, SENT_BYTES_MAX},
+        super::probe::{HOLD_MAX, SENT_BYTES_FIRST},
         *,
     };
     use futures_util::FutureExt as _;
@@ -268,15 +268,28 @@ mod tests {
         let mut connection = Connection::open().await;
         let (first, rest) = DATA.split_at(11);
         assert_eq!(connection.pass(&[&PROBE, first]).await, first);
-        connection.respond(SENT_BYTES_MAX).await;
+        connection.respond(SENT_BYTES_FIRST).await;
         assert_eq!(connection.pass(&[]).await, b"");
         assert_eq!(connection.pass(&[rest]).await, [rest, &PROBE].concat());
 
         // A probe that follows a long response is not held at all.
-        connection.respond(SENT_BYTES_MAX).await;
+        connection.respond(2 * SENT_BYTES_FIRST).await;
         assert_eq!(connection.pass(&[&PROBE]).await, PROBE);
-        connection.respond(SENT_BYTES_MAX - 1).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_amount_that_releases_a_probe_doubles_up_to_a_limit() {
+        let mut connection = Connection::open().await;
+        // A release by the time limit doesn't count.
         assert_eq!(connection.pass(&[&PROBE]).await, b"");
+        let mut read = [0; PROBE.len()];
+        connection.server.read_exact(&mut read).await.unwrap();
+        for kib in [32, 64, 128, 256, 256] {
+            connection.respond((kib << 10) - 1).await;
+            assert_eq!(connection.pass(&[&PROBE]).await, b"", "{kib}");
+            connection.respond(1).await;
+            assert_eq!(connection.pass(&[]).await, PROBE, "{kib}");
+        }
     }
 
     #[tokio::test(start_paused = true)]

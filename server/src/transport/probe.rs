@@ -4,6 +4,10 @@
 //! ping outstanding. With small responses, that is one ping for each response or event. Each costs
 //! both sides a read, a write and often a wake-up, although the window is far from full. While a
 //! probe is unanswered, the client sends no other, and it has no time limit for the answer.
+//!
+//! The client doubles its window when a probe measures two thirds of it, and sends a window update
+//! for each quarter that it has received. So probes are held for more and more bytes: a steady
+//! stream of events then gets a larger window, and causes fewer updates.
 
 use std::{
     pin::Pin,
@@ -14,9 +18,12 @@ use tokio::time::{Sleep, sleep};
 
 /// grpc-go's probe: a PING frame with a fixed payload. Keep-alive pings have another payload.
 pub const PROBE: [u8; 17] = [0, 0, 8, 6, 0, 0, 0, 0, 0, 2, 4, 16, 16, 9, 14, 7, 7];
-/// A probe is released when the server has sent this much since the previous one. The client grows
-/// its window of 64 KiB only if a probe measures two thirds of it, so no growth is missed.
-pub const SENT_BYTES_MAX: usize = 32 << 10;
+/// The first probe is released when the server has sent this much. That is half of the client's
+/// initial window, so no growth is missed.
+pub const SENT_BYTES_FIRST: usize = 32 << 10;
+/// The amount doubles this many times. It grows no faster than the window of a connection that
+/// carries long responses.
+const DOUBLINGS_MAX: u32 = 3;
 /// A probe is released after this time at the latest, because HTTP/2 requires an answer.
 pub const HOLD_MAX: Duration = Duration::from_secs(1);
 
@@ -27,6 +34,8 @@ pub struct Probes {
     held: Option<Pin<Box<Sleep>>>,
     /// Bytes sent since the last probe was released.
     sent: usize,
+    /// How many times the amount that releases a probe has doubled.
+    doublings: u32,
 }
 
 impl Probes {
@@ -49,10 +58,12 @@ impl Probes {
         let Some(limit) = &mut self.held else {
             return Poll::Pending;
         };
-        if self.sent < SENT_BYTES_MAX {
+        if self.sent < SENT_BYTES_FIRST << self.doublings {
             ready!(limit.as_mut().poll(cx));
+        } else {
+            self.doublings = DOUBLINGS_MAX.min(self.doublings + 1);
         }
-        *self = Self::default();
+        (self.held, self.sent) = (None, 0);
         Poll::Ready(())
     }
 }
