@@ -4,6 +4,8 @@
 //! `STERNPOST_POWER=required` is set. `STERNPOST_POWER_ROUNDS` (default 3) is the number of rounds
 //! on one disk.
 
+use std::io::Read as _;
+use std::process::{Command, Stdio};
 use sternpost_conformance::ledger::restarts::{Restarts, number};
 use sternpost_conformance::ledger::round::Rounds;
 use sternpost_conformance::target::{Kind, Plan, Target};
@@ -34,6 +36,25 @@ async fn a_server_that_does_not_sync_is_detected() {
     let found = lose_power(&disk, &mut target, DETECTION_ROUNDS).await;
     let wrong = found.expect_err("a log that is not synced loses what was acknowledged");
     println!("detected: {}", wrong.join("\n"));
+}
+
+/// Other suites create mount namespaces, which keep a copy of every mount that exists at that time.
+#[test]
+fn the_disk_recovers_while_another_namespace_has_it_mounted() {
+    let Some(disk) = disk() else { return };
+    let mut holder = Command::new("unshare")
+        .args(["--mount", "sh", "-c", "echo; cat"])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut started = holder.stdout.take().unwrap();
+    started.read_exact(&mut [0]).unwrap();
+    disk.lose_power();
+    disk.power_on();
+    let written = std::fs::write(disk.mount_point().join("file"), "text");
+    holder.wait().unwrap();
+    written.unwrap();
 }
 
 async fn lose_power(disk: &Disk, target: &mut Target, rounds: u64) -> Result<(), Vec<String>> {

@@ -92,8 +92,30 @@ impl Disk {
     /// When the disk can't be unmounted or mounted.
     pub fn power_on(&self) {
         run("umount", &[&text(&self.mount_point())]).expect("no process uses the disk");
+        if self.is_attached() {
+            self.replace_image().expect("the image can be copied");
+        }
         // The unmount has discarded any cached data that had not reached the disk.
         self.mount().expect("the journal can be replayed");
+    }
+
+    /// Whether a loop device uses the image. After an unmount, that is the case if a mount namespace
+    /// was created while the disk was mounted. A new mount would then get the same file system, which
+    /// is still shut down.
+    fn is_attached(&self) -> bool {
+        let mut losetup = Command::new("losetup");
+        let listed = losetup.arg("--associated").arg(self.image()).output();
+        !listed.expect("losetup is installed").stdout.is_empty()
+    }
+
+    /// Replaces the image with a copy, which no loop device uses.
+    fn replace_image(&self) -> Result<(), String> {
+        let copy = self.dir.path().join("copy");
+        run(
+            "cp",
+            &["--sparse=always", &text(&self.image()), &text(&copy)],
+        )?;
+        fs::rename(copy, self.image()).map_err(|error| error.to_string())
     }
 
     fn mount(&self) -> Result<(), String> {
