@@ -52,11 +52,6 @@ const DELETION_TRIGGER: usize = 64;
 const DELETION_RATIO: f64 = 0.5;
 /// Files are kept small, because the file system takes a long time to free a large deleted file.
 const TARGET_FILE_BYTES: u64 = 16 << 20;
-/// The files of `log` are smaller still. An MVCC compaction mostly deletes the oldest rows, and the
-/// live rows in the same file have to be compressed again. The size doubles with each level that a
-/// growing store adds (at about 1.3 GB and at 13 GB), which limits the number of files.
-const LOG_FILE_BYTES: u64 = 4 << 20;
-const LOG_FILE_GROWTH: i32 = 2;
 /// The rate at which files are deleted after a compaction has replaced them.
 /// Deleting them all at once would keep the disk busy for several hundred
 /// milliseconds, especially if the file system discards free blocks (RocksDB's
@@ -177,8 +172,6 @@ fn one_family(family: Family, options: &StorageOptions, cache: &Cache) -> Option
     );
     match family {
         Family::Log => {
-            family_options.set_target_file_size_base(LOG_FILE_BYTES);
-            family_options.set_target_file_size_multiplier(LOG_FILE_GROWTH);
             family_options.set_bottommost_compression_type(DBCompressionType::Zstd);
             family_options.set_bottommost_compression_options(WINDOW_BITS, ZSTD_LEVEL, 0, 0, true);
             // Large values are written once, during the flush. Compactions only
