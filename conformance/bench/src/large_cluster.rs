@@ -165,12 +165,18 @@ async fn run_traffic(target: &Target, options: &Options, figures: &mut Figures) 
     let [events, pages, streams]: [Recorded; 3] = Default::default();
     let mut tasks = JoinSet::new();
     tasks.spawn(readers::receive(watches, changes.clock(), events.clone()));
-    tasks.spawn(readers::list_pages(target.client().await, pages.clone()));
+    let kind = target.kind();
+    tasks.spawn(readers::list_pages(
+        kind,
+        target.client().await,
+        pages.clone(),
+    ));
     tasks.spawn(readers::list_streams(
+        kind,
         target.client().await,
         streams.clone(),
     ));
-    tasks.spawn(compact(target.client().await, window * 5 / 11));
+    tasks.spawn(compact(kind, target.client().await, window * 5 / 11));
     let from = Instant::now();
     tokio::select! {
         () = tokio::time::sleep(window) => {}
@@ -189,20 +195,25 @@ async fn run_traffic(target: &Target, options: &Options, figures: &mut Figures) 
         });
 }
 
-async fn compact(mut client: Client, every: Duration) {
+async fn compact(kind: Kind, mut client: Client, every: Duration) {
     loop {
         let request = pb::CompactionRequest {
             revision: load::revision(&mut client).await,
             physical: false,
         };
         tokio::time::sleep(every).await;
-        let compacted = overload::retry(|| {
+        let mut attempts = 0;
+        let compacted = overload::retry(kind, || {
+            attempts += 1;
             let mut kv = client.kv.clone();
             async move { kv.compact(request).await }
         });
         // An attempt that timed out may have taken effect. The revision is then compacted already.
         if let Err(status) = compacted.await {
-            assert_eq!(status.code(), Code::OutOfRange, "{status}");
+            assert!(
+                attempts > 1 && status.code() == Code::OutOfRange,
+                "{status}"
+            );
         }
     }
 }

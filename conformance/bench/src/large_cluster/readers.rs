@@ -7,6 +7,7 @@ use crate::stats::Latencies;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use sternpost_conformance::client::Client;
+use sternpost_conformance::target::Kind;
 use sternpost_proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
 use tokio::time::sleep;
 use tonic::Streaming;
@@ -71,13 +72,13 @@ pub async fn receive(
 }
 
 /// Lists all pods in pages, again and again.
-pub async fn list_pages(client: Client, latencies: Recorded) {
+pub async fn list_pages(kind: Kind, client: Client, latencies: Recorded) {
     let kv = client.kv.max_decoding_message_size(usize::MAX);
     let mut request = PODS.range(None);
     request.limit = PAGE_KEYS;
     loop {
         let sent = Instant::now();
-        let page = retry(|| {
+        let page = retry(kind, || {
             let (mut kv, request) = (kv.clone(), request.clone());
             async move { kv.range(request).await }
         });
@@ -92,7 +93,7 @@ pub async fn list_pages(client: Client, latencies: Recorded) {
 }
 
 /// Lists the config maps of some namespaces as a stream, again and again.
-pub async fn list_streams(client: Client, latencies: Recorded) {
+pub async fn list_streams(kind: Kind, client: Client, latencies: Recorded) {
     let kv = client.kv.max_decoding_message_size(usize::MAX);
     for first in (0..NAMESPACES).step_by(STREAM_NAMESPACES as usize).cycle() {
         let last = first + STREAM_NAMESPACES - 1;
@@ -101,7 +102,7 @@ pub async fn list_streams(client: Client, latencies: Recorded) {
             ..CONFIG_MAPS.range(Some(first))
         };
         let sent = Instant::now();
-        let listed = retry(|| {
+        let listed = retry(kind, || {
             let (mut kv, request) = (kv.clone(), request.clone());
             async move {
                 let mut parts = kv.range_stream(request).await?.into_inner();
