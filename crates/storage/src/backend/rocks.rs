@@ -5,6 +5,7 @@
 //! last flush.
 
 mod defragment;
+mod file_size;
 
 use super::{
     Backend, EngineSizes, FlushPace, Read, Scan, WriteBatch,
@@ -45,6 +46,8 @@ struct Database {
     /// Bytes written since the last explicit flush. RocksDB's automatic flushes
     /// aren't subtracted, so the number may be too high.
     unflushed_bytes: AtomicU64,
+    /// The size of the files that compactions of `log` write.
+    log_file_bytes: AtomicU64,
 }
 
 impl Rocks {
@@ -88,6 +91,7 @@ impl Rocks {
             try_write_options,
             read_options: ReadOptions::default(),
             unflushed_bytes: AtomicU64::new(0),
+            log_file_bytes: AtomicU64::new(rocks_options::TARGET_FILE_BYTES),
         };
         Ok(Self {
             database: Arc::new(database),
@@ -296,6 +300,10 @@ impl Backend for Rocks {
         let subtract = |bytes: u64| Some(bytes.saturating_sub(before));
         let unflushed_bytes = &self.database.unflushed_bytes;
         let _ = unflushed_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract);
+        // The flush has succeeded even if this fails. The size of files affects only speed.
+        let _ = self
+            .database
+            .adjust_file_size(file_size::SMALL_HISTORY_BYTES_MAX);
         Ok(())
     }
 

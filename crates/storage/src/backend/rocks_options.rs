@@ -51,7 +51,7 @@ const DELETION_WINDOW: usize = 128;
 const DELETION_TRIGGER: usize = 64;
 const DELETION_RATIO: f64 = 0.5;
 /// Files are kept small, because the file system takes a long time to free a large deleted file.
-const TARGET_FILE_BYTES: u64 = 16 << 20;
+pub(super) const TARGET_FILE_BYTES: u64 = 16 << 20;
 /// The rate at which files are deleted after a compaction has replaced them.
 /// Deleting them all at once would keep the disk busy for several hundred
 /// milliseconds, especially if the file system discards free blocks (RocksDB's

@@ -20,7 +20,7 @@ const REPLACED_BYTES_DIVISOR: u64 = 4;
 const TOMBSTONE_DIVISOR: u64 = 64;
 
 /// A store with at most this many bytes in files is defragmented without a rate limit, and on
-/// several threads. The disk is then busy for a second or two, and scripts wait about as long as for
+/// several threads. The disk is then busy for a second or two, and scripts wait no longer than for
 /// etcd.
 const UNTHROTTLED_BYTES_MAX: u64 = 512 << 20;
 /// The number of threads for each column family.

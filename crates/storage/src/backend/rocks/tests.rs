@@ -394,3 +394,27 @@ fn overwritten_rows_are_not_in_use() {
     let sizes = manual.rocks.sizes().unwrap();
     assert!(sizes.data_in_use_bytes < sizes.data_bytes / 2, "{sizes:?}");
 }
+
+#[test]
+fn only_a_small_history_is_split_into_small_files() {
+    let manual = Manual::new();
+    let database = &manual.rocks.database;
+    let value_bytes = LARGE_VALUE_BYTES / 2;
+    for number in 0..((14 << 20) / value_bytes) as u32 {
+        let batch = row(
+            Family::Log,
+            number,
+            Some(&noise(value_bytes, number.into())),
+        );
+        manual.rocks.write(&batch).unwrap();
+    }
+    let files_after_rewrite = || {
+        database.reclaim_large_values().unwrap();
+        manual.files(Family::Log).len()
+    };
+    manual.rocks.flush().unwrap();
+    assert!(files_after_rewrite() >= 4);
+
+    database.adjust_file_size(8 << 20).unwrap();
+    assert_eq!(files_after_rewrite(), 1);
+}
