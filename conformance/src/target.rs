@@ -202,6 +202,14 @@ impl Plan {
             }
             let log = server.log_text();
             if attempt == START_TRIES || !log.contains("address already in use") {
+                // If the log is empty, only the exit status tells what happened.
+                if let Some(process) = server.process.as_mut()
+                    && log.is_empty()
+                    && process.has_ended()
+                {
+                    let status = process.wait_end(START_LIMIT);
+                    eprintln!("no log; {status}; last output: {:?}", process.tail());
+                }
                 return Err(log);
             }
             server.ports = free_ports(server.test_env.loopback());
