@@ -173,6 +173,13 @@ impl Database {
         Ok(Box::new(scan))
     }
 
+    /// Changes options of `log`. RocksDB writes and syncs a file on every call.
+    fn set_log_options(&self, options: &[(&str, &str)]) -> Result<(), Fault> {
+        self.db
+            .set_options_cf(self.family(Family::Log), options)
+            .map_err(|error| self.fault(error))
+    }
+
     fn property(&self, family: Family, name: &CStr) -> Result<u64, Fault> {
         let value = self
             .db

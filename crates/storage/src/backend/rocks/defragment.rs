@@ -130,13 +130,10 @@ impl Database {
     }
 
     fn set_blob_collection(&self, enabled: &str) -> Result<(), Fault> {
-        let options = [
+        self.set_log_options(&[
             ("enable_blob_garbage_collection", enabled),
             ("blob_garbage_collection_age_cutoff", "1.0"),
-        ];
-        self.db
-            .set_options_cf(self.family(Family::Log), &options)
-            .map_err(|error| self.fault(error))
+        ])
     }
 
     /// Rewrites all files of a family.

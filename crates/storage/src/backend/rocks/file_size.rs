@@ -21,16 +21,9 @@ impl Database {
             true => SMALL_FILE_BYTES,
             false => TARGET_FILE_BYTES,
         };
-        // RocksDB writes and syncs a file whenever an option is set.
         if self.log_file_bytes.swap(size, Ordering::Relaxed) == size {
             return Ok(());
         }
-        let size = size.to_string();
-        self.db
-            .set_options_cf(
-                self.family(Family::Log),
-                &[("target_file_size_base", &size)],
-            )
-            .map_err(|error| self.fault(error))
+        self.set_log_options(&[("target_file_size_base", &size.to_string())])
     }
 }
