@@ -21,9 +21,10 @@ impl Database {
             true => SMALL_FILE_BYTES,
             false => TARGET_FILE_BYTES,
         };
-        if self.log_file_bytes.swap(size, Ordering::Relaxed) == size {
-            return Ok(());
+        if self.log_file_bytes.load(Ordering::Relaxed) != size {
+            self.set_log_options(&[("target_file_size_base", &size.to_string())])?;
+            self.log_file_bytes.store(size, Ordering::Relaxed);
         }
-        self.set_log_options(&[("target_file_size_base", &size.to_string())])
+        Ok(())
     }
 }
