@@ -133,9 +133,10 @@ impl OpenLoopLoad {
         let deadline = Instant::now() + ANSWER_LIMIT;
         loop {
             let mut latencies = Latencies::default();
+            // A panic with the lock held would make every outstanding call panic too.
+            let failed = self.shared.failed.lock().expect("no holder panics").clone();
+            assert!(failed.is_none(), "{failed:?}");
             {
-                let failed = self.shared.failed.lock().expect("no holder panics");
-                assert!(failed.is_none(), "{failed:?}");
                 let answered = self.shared.answered.lock().expect("no holder panics");
                 for (_, latency) in answered
                     .iter()
@@ -205,4 +206,25 @@ async fn send(
     }
     let mut answered = shared.answered.lock().expect("no holder panics");
     answered.push((number, due.elapsed()));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt as _;
+    use std::panic::AssertUnwindSafe;
+
+    #[tokio::test]
+    async fn reporting_a_failed_call_does_not_affect_other_calls() {
+        let load = OpenLoopLoad {
+            start: Instant::now(),
+            rate: 1,
+            shared: Arc::default(),
+            thread: None,
+        };
+        *load.shared.failed.lock().unwrap() = Some("call 7: too many requests".to_owned());
+        let window = AssertUnwindSafe(load.window(load.start, load.start));
+        assert!(window.catch_unwind().await.is_err());
+        assert!(!load.shared.failed.is_poisoned());
+    }
 }
