@@ -77,5 +77,5 @@ pub mod wire;
 pub mod work;
 
 pub use sternpost_harness::{
-    binaries, http, modes, network, preload, process, tls, usage, volume, wait,
+    binaries, http, modes, network, port, preload, process, tls, usage, volume, wait,
 };

@@ -15,13 +15,13 @@ use crate::environment::log_volume::LogVolume;
 use crate::environment::own_backups::OwnBackups;
 use crate::environment::security::Security;
 use crate::environment::{Condition, Environment};
+use crate::port::ReservedPort;
 use crate::process::Process;
 use crate::tls::credentials::Credentials;
 use crate::{http, wait};
 
 pub use crate::binaries::Kind;
 
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::time::{Duration, Instant};
@@ -29,9 +29,6 @@ use tempfile::TempDir;
 
 /// Time limit from exec to the first response, allowing for a busy machine.
 const START_LIMIT: Duration = Duration::from_secs(30);
-/// Number of attempts to start the server. An attempt can fail if another process takes the chosen
-/// port before the server binds it.
-const START_TRIES: usize = 5;
 
 /// The settings to start a server with.
 pub struct Plan {
@@ -175,7 +172,7 @@ impl Plan {
         let mut flags = self.flags;
         flags.extend(volume.as_ref().map(LogVolume::flag));
         flags.extend(security.flags.iter().cloned());
-        let ports = free_ports(test_env.loopback());
+        let [client_port, peer_port] = [test_env.loopback(); 2].map(ReservedPort::on);
         let backups = OwnBackups::prepare(&test_env);
         let mut environment = self.environment;
         environment.extend(backups.iter().flat_map(OwnBackups::variables));
@@ -194,25 +191,11 @@ impl Plan {
             data_dir,
             socket: self.socket,
             start_limit: self.start_limit,
-            ports,
+            client_port,
+            peer_port,
         };
-        for attempt in 1.. {
-            if server.launch() {
-                break;
-            }
-            let log = server.log_text();
-            if attempt == START_TRIES || !log.contains("address already in use") {
-                // If the log is empty, only the exit status tells what happened.
-                if let Some(process) = server.process.as_mut()
-                    && log.is_empty()
-                    && process.has_ended()
-                {
-                    let status = process.wait_end(START_LIMIT);
-                    eprintln!("no log; {status}; last output: {:?}", process.tail());
-                }
-                return Err(log);
-            }
-            server.ports = free_ports(server.test_env.loopback());
+        if !server.launch() {
+            return Err(server.log_text());
         }
         let endpoint = server.endpoint();
         server.security.enable_auth(&endpoint);
@@ -244,7 +227,8 @@ struct Server {
     data_dir: PathBuf,
     socket: Option<PathBuf>,
     start_limit: Duration,
-    ports: (u16, u16),
+    client_port: ReservedPort,
+    peer_port: ReservedPort,
 }
 
 impl Server {
@@ -284,12 +268,12 @@ impl Server {
 
     /// `host:port` for clients.
     fn endpoint(&self) -> String {
-        format!("{}:{}", self.test_env.loopback(), self.ports.0)
+        self.client_port.endpoint()
     }
 
     /// `host:port` for other members.
     fn peer_endpoint(&self) -> String {
-        format!("{}:{}", self.test_env.loopback(), self.ports.1)
+        self.peer_port.endpoint()
     }
 
     fn arguments(&self) -> Vec<String> {
@@ -556,18 +540,4 @@ impl Target {
     fn own_mut(&mut self) -> &mut Server {
         self.server.as_mut().expect("a server started by us")
     }
-}
-
-/// Two ports that are free on this host. Both are bound before either is released, so they differ.
-fn free_ports(host: &str) -> (u16, u16) {
-    let port = |listener: &TcpListener| {
-        let address = listener
-            .local_addr()
-            .expect("a bound socket has an address");
-        address.port()
-    };
-    let any = format!("{host}:0");
-    let one = TcpListener::bind(&any).expect("loopback has a free port");
-    let two = TcpListener::bind(&any).expect("loopback has a free port");
-    (port(&one), port(&two))
 }

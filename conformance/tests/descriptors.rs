@@ -1,9 +1,10 @@
 //! Tests a server that runs out of file descriptors. Either there are more idle connections than
 //! descriptors, or the limit is lowered while the server runs.
 
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::time::Duration;
 use sternpost_conformance::client::Client;
+use sternpost_conformance::port::ReservedPort;
 use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::{http, wait};
 use sternpost_proto::etcdserverpb as pb;
@@ -20,6 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 struct LimitedServer {
     target: Target,
     metrics: String,
+    _metrics_port: ReservedPort,
 }
 
 impl LimitedServer {
@@ -27,15 +29,19 @@ impl LimitedServer {
         // The test process holds the client ends of the connections, so raise its limit to the
         // maximum.
         set_limit(0, u64::MAX);
-        let free = TcpListener::bind("127.0.0.1:0").and_then(|socket| socket.local_addr());
-        let metrics = free.expect("loopback has a free port").to_string();
+        let port = ReservedPort::on("127.0.0.1");
+        let metrics = port.endpoint();
         let words = ["prlimit".to_owned(), format!("--nofile={soft}:{hard}")];
         let target = Plan::new(Kind::Sternpost)
             .under(&words)
             .flag(&format!("--snapshot-count={FLUSH_EVERY}"))
             .flag(&format!("--listen-metrics-urls=http://{metrics}"))
             .start();
-        Self { target, metrics }
+        Self {
+            target,
+            metrics,
+            _metrics_port: port,
+        }
     }
 
     fn metric(&self, name: &str) -> u64 {

@@ -2,9 +2,9 @@
 //! metrics and variables.
 
 use serde_json::Value;
-use std::net::TcpListener;
 use sternpost_conformance::http;
 use sternpost_conformance::metrics;
+use sternpost_conformance::port::ReservedPort;
 use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_proto::etcdserverpb as pb;
 
@@ -108,8 +108,8 @@ fn pages_are_the_same() {
 #[test]
 fn paths_are_normalized_as_in_etcd() {
     let [ours, reference] = [Kind::Sternpost, Kind::Etcd].map(|kind| {
-        let port = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
-        let metrics = port.expect("loopback has a free port").to_string();
+        let port = ReservedPort::on("127.0.0.1");
+        let metrics = port.endpoint();
         let flag = format!("--listen-metrics-urls=http://{metrics}");
         (Plan::new(kind).flag(&flag).start(), metrics)
     });
@@ -150,8 +150,8 @@ fn paths_are_normalized_as_in_etcd() {
 #[test]
 fn the_metrics_url_serves_only_health_checks_and_metrics() {
     let [ours, reference] = [Kind::Sternpost, Kind::Etcd].map(|kind| {
-        let port = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
-        let address = port.expect("loopback has a free port").to_string();
+        let port = ReservedPort::on("127.0.0.1");
+        let address = port.endpoint();
         let flag = format!("--listen-metrics-urls=http://{address}");
         (Plan::new(kind).flag(&flag).start(), address)
     });

@@ -5,6 +5,7 @@
 //!
 //! * [`binaries`]: where the programs under test are;
 //! * [`process`]: starts a server, collects its log, and stops it when the test ends;
+//! * [`port`]: reserves ports for servers;
 //! * [`wait`]: polls for a condition instead of sleeping for a fixed time;
 //! * [`http`]: a plain HTTP client;
 //! * [`tls`]: certificates for tests, and connections that use them;
@@ -19,6 +20,7 @@ pub mod binaries;
 pub mod http;
 pub mod modes;
 pub mod network;
+pub mod port;
 pub mod preload;
 pub mod process;
 pub mod tls;

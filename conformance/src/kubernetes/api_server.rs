@@ -1,12 +1,12 @@
 //! Runs the real `kube-apiserver` with Sternpost or etcd as its store.
 
 use crate::binaries;
+use crate::port::ReservedPort;
 use crate::process::Process;
 use crate::tls::authority::{Key, Subject};
 use crate::tls::credentials::{Credentials, Stream};
 use crate::tls::pki::Pki;
 use crate::wait;
-use std::net::TcpListener;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -39,12 +39,11 @@ impl ApiServer {
             "tokens.csv",
             format!("{TOKEN},conformance,0,system:masters\n"),
         );
-        let port = TcpListener::bind((HOST, 0)).and_then(|listener| listener.local_addr());
-        let port = port.expect("loopback has a free port").port();
+        let port = ReservedPort::on(HOST);
         let mut flags = vec![
             format!("--bind-address={HOST}"),
             format!("--advertise-address={HOST}"),
-            format!("--secure-port={port}"),
+            format!("--secure-port={}", port.number()),
             files.flag("tls-cert-file", "server.crt"),
             files.flag("tls-private-key-file", "server.key"),
             files.flag("token-auth-file", "tokens.csv"),
@@ -63,7 +62,7 @@ impl ApiServer {
         let credentials = Credentials::secured(&[files.authority().certificate()], None);
         let server = Self {
             process,
-            endpoint: format!("{HOST}:{port}"),
+            endpoint: port.endpoint(),
             files,
             credentials: credentials.with_token(&format!("Bearer {TOKEN}")),
         };

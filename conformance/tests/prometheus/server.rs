@@ -2,11 +2,10 @@
 
 use serde_json::Value;
 use std::fmt::Write as _;
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
-use sternpost_conformance::{binaries, http, wait};
+use sternpost_conformance::{binaries, http, port::ReservedPort, wait};
 use tempfile::TempDir;
 
 /// Time limit for Prometheus to start with an empty data directory.
@@ -32,8 +31,8 @@ impl Prometheus {
         });
         let file = dir.path().join("prometheus.yml");
         std::fs::write(&file, config.to_string()).expect("the file is written");
-        let port = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
-        let address = port.expect("loopback has a free port").to_string();
+        let port = ReservedPort::on("127.0.0.1");
+        let address = port.endpoint();
         let log = std::fs::File::create(dir.path().join("log")).expect("the log is written");
         let program = binaries::prometheus("prometheus").expect("Prometheus is installed");
         let process = Command::new(program)

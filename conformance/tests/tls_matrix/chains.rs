@@ -11,6 +11,7 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
 use sternpost_conformance::environment::security::Security;
+use sternpost_conformance::port::ReservedPort;
 use sternpost_conformance::process::Process;
 use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::tls::credentials::{Credentials, certified};
@@ -124,7 +125,8 @@ fn accepted_outgoing(chains: &Chains, kind: Kind, presented: &[(&str, CertifiedK
         let address = listener.local_addr().expect("it is bound");
         format!("https://{address}")
     };
-    let own = url(&listen());
+    let port = ReservedPort::on("127.0.0.1");
+    let own = format!("https://{}", port.endpoint());
     let others = listeners.iter().enumerate();
     let others = others.map(|(nth, listener)| format!(",m{nth}={}", url(listener)));
     let cluster = others.collect::<String>();

@@ -4,7 +4,6 @@ use crate::nodes;
 use futures_util::{StreamExt as _, stream::BoxStream};
 use parking_lot::Mutex;
 use std::{
-    net::{SocketAddr, TcpListener},
     path::{Path, PathBuf},
     sync::{
         Arc,
@@ -18,7 +17,7 @@ use sternpost_raft::{
     peer::{Call, GrpcTransport, Incoming, PeerChannel, Route, Transport},
 };
 use sternpost_storage::StorageOptions;
-use tokio::sync::oneshot;
+use tokio::{net::TcpSocket, sync::oneshot};
 use tonic::transport::server::TcpIncoming;
 
 /// The names in a directory, sorted.
@@ -198,7 +197,8 @@ struct Running {
 /// A cluster whose member IDs start at 1.
 pub struct Cluster {
     dir: PathBuf,
-    addresses: Vec<SocketAddr>,
+    /// Bound sockets that don't listen. They keep other tests from taking the members' ports.
+    ports: Vec<TcpSocket>,
     running: Vec<Option<Running>>,
     pub wire: Arc<Wire>,
 }
@@ -215,17 +215,15 @@ impl Cluster {
 
     /// Prepares `size` members without starting them.
     pub fn new(dir: &Path, size: usize) -> Self {
-        // Open all listeners at the same time, so that their ports differ. The listeners only
-        // reserve the ports, and are closed before the members start.
-        let listeners: Vec<TcpListener> = (0..size)
-            .map(|_| TcpListener::bind("127.0.0.1:0").unwrap())
-            .collect();
-        let addresses = listeners
-            .iter()
-            .map(|listener| listener.local_addr().unwrap());
+        let reserve = |_| {
+            let socket = TcpSocket::new_v4().unwrap();
+            socket.set_reuseaddr(true).unwrap();
+            socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+            socket
+        };
         Self {
             dir: dir.to_path_buf(),
-            addresses: addresses.collect(),
+            ports: (0..size).map(reserve).collect(),
             running: (0..size).map(|_| None).collect(),
             wire: Arc::default(),
         }
@@ -240,11 +238,11 @@ impl Cluster {
     }
 
     fn members(&self) -> Vec<Node> {
-        let member = |(number, address): (usize, &SocketAddr)| Node {
-            peer_urls: vec![format!("http://{address}")],
+        let member = |(number, port): (usize, &TcpSocket)| Node {
+            peer_urls: vec![format!("http://{}", port.local_addr().unwrap())],
             ..nodes::member(number as u64 + 1)
         };
-        self.addresses.iter().enumerate().map(member).collect()
+        self.ports.iter().enumerate().map(member).collect()
     }
 
     pub fn options(&self, id: u64) -> NodeOptions {
@@ -276,7 +274,7 @@ impl Cluster {
     /// Starts or restarts a member.
     pub fn open(&mut self, id: u64) {
         let node = RaftNode::open(self.options(id)).unwrap();
-        let address = self.addresses[id as usize - 1];
+        let address = self.ports[id as usize - 1].local_addr().unwrap();
         let (stop, stopped) = oneshot::channel();
         let (ended, served) = oneshot::channel();
         let service = node.peer_service();
