@@ -20,8 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// A server with a descriptor limit and a separate metrics URL.
 struct LimitedServer {
     target: Target,
-    metrics: String,
-    _metrics_port: ReservedPort,
+    metrics: ReservedPort,
 }
 
 impl LimitedServer {
@@ -29,23 +28,19 @@ impl LimitedServer {
         // The test process holds the client ends of the connections, so raise its limit to the
         // maximum.
         set_limit(0, u64::MAX);
-        let port = ReservedPort::on("127.0.0.1");
-        let metrics = port.endpoint();
+        let metrics = ReservedPort::on("127.0.0.1");
+        let metrics_url = format!("http://{}", metrics.endpoint());
         let words = ["prlimit".to_owned(), format!("--nofile={soft}:{hard}")];
         let target = Plan::new(Kind::Sternpost)
             .under(&words)
             .flag(&format!("--snapshot-count={FLUSH_EVERY}"))
-            .flag(&format!("--listen-metrics-urls=http://{metrics}"))
+            .flag(&format!("--listen-metrics-urls={metrics_url}"))
             .start();
-        Self {
-            target,
-            metrics,
-            _metrics_port: port,
-        }
+        Self { target, metrics }
     }
 
     fn metric(&self, name: &str) -> u64 {
-        let page = http::get(&self.metrics, "/metrics").expect("probes are answered");
+        let page = http::get(&self.metrics.endpoint(), "/metrics").expect("probes are answered");
         let line = page.body.lines().find_map(|line| line.strip_prefix(name));
         let value = line.and_then(|value| value.trim().parse::<f64>().ok());
         // The metric is a small whole number, so the cast is exact.
@@ -71,7 +66,7 @@ async fn idle_connections_above_the_limit_do_not_block_writes() {
         put(&mut client, PUTS).await;
         assert_eq!(server.metric("process_max_fds "), limit);
         assert!(server.metric("process_open_fds ") < limit);
-        let health = http::get(&server.metrics, "/health").expect("probes are answered");
+        let health = http::get(&server.metrics.endpoint(), "/health").expect("probes are answered");
         assert_eq!(health.status, 200);
         // As with etcd, new clients have to wait until other clients have disconnected.
         drop(idle);
@@ -108,8 +103,9 @@ async fn client_connections_are_closed_to_free_descriptors_for_files() {
     // Health checks are still answered, even when scrapers occupy each descriptor that was freed.
     let mut scrapers = Vec::new();
     for _ in 0..4 {
-        scrapers.push(TcpStream::connect(&server.metrics).expect("the kernel accepts it"));
-        let health = http::get(&server.metrics, "/health").expect("probes are answered");
+        scrapers
+            .push(TcpStream::connect(server.metrics.endpoint()).expect("the kernel accepts it"));
+        let health = http::get(&server.metrics.endpoint(), "/health").expect("probes are answered");
         assert_eq!(health.status, 200);
     }
     drop(idle);
