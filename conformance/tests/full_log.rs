@@ -25,13 +25,7 @@ const ANSWERED_WITHIN: Duration = Duration::from_secs(120);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_goes_on_while_all_log_volumes_are_full() {
     let Some(volumes) = volumes() else { return };
-    let mut cluster = Plan::new(Kind::Sternpost, 3).prepare();
-    for (nth, volume) in volumes.iter().enumerate() {
-        let wal = volume.path().join("wal");
-        cluster.set_environment(nth, vec![("ETCD_WAL_DIR".to_owned(), wal)]);
-    }
-    (0..cluster.size()).for_each(|nth| cluster.spawn(nth));
-    cluster.wait_healthy_all();
+    let mut cluster = start_on(&volumes);
     let mut puts = Puts::default();
     let leader = cluster.wait_leader().await;
     puts.put(cluster.client(leader), BEFORE).await;
@@ -53,6 +47,45 @@ async fn a_cluster_goes_on_while_all_log_volumes_are_full() {
     }
     puts.put(cluster.client(leader), BEFORE).await;
     cluster.wait_equal().await;
+}
+
+/// The other members commit entries that the full member has no space for. It must free space
+/// although it is waiting to apply those entries.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_with_a_full_log_volume_catches_up() {
+    one_member_is_full(1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_with_a_full_log_volume_catches_up() {
+    one_member_is_full(0).await;
+}
+
+/// Fills the volume of the member `offset` places after the leader while its log is still small.
+async fn one_member_is_full(offset: usize) {
+    let Some(volumes) = volumes() else { return };
+    let cluster = start_on(&volumes);
+    let leader = cluster.wait_leader().await;
+    let mut puts = Puts::default();
+    puts.put(cluster.client(leader), MIB).await;
+    volumes[(leader + offset) % 3].fill();
+    puts.put(cluster.client(leader), WHILE_FULL).await;
+    cluster.wait_equal().await;
+    for nth in 0..cluster.size() {
+        puts.check(&cluster, nth).await;
+    }
+}
+
+/// Starts a cluster with each member's log on its own volume.
+fn start_on(volumes: &[Space]) -> Cluster {
+    let mut cluster = Plan::new(Kind::Sternpost, volumes.len()).prepare();
+    for (nth, volume) in volumes.iter().enumerate() {
+        let wal = volume.path().join("wal");
+        cluster.set_environment(nth, vec![("ETCD_WAL_DIR".to_owned(), wal)]);
+    }
+    (0..cluster.size()).for_each(|nth| cluster.spawn(nth));
+    cluster.wait_healthy_all();
+    cluster
 }
 
 fn volumes() -> Option<Vec<Space>> {

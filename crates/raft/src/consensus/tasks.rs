@@ -17,13 +17,18 @@ use crate::{
     peer::Peers,
     proposals::ReadGroup,
     status::stopped,
-    types::{Data, Leadership, RaftStatus, log_id},
+    types::{Data, Leadership, LogId, RaftStatus, log_id},
     wal::LogStore,
 };
+use std::time::Duration;
 use tokio::{
     sync::{mpsc, watch},
     task::JoinSet,
+    time::timeout,
 };
+
+/// How long to wait for a snapshot before asking openraft again.
+const SNAPSHOT_RETRY: Duration = Duration::from_secs(1);
 
 /// The receiving ends of the tasks' channels, and the senders that publish the leadership.
 pub(crate) struct Inboxes {
@@ -190,6 +195,18 @@ async fn write_inline(log: LogStore, mut stop: watch::Receiver<bool>) {
     }
 }
 
+/// Makes openraft build a snapshot that covers `flushed`. Returns false if openraft has stopped.
+async fn snapshot(raft: &Raft, flushed: Option<LogId>) -> bool {
+    let mut progress = raft.watch_snapshot_progress();
+    // openraft ignores the trigger while it is building a snapshot, and that one may be too old.
+    while raft.trigger().snapshot().await.is_ok() {
+        if let Ok(built) = timeout(SNAPSHOT_RETRY, progress.wait_until_ge(&flushed)).await {
+            return built.is_ok();
+        }
+    }
+    false
+}
+
 /// Marks the last flush of the store as openraft's snapshot, and then purges the log.
 async fn purge(
     raft: Raft,
@@ -204,13 +221,7 @@ async fn purge(
             let flushed = Some(log_id(purge.flushed.term, purge.flushed.index));
             // openraft only purges entries that a snapshot covers. Our snapshot is just the
             // position of the last flush.
-            if raft.trigger().snapshot().await.is_err()
-                || raft
-                    .watch_snapshot_progress()
-                    .wait_until_ge(&flushed)
-                    .await
-                    .is_err()
-            {
+            if !snapshot(&raft, flushed).await {
                 return;
             }
             let Some(upto) = purge.upto else { continue };

@@ -68,7 +68,7 @@ impl Purger {
             // An error means that the log has failed, and the log reports that failure itself.
             let _ = self
                 .log
-                .purge_before_vote(log_id(flushed.term, flushed.index));
+                .purge_if_blocked(log_id(flushed.term, flushed.index));
         }
     }
 

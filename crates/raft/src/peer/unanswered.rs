@@ -1,7 +1,10 @@
 //! Requests of an append stream that the peer has not answered yet.
 
 use crate::types::{LogId, TypeConfig};
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::{
+    LogIdOptionExt as _,
+    raft::{AppendEntriesRequest, StreamAppendResult},
+};
 use parking_lot::Mutex;
 use std::{collections::VecDeque, sync::Arc};
 
@@ -15,7 +18,7 @@ struct Sent {
     unanswered: VecDeque<Option<LogId>>,
     /// At least one request of the stream was answered.
     answered: bool,
-    /// The first entry that the peer is not known to have. `None` before any entry was sent.
+    /// The first entry that the peer is not known to have. `None` before the first request.
     needs: Option<u64>,
 }
 
@@ -26,9 +29,7 @@ impl Unanswered {
     pub(super) fn note(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
         let last = request.entries.last().map(|entry| entry.log_id);
         let mut sent = self.0.lock();
-        if let Some(first) = request.entries.first() {
-            sent.needs.get_or_insert(first.log_id.index);
-        }
+        sent.needs.get_or_insert(request.prev_log_id.next_index());
         sent.unanswered.push_back(last.or(request.prev_log_id));
         let all_committed = last.is_none() && request.leader_commit >= request.prev_log_id;
         sent.answered && all_committed
@@ -55,7 +56,7 @@ impl Unanswered {
         }
     }
 
-    /// The first entry that the peer still needs. `None` before any entry was sent.
+    /// The first entry that the peer still needs. `None` before the first request.
     pub(super) fn needs(&self) -> Option<u64> {
         self.0.lock().needs
     }
@@ -104,9 +105,10 @@ mod tests {
     #[test]
     fn the_next_needed_entry_follows_the_last_match() {
         let unanswered = Unanswered::default();
-        // A request without entries does not show what the peer needs.
-        unanswered.note(&request(2, 2));
         assert_eq!(unanswered.needs(), None);
+        // If the entries have been purged, the requests carry none.
+        unanswered.note(&request(3, 3));
+        assert_eq!(unanswered.needs(), Some(4));
         unanswered.note(&request(3, 5));
         assert_eq!(unanswered.needs(), Some(4));
         unanswered.answered(&Ok(Some(log_id(1, 2))));

@@ -7,7 +7,8 @@
 //! purge.
 
 use super::{
-    segment::{self, SPARE},
+    files::Files,
+    segment::{self, SPARE, Segment},
     writer::{Halt, Writer},
 };
 use crate::{status::FULL_DISK_RETRY, types::LogId};
@@ -89,10 +90,15 @@ impl Writer {
         }
         while !inner.closing {
             let queued = inner.tail.marks.purged;
-            if let Some(upto) = queued.filter(|_| queued > self.tried) {
+            if let Some(upto) = queued.filter(|_| queued > self.tried)
+                && inner.index.removable(upto.index) > 0
+                // The oldest segment can't be emptied while it is being read.
+                && Arc::strong_count(&inner.index.segments[0]) == 1
+            {
+                let oldest = inner.index.segments.pop_front();
                 drop(inner);
                 self.tried = queued;
-                return self.purge_without_record(upto);
+                return self.purge_without_record(upto, oldest.expect("checked above"));
             }
             if shared.wake.wait_until(&mut inner, until).timed_out() {
                 return Ok(());
@@ -102,24 +108,10 @@ impl Writer {
     }
 
     /// Removes the segments up to `upto` while the purge record is still queued behind records that
-    /// are waiting for disk space. A rename needs no space, so the oldest segment file gets a name
-    /// that records the purge. That file is kept until the purge record is durable.
-    fn purge_without_record(&mut self, upto: LogId) -> Result<(), Halt> {
+    /// are waiting for disk space. A rename needs no space, so the file of the `oldest` segment gets
+    /// a name that records the purge. That file is kept until the purge record is durable.
+    fn purge_without_record(&mut self, upto: LogId, oldest: Arc<Segment>) -> Result<(), Halt> {
         let files = self.shared.files.clone();
-        if self.shared.stored_id(upto.index) != Some(upto) {
-            // The files don't contain `upto`, so skip the purge for now. Such a purge follows a
-            // snapshot install, while the files still contain entries that don't match the
-            // snapshot. The files will match only once the records queued ahead of the purge are
-            // written.
-            return Ok(());
-        }
-        let mut inner = self.shared.inner.lock();
-        if inner.index.removable(upto.index) == 0 {
-            return Ok(());
-        }
-        let oldest = inner.index.segments.pop_front();
-        drop(inner);
-        let oldest = oldest.expect("a removable segment is there");
         let (name, note) = (segment::name(oldest.sequence), segment::purge_note(&upto));
         if let Err(error) = files.rename(&name, &note) {
             tracing::warn!(file = files.path_of(&name), %error, "raft log: can't rename a purged segment; it is kept");
@@ -128,12 +120,7 @@ impl Writer {
         }
         self.sync_dir(oldest.sequence)?;
         self.noted.push(upto);
-        // Don't clear the file while a reader may still be using the segment.
-        if Arc::strong_count(&oldest) == 1
-            && let Err(error) = oldest.file.clear()
-        {
-            tracing::warn!(file = files.path_of(&note), %error, "raft log: can't free the space of a purged segment");
-        }
+        clear_note(&*files, &upto);
         tracing::info!(
             upto = upto.index,
             "raft log: no space left on device; purged all entries that the store has flushed"
@@ -214,6 +201,14 @@ impl Writer {
     fn sync_dir(&self, sequence: u64) -> Result<(), Halt> {
         let synced = self.shared.files.sync_dir();
         synced.map_err(|error| self.fatal("remove", sequence, &error))
+    }
+}
+
+/// Frees the space of the segment that has become the note for a purge up to `upto`.
+pub(super) fn clear_note(files: &dyn Files, upto: &LogId) {
+    let note = segment::purge_note(upto);
+    if let Err(error) = files.open(&note).and_then(|file| file.clear()) {
+        tracing::warn!(file = files.path_of(&note), %error, "raft log: can't free the space of a purged segment");
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::{
     batch::Batch,
+    disk_space,
     durable::{Durability, Durable},
     files::{self, Files},
     index::{Index, Stretch},
@@ -64,8 +65,12 @@ impl Wal {
             }
             None => create(&*files, segment_bytes, identity)?,
         };
+        for noted in &found.noted {
+            // A crash may have come before the file was emptied.
+            disk_space::clear_note(&*files, noted);
+        }
         let spare = existing_spare(&*files, segment_bytes).map_err(io)?;
-        let marks = found.marks();
+        let (marks, unrecorded) = (found.marks(), found.unrecorded.clone());
         let tail = Tail::new(marks, CACHE_BYTES_MAX);
         let durable = Durability {
             end: tail.durable_end(),
@@ -83,7 +88,6 @@ impl Wal {
                 follows: false,
                 inline_task: false,
                 is_low_on_space: false,
-                vote_waits: false,
                 vote: marks.vote,
                 failed: None,
                 closing: false,
@@ -93,7 +97,6 @@ impl Wal {
             durable: watch::Sender::new(durable),
             writing: WriteTracker::default(),
         });
-        let last_noted = found.noted.iter().max().copied();
         let opened = Opened {
             active: found.active,
             spare,
@@ -107,10 +110,9 @@ impl Wal {
             writer: Arc::new(Mutex::new(writer)),
             thread: Mutex::new(None),
         };
-        // Before the restart, the disk was full, so this purge was recorded only in a file name.
-        if let Some(noted) = last_noted {
-            wal.purge(noted)
-                .map_err(|error| OpenError::Log(error.to_string()))?;
+        for op in unrecorded {
+            let queued = wal.push(op).map(drop);
+            queued.map_err(|error| OpenError::Log(error.to_string()))?;
         }
         Ok(wal)
     }
@@ -232,7 +234,6 @@ impl Wal {
     pub fn save_vote(&self, vote: Vote) -> io::Result<oneshot::Receiver<io::Result<()>>> {
         let (sender, receiver) = oneshot::channel();
         let mut inner = self.push(Op::Vote(vote))?;
-        inner.vote_waits = true;
         inner.pending.votes.push(sender);
         inner.pending.sync = true;
         self.wake(inner);
@@ -241,9 +242,7 @@ impl Wal {
 
     /// Sets the vote that `vote` returns. Called after `save_vote` has made the vote durable.
     pub fn vote_saved(&self, vote: Vote) {
-        let mut inner = self.shared.inner.lock();
-        inner.vote = Some(vote);
-        inner.vote_waits = false;
+        self.shared.inner.lock().vote = Some(vote);
     }
 
     /// Removes the entries after `after`.
@@ -260,11 +259,6 @@ impl Wal {
         self.shared.publish(&inner);
         self.wake(inner);
         Ok(())
-    }
-
-    /// Whether openraft is waiting for a vote to be written.
-    pub fn vote_waits(&self) -> bool {
-        self.shared.inner.lock().vote_waits
     }
 
     /// Whether the files contain an entry with this term and index.
@@ -453,6 +447,7 @@ fn create(
         index,
         active,
         noted: Vec::new(),
+        unrecorded: Vec::new(),
     })
 }
 

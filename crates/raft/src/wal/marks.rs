@@ -81,8 +81,7 @@ impl Marks {
         }
     }
 
-    /// Drops the entries up to `id`.
-    pub fn purge(&mut self, id: LogId) {
+    fn purge(&mut self, id: LogId) {
         if self.purged.is_some_and(|purged| purged.index >= id.index) {
             return;
         }

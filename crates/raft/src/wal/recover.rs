@@ -15,7 +15,7 @@
 
 use super::{
     files::{File, Files},
-    index::Index,
+    index::{Index, Stretch},
     marks::{Marks, Op},
     record::{HEAD_LEN, Mark, Window, kind},
     segment::{self, Active, Header, Segment},
@@ -37,14 +37,16 @@ pub struct RecoveredLog {
     pub active: Active,
     /// Purges that are recorded in file names, because a full disk had no space for their records.
     pub noted: Vec<LogId>,
+    /// The changes that the purge notes stand in for. Their records still have to be written.
+    pub unrecorded: Vec<Op>,
 }
 
 impl RecoveredLog {
-    /// The log's first and last positions, including purges that have no record yet.
+    /// The log's first and last positions, including the changes that have no record yet.
     pub fn marks(&self) -> Marks {
         let mut marks = self.index.marks;
-        for id in &self.noted {
-            marks.purge(*id);
+        for op in &self.unrecorded {
+            marks.apply(op).expect("only an append can be refused");
         }
         marks
     }
@@ -102,6 +104,7 @@ pub fn recover(files: &dyn Files) -> Result<Option<RecoveredLog>, OpenError> {
     let last = &parts[parts.len() - 1];
     Ok(Some(RecoveredLog {
         identity,
+        unrecorded: unrecorded(files, &index, &noted)?,
         index,
         active: Active {
             segment: last.segment.clone(),
@@ -114,6 +117,32 @@ pub fn recover(files: &dyn Files) -> Result<Option<RecoveredLog>, OpenError> {
         },
         noted,
     }))
+}
+
+/// The changes that the purge notes stand in for.
+///
+/// The newest note may name the last entry of an installed snapshot. If the files contain another
+/// entry at that index, the entries after it conflict with the snapshot too, and a crash has lost
+/// the record that removes them.
+fn unrecorded(files: &dyn Files, index: &Index, noted: &[LogId]) -> Result<Vec<Op>, OpenError> {
+    let Some(&upto) = noted.iter().max() else {
+        return Ok(Vec::new());
+    };
+    let has_later_entries = index.marks.first <= upto.index && index.marks.end() > upto.index + 1;
+    let conflicts = has_later_entries && {
+        let stored = match Stretch::plan(index, upto.index..upto.index + 1, u64::MAX) {
+            Ok(stretches) => {
+                let read = stretches[0].read(|sequence| files.path_of(&segment::name(sequence)));
+                let entries = read.map_err(|error| failed(files, "", &error))?;
+                entries.first().map(|entry| entry.log_id)
+            }
+            // The entry was the last one of the removed segments.
+            Err(_) => index.segments[0].start.last,
+        };
+        stored.is_some_and(|stored| stored.index == upto.index && stored != upto)
+    };
+    let truncate = conflicts.then_some(Op::Truncate(None));
+    Ok(truncate.into_iter().chain([Op::Purge(upto)]).collect())
 }
 
 /// Whether the log contains more than the entry that bootstraps a cluster. Reads only the first

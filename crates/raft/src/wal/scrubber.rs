@@ -6,19 +6,18 @@ use super::{
     segment::{self, Segment},
     store::LogStore,
 };
-use std::{io, sync::Arc};
+use std::io;
 
 /// The progress of a scrub over the complete segments.
 #[derive(Default)]
 pub(crate) struct LogScrubber {
-    /// The sequence number of the last segment that was read.
+    /// The sequence number of the last segment that was read to its end.
     done: u64,
     reading: Option<Reading>,
 }
 
-/// A segment that is being read.
+/// The position in the segment that is being read.
 struct Reading {
-    segment: Arc<Segment>,
     /// The offset of the next record, and the running checksum at that offset.
     at: (u64, u32),
     /// The end offset and running checksum of the segment's final record, as stated in the next
@@ -32,20 +31,20 @@ impl LogScrubber {
     /// round. An error names the file and the damage. After an error, the next call continues with
     /// the next segment.
     pub(crate) fn step(&mut self, log: &LogStore, bytes_max: u64) -> Result<Option<u64>, String> {
-        let (segment, reading) = match self.reading.take() {
-            Some(reading) => (reading.segment.clone(), Ok(reading)),
-            None => match log.complete_after(self.done) {
-                Some([segment, next]) => (segment.clone(), Reading::begin(segment, &next)),
-                None => {
-                    self.done = 0;
-                    return Ok(None);
-                }
-            },
+        // The segment is not held between steps, because its space could not be reused meanwhile.
+        let Some([segment, next]) = log.complete_after(self.done) else {
+            *self = Self::default();
+            return Ok(None);
+        };
+        let reading = match self.reading.take() {
+            Some(reading) if segment.sequence == self.done + 1 => Ok(reading),
+            _ => Reading::begin(&segment, &next),
         };
         self.done = segment.sequence;
         let read = reading.and_then(|mut reading| {
-            let read = reading.read(bytes_max)?;
+            let read = reading.read(&segment, bytes_max)?;
             if reading.at != reading.end {
+                self.done = segment.sequence - 1;
                 self.reading = Some(reading);
             }
             Ok(read)
@@ -61,21 +60,20 @@ fn damaged(detail: &str) -> io::Error {
 }
 
 impl Reading {
-    fn begin(segment: Arc<Segment>, next: &Segment) -> io::Result<Self> {
+    fn begin(segment: &Segment, next: &Segment) -> io::Result<Self> {
         let header = |segment: &Segment| {
             let mut window = Window::new(segment.file.clone())?;
             segment::read_header(&mut window)?.map_err(|detail| damaged(&detail))
         };
-        let (own, next) = (header(&segment)?, header(next)?.message);
+        let (own, next) = (header(segment)?, header(next)?.message);
         Ok(Self {
-            segment,
             at: (own.end, own.crc),
             end: (next.previous_end, next.previous_crc),
         })
     }
 
-    fn read(&mut self, bytes_max: u64) -> io::Result<u64> {
-        let mut window = Window::new(self.segment.file.clone())?;
+    fn read(&mut self, segment: &Segment, bytes_max: u64) -> io::Result<u64> {
+        let mut window = Window::new(segment.file.clone())?;
         let begin = self.at.0;
         while self.at.0 < self.end.0 && self.at.0 - begin < bytes_max {
             let (offset, crc) = self.at;
@@ -104,7 +102,7 @@ mod tests {
         },
     };
     use openraft::storage::{IOFlushed, RaftLogStorage as _};
-    use std::{fs::File, os::unix::fs::FileExt as _};
+    use std::{fs::File, os::unix::fs::FileExt as _, sync::Arc};
 
     struct TestObserver;
 
@@ -170,6 +168,15 @@ mod tests {
             );
             assert!(rest < bytes && rest > 0);
         }
+
+        // Between steps, nothing keeps a purge from freeing the segment that is being read.
+        scrubber.step(&log, 1 << 10).unwrap();
+        let first = Arc::downgrade(&log.complete_after(0).unwrap()[0]);
+        let end_of_second = log.complete_after(1).unwrap()[1].start.last.unwrap();
+        log.purge(end_of_second).await.unwrap();
+        log.close();
+        assert_eq!(first.strong_count(), 0);
+        assert_eq!(round(&mut scrubber, &log).0, [""; 0]);
     }
 
     #[test]
@@ -185,17 +192,17 @@ mod tests {
         let files = Directory::open(dir.path(), false).unwrap();
         let file = files.create("1", 1000).unwrap();
         file.write_all_at(&bytes, 0).unwrap();
+        let segment = Segment {
+            sequence: 1,
+            file,
+            bytes: 1000,
+            start: Marks::default(),
+        };
         let mut reading = Reading {
-            segment: Arc::new(Segment {
-                sequence: 1,
-                file,
-                bytes: 1000,
-                start: Marks::default(),
-            }),
             at: (100, 0),
             end: (350, crc),
         };
-        let steps = [50, 51, 1, 1000].map(|bytes_max| reading.read(bytes_max).unwrap());
+        let steps = [50, 51, 1, 1000].map(|bytes_max| reading.read(&segment, bytes_max).unwrap());
         assert_eq!(steps, [50, 75, 25, 100]);
     }
 }

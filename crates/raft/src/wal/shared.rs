@@ -46,8 +46,6 @@ pub(super) struct Inner {
     pub(super) inline_task: bool,
     /// The disk has no space for the next segment.
     pub(super) is_low_on_space: bool,
-    /// openraft is waiting for a vote to be written, and does nothing else meanwhile.
-    pub(super) vote_waits: bool,
     /// The last vote known to be durable.
     pub(super) vote: Option<Vote>,
     /// The error that stopped the log. Nothing is accepted any more.
@@ -96,11 +94,7 @@ impl Shared {
     /// The ID of the entry at `index`, as stored in the files. `None` if the files don't contain
     /// the entry or can't be read.
     pub(super) fn stored_id(&self, index: u64) -> Option<LogId> {
-        let stretches = {
-            let inner = self.inner.lock();
-            inner.index.position(index)?;
-            Stretch::plan(&inner.index, index..index + 1, u64::MAX).ok()?
-        };
+        let stretches = Stretch::plan(&self.inner.lock().index, index..index + 1, u64::MAX).ok()?;
         let name = |sequence| self.files.path_of(&segment::name(sequence));
         let entries = stretches.first()?.read(name).ok()?;
         entries.first().map(|entry| entry.log_id)

@@ -195,17 +195,20 @@ impl LogStore {
         self.wal.is_low_on_space()
     }
 
-    /// If openraft is waiting for a vote to be written, purges the log up to `upto`. The store must
-    /// have flushed up to that entry.
+    /// If a write is waiting for disk space, purges the log up to `upto`. The store must have
+    /// flushed up to that entry.
     ///
-    /// This avoids a deadlock on a full disk. The vote can't be written until a purge has freed
-    /// space, but openraft can't request a purge while it waits for the vote. Later, openraft
-    /// requests the same purge itself.
-    pub(crate) fn purge_before_vote(&self, upto: LogId) -> io::Result<()> {
+    /// This avoids a deadlock. The write can't finish until a purge has freed space, but openraft
+    /// can't request a purge while it waits for that write. It waits when it saves a vote, and when
+    /// it applies an entry that the other members have committed. Later, openraft requests the same
+    /// purge itself.
+    pub(crate) fn purge_if_blocked(&self, upto: LogId) -> io::Result<()> {
+        let wait = self.writing().waits();
+        let is_blocked = wait.is_some_and(|wait| wait.full.is_some());
         let is_new = self.wal.marks().purged < Some(upto);
         // Don't purge if the log conflicts with an installed snapshot, because openraft has to
         // repair the log in that case.
-        match self.wal.vote_waits() && is_new && self.wal.has_stored(upto) {
+        match is_blocked && is_new && self.wal.has_stored(upto) {
             true => self.wal.purge(upto),
             false => Ok(()),
         }
@@ -474,28 +477,29 @@ mod tests {
     }
 
     #[test]
-    fn a_purge_before_a_vote_needs_a_waiting_vote_and_a_matching_stored_entry() {
+    fn a_direct_purge_needs_a_blocked_write_and_a_matching_stored_entry() {
         let log = with_entries(5);
         let purged_after = |upto| {
-            log.purge_before_vote(upto).unwrap();
+            log.purge_if_blocked(upto).unwrap();
             log.wal.marks().purged
         };
-        assert_eq!(purged_after(log_id(1, 2)), None, "no vote waits");
-        let _durable = log.wal.save_vote(Vote::new(2, 1)).unwrap();
         append(&log, 5..6, 10);
+        assert_eq!(purged_after(log_id(1, 2)), None, "the write is not blocked");
+        log.writing().no_space("full".into());
         assert_eq!(purged_after(log_id(2, 2)), None, "the term differs");
         assert_eq!(purged_after(log_id(1, 5)), None, "the entry is only queued");
         assert_eq!(purged_after(log_id(1, 2)), Some(log_id(1, 2)));
     }
 
     #[test]
-    fn a_repeated_purge_before_a_vote_queues_no_further_record() {
+    fn a_repeated_direct_purge_queues_no_further_record() {
         let log = with_entries(5);
-        let _durable = log.wal.save_vote(Vote::new(2, 1)).unwrap();
-        log.purge_before_vote(log_id(1, 2)).unwrap();
+        append(&log, 5..6, 10);
+        log.writing().no_space("full".into());
+        log.purge_if_blocked(log_id(1, 2)).unwrap();
         let bytes = log.log_bytes_since(3);
         for index in [2, 1] {
-            log.purge_before_vote(log_id(1, index)).unwrap();
+            log.purge_if_blocked(log_id(1, index)).unwrap();
             assert_eq!(log.log_bytes_since(3), bytes);
         }
     }

@@ -246,11 +246,7 @@ impl Writer {
         let purges = |op: &Op| matches!(op, Op::Purge(_));
         let purged = self.batch.ops.iter().any(|(op, _)| purges(op));
         if self.batch.sync || (purged && self.removable() > 0) {
-            self.sync()?;
-            let mut inner = self.shared.inner.lock();
-            inner.tail.synced(self.batch.last);
-            self.shared.publish(&inner);
-            drop(inner);
+            self.sync_upto(self.batch.last)?;
             let took = start.elapsed();
             if took > SLOW_SYNC {
                 self.slow = Some(Instant::now());
@@ -302,6 +298,9 @@ impl Writer {
                 count += 1;
             }
             if count == 0 {
+                // The switch may have to wait for disk space. A purge can free that space only if
+                // the entries that are already written can be applied.
+                self.sync_upto(batch.last - (batch.ops.len() - done) as u64)?;
                 self.switch()?;
                 continue;
             }
@@ -348,9 +347,18 @@ impl Writer {
         Ok(())
     }
 
-    /// Syncs the active segment, and switches to the next one.
-    fn switch(&mut self) -> Result<(), Halt> {
+    /// Makes all previous writes durable, and publishes that. `last` is the sequence number of the
+    /// last record that was written.
+    fn sync_upto(&mut self, last: u64) -> Result<(), Halt> {
         self.sync()?;
+        let mut inner = self.shared.inner.lock();
+        inner.tail.synced(last);
+        self.shared.publish(&inner);
+        Ok(())
+    }
+
+    /// Switches to the next segment. The active one must be durable.
+    fn switch(&mut self) -> Result<(), Halt> {
         failpoint!("walBeforeRotate");
         let next = loop {
             if self.spare.is_none()

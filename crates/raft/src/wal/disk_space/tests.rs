@@ -74,23 +74,64 @@ fn the_writer_pauses_on_a_full_disk_if_a_purge_frees_nothing() {
     let log = TestLog::with_two_segments();
     log.wal.purge(log_id(1, 0)).unwrap();
     assert!(log.wal.turn());
-    // The first call tries the purge, and returns at once.
-    wait_for_space(&log);
     let start = Instant::now();
     wait_for_space(&log);
     assert!(start.elapsed() >= FULL_DISK_RETRY);
 }
 
 #[test]
-fn a_purge_note_is_emptied_unless_its_segment_is_being_read() {
-    for (is_read, note_len) in [(false, 0), (true, SEGMENT_BYTES)] {
-        let log = TestLog::with_two_segments();
-        let _reader = is_read.then(|| log.wal.complete_after(0).unwrap());
-        let upto = log_id(1, 1);
-        log.wal.purge(upto).unwrap();
+fn a_segment_that_is_being_read_is_emptied_once_the_reader_has_finished() {
+    let log = TestLog::with_two_segments();
+    let reader = log.wal.complete_after(0).unwrap();
+    let upto = log_id(1, 1);
+    log.wal.purge(upto).unwrap();
+    wait_for_space(&log);
+    assert_eq!(reader[0].file.len().unwrap(), SEGMENT_BYTES);
+    drop(reader);
+    wait_for_space(&log);
+    assert_eq!(log.disk.file_len(&segment::purge_note(&upto)), Some(0));
+}
+
+#[test]
+fn a_purge_note_is_emptied_after_a_crash() {
+    let log = TestLog::with_two_segments();
+    let note = segment::purge_note(&log_id(1, 1));
+    log.disk.rename(&segment::name(1), &note).unwrap();
+    assert_eq!(log.reopen().disk.file_len(&note), Some(0));
+}
+
+/// The files hold the entries 0 to 4 of term 1, and the first segment ends with entry 1.
+#[test]
+fn a_purge_up_to_an_installed_snapshot_frees_space() {
+    let beyond_the_log = (log_id(2, 9), 10..10);
+    let conflicts_with_a_kept_entry = (log_id(2, 3), 4..4);
+    let conflicts_with_a_removed_entry = (log_id(2, 1), 2..2);
+    let matches_a_kept_entry = (log_id(1, 3), 4..5);
+    let matches_a_removed_entry = (log_id(1, 1), 2..5);
+    for (snapshot, range) in [
+        beyond_the_log,
+        conflicts_with_a_kept_entry,
+        conflicts_with_a_removed_entry,
+        matches_a_kept_entry,
+        matches_a_removed_entry,
+    ] {
+        let mut log = TestLog::with_two_segments();
+        log.append(2, 10);
+        assert!(log.wal.turn());
+        if !log.wal.has_stored(snapshot) {
+            log.wal.truncate(Some(log_id(1, 0))).unwrap();
+        }
+        log.wal.purge(snapshot).unwrap();
         wait_for_space(&log);
-        let note = segment::purge_note(&upto);
-        assert_eq!(log.disk.file_len(&note), Some(note_len));
+        assert_eq!(log.disk.file_len(&segment::name(1)), None, "{snapshot}");
+        // The first restart finds only the purge note, and the second only the records.
+        for _ in 0..2 {
+            log = log.reopen();
+            let marks = log.wal.marks();
+            assert_eq!(marks.first..marks.end(), range, "{snapshot}");
+            assert_eq!(marks.purged, Some(snapshot));
+            assert!(log.wal.turn());
+        }
     }
 }
 

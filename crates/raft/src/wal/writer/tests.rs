@@ -23,14 +23,23 @@ fn logs_before_each_kind_of_write() -> [(TestLog, &'static str); 2] {
 }
 
 #[test]
+fn the_written_part_of_a_batch_is_durable_while_the_rest_waits_for_space() {
+    let log = TestLog::with_two_segments();
+    log.disk.state().free_bytes = Some(0);
+    log.append_leaving(0);
+    log.append(1, 10);
+    // On a closing log, the writer gives up instead of waiting.
+    log.wal.close();
+    assert!(!log.wal.turn());
+    assert_eq!(log.wal.durable().index(), Some(3));
+}
+
+#[test]
 fn a_write_is_retried_if_the_disk_or_a_quota_is_full() {
     for kind in [io::ErrorKind::StorageFull, io::ErrorKind::QuotaExceeded] {
         for (log, operation) in logs_before_each_kind_of_write() {
             log.disk.state().write_error = Some(kind);
             log.append(1, 10);
-            // Queue a purge, so that the writer retries the failed write at once instead of
-            // waiting.
-            log.wal.purge(log_id(1, 0)).unwrap();
             assert!(log.wal.turn(), "{operation}: {kind}");
             assert_eq!(log.disk.state().write_error, None);
             assert_eq!(log.reopen().wal.marks().last, Some(log_id(1, 1)));
