@@ -61,12 +61,12 @@ impl Lag {
     /// Whether the purge should stop waiting for a member, because the member lags too far. `next`
     /// is the next entry that the member needs.
     pub(super) fn is_too_long(&mut self, next: u64) -> bool {
-        if next < self.rule.log.range().start {
-            // On a full disk, the log is purged without regard to the streams.
-            return true;
-        }
         if !self.rule.holds_purge(next) {
             return false;
+        }
+        if next < self.rule.log.range().start {
+            // On a full disk, the requested purge is made without regard to the streams.
+            return true;
         }
         let lag = self.rule.lag(next);
         self.rule.log.is_low_on_space() || exceeds(&mut self.allowed, lag)

@@ -1,11 +1,12 @@
 //! The index: the position of each log entry in the files.
 
 use super::{
+    files::Files,
     marks::{Marks, Op},
     record,
-    segment::Segment,
+    segment::{self, Segment},
 };
-use crate::types::Entry;
+use crate::types::{Entry, LogId};
 use std::{collections::VecDeque, io, sync::Arc};
 
 /// The position of one record. The index keeps one position (16 bytes) in memory for each entry
@@ -186,6 +187,17 @@ impl Stretch {
         Ok(stretches)
     }
 
+    /// The stretch of the single entry `at`. `None` if the files don't hold it.
+    pub fn of_entry(index: &Index, at: u64) -> Option<Self> {
+        Self::plan(index, at..at + 1, u64::MAX).ok()?.pop()
+    }
+
+    /// Reads the ID of the first entry.
+    pub fn read_id(&self, files: &dyn Files) -> io::Result<LogId> {
+        let entries = self.read(|sequence| files.path_of(&segment::name(sequence)))?;
+        Ok(entries.first().expect("a stretch is never empty").log_id)
+    }
+
     fn takes(&self, next: &Position, bytes_max: u64) -> bool {
         let first = self.positions[0];
         first.segment == next.segment
@@ -223,10 +235,7 @@ impl Stretch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        types::log_id,
-        wal::files::{Directory, Files as _},
-    };
+    use crate::{types::log_id, wal::files::Directory};
 
     #[test]
     fn the_bytes_since_an_entry_span_the_segments() {

@@ -263,7 +263,8 @@ impl Wal {
 
     /// Whether the files contain an entry with this term and index.
     pub fn has_stored(&self, id: LogId) -> bool {
-        self.shared.stored_id(id.index) == Some(id)
+        let entry = Stretch::of_entry(&self.shared.inner.lock().index, id.index);
+        entry.and_then(|entry| entry.read_id(&*self.shared.files).ok()) == Some(id)
     }
 
     /// Whether the disk has no space for the next segment.

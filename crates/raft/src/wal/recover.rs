@@ -130,15 +130,12 @@ fn unrecorded(files: &dyn Files, index: &Index, noted: &[LogId]) -> Result<Vec<O
     };
     let has_later_entries = index.marks.first <= upto.index && index.marks.end() > upto.index + 1;
     let conflicts = has_later_entries && {
-        let stored = match Stretch::plan(index, upto.index..upto.index + 1, u64::MAX) {
-            Ok(stretches) => {
-                let read = stretches[0].read(|sequence| files.path_of(&segment::name(sequence)));
-                let entries = read.map_err(|error| failed(files, "", &error))?;
-                entries.first().map(|entry| entry.log_id)
-            }
-            // The entry was the last one of the removed segments.
-            Err(_) => index.segments[0].start.last,
-        };
+        let read = Stretch::of_entry(index, upto.index).map(|entry| entry.read_id(files));
+        let stored = read
+            .transpose()
+            .map_err(|error| failed(files, "", &error))?;
+        // If the files don't hold the entry, it was the last one of the removed segments.
+        let stored = stored.or(index.segments[0].start.last);
         stored.is_some_and(|stored| stored.index == upto.index && stored != upto)
     };
     let truncate = conflicts.then_some(Op::Truncate(None));

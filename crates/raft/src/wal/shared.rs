@@ -1,17 +1,11 @@
 //! The part of the log that its callers and its writer share.
 
 use super::{
-    batch::Batch,
-    durable::Durability,
-    files::Files,
-    index::{Index, Stretch},
-    marks::Op,
-    record, segment,
-    tail::Tail,
+    batch::Batch, durable::Durability, files::Files, index::Index, marks::Op, record, tail::Tail,
 };
 use crate::{
     status::WriteTracker,
-    types::{Identity, LogId, Vote},
+    types::{Identity, Vote},
 };
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::{io, sync::Arc};
@@ -89,15 +83,6 @@ impl Shared {
         };
         self.durable
             .send_if_modified(|then| std::mem::replace(then, now) != now);
-    }
-
-    /// The ID of the entry at `index`, as stored in the files. `None` if the files don't contain
-    /// the entry or can't be read.
-    pub(super) fn stored_id(&self, index: u64) -> Option<LogId> {
-        let stretches = Stretch::plan(&self.inner.lock().index, index..index + 1, u64::MAX).ok()?;
-        let name = |sequence| self.files.path_of(&segment::name(sequence));
-        let entries = stretches.first()?.read(name).ok()?;
-        entries.first().map(|entry| entry.log_id)
     }
 
     /// Locks the log, unless it has failed.
