@@ -5,21 +5,15 @@
 
 use super::{
     build::Buckets,
+    bulk::{Family, Series},
     data::Mvcc,
     kinds::{KINDS, RequestKind},
 };
 use prometheus::{
     core::{Collector, Desc},
-    proto::{Bucket, Histogram, LabelPair, Metric, MetricFamily, MetricType},
+    proto::{LabelPair, Metric, MetricFamily},
 };
-use std::{
-    collections::HashMap,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 use sternpost_proto::{
     etcdserverpb::{TxnRequest, TxnResponse, request_op::Request, response_op::Response as Part},
     internal::command::Verb,
@@ -128,42 +122,25 @@ impl Mvcc {
     }
 }
 
-/// The number of buckets: from 0.1 ms to 52 s.
-const BOUNDS: usize = 20;
+/// From 0.1 ms to 52 s.
+const BUCKETS: Buckets = Buckets::Doubling(0.0001, 20);
 
-/// `etcd_server_apply_duration_seconds`: a histogram for each kind of command and outcome.
-///
-/// The histograms of the `prometheus` crate count one observation at a time; this type adds many
-/// equal durations at once. A series appears with its first observation.
+/// `etcd_server_apply_duration_seconds`: a histogram for each kind of command and outcome. A series
+/// appears with its first observation.
 #[derive(Clone)]
-pub struct ApplyDurations(Arc<Family>);
+pub struct ApplyDurations(Arc<Histograms>);
 
-struct Family {
-    description: Desc,
-    /// Upper bounds of the buckets in seconds.
-    bounds: Vec<f64>,
+struct Histograms {
+    family: Family,
     series: [[Series; 2]; KINDS.len()],
-}
-
-#[derive(Default)]
-struct Series {
-    /// Observations in each bucket; the last element counts durations above all bounds.
-    counts: [AtomicU64; BOUNDS + 1],
-    nanos: AtomicU64,
 }
 
 impl ApplyDurations {
     pub(super) fn new() -> Self {
-        let labels = ["version", "op", "success"].map(str::to_owned).to_vec();
-        let description = Desc::new(
-            "etcd_server_apply_duration_seconds".to_owned(),
-            "Time to apply one command.".to_owned(),
-            labels,
-            HashMap::new(),
-        );
-        Self(Arc::new(Family {
-            description: description.expect("its name and labels are well-formed"),
-            bounds: Buckets::Doubling(0.0001, BOUNDS).bounds(),
+        let name = "etcd_server_apply_duration_seconds";
+        let labels = ["version", "op", "success"];
+        Self(Arc::new(Histograms {
+            family: Family::new(name, "Time to apply one command.", &labels, BUCKETS),
             series: std::array::from_fn(|_| Default::default()),
         }))
     }
@@ -171,30 +148,22 @@ impl ApplyDurations {
     /// Records the same duration, `each`, for every command of a batch. `kinds` holds the number of
     /// commands by kind and outcome.
     fn observe(&self, kinds: &[[u64; 2]; KINDS.len()], each: Duration) {
-        let seconds = each.as_secs_f64();
-        let at = self.0.bounds.partition_point(|bound| *bound < seconds);
-        let nanos = u64::try_from(each.as_nanos()).unwrap_or(u64::MAX);
-        for (series, counts) in self.0.series.iter().flatten().zip(kinds.iter().flatten()) {
-            if *counts > 0 {
-                series.counts[at].fetch_add(*counts, Relaxed);
-                series
-                    .nanos
-                    .fetch_add(nanos.saturating_mul(*counts), Relaxed);
-            }
+        for (series, count) in self.0.series.iter().flatten().zip(kinds.iter().flatten()) {
+            self.0.family.observe(series, each, *count);
         }
     }
 }
 
 impl Collector for ApplyDurations {
     fn desc(&self) -> Vec<&Desc> {
-        vec![&self.0.description]
+        vec![&self.0.family.description]
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
         let mut metrics = Vec::new();
         for (kind, outcomes) in KINDS.iter().zip(&self.0.series) {
             for (series, success) in outcomes.iter().zip(["false", "true"]) {
-                let histogram = series.histogram(&self.0.bounds);
+                let histogram = self.0.family.histogram(series);
                 if histogram.get_sample_count() == 0 {
                     continue;
                 }
@@ -204,12 +173,7 @@ impl Collector for ApplyDurations {
                 metrics.push(metric);
             }
         }
-        let mut family = MetricFamily::default();
-        family.set_name(self.0.description.fq_name.clone());
-        family.set_help(self.0.description.help.clone());
-        family.set_field_type(MetricType::HISTOGRAM);
-        family.set_metric(metrics);
-        vec![family]
+        self.0.family.collect(metrics)
     }
 }
 
@@ -220,28 +184,10 @@ fn label((name, value): (&str, &str)) -> LabelPair {
     label
 }
 
-impl Series {
-    fn histogram(&self, bounds: &[f64]) -> Histogram {
-        let mut all = 0;
-        let mut buckets = Vec::with_capacity(bounds.len());
-        for (count, bound) in self.counts.iter().zip(bounds) {
-            all += count.load(Relaxed);
-            let mut bucket = Bucket::default();
-            bucket.set_upper_bound(*bound);
-            bucket.set_cumulative_count(all);
-            buckets.push(bucket);
-        }
-        let mut histogram = Histogram::default();
-        histogram.set_sample_count(all + self.counts[BOUNDS].load(Relaxed));
-        histogram.set_sample_sum(Duration::from_nanos(self.nanos.load(Relaxed)).as_secs_f64());
-        histogram.set_bucket(buckets);
-        histogram
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use prometheus::proto::Bucket;
 
     #[test]
     fn equal_durations_are_counted_at_once() {

@@ -139,13 +139,13 @@ families! {
         /// Open watchers.
         watchers: gauge("etcd_debugging_mvcc_watcher_total");
         /// Duration of sending a response without events, such as created or canceled.
-        send_control: histogram("etcd_debugging_server_watch_send_loop_control_stream_duration_seconds", SECONDS);
+        send_control: bulk_histogram("etcd_debugging_server_watch_send_loop_control_stream_duration_seconds", SECONDS);
         /// Duration of sending a progress notification.
-        send_progress: histogram("etcd_debugging_server_watch_send_loop_progress_duration_seconds", SECONDS);
+        send_progress: bulk_histogram("etcd_debugging_server_watch_send_loop_progress_duration_seconds", SECONDS);
         /// Duration of sending a response with events.
-        send_events: histogram("etcd_debugging_server_watch_send_loop_watch_stream_duration_seconds", SECONDS);
+        send_events: bulk_histogram("etcd_debugging_server_watch_send_loop_watch_stream_duration_seconds", SECONDS);
         /// Duration of sending a response with events, divided by the number of events.
-        send_per_event: histogram("etcd_debugging_server_watch_send_loop_watch_stream_duration_per_event_seconds", SECONDS);
+        send_per_event: bulk_histogram("etcd_debugging_server_watch_send_loop_watch_stream_duration_per_event_seconds", SECONDS);
     }
 }
 

@@ -20,6 +20,9 @@ macro_rules! family {
     (histograms) => {
         prometheus::HistogramVec
     };
+    (bulk_histogram) => {
+        $crate::bulk::BulkHistogram
+    };
     (requests) => {
         $crate::requests::RequestDurations
     };

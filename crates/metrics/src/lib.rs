@@ -8,6 +8,7 @@
 mod applied;
 mod backup;
 mod build;
+mod bulk;
 mod data;
 mod families;
 mod kinds;

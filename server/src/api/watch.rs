@@ -10,13 +10,13 @@ use crate::{
     rpc::{Methods, PREFIX_LEN, Requests, encoded, prefix},
     services::Services,
     watch::{
-        response::{Events, FIELDS_BYTES, Head, Response},
+        response::{Events, Head, Response},
         session::End,
         stream::{Batch, Ended, WatchStream},
     },
 };
 use axum::body::Body;
-use bytes::Bytes;
+use bytes::{BufMut, Bytes};
 use futures_util::StreamExt as _;
 use prost::{
     Message as _,
@@ -106,25 +106,57 @@ fn encode(batch: Batch) -> Result<Bytes, Status> {
     Ok(target.into())
 }
 
-/// Appends a message for each watch. The fields are in the order of their numbers, as in etcd.
+/// Appends a message for each watch. Where the watch ID is as long as the one before, the message
+/// is a copy of that one with another ID.
 fn put_events(events: &Events, head: Head, target: &mut Vec<u8>) -> Result<(), Status> {
-    let mut header = Vec::with_capacity(FIELDS_BYTES);
-    message::encode(HEADER_FIELD, &head.at(events.revision), &mut header);
-    for watch_id in &events.watch_ids {
+    let same_length = |one: &i64, next: &i64| watch_id_len(*one) == watch_id_len(*next);
+    for watch_ids in events.watch_ids.chunk_by(same_length) {
         let start = target.len();
-        target.extend_from_slice(&[0; PREFIX_LEN]);
-        target.extend_from_slice(&header);
-        if *watch_id != 0 {
-            int64::encode(WATCH_ID_FIELD, watch_id, target);
+        let id_offset = put_message(events, head, watch_ids[0], target)? - start;
+        let first = start..target.len();
+        for watch_id in &watch_ids[1..] {
+            let id_start = target.len() + id_offset;
+            target.extend_from_within(first.clone());
+            put_watch_id(*watch_id, &mut &mut target[id_start..]);
         }
-        if events.fragment {
-            bool::encode(FRAGMENT_FIELD, &true, target);
-        }
-        target.extend_from_slice(&events.encoded);
-        let prefix = prefix(target.len() - start - PREFIX_LEN)?;
-        target[start..][..PREFIX_LEN].copy_from_slice(&prefix);
     }
     Ok(())
+}
+
+/// Appends the message for one watch, and returns the position of its watch ID. The fields are in
+/// the order of their numbers, as in etcd.
+fn put_message(
+    events: &Events,
+    head: Head,
+    watch_id: i64,
+    target: &mut Vec<u8>,
+) -> Result<usize, Status> {
+    let start = target.len();
+    target.extend_from_slice(&[0; PREFIX_LEN]);
+    message::encode(HEADER_FIELD, &head.at(events.revision), target);
+    let id_start = target.len();
+    put_watch_id(watch_id, target);
+    if events.fragment {
+        bool::encode(FRAGMENT_FIELD, &true, target);
+    }
+    target.extend_from_slice(&events.encoded);
+    let prefix = prefix(target.len() - start - PREFIX_LEN)?;
+    target[start..][..PREFIX_LEN].copy_from_slice(&prefix);
+    Ok(id_start)
+}
+
+/// Protobuf omits a field that is zero.
+fn put_watch_id(watch_id: i64, target: &mut impl BufMut) {
+    if watch_id != 0 {
+        int64::encode(WATCH_ID_FIELD, &watch_id, target);
+    }
+}
+
+fn watch_id_len(watch_id: i64) -> usize {
+    match watch_id {
+        0 => 0,
+        _ => int64::encoded_len(WATCH_ID_FIELD, &watch_id),
+    }
 }
 
 struct RequestDecoder;
@@ -163,7 +195,7 @@ mod tests {
         let events = |revision, fragment| {
             Response::Events(Events {
                 revision,
-                watch_ids: vec![0, 1, 128, -7, i64::MAX],
+                watch_ids: vec![1, 0, 2, 127, 128, 300, -7, -8, i64::MAX],
                 fragment,
                 encoded: list.encode_to_vec().into(),
             })

@@ -14,7 +14,7 @@ mod history;
 
 use super::{
     permission::Permission,
-    registry::{Form, Registry, Selector, Watch, WatcherKey},
+    registry::{Form, Recipient, Registry, Selector, Watch, WatcherKey},
     response::{Notice, Response},
     session::{End, Load, Origin, Session},
 };
@@ -109,7 +109,7 @@ pub struct Delivery {
     events_ever: u64,
     /// Streams with a progress request for a revision beyond `matched`.
     awaiting_progress: Vec<SessionKey>,
-    members: Vec<WatcherKey>,
+    members: Vec<Recipient>,
     /// The auth revision at which the permissions of all watches were checked, and whether
     /// authentication was enabled. Compared as a tuple, this pair never decreases.
     permitted_at: (u64, bool),

@@ -107,6 +107,24 @@ pub struct Watcher {
     ticket: u64,
 }
 
+/// The parts of a watch that are needed to send events to it. A group keeps a copy for each of its
+/// watchers, so that an event for many watchers reads little memory.
+#[derive(Clone, Copy)]
+pub struct Recipient {
+    /// The watcher.
+    pub key: WatcherKey,
+    /// See [`Watch::session`].
+    pub session: u32,
+    /// See [`Watch::id`].
+    pub id: i64,
+    /// See [`Watch::next_revision`].
+    pub next_revision: i64,
+    /// See [`Watch::form`].
+    pub form: Form,
+    /// See [`Watch::progress_notify`].
+    pub progress_notify: bool,
+}
+
 enum WatcherState {
     Synced(GroupSlot),
     CatchingUp,
@@ -172,6 +190,19 @@ impl Registry {
         &mut self.watchers[key as usize]
     }
 
+    /// Returns a watcher as the recipient of events.
+    pub fn recipient(&self, key: WatcherKey) -> Recipient {
+        let watch = &self.get(key).watch;
+        Recipient {
+            key,
+            session: watch.session,
+            id: watch.id,
+            next_revision: watch.next_revision,
+            form: watch.form,
+            progress_notify: watch.progress_notify,
+        }
+    }
+
     /// Whether a watcher is synced.
     pub fn is_synced(&self, key: WatcherKey) -> bool {
         matches!(self.get(key).state, WatcherState::Synced(_))
@@ -195,8 +226,9 @@ impl Registry {
     /// Marks a watcher as synced. It must have received all matched events.
     pub fn set_synced(&mut self, key: WatcherKey) {
         self.leave(key);
+        let recipient = self.recipient(key);
         let selector = &self.watchers[key as usize].watch.selector;
-        let group_slot = self.synced.join(selector, key);
+        let group_slot = self.synced.join(selector, recipient);
         self.synced_total += 1;
         self.watchers[key as usize].state = WatcherState::Synced(group_slot);
     }
@@ -225,6 +257,10 @@ impl Registry {
         self.tickets += 1;
         let watcher = &mut self.watchers[key as usize];
         (watcher.watch.next_revision, watcher.ticket) = (next_revision, self.tickets);
+        if let WatcherState::Synced(GroupSlot { group, position }) = watcher.state {
+            let members = &mut self.synced.groups[group as usize].members;
+            members[position as usize].next_revision = next_revision;
+        }
         if is_catching_up {
             self.set_catching_up(key);
         }
@@ -285,7 +321,7 @@ impl Registry {
     }
 
     /// Copies the synced watchers of a group into `members`.
-    pub fn synced_members(&self, group: GroupKey, members: &mut Vec<WatcherKey>) {
+    pub fn synced_members(&self, group: GroupKey, members: &mut Vec<Recipient>) {
         members.clear();
         members.extend_from_slice(&self.synced.groups[group as usize].members);
     }
@@ -318,12 +354,12 @@ struct Index {
 
 struct Group {
     selector: Selector,
-    members: Vec<WatcherKey>,
+    members: Vec<Recipient>,
     hits: Vec<u32>,
 }
 
 impl Index {
-    fn join(&mut self, selector: &Selector, watcher: WatcherKey) -> GroupSlot {
+    fn join(&mut self, selector: &Selector, watcher: Recipient) -> GroupSlot {
         let group = self.find(selector).unwrap_or_else(|| self.add(selector));
         let members = &mut self.groups[group as usize].members;
         members.push(watcher);
@@ -336,7 +372,8 @@ impl Index {
     fn leave(&mut self, group_slot: GroupSlot) -> Option<WatcherKey> {
         let group = &mut self.groups[group_slot.group as usize];
         group.members.swap_remove(group_slot.position as usize);
-        let moved = group.members.get(group_slot.position as usize).copied();
+        let moved = group.members.get(group_slot.position as usize);
+        let moved = moved.map(|member| member.key);
         if group.members.is_empty() {
             let group = self.groups.remove(group_slot.group as usize);
             match &group.selector {

@@ -6,7 +6,7 @@
 
 use super::{
     registry::WatcherKey,
-    response::{Events, Notice, Response},
+    response::{Events, FIELDS_BYTES, Notice, Response},
 };
 use bytes::Bytes;
 use std::{
@@ -68,6 +68,22 @@ struct Queued {
     cost: usize,
     events: u64,
     origin: Origin,
+}
+
+impl Queued {
+    fn without_watches(part: Part<'_>, cost: usize) -> Self {
+        Self {
+            response: Response::Events(Events {
+                revision: part.revision,
+                watch_ids: Vec::new(),
+                fragment: part.fragment,
+                encoded: part.encoded.clone(),
+            }),
+            cost,
+            events: 0,
+            origin: part.origin,
+        }
+    }
 }
 
 /// One response with events, for any watch that wants them.
@@ -145,36 +161,39 @@ impl Session {
         })
     }
 
-    /// Queues events for a watch. Returns how much the queue has grown.
-    pub fn push_events(&mut self, watch_id: i64, part: Part<'_>) -> Load {
-        let mut cost = size_of::<Queued>() + part.encoded.len();
-        if let Some(queued) = self.queue.back_mut()
-            && let Response::Events(last) = &mut queued.response
-            && std::ptr::eq(last.encoded.as_ref(), part.encoded.as_ref())
-        {
-            let is_alike = (last.revision, last.fragment, queued.origin)
-                == (part.revision, part.fragment, part.origin);
-            if is_alike && last.encoded_bytes() < MERGED_BYTES_MAX {
-                last.watch_ids.push(watch_id);
-                let (bytes, events) = (size_of_val(&watch_id), part.events);
-                queued.cost += bytes;
-                queued.events += events;
-                self.bytes[part.origin as usize] += bytes;
-                return Load { bytes, events };
+    /// Queues the same events for each of these watches. Returns how much the queue has grown.
+    pub fn push_events(
+        &mut self,
+        mut watch_ids: impl ExactSizeIterator<Item = i64>,
+        part: Part<'_>,
+    ) -> Load {
+        let ids_max = MERGED_BYTES_MAX.div_ceil(FIELDS_BYTES + part.encoded.len());
+        let mut grown = Load {
+            bytes: watch_ids.len() * size_of::<i64>(),
+            events: watch_ids.len() as u64 * part.events,
+        };
+        self.bytes[part.origin as usize] += grown.bytes;
+        while watch_ids.len() > 0 {
+            let mut cost = size_of::<Queued>() + part.encoded.len();
+            if let Some(queued) = self.queue.back_mut()
+                && let Response::Events(last) = &mut queued.response
+                && std::ptr::eq(last.encoded.as_ref(), part.encoded.as_ref())
+            {
+                let is_alike = (last.revision, last.fragment, queued.origin)
+                    == (part.revision, part.fragment, part.origin);
+                let added = watch_ids.len().min(ids_max - last.watch_ids.len());
+                if is_alike && added > 0 {
+                    last.watch_ids.extend(watch_ids.by_ref().take(added));
+                    queued.cost += added * size_of::<i64>();
+                    queued.events += added as u64 * part.events;
+                    continue;
+                }
+                cost = size_of::<Queued>();
             }
-            cost = size_of::<Queued>();
+            // The next iteration adds watches to this item.
+            grown.bytes += self.push(Queued::without_watches(part, cost)).bytes;
         }
-        self.push(Queued {
-            response: Response::Events(Events {
-                revision: part.revision,
-                watch_ids: vec![watch_id],
-                fragment: part.fragment,
-                encoded: part.encoded.clone(),
-            }),
-            cost,
-            events: part.events,
-            origin: part.origin,
-        })
+        grown
     }
 
     fn push(&mut self, queued: Queued) -> Load {
@@ -272,10 +291,10 @@ mod tests {
         let (first, later) = (part(2, &one), part(3, &other));
         let parts = [first, first, part(3, &one), later, fragment, old];
         for (watch_id, part) in (1..).zip(parts) {
-            session.push_events(watch_id, part);
+            session.push_events([watch_id].into_iter(), part);
         }
         session.push_notice(Notice::default());
-        session.push_events(7, old);
+        session.push_events([7].into_iter(), old);
         assert_eq!(session.load().events, 7);
         let expected: [&[i64]; 7] = [&[1, 2], &[3], &[4], &[5], &[6], &[0], &[7]];
         assert_eq!(drain(&mut session), expected);
@@ -285,9 +304,10 @@ mod tests {
     fn an_item_stays_small_on_the_wire_and_shared_bytes_count_once() {
         let encoded = Bytes::from(vec![1; MERGED_BYTES_MAX / 2]);
         let mut session = Session::default();
-        for watch_id in 0..5 {
-            session.push_events(watch_id, part(2, &encoded));
-        }
+        let first = session.push_events([0].into_iter(), part(2, &encoded));
+        let rest = session.push_events([1, 2, 3, 4].into_iter(), part(2, &encoded));
+        let (bytes, events) = (first.bytes + rest.bytes, first.events + rest.events);
+        assert_eq!(session.load(), Load { bytes, events });
         assert!(session.queued_bytes() < 2 * encoded.len());
         assert_eq!(drain(&mut session), [vec![0, 1], vec![2, 3], vec![4]]);
     }

@@ -40,20 +40,16 @@ impl Burst {
 
     fn observe(self, watch: &Watch, took: Duration) {
         let all = self.controls + self.progress + self.responses;
-        let each = took.as_secs_f64() / f64::from(all.max(1));
-        let kinds = [
-            (&watch.send_control, self.controls),
-            (&watch.send_progress, self.progress),
-            (&watch.send_events, self.responses),
-        ];
-        for (histogram, count) in kinds.into_iter().filter(|(_, count)| *count > 0) {
-            let local = histogram.local();
-            (0..count).for_each(|_| local.observe(each));
-        }
+        let each = took / all.max(1);
+        watch.send_control.observe(each, self.controls.into());
+        watch.send_progress.observe(each, self.progress.into());
+        watch.send_events.observe(each, self.responses.into());
         if self.events > 0 {
-            let per_event = each * f64::from(self.responses) / self.events as f64;
-            let local = watch.send_per_event.local();
-            (0..self.responses).for_each(|_| local.observe(per_event));
+            let events = u32::try_from(self.events).unwrap_or(u32::MAX);
+            let per_event = each * self.responses / events;
+            watch
+                .send_per_event
+                .observe(per_event, self.responses.into());
         }
     }
 }
@@ -95,7 +91,7 @@ mod tests {
             &watch.send_events,
             &watch.send_per_event,
         ]
-        .map(|histogram| histogram.get_sample_count());
+        .map(|histogram| histogram.count());
         assert_eq!(counts, [1, 1, 4, 4]);
     }
 }

@@ -3,7 +3,7 @@
 use super::{Delivery, auth_state};
 use crate::watch::{
     encode::{EventBatch, Payload},
-    registry::{Form, WatcherKey},
+    registry::{Form, Recipient},
     session::{End, Origin, Part},
 };
 use std::sync::Arc;
@@ -91,15 +91,17 @@ impl Delivery {
         for (group, hits) in self.registry.match_synced(batch.events()) {
             let mut memo = Memo::new();
             self.registry.synced_members(group, &mut members);
-            for key in &members {
-                let Some(payload) = self.encode_for(*key, &mut batch, &hits, &mut memo) else {
+            for alike in members.chunk_by(|one, next| share_response(one, next, revision)) {
+                let Some(payload) = self.encode_for(&alike[0], &mut batch, &hits, &mut memo) else {
                     continue;
                 };
-                if self.has_space(self.registry.get(*key).watch.session, Origin::New) {
-                    self.send(*key, payload, revision, Origin::New);
-                } else {
-                    self.registry.advance(*key, revision);
-                    self.stall(*key);
+                if self.has_space(alike[0].session, Origin::New) {
+                    self.send(alike, payload, revision, Origin::New);
+                    continue;
+                }
+                for recipient in alike {
+                    self.registry.advance(recipient.key, revision);
+                    self.stall(recipient.key);
                 }
             }
         }
@@ -110,12 +112,11 @@ impl Delivery {
     /// holds their indexes in the batch. Returns `None` if there is nothing to send.
     pub(super) fn encode_for<'m>(
         &mut self,
-        key: WatcherKey,
+        watch: &Recipient,
         batch: &mut EventBatch<'_>,
         hits: &[u32],
         memo: &'m mut Memo,
     ) -> Option<&'m Payload> {
-        let watch = &self.registry.get(key).watch;
         let (form, first) = (watch.form, batch.first_from(hits, watch.next_revision));
         let known = memo.iter().position(|(which, _)| *which == (form, first));
         let index = match known {
@@ -135,17 +136,19 @@ impl Delivery {
         Some(&memo[index].1).filter(|payload| payload.events > 0)
     }
 
-    /// Queues encoded events for a watcher. `revision` goes into the header of the responses.
+    /// Queues encoded events for one watcher, or for several of which [`share_response`] holds.
+    /// `revision` goes into the header of the responses.
     pub(super) fn send(
         &mut self,
-        key: WatcherKey,
+        recipients: &[Recipient],
         payload: &Payload,
         revision: i64,
         origin: Origin,
     ) {
-        let watcher = self.registry.get_mut(key);
-        watcher.quiet = false;
-        let (session, watch_id) = (watcher.watch.session, watcher.watch.id);
+        for recipient in recipients.iter().filter(|it| it.progress_notify) {
+            self.registry.get_mut(recipient.key).quiet = false;
+        }
+        let session = recipients[0].session as usize;
         for (number, encoded) in payload.parts.iter().enumerate() {
             let fragment = number + 1 < payload.parts.len();
             let part = Part {
@@ -155,8 +158,18 @@ impl Delivery {
                 events: if fragment { 0 } else { payload.events },
                 origin,
             };
-            let load = self.sessions[session as usize].push_events(watch_id, part);
+            let watch_ids = recipients.iter().map(|recipient| recipient.id);
+            let load = self.sessions[session].push_events(watch_ids, part);
             self.count_queued(load);
         }
     }
+}
+
+/// Whether two watchers of a group get the events of `revision` on the same stream, in responses
+/// that differ only in their watch ID. A watch with `fragment` may get several responses, and clients
+/// expect no other response between them.
+fn share_response(one: &Recipient, other: &Recipient, revision: i64) -> bool {
+    (one.session, one.form) == (other.session, other.form)
+        && !one.form.fragment
+        && one.next_revision.max(other.next_revision) <= revision
 }

@@ -85,8 +85,9 @@ impl Delivery {
                 let (hits, memo) = shared
                     .entry(matches.clone())
                     .or_insert_with(|| (turn.hits(vec![matches]), Memo::new()));
-                if let Some(payload) = self.encode_for(key, &mut batch, hits, memo) {
-                    self.send(key, payload, turn.view.revision(), Origin::History);
+                let recipient = self.registry.recipient(key);
+                if let Some(payload) = self.encode_for(&recipient, &mut batch, hits, memo) {
+                    self.send(&[recipient], payload, turn.view.revision(), Origin::History);
                 }
             }
             self.registry.advance(key, turn.to + 1);

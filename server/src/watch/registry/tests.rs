@@ -108,9 +108,9 @@ fn matched(registry: &mut Registry, events: &[Event]) -> BTreeMap<WatcherKey, Ve
     let events: Vec<&Event> = events.iter().collect();
     let mut found = BTreeMap::new();
     for (group, hits) in registry.match_synced(&events) {
-        for key in &registry.synced.groups[group as usize].members {
+        for member in &registry.synced.groups[group as usize].members {
             assert!(
-                found.insert(*key, hits.clone()).is_none(),
+                found.insert(member.key, hits.clone()).is_none(),
                 "a watcher belongs to only one group"
             );
         }
