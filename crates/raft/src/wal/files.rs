@@ -3,6 +3,7 @@
 
 use std::{
     fs, io,
+    ops::Range,
     os::{fd::AsRawFd as _, unix::fs::FileExt as _},
     path::{Path, PathBuf},
     sync::Arc,
@@ -44,6 +45,9 @@ pub trait File: Send + Sync + 'static {
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
     /// Writes all of `bytes` at `offset`; durable after `sync`.
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
+    /// Announces that `range` is unused and is about to be written in small pieces. May replace its
+    /// content with zeros.
+    fn prepare(&self, _range: Range<u64>) {}
     /// Makes all previous writes durable.
     fn sync(&self) -> io::Result<()>;
     /// Removes the content and frees its disk space. The length is 0 afterwards.
@@ -178,6 +182,16 @@ impl File for RealFile {
         self.file.write_all_at(bytes, offset)
     }
 
+    /// After the first write to a reserved block, a sync must also record that the block is in use,
+    /// which takes as long as the write. Writing zeros pays that cost once for many blocks. It also
+    /// saves reading a block of a recycled file before a part of it is overwritten.
+    fn prepare(&self, range: Range<u64>) {
+        if self.sync {
+            // The zeros are optional. If the disk is full or broken, the next write or sync says so.
+            let _ = fill(&self.file, range);
+        }
+    }
+
     fn sync(&self) -> io::Result<()> {
         if self.sync {
             self.file.sync_data()?;
@@ -191,7 +205,7 @@ impl File for RealFile {
 }
 
 /// Reserves disk space and sets the length. Writes to the reserved space can't fail for lack of
-/// space. They also don't change the length, so a sync needs no journal commit.
+/// space, and don't change the length.
 fn reserve(file: &fs::File, bytes: u64) -> io::Result<()> {
     let length = i64::try_from(bytes).map_err(io::Error::other)?;
     loop {
@@ -204,19 +218,18 @@ fn reserve(file: &fs::File, bytes: u64) -> io::Result<()> {
         match error.raw_os_error() {
             Some(libc::EINTR) => {}
             // This file system can't reserve space: write zeros instead.
-            Some(libc::EOPNOTSUPP | libc::ENOSYS) => return fill(file, bytes),
+            Some(libc::EOPNOTSUPP | libc::ENOSYS) => return fill(file, 0..bytes),
             _ => return Err(error),
         }
     }
 }
 
-fn fill(file: &fs::File, bytes: u64) -> io::Result<()> {
-    let zeros = vec![0; 1 << 20];
-    let mut offset = 0;
-    while offset < bytes {
-        let step = (bytes - offset).min(zeros.len() as u64);
-        file.write_all_at(&zeros[..step as usize], offset)?;
-        offset += step;
+/// Overwrites `range` with zeros.
+fn fill(file: &fs::File, range: Range<u64>) -> io::Result<()> {
+    static ZEROS: [u8; 128 << 10] = [0; _];
+    for offset in range.clone().step_by(ZEROS.len()) {
+        let length = (range.end - offset).min(ZEROS.len() as u64);
+        file.write_all_at(&ZEROS[..length as usize], offset)?;
     }
     Ok(())
 }
@@ -242,8 +255,22 @@ mod tests {
     #[test]
     fn zeros_are_written_where_space_can_not_be_reserved() {
         let file = tempfile::tempfile().unwrap();
-        fill(&file, (1 << 20) + 7).unwrap();
+        fill(&file, 0..(1 << 20) + 7).unwrap();
         assert_eq!(file.metadata().unwrap().len(), (1 << 20) + 7);
+    }
+
+    #[test]
+    fn preparing_zeroes_exactly_its_range_and_only_if_the_file_is_synced() {
+        for sync in [true, false] {
+            let dir = tempfile::tempdir().unwrap();
+            let files = Directory::open(dir.path(), sync).unwrap();
+            let file = files.create("x", 1 << 20).unwrap();
+            let mut expected = vec![1; 1 << 20];
+            file.write_all_at(&expected, 0).unwrap();
+            file.prepare(7..300_000);
+            expected[7..300_000].fill(u8::from(!sync));
+            assert!(fs::read(dir.path().join("x")).unwrap() == expected);
+        }
     }
 
     #[test]

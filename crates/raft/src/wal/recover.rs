@@ -113,6 +113,7 @@ pub fn recover(files: &dyn Files) -> Result<Option<RecoveredLog>, OpenError> {
             begin: last.header.end,
             seed: last.header.crc,
             synced_to: latest.synced_to,
+            prepared_to: 0,
             opens: latest.opens + 1,
         },
         noted,

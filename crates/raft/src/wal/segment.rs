@@ -19,6 +19,13 @@ const MAGIC: &[u8; 12] = b"sternpostlog";
 pub const SPARE: &str = "spare.log";
 /// The maximum size of one write in `rewrite_unsynced`.
 const REWRITE_BYTES_MAX: u64 = 1 << 20;
+/// A write of at most this size prepares the space after it for the next writes. For larger ones,
+/// writing everything twice would cost more than it saves.
+const SMALL_WRITE_BYTES_MAX: usize = 32 << 10;
+/// How much space is prepared at a time. More would delay the one sync that writes it.
+const PREPARED_BYTES: u64 = 128 << 10;
+/// The block size of common file systems.
+const BLOCK_BYTES: u64 = 4 << 10;
 /// Space that each segment reserves for its seal, the record that ends the segment.
 pub const SEAL_LEN: u64 = HEAD_LEN as u64;
 
@@ -78,6 +85,8 @@ pub struct Active {
     pub seed: u32,
     /// Everything before this offset is durable.
     pub synced_to: u64,
+    /// The end of the range that was last passed to [`File::prepare`].
+    pub prepared_to: u64,
     /// How many times the log has been opened, including this time.
     pub opens: u64,
 }
@@ -125,7 +134,17 @@ impl Active {
         self.segment.file.write_all_at(bytes, self.offset)?;
         self.offset += bytes.len() as u64;
         self.crc = crc;
+        if bytes.len() <= SMALL_WRITE_BYTES_MAX && self.offset > self.prepared_to {
+            self.prepare();
+        }
         Ok(())
+    }
+
+    /// Prepares the space after the last record, which makes the syncs of the next writes cheaper.
+    fn prepare(&mut self) {
+        let end = (self.offset + PREPARED_BYTES) / BLOCK_BYTES * BLOCK_BYTES;
+        self.prepared_to = end.min(self.segment.bytes).max(self.offset);
+        self.segment.file.prepare(self.offset..self.prepared_to);
     }
 
     /// Rewrites all records that may not be durable, in place and with identical bytes.
@@ -222,6 +241,7 @@ pub fn begin(files: &dyn Files, spare: Arc<dyn File>, place: &SegmentStart) -> i
         begin: offset,
         seed: crc,
         synced_to: offset,
+        prepared_to: 0,
         opens: place.opens,
     })
 }
@@ -277,6 +297,8 @@ pub fn read_header(window: &mut Window) -> io::Result<Result<Header, String>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use parking_lot::Mutex;
+    use std::ops::Range;
 
     #[test]
     fn only_well_formed_purge_note_names_are_parsed() {
@@ -309,9 +331,13 @@ mod tests {
         }
     }
 
-    /// A file of zeros that records the offset and the length of each write.
+    /// A file of zeros that records what is done to it.
     #[derive(Default)]
-    struct RecordingFile(parking_lot::Mutex<Vec<(u64, u64)>>);
+    struct RecordingFile {
+        /// The offset and the length of each write.
+        writes: Mutex<Vec<(u64, u64)>>,
+        prepared: Mutex<Vec<Range<u64>>>,
+    }
 
     impl File for RecordingFile {
         fn len(&self) -> io::Result<u64> {
@@ -325,8 +351,12 @@ mod tests {
 
         fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
             assert!(!bytes.is_empty(), "an empty write makes no progress");
-            self.0.lock().push((offset, bytes.len() as u64));
+            self.writes.lock().push((offset, bytes.len() as u64));
             Ok(())
+        }
+
+        fn prepare(&self, range: Range<u64>) {
+            self.prepared.lock().push(range);
         }
 
         fn sync(&self) -> io::Result<()> {
@@ -338,26 +368,53 @@ mod tests {
         }
     }
 
-    #[test]
-    fn a_long_unsynced_range_is_rewritten_completely() {
-        let file = Arc::new(RecordingFile::default());
-        let step = REWRITE_BYTES_MAX;
-        let active = Active {
+    /// A segment of `bytes` bytes that is written and synced up to offset 100.
+    fn active(file: &Arc<RecordingFile>, bytes: u64) -> Active {
+        Active {
             segment: Arc::new(Segment {
                 sequence: 1,
                 file: file.clone(),
-                bytes: u64::MAX,
+                bytes,
                 start: Marks::default(),
             }),
-            offset: 100 + 2 * step + 7,
+            offset: 100,
             crc: 0,
             begin: 50,
             seed: 0,
             synced_to: 100,
+            prepared_to: 0,
             opens: 1,
-        };
+        }
+    }
+
+    #[test]
+    fn a_long_unsynced_range_is_rewritten_completely() {
+        let file = Arc::new(RecordingFile::default());
+        let step = REWRITE_BYTES_MAX;
+        let mut active = active(&file, u64::MAX);
+        active.offset += 2 * step + 7;
         active.rewrite_unsynced().unwrap();
         let expected = [(100, step), (100 + step, step), (100 + 2 * step, 7)];
-        assert_eq!(*file.0.lock(), expected);
+        assert_eq!(*file.writes.lock(), expected);
+    }
+
+    #[test]
+    fn small_writes_prepare_the_space_after_them_within_the_segment() {
+        let file = Arc::new(RecordingFile::default());
+        let mut active = active(&file, 400_000);
+        let mut write_to = |end: u64| {
+            let mut bytes = vec![0; MARK_LEN];
+            let length = (end - active.offset) as usize;
+            record::push(&mut bytes, kind::SEAL, |bytes| bytes.resize(length, 1));
+            active.write(&mut bytes, |_, _, _| {}).unwrap();
+            file.prepared.lock().pop()
+        };
+        assert_eq!(write_to(1000), Some(1000..PREPARED_BYTES));
+        assert_eq!(write_to(2000), None, "it is prepared already");
+        assert_eq!(write_to(300_000), None, "the write is large");
+        assert_eq!(write_to(301_000), Some(301_000..400_000));
+        // A record that is longer than a segment makes the file grow.
+        assert_eq!(write_to(500_000), None);
+        assert_eq!(write_to(501_000), Some(501_000..501_000));
     }
 }
