@@ -36,6 +36,7 @@ pub const COMMAND: &str = "null-server";
 const RECORD_BYTES: usize = 320;
 /// The file is overwritten from the start after this many bytes, so that its size never changes.
 const FILE_BYTES: u64 = 8 << 20;
+const PAGE: [u8; 4096] = [0; _];
 /// The same flow control windows as Sternpost's.
 const STREAM_WINDOW_BYTES: u32 = 512 << 10;
 const CONNECTION_WINDOW_BYTES: u32 = 64 << 20;
@@ -250,7 +251,10 @@ struct Disk(Sender<oneshot::Sender<()>>);
 impl Disk {
     fn start(path: &Path) -> io::Result<Self> {
         let file = File::create(path)?;
-        file.write_all_at(&vec![0; usize::try_from(FILE_BYTES).expect("it fits")], 0)?;
+        // After one long write, Linux would cache the file in large units, which makes a sync slower.
+        for offset in (0..FILE_BYTES).step_by(PAGE.len()) {
+            file.write_all_at(&PAGE, offset)?;
+        }
         file.sync_all()?;
         let (sender, writes) = mpsc::channel();
         thread::spawn(move || sync_all(&file, &writes));
