@@ -136,7 +136,7 @@ impl Delivery {
         Some(&memo[index].1).filter(|payload| payload.events > 0)
     }
 
-    /// Queues encoded events for one watcher, or for several of which [`share_response`] holds.
+    /// Queues encoded events for one watcher, or for several that pass [`share_response`].
     /// `revision` goes into the header of the responses.
     pub(super) fn send(
         &mut self,
