@@ -18,7 +18,7 @@ use std::{
 /// The maximum number of buckets.
 const BOUNDS_MAX: usize = 20;
 
-/// What the series of a histogram have in common.
+/// A histogram's description and bucket bounds, shared by all its series.
 pub struct Family {
     /// The name, the help text and the label names.
     pub description: Desc,
