@@ -10,7 +10,7 @@ use crate::{
     error::ApiError,
 };
 use bytes::Bytes;
-use http::HeaderMap;
+use http::{HeaderMap, HeaderValue};
 use serde_json::Value;
 use std::{
     str,
@@ -133,16 +133,21 @@ impl Drop for CallRecorder {
     }
 }
 
+/// The first value of a header. A call has so few headers that comparing their names is faster than
+/// `HeaderMap::get`, which validates and hashes `name`.
+pub fn header<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h HeaderValue> {
+    let found = headers.iter().find(|(given, _)| given.as_str() == name);
+    found.map(|(_, value)| value)
+}
+
 /// Counts a call by its client's API version. Rejects a version that isn't valid UTF-8.
 pub fn count_client(metrics: &Metrics, method: &Method, headers: &HeaderMap) -> Result<(), Status> {
-    let version = match headers
-        .get("client-api-version")
-        .map(|value| str::from_utf8(value.as_bytes()))
-    {
-        None => None,
-        Some(Ok(version)) => Some(version),
-        Some(Err(_)) => return Err(ApiError::InvalidClientAPIVersion.into()),
-    };
+    let version =
+        match header(headers, "client-api-version").map(|value| str::from_utf8(value.as_bytes())) {
+            None => None,
+            Some(Ok(version)) => Some(version),
+            Some(Err(_)) => return Err(ApiError::InvalidClientAPIVersion.into()),
+        };
     metrics
         .server
         .client_requests
@@ -164,14 +169,12 @@ pub fn is_for_learners(path: &str) -> bool {
 
 /// Whether the client wants an error while there is no leader (`WithRequireLeader` in Go).
 pub fn wants_leader(headers: &HeaderMap) -> bool {
-    headers
-        .get("hasleader")
-        .is_some_and(|value| value == "true")
+    header(headers, "hasleader").is_some_and(|value| value == "true")
 }
 
 /// The timeout in the header `grpc-timeout`: up to eight digits and a unit.
 pub fn timeout(headers: &HeaderMap) -> Option<Duration> {
-    let text = headers.get("grpc-timeout")?.to_str().ok()?;
+    let text = header(headers, "grpc-timeout")?.to_str().ok()?;
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     if digits.len() > 8 {
         return None;

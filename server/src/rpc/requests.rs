@@ -1,7 +1,10 @@
 //! Request messages as bytes: removes gRPC's framing and compression, so that handlers don't have
 //! to.
 
-use super::framed::{PREFIX_LEN, announced, next_message, prefix};
+use super::{
+    call::header,
+    framed::{PREFIX_LEN, announced, next_message, prefix},
+};
 use axum::{BoxError, body::Body};
 use bytes::{Buf as _, Bytes, BytesMut};
 use http::{HeaderMap, HeaderValue};
@@ -23,7 +26,7 @@ const GROWTH: usize = 2;
 
 /// The compression that the headers declare. An unknown encoding fails with tonic's error.
 pub fn encoding(headers: &HeaderMap) -> Result<Option<CompressionEncoding>, Status> {
-    match headers.get("grpc-encoding").map(HeaderValue::as_bytes) {
+    match header(headers, "grpc-encoding").map(HeaderValue::as_bytes) {
         None | Some(b"identity") => Ok(None),
         Some(b"gzip") => Ok(Some(CompressionEncoding::Gzip)),
         Some(other) => {

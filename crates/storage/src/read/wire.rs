@@ -61,15 +61,19 @@ impl EncodedResponse {
 
     /// Returns all buffers. `fill` receives the first one, which starts with the reserved prefix.
     pub fn into_buffers(mut self, fill: impl FnOnce(&mut [u8])) -> VecDeque<Bytes> {
-        self.close();
-        let mut buffers = self.buffers;
-        if let Some(first) = buffers.pop_front() {
-            // The buffer isn't shared, so this conversion doesn't copy it.
-            let mut first = BytesMut::from(first);
-            fill(&mut first);
-            buffers.push_front(first.freeze());
+        match self.buffers.pop_front() {
+            None => fill(&mut self.open),
+            Some(first) => {
+                // This conversion copies the buffer only if `open` shares its allocation.
+                let mut first = BytesMut::from(first);
+                fill(&mut first);
+                self.buffers.push_front(first.freeze());
+            }
         }
-        buffers
+        if !self.open.is_empty() {
+            self.buffers.push_back(self.open.freeze());
+        }
+        self.buffers
     }
 
     /// Appends the fields of a message.
