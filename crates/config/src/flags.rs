@@ -205,7 +205,7 @@ flags! {
     data_dir: PathBuf as Path = "" => Built;
     /// Raft log directory, such as on a separate disk. Default: member/wal in --data-dir.
     wal_dir: PathBuf as Path = "" => Built;
-    /// Maximum number of entries applied between flushes of the store to disk.
+    /// Entries between flushes of the store to disk. From 10000 up, the limit is 20000.
     snapshot_count: u64 as Uint = "10000" => Built;
     /// Number of log entries kept so that slow followers can catch up.
     snapshot_catchup_entries: u64 as Uint = "5000" => Built;

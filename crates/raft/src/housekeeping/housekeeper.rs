@@ -9,6 +9,7 @@
 use super::{
     compaction_pace::{CompactionPace, StepCost},
     purger::Purger,
+    retention::flush_entries,
 };
 use crate::{
     apply::{Feed, HousekeeperSignal, HousekeeperWakeups, JobSender, OldView},
@@ -34,10 +35,6 @@ const FLUSH_MEMTABLE_BYTES: u64 = 16 << 20;
 /// The amount of unflushed log that triggers a flush. If only the number of entries were limited,
 /// large transactions would make the replay after a restart many times longer.
 const FLUSH_LOG_BYTES: u64 = 32 << 20;
-
-/// The maximum number of entries between flushes, so that the replay after a restart takes at most
-/// half a second.
-pub(crate) const FLUSH_ENTRIES_MAX: u64 = 20_000;
 
 /// Reads that skip many tombstones trigger a flush only if this much time has passed since the last
 /// flush.
@@ -220,13 +217,8 @@ impl HousekeeperLoop {
         if let Some(retry) = self.flush_retry {
             return retry <= Instant::now();
         }
-        let entries_max = self
-            .housekeeper
-            .rules
-            .snapshot_entries
-            .clamp(1, FLUSH_ENTRIES_MAX);
         let (entries, bytes) = self.housekeeper.wakes.unflushed();
-        entries >= entries_max
+        entries >= flush_entries(self.housekeeper.rules.snapshot_entries)
             || bytes >= FLUSH_LOG_BYTES
             || self.housekeeper.flusher.unflushed_bytes() >= FLUSH_MEMTABLE_BYTES
             || self.tombstones_slow_down_reads()

@@ -17,10 +17,8 @@ mod watchdog;
 pub(crate) use self::housekeeper::HousekeeperLoop;
 pub(crate) use self::{
     disks::{Disks, StalledData},
-    housekeeper::{
-        DEFRAGMENT_WAITERS_MAX, DefragmentWaiter, FLUSH_ENTRIES_MAX, Housekeeper, Rules,
-    },
+    housekeeper::{DEFRAGMENT_WAITERS_MAX, DefragmentWaiter, Housekeeper, Rules},
     purger::{PURGE_ENTRIES_MIN, Purge, Purger},
-    retention::Retention,
+    retention::{FLUSH_ENTRIES_MAX, Retention},
     watchdog::{Watch, Watchdog},
 };

@@ -22,6 +22,23 @@ const STREAM_ENTRIES_MIN: u64 = 10_000;
 /// takes longer to send and verify, and makes a second snapshot more expensive.
 const STATE_SIZE_DIVISOR: u64 = 16;
 
+/// The maximum number of entries between flushes, so that the replay after a restart takes at most
+/// half a second.
+pub(crate) const FLUSH_ENTRIES_MAX: u64 = 20_000;
+
+/// etcd's default for `--snapshot-count`, which kubeadm also sets.
+const SNAPSHOT_ENTRIES_DEFAULT: u64 = 10_000;
+
+/// The number of entries after which the store is flushed, so that the log can be purged. Only a
+/// `--snapshot-count` below the default shortens this interval: smaller flushes make RocksDB merge
+/// the same files more often.
+pub(super) fn flush_entries(snapshot_entries: u64) -> u64 {
+    match snapshot_entries {
+        ..SNAPSHOT_ENTRIES_DEFAULT => snapshot_entries.max(1),
+        _ => FLUSH_ENTRIES_MAX,
+    }
+}
+
 /// The limits that follow from `--snapshot-catchup-entries`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Retention {
@@ -64,6 +81,12 @@ impl Retention {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_snapshot_count_below_the_default_causes_earlier_flushes() {
+        let intervals = [0, 200, 9_999, 10_000, u64::MAX].map(flush_entries);
+        assert_eq!(intervals, [1, 200, 9_999, 20_000, 20_000]);
+    }
 
     #[test]
     fn retained_bytes_grow_with_catchup_entries_and_have_a_minimum() {

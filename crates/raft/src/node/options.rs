@@ -22,7 +22,7 @@ pub struct NodeOptions {
     pub heartbeat_interval: Duration,
     /// etcd's `--election-timeout`.
     pub election_timeout: Duration,
-    /// The maximum number of entries between flushes of the store (etcd's `--snapshot-count`).
+    /// etcd's `--snapshot-count`. Below 10,000, it is the number of entries between flushes of the store.
     /// Flushed entries can be purged from the log.
     pub snapshot_entries: u64,
     /// Entries kept in the log for slow followers.
