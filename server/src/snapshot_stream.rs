@@ -200,7 +200,7 @@ pub async fn next_piece(
         // pass is therefore throttled only if the read pool is saturated.
         let pause = match export.bytes() {
             0 => Throttle::pause_if_saturated,
-            _ => Throttle::pause,
+            _ => Throttle::pause_briefly,
         };
         let piece = export.next(&mut || pause(&mut throttle))?;
         Ok((export, piece))

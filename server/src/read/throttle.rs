@@ -37,6 +37,15 @@ impl<'a> Throttle<'a> {
     /// Ends a step. While entries are being applied, this blocks for twice the duration of the
     /// step.
     pub fn pause(&mut self) {
+        self.pause_by(PAUSE_FACTOR);
+    }
+
+    /// Like `pause`, but blocks only for the duration of the step.
+    pub fn pause_briefly(&mut self) {
+        self.pause_by(1);
+    }
+
+    fn pause_by(&mut self, factor: u32) {
         let applied = self.reader.member.node.status().applied_index;
         let last = self.applied.replace(applied);
         if last.is_some_and(|last| last != applied) {
@@ -48,7 +57,7 @@ impl<'a> Throttle<'a> {
                 .last_write
                 .is_some_and(|at| at.elapsed() < WRITE_WINDOW)
         {
-            std::thread::sleep((begun.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX));
+            std::thread::sleep((begun.elapsed() * factor).min(PAUSE_MAX));
         }
         self.step = Some(Instant::now());
     }

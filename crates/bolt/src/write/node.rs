@@ -39,6 +39,12 @@ impl Node {
         self.data.extend_from_slice(value);
     }
 
+    /// Removes all elements, and keeps their memory for the next node.
+    pub(super) fn clear(&mut self) {
+        self.elements.clear();
+        self.data.clear();
+    }
+
     /// Moves the last child of a branch to a new branch.
     pub(super) fn split_off_last(&mut self) -> Self {
         let last = self.elements.pop().expect("the branch is not empty");

@@ -71,9 +71,11 @@ impl Tree {
 
     /// Writes the open node of a level and adds it to the level above.
     fn close(&mut self, pages: &mut Pages, level: usize) {
-        let node = std::mem::take(&mut self.open[level]);
+        let mut node = std::mem::take(&mut self.open[level]);
         let page = pages.put(&node, kind(level));
         self.add(pages, level + 1, page, node.first_key(), &[]);
+        node.clear();
+        self.open[level] = node;
     }
 
     /// Writes all open nodes and returns the root page.

@@ -1,7 +1,7 @@
 //! Exports the history as rows of etcd's bucket `key`, in steps.
 
 use super::view::ReadView;
-use crate::{error::Fault, ids::Revision, mvcc::history, schema::etcd};
+use crate::{backend::Uncached, error::Fault, ids::Revision, mvcc::history, schema::etcd};
 use std::{ops::ControlFlow, sync::Arc};
 
 /// Called with the key and the value of each row; `Break` ends the step.
@@ -48,7 +48,7 @@ impl HistoryRows {
         } = self;
         let mut is_last = true;
         history::walk(
-            view.snapshot(),
+            &Uncached(view.snapshot()),
             *next,
             view.revision(),
             &mut |revision, row| {
