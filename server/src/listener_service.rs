@@ -1,7 +1,7 @@
 //! The HTTP service of a listener. It dispatches each request to the gRPC server or to the HTTP
 //! pages.
 //!
-//! The transport creates one [`ConnectionService`] for each connection, and hyper calls it for each
+//! The transport creates one [`ConnectionService`] for each connection, and calls it for each
 //! request.
 //!
 //! | request | handler |
@@ -173,6 +173,15 @@ impl ConnectionService {
     pub fn account(&self) -> &ConnectionMemory {
         &self.connection.account
     }
+
+    /// Starts to handle a request.
+    pub fn answer<B>(&self, request: Request<B>) -> ResponseFuture
+    where
+        B: Body<Data = Bytes> + Send + Unpin + 'static,
+        B::Error: Into<axum::BoxError>,
+    {
+        self.service.answer(request, &self.connection)
+    }
 }
 
 impl<B> Service<Request<B>> for ConnectionService
@@ -188,6 +197,6 @@ where
     >;
 
     fn call(&self, request: Request<B>) -> Self::Future {
-        self.service.answer(request, &self.connection).map(Ok)
+        self.answer(request).map(Ok)
     }
 }

@@ -299,7 +299,7 @@ impl Body for ResponseBody {
     fn size_hint(&self) -> SizeHint {
         match self {
             Self::Page(body) => body.size_hint(),
-            // With an exact size, hyper would send `content-length`, which gRPC doesn't use.
+            // With an exact size, the response would get `content-length`, which gRPC doesn't use.
             Self::Call(_) | Self::Framed(_) | Self::Nothing => SizeHint::default(),
         }
     }

@@ -1,7 +1,7 @@
 //! The gRPC server: the pipeline that every client call goes through, whether it arrives on the
 //! client port or from the JSON gateway.
 //!
-//! hyper and h2 handle HTTP/2. This module does the rest of a gRPC server's work: method lookup,
+//! The transport handles HTTP/2. This module does the rest of a gRPC server's work: method lookup,
 //! admission, authentication, deadlines, message sizes, metrics and the audit log. Services in
 //! `api` only see decoded requests.
 //!

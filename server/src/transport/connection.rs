@@ -1,77 +1,37 @@
 //! Serves HTTP on one connection, from its first request until it is closed.
 
-use super::{filter::FrameFilter, io::DeferredIo, limits::Limits, linger::linger, socket::Stream};
-use crate::listener_service::ConnectionService;
-use axum::BoxError;
-use hyper_util::{
-    rt::{TokioIo, TokioTimer},
-    server::conn::auto::Builder,
+use super::{
+    filter::FrameFilter,
+    http2,
+    io::DeferredIo,
+    limits::{HEADERS_MAX_BYTES, Limits},
+    linger::linger,
 };
+use crate::{listener_service::ConnectionService, memory::MemoryReservation};
+use axum::BoxError;
+use futures_util::future::{Either, select};
+use hyper::server::conn::http1;
+use hyper_util::rt::{TokioIo, TokioTimer};
 use std::{
     future::poll_fn,
-    pin::pin,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    pin::{Pin, pin},
     task::Poll,
     time::Duration,
 };
 use sternpost_executor::{Executor, Spawner};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    sync::oneshot,
+};
 use tokio_util::sync::CancellationToken;
 
 /// Time limit for sending the rest of the buffer after a connection has finished.
 const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
-/// Size limit for the headers of a request; real headers are far smaller. A client can occupy this
-/// much memory with unfinished headers.
-const HEADERS_MAX_BYTES: u32 = 64 << 10;
-/// HTTP/2 flow control window of a stream, large enough to send a big value in few round trips.
-const STREAM_WINDOW_BYTES: u32 = 512 << 10;
-/// HTTP/2 flow control window of a connection. It is this large because h2 also derives its limit
-/// on floods of small frames from it. For each unread small frame, h2 counts a penalty of 256 bytes
-/// minus the frame's payload. It closes the connection if the penalties exceed half of the
-/// connection window. If the smallest possible requests fill a stream window, their penalties add
-/// up to 36 times the size of the stream window. So with a smaller connection window, h2 would
-/// mistake a burst of watch requests for an attack.
-const CONNECTION_WINDOW_BYTES: u32 = 64 << 20;
-const _: () = assert!(CONNECTION_WINDOW_BYTES / 2 > STREAM_WINDOW_BYTES * 36);
-/// How many streams a client may reset at a time. The limit is high, because clients cancel many
-/// watches at once.
-const RESETS_MAX: usize = 4096;
 
-/// Lets hyper start the streams of a connection in the connection's task.
-#[derive(Clone)]
-struct InConnectionTask(Spawner);
+/// A connected socket, with or without TLS.
+pub(super) trait Socket: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
 
-impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for InConnectionTask {
-    fn execute(&self, stream: F) {
-        self.0.spawn(stream);
-    }
-}
-
-fn builder(limits: Limits, streams: Spawner) -> Builder<InConnectionTask> {
-    let mut builder = Builder::new(InConnectionTask(streams));
-    builder
-        .http1()
-        .timer(TokioTimer::new())
-        .max_buf_size(HEADERS_MAX_BYTES as usize)
-        // Capitalizes header names as Go does, because some scripts search for `Content-Type`.
-        .title_case_headers(true);
-    builder
-        .http2()
-        .timer(TokioTimer::new())
-        // gRPC responses have no date. `ListenerService` adds it to pages.
-        .auto_date_header(false)
-        .max_concurrent_streams(limits.streams_max)
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_header_list_size(HEADERS_MAX_BYTES)
-        .max_pending_accept_reset_streams(RESETS_MAX)
-        .max_local_error_reset_streams(RESETS_MAX)
-        .keep_alive_interval(limits.keepalive_interval)
-        .keep_alive_timeout(limits.keepalive_timeout);
-    builder
-}
+impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Socket for S {}
 
 /// Tokens that end a connection.
 pub(super) struct StopTokens {
@@ -91,15 +51,33 @@ impl StopTokens {
 /// Serves a connection until it closes. When the server stops, the connection accepts no new
 /// requests and closes after the last response.
 pub(super) async fn serve(
-    stream: Stream,
+    stream: impl Socket,
     served: ConnectionService,
     limits: Limits,
     stops: &StopTokens,
 ) {
     let io = DeferredIo::new(stream);
-    let is_http1 = Arc::<AtomicBool>::default();
-    let socket = FrameFilter::new(io.clone(), is_http1.clone());
-    if let Err(error) = serve_http(&io, socket, served, limits, stops).await {
+    let (executor, unsent) = (Executor::default(), served.account().charge(0));
+    let streams = executor.spawner();
+    let mut is_http1 = false;
+    let ended = {
+        let http = pin!(async {
+            let mut socket = FrameFilter::new(io.clone());
+            let Some(detected) = stops.this.run_until_cancelled(socket.is_http1()).await else {
+                return Ok(());
+            };
+            is_http1 = detected?;
+            // Boxed, so that a connection has only the state of its own protocol.
+            match is_http1 {
+                true => Box::pin(serve_http1(socket, served, stops)).await,
+                false => Box::pin(serve_http2(socket, served, limits, stops, streams)).await,
+            }
+        });
+        executor
+            .run(pin!(push_after_polls(http, &io, unsent)))
+            .await
+    };
+    if let Err(error) = ended {
         tracing::debug!(error = %error, "connection ended");
     }
     if io.is_shared() {
@@ -109,7 +87,7 @@ pub(super) async fn serve(
         let flushed = tokio::time::timeout(FINAL_FLUSH_TIMEOUT, poll_fn(|cx| io.push(cx))).await;
         // HTTP/2 clients need no lingering close: they have the whole response before the
         // connection closes.
-        if matches!(flushed, Ok(Ok(()))) && is_http1.load(Ordering::Relaxed) {
+        if matches!(flushed, Ok(Ok(()))) && is_http1 {
             // Box the future, because most connections never linger.
             stops.this.run_until_cancelled(Box::pin(linger(&io))).await;
         }
@@ -118,7 +96,7 @@ pub(super) async fn serve(
 
 /// Waits until an upgraded connection, such as a WebSocket, closes. Another task on this thread
 /// serves it.
-async fn serve_upgraded(io: &DeferredIo<Stream>, stops: &StopTokens) {
+async fn serve_upgraded(io: &DeferredIo<impl Socket>, stops: &StopTokens) {
     io.release();
     let mut over = pin!(poll_fn(|cx| io.poll_unshared(cx)));
     if stops
@@ -134,30 +112,15 @@ async fn serve_upgraded(io: &DeferredIo<Stream>, stops: &StopTokens) {
     }
 }
 
-async fn serve_http(
-    io: &DeferredIo<Stream>,
-    socket: FrameFilter<DeferredIo<Stream>>,
-    served: ConnectionService,
-    limits: Limits,
-    stops: &StopTokens,
-) -> Result<(), BoxError> {
-    let mut unsent = served.account().charge(0);
-    let executor = Executor::default();
-    let builder = builder(limits, executor.spawner());
-    let connection = builder.serve_connection_with_upgrades(TokioIo::new(socket), served);
-    let mut connection = pin!(connection);
-    let mut stop = pin!(stops.this.cancelled());
-    let mut is_stopping = false;
-
-    let serving = pin!(poll_fn(|cx| {
-        if !is_stopping && stop.as_mut().poll(cx).is_ready() {
-            is_stopping = true;
-            if stops.is_cut() {
-                return Poll::Ready(Ok(()));
-            }
-            connection.as_mut().graceful_shutdown();
-        }
-        let polled = connection.as_mut().poll(cx);
+/// Runs `http`, and sends what it has written after each poll. `unsent` is charged with the bytes that
+/// the socket doesn't accept.
+fn push_after_polls(
+    mut http: Pin<&mut impl Future<Output = Result<(), BoxError>>>,
+    io: &DeferredIo<impl Socket>,
+    mut unsent: MemoryReservation,
+) -> impl Future<Output = Result<(), BoxError>> {
+    poll_fn(move |cx| {
+        let polled = http.as_mut().poll(cx);
         let pushed = io.push(cx);
         unsent.set(if pushed.is_pending() { io.unsent() } else { 0 });
         match pushed {
@@ -165,6 +128,58 @@ async fn serve_http(
             Poll::Ready(Err(_)) => Poll::Ready(Ok(())),
             _ => polled,
         }
-    }));
-    executor.run(serving).await
+    })
+}
+
+async fn serve_http1(
+    socket: impl Socket,
+    served: ConnectionService,
+    stops: &StopTokens,
+) -> Result<(), BoxError> {
+    let connection = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .max_buf_size(HEADERS_MAX_BYTES as usize)
+        // Capitalizes header names as Go does, because some scripts search for `Content-Type`.
+        .title_case_headers(true)
+        .serve_connection(TokioIo::new(socket), served);
+    let mut connection = pin!(connection.with_upgrades());
+    if let Some(ended) = stops.this.run_until_cancelled(connection.as_mut()).await {
+        return Ok(ended?);
+    }
+    if !stops.is_cut() {
+        connection.as_mut().graceful_shutdown();
+        connection.await?;
+    }
+    Ok(())
+}
+
+async fn serve_http2(
+    socket: FrameFilter<DeferredIo<impl Socket>>,
+    served: ConnectionService,
+    limits: Limits,
+    stops: &StopTokens,
+    streams: Spawner,
+) -> Result<(), BoxError> {
+    let (io, token) = (socket.get_ref().clone(), stops.this.clone());
+    let mut connection = http2::handshake(socket, limits).await?;
+    let pings = connection.ping_pong().expect("this is the first call");
+    // The token and the timer have a separate future, so that requests don't cause polls of them.
+    let (stop, stopped) = oneshot::channel();
+    streams.spawn(async move {
+        let unresponsive = http2::until_unresponsive(pings, limits, move || io.silence());
+        if token.run_until_cancelled(unresponsive).await.is_some() {
+            tracing::debug!("closing a connection: the client does not answer pings");
+            token.cancel();
+        }
+        let _ = stop.send(());
+    });
+    let serving = poll_fn(|cx| http2::poll_serve(&mut connection, &served, &streams, cx));
+    if let Either::Right((ended, _)) = select(stopped, serving).await {
+        return Ok(ended?);
+    }
+    if !stops.is_cut() {
+        connection.graceful_shutdown();
+        poll_fn(|cx| http2::poll_serve(&mut connection, &served, &streams, cx)).await?;
+    }
+    Ok(())
 }

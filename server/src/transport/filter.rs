@@ -13,13 +13,9 @@ use bytes::{Buf as _, BytesMut};
 use std::{
     io::{self, IoSlice},
     pin::Pin,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
     task::{Context, Poll, ready},
 };
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 
 /// The first bytes of every HTTP/2 connection.
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -30,7 +26,7 @@ struct Frames {
     preface: usize,
     /// How many of the next bytes pass without inspection.
     unread: usize,
-    is_http1: Arc<AtomicBool>,
+    is_http1: bool,
 }
 
 impl Frames {
@@ -40,7 +36,7 @@ impl Frames {
             let length = bytes.len().min(expected.len());
             self.preface += length;
             if bytes[..length] != expected[..length] {
-                self.is_http1.store(true, Ordering::Relaxed);
+                self.is_http1 = true;
                 (self.preface, self.unread) = (PREFACE.len(), usize::MAX);
             }
             return Next::Pass(length);
@@ -78,12 +74,12 @@ pub struct FrameFilter<S> {
 }
 
 impl<S> FrameFilter<S> {
-    /// Wraps a new connection. Sets `is_http1` if the client doesn't speak HTTP/2.
-    pub fn new(socket: S, is_http1: Arc<AtomicBool>) -> Self {
+    /// Wraps a new connection.
+    pub fn new(socket: S) -> Self {
         let frames = Frames {
             preface: 0,
             unread: 0,
-            is_http1,
+            is_http1: false,
         };
         Self {
             socket,
@@ -92,6 +88,25 @@ impl<S> FrameFilter<S> {
             waiting: BytesMut::new(),
             ready: BytesMut::new(),
         }
+    }
+
+    /// The wrapped socket.
+    pub fn get_ref(&self) -> &S {
+        &self.socket
+    }
+
+    /// Waits until the client's first bytes show its protocol. Later reads still return these bytes.
+    pub async fn is_http1(&mut self) -> io::Result<bool>
+    where
+        S: AsyncRead + Unpin,
+    {
+        while self.frames.preface < PREFACE.len() {
+            if self.socket.read_buf(&mut self.waiting).await? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            self.advance();
+        }
+        Ok(self.frames.is_http1)
     }
 
     /// The number of bytes at the start that pass unchanged.
@@ -215,7 +230,7 @@ mod tests {
     };
     use futures_util::FutureExt as _;
     use tokio::{
-        io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex},
+        io::{AsyncWriteExt as _, DuplexStream, duplex},
         time::Instant,
     };
 
@@ -230,7 +245,7 @@ mod tests {
     impl Connection {
         async fn open() -> Self {
             let (client, server) = duplex(1 << 20);
-            let server = FrameFilter::new(server, Arc::default());
+            let server = FrameFilter::new(server);
             let mut connection = Self { client, server };
             assert_eq!(connection.pass(&[PREFACE]).await, PREFACE);
             connection

@@ -7,7 +7,6 @@ use super::{
 use std::{
     io,
     pin::Pin,
-    sync::Arc,
     task::{Context, Poll, Waker},
 };
 use tokio::io::{AsyncRead, ReadBuf};
@@ -35,7 +34,7 @@ pub fn passed(sent: &[u8], at_a_time: usize) -> Vec<u8> {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = runtime.enable_time().build().expect("a runtime starts");
     let _entered = runtime.enter();
-    let mut socket = FrameFilter::new(Pieces(sent, at_a_time), Arc::default());
+    let mut socket = FrameFilter::new(Pieces(sent, at_a_time));
     let mut cx = Context::from_waker(Waker::noop());
     let (mut read, mut piece) = (Vec::new(), [0; 4096]);
     loop {

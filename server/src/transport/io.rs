@@ -15,9 +15,12 @@ use std::{
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, Waker, ready},
-    time::{Duration, Instant},
+    time::Duration,
 };
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    time::Instant,
+};
 
 /// Writers wait while this many bytes are unsent.
 const BUFFERED_MAX: usize = 128 << 10;
@@ -70,38 +73,20 @@ struct WriteBuffer<S> {
     owner: Option<Waker>,
     /// The reading task, which `cut` wakes. Set only after `release`.
     reader: Option<Waker>,
-    time_slice: ReadTimeSlice,
-}
-
-/// Tracks the time slice for reading within one poll of the connection.
-#[derive(Clone, Copy, Default)]
-enum ReadTimeSlice {
-    /// Nothing was read yet.
-    #[default]
-    Begun,
-    /// One read so far. Most polls read only once, and so never read the clock.
-    Read,
-    /// Two or more reads so far. Holds the time of the second read.
-    Since(Instant),
-}
-
-impl ReadTimeSlice {
-    fn is_over(self) -> bool {
-        matches!(self, Self::Since(begun) if begun.elapsed() > READ_TIME_SLICE)
-    }
-
-    fn read(&mut self) {
-        *self = match *self {
-            Self::Begun => Self::Read,
-            Self::Read => Self::Since(Instant::now()),
-            since => since,
-        };
-    }
+    /// The time of the first read in the current poll of the connection.
+    first_read: Option<Instant>,
+    /// The time of the latest read.
+    last_read: Instant,
 }
 
 impl<S> WriteBuffer<S> {
     fn unsent(&self) -> usize {
         self.bytes.len() - self.sent
+    }
+
+    fn is_time_slice_over(&self) -> bool {
+        self.first_read
+            .is_some_and(|first| self.last_read - first > READ_TIME_SLICE)
     }
 }
 
@@ -167,7 +152,8 @@ impl<S: AsyncWrite + Unpin> DeferredIo<S> {
             is_cut: false,
             owner: None,
             reader: None,
-            time_slice: ReadTimeSlice::Begun,
+            first_read: None,
+            last_read: Instant::now(),
         })))
     }
 
@@ -180,6 +166,11 @@ impl<S: AsyncWrite + Unpin> DeferredIo<S> {
     /// Bytes that the socket hasn't accepted yet.
     pub fn unsent(&self) -> usize {
         self.0.lock().unsent()
+    }
+
+    /// The time since the last read.
+    pub fn silence(&self) -> Duration {
+        self.0.lock().last_read.elapsed()
     }
 
     /// Makes writers send directly, without `push`.
@@ -210,7 +201,7 @@ impl<S: AsyncWrite + Unpin> DeferredIo<S> {
     /// socket can accept more. `cx` is also woken if a writer is waiting for buffer space.
     pub fn push(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut buffered = self.0.lock();
-        buffered.time_slice = ReadTimeSlice::Begun;
+        buffered.first_read = None;
         ready!(buffered.poll_send(cx))?;
         if std::mem::take(&mut buffered.writer_waits) {
             // Yield: this task continues after the other tasks of the thread.
@@ -232,13 +223,15 @@ impl<S: AsyncRead + Unpin> AsyncRead for DeferredIo<S> {
                 return Poll::Ready(Ok(()));
             }
             buffered.reader = Some(cx.waker().clone());
-        } else if buffered.time_slice.is_over() {
+        } else if buffered.is_time_slice_over() {
             // Yield: this task continues after the other tasks of the thread.
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
         ready!(Pin::new(&mut buffered.socket).poll_read(cx, buffer))?;
-        buffered.time_slice.read();
+        let now = Instant::now();
+        buffered.first_read.get_or_insert(now);
+        buffered.last_read = now;
         Poll::Ready(Ok(()))
     }
 }

@@ -3,6 +3,10 @@
 use std::time::Duration;
 use sternpost_config::Config;
 
+/// Size limit for the headers of a request; real headers are far smaller. A client can occupy this
+/// much memory with unfinished headers.
+pub const HEADERS_MAX_BYTES: u32 = 64 << 10;
+
 /// Limits of a connection.
 #[derive(Clone, Copy)]
 pub struct Limits {

@@ -4,7 +4,7 @@
 //! Each listener has an accept thread, which hands every new connection to the RPC thread with the
 //! fewest connections. There is one RPC thread per core, each with a single-threaded Tokio runtime,
 //! so a request normally stays on one core. A connection and its streams share one task
-//! (`connection`).
+//! (`connection`). hyper serves HTTP/1, and h2 serves HTTP/2 (`http2`).
 //!
 //! These layers sit between a socket and the HTTP library:
 //!
@@ -26,6 +26,7 @@ mod frame;
 pub mod fuzz;
 mod handshakes;
 mod hpack;
+mod http2;
 mod huffman;
 mod io;
 mod limits;
