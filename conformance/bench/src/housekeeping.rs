@@ -4,7 +4,7 @@
 mod results;
 
 use crate::load;
-use crate::open_loop::{Calls, OpenLoopLoad};
+use crate::open_loop::{Calls, OpenLoopLoad, quiet_window};
 use crate::options::Options;
 use crate::report::Section;
 use std::sync::Arc;
@@ -90,7 +90,7 @@ struct Window {
     rss_peak: f64,
 }
 
-/// A window with the operation, and one of the same length without it.
+/// A window with the operation, and one without it.
 #[derive(Clone, Copy, Debug)]
 struct Pair {
     busy: Window,
@@ -206,7 +206,7 @@ impl MaintenanceRun {
         tokio::time::sleep(PAUSE).await;
         let _before = self.sampler.take_peak_mib();
         let from = Instant::now();
-        let to = from + Duration::from_secs_f64(busy.secs);
+        let to = from + quiet_window(self.target.kind(), Duration::from_secs_f64(busy.secs));
         tokio::time::sleep(to - from).await;
         let quiet = self.window(from, to).await;
         Pair { busy, quiet, times }

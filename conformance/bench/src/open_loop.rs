@@ -21,6 +21,8 @@ const CONNECTIONS: usize = 10;
 const ANSWER_LIMIT: Duration = Duration::from_secs(120);
 /// The pause before a failed call is repeated. Without it, the attempts would add to the overload.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// Maximum length of a window without background work on etcd. No limit refers to these windows.
+const ETCD_QUIET_WINDOW_MAX: Duration = Duration::from_secs(5);
 
 /// The calls to send.
 #[derive(Clone)]
@@ -178,6 +180,14 @@ impl Drop for OpenLoopLoad {
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }
+    }
+}
+
+/// The length of the window without background work, for a window with such work that took `busy`.
+pub fn quiet_window(kind: Kind, busy: Duration) -> Duration {
+    match kind {
+        Kind::Etcd => busy.min(ETCD_QUIET_WINDOW_MAX),
+        Kind::Sternpost => busy,
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::budget::{Check, Limit};
 use crate::load;
-use crate::open_loop::{Calls, OpenLoopLoad};
+use crate::open_loop::{Calls, OpenLoopLoad, quiet_window};
 use crate::options::Options;
 use crate::report::{Row, Section, compare};
 use crate::stats::median_of;
@@ -27,7 +27,7 @@ const PAUSE: Duration = Duration::from_secs(2);
 /// machine, so it must not take CPU time from the server.
 const SAVING_NICE: libc::c_int = 10;
 
-/// Measurements of a snapshot, and of a window of the same length without one.
+/// Measurements of a snapshot, and of a window without one.
 #[derive(Clone, Copy, Debug)]
 struct Sample {
     secs: f64,
@@ -45,7 +45,7 @@ pub async fn section(options: &Options) -> Section {
     let keys = options.keys.unwrap_or(KEYS);
     let mut text = format!(
         "{keys} keys with random values of {VALUE_BYTES} bytes; a snapshot is read during {} puts a second, followed by \
-         as many seconds without one. Medians of {} rounds.\n\n\
+         as many seconds without one (etcd: fewer). Medians of {} rounds.\n\n\
          | server | MiB | s | MiB/s | p99 ms | longest put, ms | p99 without | longest without | memory, MiB more |\n\
          |---|---:|---:|---:|---:|---:|---:|---:|---:|\n",
         options.rate.unwrap_or(RATE),
@@ -153,8 +153,9 @@ async fn round(target: &Target, paced: &OpenLoopLoad) -> Sample {
     let peak = sampler.take_peak_mib();
     tokio::time::sleep(PAUSE).await;
     let from = Instant::now();
-    tokio::time::sleep(took).await;
-    let mut quiet = paced.window(from, from + took).await;
+    let to = from + quiet_window(target.kind(), took);
+    tokio::time::sleep(to - from).await;
+    let mut quiet = paced.window(from, to).await;
     #[allow(clippy::cast_precision_loss)]
     let mib = bytes as f64 / f64::from(1 << 20);
     Sample {

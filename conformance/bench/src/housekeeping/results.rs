@@ -17,7 +17,7 @@ pub(super) fn section(
     let mut text = format!(
         "{keys} keys with random values of {VALUE_BYTES} bytes, {} puts a second from an open-loop clock, latency from \
          the time a put is due. Medians of {alternations} pairs of windows, one with the operation and one of the same length without it \
-         (etcd: one pair); the worst in brackets. Limits apply to the median of the ratios of the pairs.\n\n\
+         (etcd: one pair, whose second window may be shorter); the worst in brackets. Limits apply to the median of the ratios of the pairs.\n\n\
          | operation | server | window, s | done | p50 ms | p99.9 ms | longest put, ms | p50 without | p99.9 without | longest \
          without | RSS peak, MiB |\n|---|---|---:|---:|---:|---:|---:|---:|---:|---:|---:|\n",
         options.rate.unwrap_or(RATE)
