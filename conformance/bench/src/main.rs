@@ -48,6 +48,7 @@ use std::io::Write as _;
 use std::panic::AssertUnwindSafe;
 use std::path::Path;
 use std::process::ExitCode;
+use std::time::Instant;
 
 fn main() -> ExitCode {
     let mut arguments = std::env::args_os().skip(1);
@@ -155,9 +156,11 @@ impl Run<'_> {
     /// Runs a section. If it panics, the failure is recorded and the next section still runs,
     /// because repeating a full run takes a long time.
     fn section(&mut self, name: &'static str, measure: impl FnOnce() -> Option<Section>) {
+        let begun = Instant::now();
         match std::panic::catch_unwind(AssertUnwindSafe(measure)) {
             Ok(Some(section)) => {
-                self.print(&section.details());
+                let secs = begun.elapsed().as_secs();
+                self.print(&format!("{}\nMeasured in {secs} s.\n", section.details()));
                 if let Some(file) = &self.options.out {
                     report::write(file, &section.rows, &self.description);
                 }
