@@ -12,6 +12,10 @@ use sternpost_conformance::binaries;
 use sternpost_conformance::target::{Kind, Plan};
 use sternpost_conformance::usage;
 
+/// A round takes a few seconds, and its ratios vary by a tenth. That is more than the distance of
+/// some workloads from their limits.
+const ROUNDS: usize = 7;
+
 /// The heading of each column, and the function that reads the column's value from a sample.
 const COLUMNS: [(&str, ReadValue<Sample>); 7] = [
     ("ops/s", |sample| sample.per_sec),
@@ -36,7 +40,7 @@ struct Measured {
 /// Runs the selected workloads. Returns `None` if none is selected.
 #[must_use]
 pub fn section(options: &Options) -> Option<Section> {
-    let rounds = options.rounds.unwrap_or(3);
+    let rounds = options.rounds.unwrap_or(ROUNDS);
     let wants = |case: &&Workload| options.wants(case.name) || options.wants("lines");
     let cases = WORKLOADS.iter().filter(wants);
     let rows: Vec<Measured> = cases.map(|case| measure(case, rounds)).collect();
