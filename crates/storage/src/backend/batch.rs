@@ -94,6 +94,32 @@ impl WriteBatch {
         })
     }
 
+    /// The changes of a family in order, each as its key and the position of its value.
+    pub(crate) fn positions(
+        &self,
+        family: Family,
+    ) -> impl Iterator<Item = (&[u8], Option<Range<usize>>)> {
+        let slots = self.operations.iter();
+        slots
+            .filter(move |slot| slot.family == family)
+            .map(|slot| (&self.bytes[slot.key.clone()], slot.value.clone()))
+    }
+
+    /// The last change of each key of a family, in key order.
+    pub(crate) fn sorted(&self, family: Family) -> Vec<Operation<'_>> {
+        let mut changes: Vec<_> = self.operations().filter(|it| it.family == family).collect();
+        // The sort is stable, so the changes of a key stay in order.
+        changes.sort_by_key(|change| change.key);
+        changes.dedup_by(|later, kept| {
+            let is_same_key = later.key == kept.key;
+            if is_same_key {
+                *kept = *later;
+            }
+            is_same_key
+        });
+        changes
+    }
+
     /// The total size of all keys and values.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes.len()
@@ -116,6 +142,25 @@ impl WriteBatch {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn sorting_keeps_the_last_change_of_each_key() {
+        let mut batch = WriteBatch::default();
+        for round in 0..50 {
+            batch.put(Family::Cur, b"c", &[round]);
+            batch.delete(Family::Cur, b"b");
+            batch.put(Family::Cur, b"a", &[round]);
+            batch.put(Family::Meta, b"a", b"other family");
+        }
+        batch.put(Family::Cur, b"b", b"back");
+        batch.delete(Family::Cur, b"a");
+        let sorted = batch.sorted(Family::Cur);
+        let changes: Vec<_> = sorted.iter().map(|it| (it.key, it.value)).collect();
+        let expected: [(&[u8], Option<&[u8]>); 3] =
+            [(b"a", None), (b"b", Some(b"back")), (b"c", Some(&[49]))];
+        assert_eq!(changes, expected);
+        assert_eq!(batch.sorted(Family::Ver), []);
+    }
 
     #[test]
     fn clear_keeps_the_memory_of_ordinary_batches_only() {

@@ -117,12 +117,15 @@ impl Database {
         // lengths of its key and value.
         let mut rocks_batch =
             rocksdb::WriteBatch::with_capacity_bytes(12 + batch.bytes() + batch.len() * 8);
-        let families = Family::ALL.map(|family| self.family(family));
-        for operation in batch.operations() {
-            let family = families[operation.family as usize];
-            match operation.value {
-                Some(value) => rocks_batch.put_cf(family, operation.key, value),
-                None => rocks_batch.delete_cf(family, operation.key),
+        for family in Family::ALL {
+            let handle = self.family(family);
+            // In key order, each insert into the memtable starts near its place
+            // (`rocks_options::INSERT_FROM_LAST_ROW`).
+            for operation in batch.sorted(family) {
+                match operation.value {
+                    Some(value) => rocks_batch.put_cf(handle, operation.key, value),
+                    None => rocks_batch.delete_cf(handle, operation.key),
+                }
             }
         }
         self.disk_rate.count_written(batch.bytes());

@@ -43,6 +43,10 @@ const WINDOW_BITS: i32 = -14;
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
 /// The share of `cur`'s memtable that its Bloom filter takes.
 const MEMTABLE_BLOOM_RATIO: f64 = 0.02;
+/// An insert into a memtable searches from the last inserted row with the same prefix, instead of from
+/// the top of the skip list. All rows share the empty prefix. The `rocksdb` crate has no method for
+/// this setting.
+const INSERT_FROM_LAST_ROW: &str = "memtable_insert_with_hint_prefix_extractor=fixed:0";
 /// Short-lived keys, such as Kubernetes leases and events, leave runs of tombstones in frequently
 /// read prefixes. MVCC compactions also leave runs of tombstones in the history. RocksDB promptly
 /// compacts a file that has `DELETION_TRIGGER` deletions within `DELETION_WINDOW` consecutive rows,
@@ -149,7 +153,13 @@ pub(super) fn families(options: &StorageOptions, cache: &Cache) -> Vec<ColumnFam
 }
 
 fn one_family(family: Family, options: &StorageOptions, cache: &Cache) -> Options {
-    let mut family_options = Options::default();
+    let mut family_options = match family {
+        // New rows of the history go to its end, which RocksDB tries first by default.
+        Family::Log => Options::default(),
+        Family::Cur | Family::Ver | Family::Meta => Options::default()
+            .get_options_from_string(INSERT_FROM_LAST_ROW)
+            .expect("RocksDB knows the option"),
+    };
     family_options.set_block_based_table_factory(&table(family, cache));
     family_options.set_write_buffer_size(match family {
         Family::Cur | Family::Log => options.write_buffer_bytes,

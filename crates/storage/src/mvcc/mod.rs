@@ -12,6 +12,7 @@ pub(crate) mod digest;
 pub(crate) mod hash;
 mod header_cache;
 pub(crate) mod history;
+mod key_filter;
 #[cfg(test)]
 pub(crate) mod metered;
 pub(crate) mod overlay;

@@ -7,8 +7,11 @@
 //! `log` rows and all rows for `ver` (the index of older versions) are not indexed, because only
 //! reads at an old revision need them. The writer commits the batch to the engine before it applies
 //! an entry with such a read.
+//!
+//! The index of `cur` is built only when an entry scans keys or reads a changed key. Most batches
+//! do neither.
 
-use super::{header_cache::HeaderCache, prefetched_keys::PrefetchedKeys};
+use super::{header_cache::HeaderCache, key_filter::KeyFilter, prefetched_keys::PrefetchedKeys};
 use crate::{
     backend::{Read, Scan, WriteBatch},
     error::Fault,
@@ -21,6 +24,7 @@ use bytes::Bytes;
 use std::{
     collections::{BTreeMap, btree_map},
     ops::{Bound, Range},
+    sync::OnceLock,
 };
 
 /// The position of a row's value in the batch; `None` for a deleted row.
@@ -30,7 +34,10 @@ type ValuePosition = Option<Range<usize>>;
 #[derive(Debug, Default)]
 pub(crate) struct Overlay {
     batch: WriteBatch,
-    current: BTreeMap<Bytes, ValuePosition>,
+    /// Built on first use, and updated from then on.
+    current: OnceLock<BTreeMap<Bytes, ValuePosition>>,
+    /// The keys of all `cur` rows in the batch.
+    current_keys: KeyFilter,
     meta: BTreeMap<Bytes, ValuePosition>,
     /// The `log` rows with large values. Used only for lookups: a scan would miss the other rows.
     large: BTreeMap<Bytes, ValuePosition>,
@@ -52,7 +59,7 @@ impl Overlay {
             .put_with(Family::Cur, |out| out.extend_from_slice(key), value);
         self.headers.insert(key, *header);
         let bytes = position.len();
-        self.current.insert(key.clone(), Some(position));
+        self.index_current(key, Some(position));
         bytes
     }
 
@@ -60,7 +67,14 @@ impl Overlay {
     pub(crate) fn delete_current(&mut self, key: &Bytes) {
         self.batch.delete(Family::Cur, key);
         self.headers.remove(key);
-        self.current.insert(key.clone(), None);
+        self.index_current(key, None);
+    }
+
+    fn index_current(&mut self, key: &Bytes, position: ValuePosition) {
+        self.current_keys.insert(key);
+        if let Some(current) = self.current.get_mut() {
+            current.insert(key.clone(), position);
+        }
     }
 
     /// Puts a `meta` row.
@@ -105,7 +119,8 @@ impl Overlay {
     /// Removes all changes after they have been written.
     pub(crate) fn clear(&mut self) {
         self.batch.clear();
-        self.current.clear();
+        self.current.take();
+        self.current_keys.clear();
         self.meta.clear();
         self.large.clear();
     }
@@ -119,9 +134,23 @@ impl Overlay {
         }
     }
 
+    /// The pending change of a row, if the row is indexed and has changed.
+    fn change(&self, family: Family, key: &[u8]) -> Option<&ValuePosition> {
+        if family == Family::Cur && !self.current_keys.may_contain(key) {
+            return None;
+        }
+        self.index(family)?.get(key)
+    }
+
     fn index(&self, family: Family) -> Option<&BTreeMap<Bytes, ValuePosition>> {
         match family {
-            Family::Cur => Some(&self.current),
+            Family::Cur => Some(self.current.get_or_init(|| {
+                let mut current = BTreeMap::new();
+                for (key, position) in self.batch.positions(family) {
+                    current.insert(Bytes::copy_from_slice(key), position);
+                }
+                current
+            })),
             Family::Meta => Some(&self.meta),
             Family::Log => Some(&self.large),
             Family::Ver => None,
@@ -148,13 +177,13 @@ impl<'a> Pending<'a> {
     /// that key.
     pub(crate) fn is_known_absent(&self, key: &[u8]) -> bool {
         self.prefetched.is_some_and(|keys| keys.is_absent(key))
-            && !self.overlay.current.contains_key(key)
+            && self.overlay.change(Family::Cur, key).is_none()
     }
 }
 
 impl Read for Pending<'_> {
     fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, Fault> {
-        match self.overlay.index(family).and_then(|rows| rows.get(key)) {
+        match self.overlay.change(family, key) {
             Some(Some(position)) => {
                 found(self.overlay.batch.slice(position.clone()));
                 Ok(true)
@@ -331,6 +360,34 @@ mod tests {
         scan.advance().unwrap();
         scan.advance().unwrap();
         assert_eq!(scan.item(), None);
+    }
+
+    #[test]
+    fn changed_keys_are_seen_whenever_the_index_was_built() {
+        let changes = [("b", Some(1)), ("a", Some(2)), ("b", None), ("a", Some(3))];
+        for first_read in 0..=changes.len() {
+            let (base, mut overlay) = (Memory::default(), Overlay::default());
+            for (number, (key, value)) in changes.into_iter().enumerate() {
+                if number == first_read {
+                    overlay.over(&base).scan(Family::Cur, b"", None).unwrap();
+                }
+                let key = Bytes::from(key);
+                match value {
+                    Some(value) => {
+                        overlay.put_current(&key, &Header::default(), |row| row.push(value));
+                    }
+                    None => overlay.delete_current(&key),
+                }
+            }
+            let get = |overlay: &Overlay, key| get_owned(&overlay.over(&base), Family::Cur, key);
+            assert_eq!(get(&overlay, b"c").unwrap(), None);
+            assert_eq!(overlay.current.get().is_some(), first_read < changes.len());
+            assert_eq!(get(&overlay, b"a").unwrap(), Some(vec![3]));
+            assert_eq!(get(&overlay, b"b").unwrap(), None);
+            overlay.clear();
+            assert_eq!(get(&overlay, b"a").unwrap(), None);
+            assert!(overlay.current.get().is_none());
+        }
     }
 
     #[test]
