@@ -2,7 +2,6 @@
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use std::fmt::Write as _;
 
 /// The kind of values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,12 +95,24 @@ fn object(number: u64, bytes: usize, rng: &mut StdRng) -> String {
     let tail = "\"}}";
     let body_bytes = bytes.saturating_sub(tail.len());
     while text.len() < body_bytes {
-        let word = WORDS[rng.random_range(0..WORDS.len())];
-        let _ = write!(text, "{word}-{} ", rng.random_range(0..100));
+        push_word(&mut text, rng);
     }
     let least = text.find("note").expect("it was written above") + "note\":\"".len();
     text.truncate(body_bytes.max(least));
     text + tail
+}
+
+/// Appends a random word with a number below 100, such as `ready-42 `. It avoids `write!`, which
+/// would take most of a core from the server during a load of gigabytes.
+fn push_word(text: &mut String, rng: &mut StdRng) {
+    text.push_str(WORDS[rng.random_range(0..WORDS.len())]);
+    text.push('-');
+    let number: u8 = rng.random_range(0..100);
+    if number >= 10 {
+        text.push(char::from(b'0' + number / 10));
+    }
+    text.push(char::from(b'0' + number % 10));
+    text.push(' ');
 }
 
 #[cfg(test)]
