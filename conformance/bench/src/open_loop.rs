@@ -62,7 +62,7 @@ struct SharedResults {
     answered: Mutex<Vec<(u64, Duration)>>,
     failed: Mutex<Option<String>>,
     /// Whether to repeat failed calls. Their latency includes all attempts.
-    retries: bool,
+    retries: AtomicBool,
 }
 
 impl OpenLoopLoad {
@@ -80,7 +80,7 @@ impl OpenLoopLoad {
     pub fn over(kind: Kind, connections: Vec<Client>, rate: u64, calls: Calls) -> Self {
         // etcd rejects calls that have waited too long, so failed calls to etcd are retried.
         let shared = Arc::new(SharedResults {
-            retries: kind == Kind::Etcd,
+            retries: AtomicBool::new(kind == Kind::Etcd),
             ..SharedResults::default()
         });
         let start = Instant::now();
@@ -176,6 +176,8 @@ impl OpenLoopLoad {
 
 impl Drop for OpenLoopLoad {
     fn drop(&mut self) {
+        // Otherwise the backlog of an overloaded server would slow down the next measurement.
+        self.shared.retries.store(false, Ordering::Relaxed);
         self.shared.stop.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
@@ -208,7 +210,8 @@ async fn send(
     while let Err(status) = calls.send(&mut client, number).await {
         let failed = format!("call {number}: {status}");
         let is_wrong = status.code() == Code::DataLoss;
-        if is_wrong || !shared.retries || due.elapsed() > ANSWER_LIMIT {
+        let retries = shared.retries.load(Ordering::Relaxed);
+        if is_wrong || !retries || due.elapsed() > ANSWER_LIMIT {
             *shared.failed.lock().expect("no holder panics") = Some(failed);
             return;
         }
@@ -236,5 +239,20 @@ mod tests {
         let window = AssertUnwindSafe(load.window(load.start, load.start));
         assert!(window.catch_unwind().await.is_err());
         assert!(!load.shared.failed.is_poisoned());
+    }
+
+    #[test]
+    fn dropping_a_load_ends_its_retries() {
+        let shared = Arc::new(SharedResults {
+            retries: AtomicBool::new(true),
+            ..SharedResults::default()
+        });
+        drop(OpenLoopLoad {
+            start: Instant::now(),
+            rate: 1,
+            shared: Arc::clone(&shared),
+            thread: None,
+        });
+        assert!(!shared.retries.load(Ordering::Relaxed));
     }
 }
