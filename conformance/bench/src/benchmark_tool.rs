@@ -4,7 +4,7 @@ use crate::budget::number;
 use crate::null_server::NullServer;
 use crate::options::Options;
 use crate::report::Section;
-use crate::stats::{self, ReadValue};
+use crate::stats::ReadValue;
 use crate::workloads::{Floor, Sample, WORKLOADS, Workload};
 use std::fmt::Write as _;
 use std::process::{Command, Stdio};
@@ -27,12 +27,12 @@ const COLUMNS: [(&str, ReadValue<Sample>); 7] = [
     ("disk MiB", |sample| sample.disk_mib),
 ];
 
-/// The results of one workload: each server's medians over all rounds.
+/// The results of one workload: each server's values in the round with the median ratio.
 struct Measured {
     case: &'static Workload,
     etcd: Sample,
     ours: Sample,
-    /// The medians of the null server, which stores nothing and answers with constant bytes. `None`
+    /// The values of the null server, which stores nothing and answers with constant bytes. `None`
     /// if the workload is not run against that server.
     floor: Option<Sample>,
 }
@@ -95,9 +95,9 @@ fn measure(case: &'static Workload, rounds: usize) -> Measured {
     }
     Measured {
         case,
-        etcd: median_of(&samples[0]),
-        ours: median_of(&samples[1]),
-        floor: (!floors.is_empty()).then(|| median_of(&floors)),
+        etcd: in_median_round(&samples[0], &samples),
+        ours: in_median_round(&samples[1], &samples),
+        floor: (!floors.is_empty()).then(|| in_median_round(&floors, &samples)),
     }
 }
 
@@ -185,28 +185,36 @@ fn millis(text: &str) -> f64 {
     secs * 1e3
 }
 
-/// Medians of the samples, taken for each field separately.
-pub(super) fn median_of(samples: &[Sample]) -> Sample {
-    let median_of = |of: fn(&Sample) -> f64| stats::median_of(samples, of);
+/// For each field, takes the value of `samples` in the round that has the median ratio of
+/// Sternpost's value to etcd's. The speed of a shared machine changes from minute to minute, so
+/// only the values of one round are comparable.
+pub(super) fn in_median_round(samples: &[Sample], [etcd, ours]: &[Vec<Sample>; 2]) -> Sample {
+    let value = |of: ReadValue<Sample>| {
+        let ratio = |round: &usize| of(&ours[*round]) / of(&etcd[*round]);
+        let mut rounds: Vec<usize> = (0..samples.len()).collect();
+        rounds.sort_by(|a, b| ratio(a).total_cmp(&ratio(b)));
+        of(&samples[rounds[rounds.len() / 2]])
+    };
     Sample {
-        per_sec: median_of(|sample| sample.per_sec),
-        p50: median_of(|sample| sample.p50),
-        p99: median_of(|sample| sample.p99),
-        p999: median_of(|sample| sample.p999),
-        cpu_us: median_of(|sample| sample.cpu_us),
-        rss_mib: median_of(|sample| sample.rss_mib),
-        disk_mib: median_of(|sample| sample.disk_mib),
+        per_sec: value(|sample| sample.per_sec),
+        p50: value(|sample| sample.p50),
+        p99: value(|sample| sample.p99),
+        p999: value(|sample| sample.p999),
+        cpu_us: value(|sample| sample.cpu_us),
+        rss_mib: value(|sample| sample.rss_mib),
+        disk_mib: value(|sample| sample.disk_mib),
     }
 }
 
-/// A table with the medians of both servers and their ratio.
+/// A table with the values of both servers and their ratio.
 fn table(rows: &[Measured], rounds: usize) -> String {
     let heads: Vec<&str> = COLUMNS.iter().map(|(name, _)| *name).collect();
     let mut text = format!(
-        "Medians of {rounds} rounds, etcd and Sternpost in turn, a fresh server with default flags for each; server CPU is \
-         user and system time. The benchmark tool runs on the same cores. watch-lat: latency of an event at one of 500 \
-         watchers, CPU of a put to all of them. Floor: a server that stores nothing and answers with constant bytes; it answers a \
-         write only after an fdatasync.\n\n| workload | server | {} |\n|---|---|{}\n",
+        "Each value is from the round with the median ratio, of {rounds} rounds. etcd and Sternpost run in turn, a fresh \
+         server with default flags for each; server CPU is user and system time. The benchmark tool runs on the same \
+         cores. watch-lat: latency of an event at one of 500 watchers, CPU of a put to all of them. Floor: a server that \
+         stores nothing and answers with constant bytes; it answers a write only after an fdatasync.\n\n\
+         | workload | server | {} |\n|---|---|{}\n",
         heads.join(" | "),
         "---:|".repeat(heads.len())
     );
@@ -246,6 +254,18 @@ fn table(rows: &[Measured], rounds: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn both_servers_report_the_round_with_the_median_ratio() {
+        let sample = |cpu_us| Sample {
+            cpu_us,
+            ..Sample::default()
+        };
+        let rounds = [[100.0, 200.0, 400.0], [60.0, 80.0, 200.0]];
+        let samples = rounds.map(|side| side.map(sample).to_vec());
+        let cpu_us = |side: usize| in_median_round(&samples[side], &samples).cpu_us;
+        assert_eq!([cpu_us(0), cpu_us(1)].map(number), ["400", "200"]);
+    }
 
     #[test]
     fn a_summary_is_read() {

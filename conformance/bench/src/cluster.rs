@@ -77,8 +77,8 @@ pub async fn section(options: &Options) -> Section {
     let median_of = |samples: &[Vec<Sample>; 2]| {
         let [etcd, ours] = samples;
         (
-            benchmark_tool::median_of(etcd),
-            benchmark_tool::median_of(ours),
+            benchmark_tool::in_median_round(etcd, samples),
+            benchmark_tool::in_median_round(ours, samples),
         )
     };
     let medians: Vec<(Sample, Sample)> = samples.iter().map(median_of).collect();
@@ -140,7 +140,7 @@ fn checks(medians: &[(Sample, Sample)]) -> Vec<Check> {
 
 fn table(medians: &[(Sample, Sample)], rounds: usize) -> String {
     let mut text = format!(
-        "Three members on one machine, each server in turn, {rounds} rounds, medians. CPU and memory are those of \
+        "Three members on one machine, each server in turn, {rounds} rounds, the median ratio. CPU and memory are those of \
          all three members; puts go to all of them, reads to the two followers.\n\n\
          | line | server | ops/s | p50 ms | p99 ms | CPU us/op | RSS MiB |\n|---|---|---|---|---|---|---|\n"
     );
