@@ -7,6 +7,7 @@ use nodes::{
     Faults, compact, delete, join, leading, member, options, put, put_random, revisions_of,
     value_of,
 };
+use parking_lot::Mutex;
 use std::{
     collections::BTreeSet,
     future::Future as _,
@@ -15,9 +16,10 @@ use std::{
     process::{Command as Process, Stdio},
     sync::Arc,
     task::{Context, Waker},
+    time::Duration,
 };
 use sternpost_raft::{
-    Bootstrap, FeedItem, Leadership, OpenError, ProposeError, RaftNode, ReadIndexError,
+    Bootstrap, FeedItem, Leadership, Observer, OpenError, ProposeError, RaftNode, ReadIndexError,
 };
 use sternpost_storage::{Rejection, StateChange};
 
@@ -242,11 +244,49 @@ async fn compaction_runs_during_traffic() {
     node.shutdown().await;
 }
 
+/// Records the housekeeper's flushes and compaction steps.
+#[derive(Default)]
+struct Housekeeping(Mutex<Vec<&'static str>>);
+
+impl Observer for Housekeeping {
+    fn state_flushed(&self, _took: Duration) {
+        self.0.lock().push("flush");
+    }
+
+    fn dead_rows_removed(&self, _rows: u64, _took: Duration) {
+        self.0.lock().push("step");
+    }
+
+    fn fatal(&self, text: &str) {
+        panic!("{text}");
+    }
+}
+
+#[tokio::test]
+async fn only_a_large_compaction_begins_with_a_flush() {
+    for (revision, first) in [(100, "step"), (10_000, "flush")] {
+        let dir = tempfile::tempdir().unwrap();
+        let work = Arc::new(Housekeeping::default());
+        let mut options = options(dir.path());
+        options.snapshot_entries = 100_000;
+        options.observer = work.clone();
+        let node = leading(options).await;
+        for _ in 0..revision / 100 {
+            let answers = join((0..100).map(|_| node.propose(put("key", "value")))).await;
+            assert!(answers.iter().all(Result::is_ok));
+        }
+        node.propose(compact(revision)).await.unwrap();
+        node.wait_compacted().await;
+        assert_eq!(work.0.lock().first(), Some(&first));
+        node.shutdown().await;
+    }
+}
+
 #[tokio::test]
 async fn an_interrupted_compaction_continues_after_the_start() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = options(dir.path());
-    options.compaction_sleep = std::time::Duration::from_secs(3600);
+    options.compaction_sleep = Duration::from_secs(3600);
     options.compaction_batch = 1;
     let node = leading(options.clone()).await;
     for _ in 0..20 {
@@ -259,7 +299,7 @@ async fn an_interrupted_compaction_continues_after_the_start() {
     drop(node);
 
     options.compaction_batch = 1000;
-    options.compaction_sleep = std::time::Duration::from_millis(1);
+    options.compaction_sleep = Duration::from_millis(1);
     let node = leading(options).await;
     node.wait_compacted().await;
     assert!(node.reads().view().compaction_finished());

@@ -55,6 +55,11 @@ const FEED_READERS_WAIT: Duration = Duration::from_millis(500);
 /// How often the housekeeper checks whether the older views are released.
 const OLD_VIEWS_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
+/// A compaction that doesn't fit into one step of this many rows begins with a flush. Otherwise the
+/// newest rows of the history would share a file with the tombstones of the oldest, and RocksDB
+/// would rewrite all files in between, although most of their rows are about to be deleted.
+const LARGE_COMPACTION_ROWS: usize = 10_000;
+
 /// The capacity of the queue of defragmentation requests. Further callers wait for a free slot.
 pub(crate) const DEFRAGMENT_WAITERS_MAX: usize = 64;
 
@@ -112,6 +117,7 @@ impl Housekeeper {
             flush_retry: None,
             wasteful: false,
             flushed_at: None,
+            flush_wanted: false,
             defragmenting: None,
             housekeeper: self,
         }
@@ -136,6 +142,8 @@ pub(crate) struct HousekeeperLoop {
     wasteful: bool,
     /// When the last flush began.
     flushed_at: Option<Instant>,
+    /// Whether a large compaction is about to begin; see `LARGE_COMPACTION_ROWS`.
+    flush_wanted: bool,
     defragmenting: Option<Defragmenting>,
 }
 
@@ -148,6 +156,7 @@ impl HousekeeperLoop {
             self.housekeeper
                 .counters
                 .set_stalled(self.housekeeper.flusher.write_stalled());
+            self.notice_compaction()?;
             self.flush_if_due()?;
             self.housekeeper.purger.check();
             if self.compaction_is_due() {
@@ -218,7 +227,8 @@ impl HousekeeperLoop {
             return retry <= Instant::now();
         }
         let (entries, bytes) = self.housekeeper.wakes.unflushed();
-        entries >= flush_entries(self.housekeeper.rules.snapshot_entries)
+        self.flush_wanted
+            || entries >= flush_entries(self.housekeeper.rules.snapshot_entries)
             || bytes >= FLUSH_LOG_BYTES
             || self.housekeeper.flusher.unflushed_bytes() >= FLUSH_MEMTABLE_BYTES
             || self.tombstones_slow_down_reads()
@@ -246,6 +256,7 @@ impl HousekeeperLoop {
     fn flush(&mut self, pace: FlushPace) -> Result<(), Fault> {
         let started = Instant::now();
         self.flushed_at = Some(started);
+        self.flush_wanted = false;
         self.housekeeper.wakes.begin_flush();
         // Read the position first: the flush covers it, and maybe more.
         let applied = self.housekeeper.positions.applied.lock().clone();
@@ -263,12 +274,18 @@ impl HousekeeperLoop {
         Ok(())
     }
 
-    fn compaction_is_due(&mut self) -> bool {
-        if self.housekeeper.wakes.take_compaction_wanted() {
-            self.compaction
-                .wanted_since
-                .get_or_insert_with(Instant::now);
+    /// Schedules the removal of dead rows if a client has requested a compaction.
+    fn notice_compaction(&mut self) -> Result<(), Fault> {
+        let is_wanted = self.housekeeper.wakes.take_compaction_wanted();
+        if is_wanted && self.compaction.wanted_since.is_none() {
+            self.compaction.wanted_since = Some(Instant::now());
+            let view = self.housekeeper.reads.view();
+            self.flush_wanted = !view.plan_compaction(LARGE_COMPACTION_ROWS)?.is_last();
         }
+        Ok(())
+    }
+
+    fn compaction_is_due(&self) -> bool {
         self.compaction.wanted_since.is_some() && self.compaction.due <= Instant::now()
     }
 

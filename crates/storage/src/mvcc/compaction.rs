@@ -96,6 +96,13 @@ pub struct CompactionPlan {
     next: Option<Revision>,
 }
 
+impl CompactionPlan {
+    /// Whether this step finishes the compaction.
+    pub fn is_last(&self) -> bool {
+        self.next.is_none()
+    }
+}
+
 /// Finds up to `rows_max` obsolete rows in the state that `read` and `state` describe.
 pub(crate) fn plan(
     read: &dyn Read,
