@@ -8,6 +8,7 @@ use sternpost_conformance::ledger::cluster::MemberFault;
 use sternpost_conformance::ledger::round::Rounds;
 use sternpost_conformance::ledger::{check, load};
 use sternpost_conformance::target::Kind;
+use sternpost_conformance::wait;
 use sternpost_proto::etcdserverpb as pb;
 use tokio::task::JoinSet;
 use tonic::Status;
@@ -63,6 +64,8 @@ pub fn points() -> impl Iterator<Item = &'static str> {
 const CHANGED: &str = "afterApplyOneConfChange";
 /// Pause before a rejected membership change is repeated.
 const RETRY_EVERY: Duration = Duration::from_millis(100);
+/// Time limit until the leader begins to send a snapshot.
+const SEND_WITHIN: Duration = Duration::from_secs(60);
 
 /// A cluster with failpoints, and its load.
 struct Fixture {
@@ -266,6 +269,28 @@ async fn delays_at_peer_failpoints_cause_no_errors() {
         scene.points[nth].disarm(point);
     }
     scene.verify("all").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writes_during_a_snapshot_transfer_do_not_flood_the_log() {
+    let mut scene = Fixture::new();
+    let nth = scene.cluster.follower().await;
+    scene.leave_behind(nth).await;
+    let leader = scene.cluster.wait_leader().await;
+    scene.points[leader].arm(SEND, "sleep(\"1h\")");
+    scene.cluster.spawn(nth);
+    wait::until("the transfer has begun", SEND_WITHIN, || {
+        (scene.points[leader].passed(SEND) > 0).then_some(())
+    });
+    let (mut client, ledger) = (scene.cluster.client(leader), scene.run.ledger());
+    for number in 0..200 {
+        let answer = load::put(&mut client, &ledger, &format!("meanwhile {number}")).await;
+        answer.expect("there is a quorum");
+    }
+    let log = scene.cluster.member(leader).log_text();
+    // One for each position at which the leader has found the follower.
+    let warnings = log.matches("peer lags too far behind").count();
+    assert!((1..=3).contains(&warnings), "{warnings} warnings");
 }
 
 /// The leader exits after it has replicated a membership change. The client, which sent the change

@@ -1,16 +1,17 @@
 //! Implements openraft's network on top of a [`Transport`].
 //!
 //! When a call reaches openraft's hard timeout, openraft cancels it without learning why it failed.
-//! So each call here uses a shorter timeout. A stream that makes no progress is ended as well.
+//! So each call here uses a shorter timeout.
+
+mod append_stream;
 
 use super::{
     caller::Caller,
     codec::{Convert, transfer_from_message},
-    lag::{Lag, LagRule},
+    lag::LagRule,
     stuck::StuckMembers,
     takeover::TakeoverCheck,
-    transport::{Incoming, PeerChannel, PeerError, Purpose, Route, Transport},
-    unanswered::Unanswered,
+    transport::{PeerChannel, PeerError, Purpose, Route, Transport},
 };
 use crate::{
     state::SnapshotData,
@@ -20,7 +21,8 @@ use crate::{
         codec::{vote_from_message, vote_to_message},
     },
 };
-use futures_util::{Stream, StreamExt as _, stream};
+use append_stream::Answers;
+use futures_util::Stream;
 use openraft::{
     AnyError, OptionalSend, RaftNetworkFactory, RaftNetworkV2,
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable},
@@ -37,22 +39,7 @@ use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
 use sternpost_proto::internal as pb;
 use sternpost_storage::{ReadHandle, failpoint};
 
-/// How long a peer may leave entries unanswered. A slow disk may take seconds to sync them. A
-/// broken connection is noticed much earlier, by its keepalive.
-const UNANSWERED_MAX: Duration = Duration::from_secs(10);
-
-/// How often a silent stream is checked.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The pause after a stream could not be opened.
-const REOPEN_AFTER: Duration = Duration::from_millis(100);
-
-/// How long a peer may take to open a stream.
-const OPENING_MAX: Duration = Duration::from_secs(1);
-
 type Failure = RPCError<TypeConfig>;
-type Answers<'a> =
-    Pin<Box<dyn Stream<Item = Result<StreamAppendResult<TypeConfig>, Failure>> + Send + 'a>>;
 
 /// Connects to other members, for openraft and for this crate's own calls.
 #[derive(Clone)]
@@ -96,6 +83,7 @@ impl Peers {
             urls: node.peer_urls.clone(),
             peers: self.clone(),
             last_error: Mutex::default(),
+            lagging_at: Mutex::default(),
             observer: self.observer.clone(),
         }
     }
@@ -128,6 +116,8 @@ pub(crate) struct Peer {
     peers: Peers,
     /// The last error of this peer that was logged; empty while the peer is responding.
     last_error: Mutex<String>,
+    /// The entry that the peer needed when a stream was last ended for its lag.
+    lagging_at: Mutex<Option<u64>>,
     observer: Arc<dyn Observer>,
 }
 
@@ -241,112 +231,6 @@ impl Peer {
         };
         let answer = self.within(option.soft_ttl(), RPCTypes::Vote, call).await?;
         self.read(answer)
-    }
-
-    /// Opens a stream. Entries are sent without waiting for the answers to earlier ones.
-    async fn open_stream<'s, S>(&'s self, input: S) -> Result<Answers<'s>, Failure>
-    where
-        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
-    {
-        let unanswered = Unanswered::default();
-        let sent = unanswered.clone();
-        let mut takeover = Some(self.peers.takeover.clone());
-        let requests = input.map(move |request| {
-            let answer_may_wait = sent.note(&request);
-            failpoint!("raftBeforeLeaderSend");
-            let mut message = pb::AppendRequest {
-                answer_may_wait,
-                ..request.to_message()
-            };
-            if let Some(takeover) = takeover.take() {
-                takeover.name_terms(&mut message);
-            }
-            message
-        });
-        let call = self.channel.append(Box::pin(requests));
-        let opened = self
-            .within(OPENING_MAX, RPCTypes::AppendEntries, call)
-            .await;
-        if opened.is_err() {
-            // openraft applies its back-off only when a stream asks it for entries. This stream
-            // failed before it asked for any, so without this pause openraft would retry
-            // immediately.
-            tokio::time::sleep(REOPEN_AFTER).await;
-        }
-        let incoming = opened?;
-        let answers = AppendResponses {
-            peer: self,
-            incoming,
-            unanswered,
-            lag: Lag::new(self.peers.lag.clone()),
-        };
-        Ok(Box::pin(stream::unfold(
-            Some(answers),
-            |answers| async move {
-                let mut answers = answers?;
-                let answer = answers.next().await?;
-                // End the stream after any answer other than a successful append.
-                let goes_on = matches!(&answer, Ok(Ok(_)));
-                Some((answer, goes_on.then_some(answers)))
-            },
-        )))
-    }
-}
-
-/// The answers of one append stream.
-struct AppendResponses<'s> {
-    peer: &'s Peer,
-    incoming: Incoming<'static, pb::AppendResponse>,
-    unanswered: Unanswered,
-    lag: Lag,
-}
-
-impl AppendResponses<'_> {
-    async fn next(&mut self) -> Option<Result<StreamAppendResult<TypeConfig>, Failure>> {
-        let mut waited = Duration::ZERO;
-        loop {
-            if let Some(next) = self.unanswered.needs()
-                && self.lag.is_too_long(next)
-            {
-                return Some(Err(self.lag_error(next)));
-            }
-            let answer = match tokio::time::timeout(POLL_INTERVAL, self.incoming.next()).await {
-                Ok(answer) => answer?,
-                Err(_elapsed) if waited >= UNANSWERED_MAX => Err(PeerError::TimedOut),
-                Err(_elapsed) => {
-                    // Only count the waiting time while requests are outstanding.
-                    waited = match self.unanswered.is_empty() {
-                        true => Duration::ZERO,
-                        false => waited + POLL_INTERVAL,
-                    };
-                    continue;
-                }
-            };
-            let answer = match answer {
-                Ok(message) => self.peer.read(message),
-                Err(error) => Err(self.peer.failure(&error)),
-            };
-            if let Ok(answer) = &answer
-                && self.unanswered.answered(answer)
-            {
-                waited = Duration::ZERO;
-                continue;
-            }
-            return Some(answer);
-        }
-    }
-
-    /// Ends the stream to a lagging member whose next needed entry is `next`. The stream has been
-    /// blocking the purge; once the log is purged, openraft sends the member a snapshot.
-    fn lag_error(&self, next: u64) -> Failure {
-        let member = format!("{:x}", self.peer.id);
-        tracing::warn!(
-            member,
-            next,
-            "peer lags too far behind the raft log; sending it a snapshot"
-        );
-        let text = format!("member {member} lags too far behind");
-        NetworkError::new(&AnyError::error(text)).into()
     }
 }
 
