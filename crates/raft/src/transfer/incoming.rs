@@ -9,6 +9,7 @@ use std::{
     collections::BTreeMap,
     fs::{self, File},
     io::{self, Write as _},
+    os::fd::AsRawFd as _,
     path::{Path, PathBuf},
 };
 use sternpost_proto::internal::{self as pb, SnapshotProgress, snapshot_progress::Step};
@@ -57,8 +58,35 @@ impl Working {
 struct Received {
     bytes: u64,
     crc: u32,
-    /// The file is complete, verified and durable.
+    /// The file is complete and verified.
     complete: bool,
+}
+
+/// A complete file that the kernel is writing to the disk.
+struct Unsynced {
+    file: File,
+    path: PathBuf,
+}
+
+impl Unsynced {
+    /// Starts the writeback without waiting for it.
+    fn start(file: File, path: PathBuf) -> Self {
+        // The result is ignored, because `sync` reports a failed writeback.
+        // SAFETY: the descriptor is open, and the call touches no memory of ours.
+        unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
+        Self { file, path }
+    }
+
+    /// Makes the file durable.
+    fn sync(self) -> io::Result<()> {
+        let synced = self.file.sync_all();
+        if synced.is_err() {
+            // After a failed sync, the kernel considers the pages clean although they may not be
+            // on disk. Remove the file, so that the next transfer does not resume from it.
+            fs::remove_file(&self.path)?;
+        }
+        synced
+    }
 }
 
 /// A snapshot that is being received.
@@ -69,6 +97,9 @@ pub(super) struct IncomingState {
     received: Vec<Received>,
     /// The file that is being written.
     open: Option<(usize, File)>,
+    /// The last complete file. It is synced after the next one has been received, so that the
+    /// network doesn't wait for the disk.
+    unsynced: Option<Unsynced>,
     working: Working,
 }
 
@@ -103,6 +134,7 @@ impl IncomingState {
             files,
             received,
             open: None,
+            unsynced: None,
             working,
         };
         incoming.check_free_space()?;
@@ -168,7 +200,7 @@ impl IncomingState {
                 file.name
             )));
         }
-        let Some((_, open)) = &mut self.open else {
+        let Some((_, mut open)) = self.open.take() else {
             return Err(invalid("no file is open"));
         };
         open.write_all(&chunk.data)?;
@@ -182,16 +214,17 @@ impl IncomingState {
                     file.name
                 )));
             }
-            if let Err(error) = open.sync_all() {
-                // After a failed sync, the kernel considers the pages clean although they may not
-                // be on disk. Remove the file, so that the next transfer does not resume from it.
-                fs::remove_file(&path)?;
-                return Err(error);
-            }
             received.complete = true;
-            self.open = None;
+            self.sync_last_file()?;
+            self.unsynced = Some(Unsynced::start(open, path));
+        } else {
+            self.open = Some((number, open));
         }
         self.working.advance(chunk.data.len())
+    }
+
+    fn sync_last_file(&mut self) -> io::Result<()> {
+        self.unsynced.take().map_or(Ok(()), Unsynced::sync)
     }
 
     /// Verifies that all files are complete, and that they contain the announced state.
@@ -199,6 +232,7 @@ impl IncomingState {
         if !self.received.iter().all(|received| received.complete) {
             return Err(invalid("the transfer ended before all files were complete"));
         }
+        self.sync_last_file()?;
         failpoint!("snapBeforeVerify", io::Error::other);
         let crcs = self.received.iter().map(|received| received.crc);
         let files: Vec<_> = self.files.into_iter().zip(crcs).collect();
