@@ -4,11 +4,14 @@
 //! All rows are read twice. The first pass only computes the layout, because a bbolt file begins
 //! with its total length and the position of its root page. The second pass writes the file. Only
 //! the layout is kept between the passes.
+//!
+//! On a processor without SHA instructions, hashing a piece takes longer than writing it. So a
+//! second thread hashes each piece while the next one is written.
 
 use super::schema;
 use aws_lc_rs::digest;
 use bytes::Bytes;
-use std::{ops::ControlFlow, sync::Arc};
+use std::{mem, ops::ControlFlow, sync::Arc, thread};
 use sternpost_bolt::{Layout, Writer};
 use sternpost_storage::{Fault, HistoryRows, ReadView};
 
@@ -27,8 +30,10 @@ pub struct Export {
     view: Arc<ReadView>,
     pass: Pass,
     layout: Option<Layout>,
-    /// The SHA-256 of the bytes written so far; `None` once the digest has been returned.
-    digest: Option<digest::Context>,
+    /// The SHA-256 of all pieces before `unhashed`.
+    digest: digest::Context,
+    /// The piece that was returned last.
+    unhashed: Bytes,
 }
 
 /// The next part of a snapshot.
@@ -54,7 +59,8 @@ impl Export {
         Ok(Self {
             pass: Pass::begin(&view, Writer::measuring())?,
             layout: None,
-            digest: Some(digest::Context::new(&digest::SHA256)),
+            digest: digest::Context::new(&digest::SHA256),
+            unhashed: Bytes::new(),
             view,
         })
     }
@@ -64,16 +70,12 @@ impl Export {
         self.layout.map_or(0, |layout| layout.bytes())
     }
 
-    /// Continues the snapshot. `pause` is called after each step to throttle the work. This function
-    /// must not be called again after it has returned the digest.
+    /// Continues the snapshot. `pause` is called after each step to throttle the work.
     pub fn next(&mut self, pause: &mut dyn FnMut()) -> Result<Piece, Fault> {
-        for _ in 0..STEPS_MAX {
-            if self.pass.ended.is_some() || self.pass.writer.ready() >= PIECE_BYTES {
-                break;
-            }
-            self.pass.step(&self.view)?;
-            pause();
-        }
+        let unhashed = mem::take(&mut self.unhashed);
+        hash_during(&mut self.digest, &unhashed, || {
+            self.pass.fill_piece(&self.view, pause)
+        })?;
         if self.layout.is_none() {
             if let Some(layout) = self.pass.ended {
                 self.pass = Pass::begin(&self.view, Writer::writing(layout))?;
@@ -81,18 +83,33 @@ impl Export {
             }
             return Ok(Piece::Nothing);
         }
-        let data = self.pass.writer.take();
-        if !data.is_empty() {
-            if let Some(digest) = &mut self.digest {
-                digest.update(&data);
-            }
-            return Ok(Piece::Data(data.into()));
+        self.unhashed = self.pass.writer.take().into();
+        if !self.unhashed.is_empty() {
+            return Ok(Piece::Data(self.unhashed.clone()));
         }
-        let digest = self.digest.take_if(|_| self.pass.ended.is_some());
-        Ok(digest.map_or(Piece::Nothing, |digest| {
-            Piece::Digest(Bytes::copy_from_slice(digest.finish().as_ref()))
-        }))
+        if self.pass.ended.is_none() {
+            return Ok(Piece::Nothing);
+        }
+        let digest = self.digest.clone().finish();
+        Ok(Piece::Digest(Bytes::copy_from_slice(digest.as_ref())))
     }
+}
+
+/// Adds `data` to `digest` on a second thread while `work` runs, or afterwards if no thread can be
+/// started.
+fn hash_during<T>(digest: &mut digest::Context, data: &[u8], work: impl FnOnce() -> T) -> T {
+    if data.is_empty() {
+        return work();
+    }
+    let (started, result) = thread::scope(|scope| {
+        let hasher = thread::Builder::new().name("snapshot-hash".into());
+        let started = hasher.spawn_scoped(scope, || digest.update(data));
+        (started.is_ok(), work())
+    });
+    if !started {
+        digest.update(data);
+    }
+    result
 }
 
 impl Pass {
@@ -106,6 +123,18 @@ impl Pass {
             history: view.history_rows(),
             ended: None,
         })
+    }
+
+    /// Runs steps until a piece is full or the pass has ended, but at most `STEPS_MAX`.
+    fn fill_piece(&mut self, view: &ReadView, pause: &mut dyn FnMut()) -> Result<(), Fault> {
+        for _ in 0..STEPS_MAX {
+            if self.ended.is_some() || self.writer.ready() >= PIECE_BYTES {
+                break;
+            }
+            self.step(view)?;
+            pause();
+        }
+        Ok(())
     }
 
     fn step(&mut self, view: &ReadView) -> Result<(), Fault> {
