@@ -7,6 +7,7 @@ use crate::report::{Row, Section, compare};
 use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 use sternpost_conformance::cluster::{Cluster, Plan};
+use sternpost_conformance::metrics;
 use sternpost_conformance::target::Kind;
 use sternpost_conformance::usage::{self, Sampler};
 use sternpost_conformance::wait;
@@ -26,11 +27,10 @@ const LIMIT: Duration = Duration::from_secs(600);
 const CONNECTIONS: usize = 10;
 
 /// The two ways in which the follower can catch up: from the log or from a snapshot. Each comes
-/// with the flag that forces etcd and Sternpost to use it.
-const MODES: [(&str, &str); 2] = [
-    ("log", "--snapshot-count=10000000"),
-    ("snapshot", "--snapshot-count=10000"),
-];
+/// with the number of entries that the leader keeps for it.
+const MODES: [(&str, u64); 2] = [("log", 10_000_000), ("snapshot", 5000)];
+/// The metric that counts the snapshots that a member has received.
+const SNAPSHOTS_RECEIVED: &str = "etcd_network_snapshot_receive_success";
 
 /// Measurements of one server.
 #[derive(Clone, Copy, Debug, Default)]
@@ -46,6 +46,8 @@ struct Sample {
     leader_mib: f64,
     /// Peak memory of the follower.
     follower_mib: f64,
+    /// The way in which the follower has caught up: a name from `MODES`.
+    mode: &'static str,
 }
 
 /// Measures both ways of catching up on both servers.
@@ -58,11 +60,12 @@ pub async fn section(options: &Options) -> Section {
         options.rate.unwrap_or(RATE)
     );
     let (mut rows, mut checks) = (Vec::new(), Vec::new());
-    for (mode, flag) in MODES {
-        let etcd = measure(Kind::Etcd, flag, options).await;
-        let ours = measure(Kind::Sternpost, flag, options).await;
+    for (mode, kept_entries) in MODES {
+        let etcd = measure(Kind::Etcd, kept_entries, options).await;
+        let ours = measure(Kind::Sternpost, kept_entries, options).await;
         for (name, side) in [("etcd", etcd), ("sternpost", ours)] {
             println!("catch-up by {mode}, {name}: {side:.2?}");
+            assert_eq!(side.mode, mode, "{name} has caught up in the wrong way");
             let _ = writeln!(
                 text,
                 "| {mode} | {name} | {:.1} | {:.2} | {:.1} | {:.2} | {:.0} | {:.0} |",
@@ -83,6 +86,12 @@ pub async fn section(options: &Options) -> Section {
             ..Row::default()
         });
         let name = |what: &str| format!("catch-up by {mode}: {what}");
+        checks.push(Check::ratio(
+            &name("duration"),
+            ours.took_secs,
+            etcd.took_secs,
+            Limit::AtMost(1.0),
+        ));
         checks.push(Check::ratio(
             &name("p99"),
             ours.p99_ms,
@@ -110,8 +119,9 @@ pub async fn section(options: &Options) -> Section {
     }
 }
 
-async fn measure(kind: Kind, flag: &str, options: &Options) -> Sample {
-    let mut cluster = Plan::new(kind, 3).flag(flag).start();
+async fn measure(kind: Kind, kept_entries: u64, options: &Options) -> Sample {
+    let flag = format!("--snapshot-catchup-entries={kept_entries}");
+    let mut cluster = Plan::new(kind, 3).flag(&flag).start();
     let leader = cluster.wait_leader().await;
     let follower = (leader + 1) % 3;
     cluster.kill(follower);
@@ -148,6 +158,18 @@ async fn measure(kind: Kind, flag: &str, options: &Options) -> Sample {
         quiet_p99_ms: quiet.quantile_ms(0.99),
         leader_mib: sampler.take_peak_mib() - before,
         follower_mib: follower_sampler.take_peak_mib(),
+        mode: mode_used(&cluster, follower),
+    }
+}
+
+fn mode_used(cluster: &Cluster, follower: usize) -> &'static str {
+    let endpoint = cluster.endpoint(follower);
+    let page = cluster.credentials().get(endpoint, "/metrics");
+    let page = page.expect("the follower serves its metrics");
+    let received = metrics::samples(&page.body, &[SNAPSHOTS_RECEIVED]);
+    match received.values().any(|&count| count > 0.0) {
+        true => "snapshot",
+        false => "log",
     }
 }
 
