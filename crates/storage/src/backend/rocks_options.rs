@@ -82,6 +82,9 @@ pub(super) fn database(storage: &StorageOptions, cache: &Cache, rate: &DiskRate)
     options.set_max_background_jobs(2);
     options.set_max_subcompactions(1);
     options.set_bytes_per_sync(BYTES_PER_SYNC);
+    // Let the kernel read ahead. Long scans open a new iterator for each step, so RocksDB's
+    // readahead keeps starting over.
+    options.set_advise_random_on_open(false);
     rate.apply_to(&mut options);
     options.set_stats_dump_period_sec(0);
     options.set_stats_persist_period_sec(0);
