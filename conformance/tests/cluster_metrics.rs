@@ -29,9 +29,10 @@ const DISCONNECTS: &str = "etcd_network_disconnected_peers_total";
 const SEND_FAILURES: &str = "etcd_network_peer_sent_failures_total";
 const SENT: &str = "etcd_network_snapshot_send_success";
 const RECEIVED: &str = "etcd_network_snapshot_receive_success";
+const COMPACTED: &str = "etcd_debugging_mvcc_db_compaction_keys_total";
 
 /// Metrics that every member updates when it applies an entry.
-const APPLIED: [&str; 11] = [
+const APPLIED: [&str; 12] = [
     "etcd_mvcc_put_total",
     "etcd_mvcc_delete_total",
     "etcd_mvcc_range_total",
@@ -40,6 +41,7 @@ const APPLIED: [&str; 11] = [
     "etcd_debugging_mvcc_keys_total",
     "etcd_debugging_mvcc_current_revision",
     "etcd_debugging_mvcc_compact_revision",
+    COMPACTED,
     "etcd_debugging_lease_granted_total",
     "etcd_debugging_lease_revoked_total",
     "etcd_server_apply_duration_seconds",
@@ -93,6 +95,10 @@ async fn counted(kind: Kind) -> [BTreeMap<String, f64>; 2] {
     wait::until("another member has applied it all", TIMEOUT, || {
         counts(&cluster, another, &revision).then_some(())
     });
+    wait::until("both have removed the compacted keys", TIMEOUT, || {
+        let removed = |nth| sample(nth).get(COMPACTED).is_some_and(|keys| *keys > 0.0);
+        (removed(asked) && removed(another)).then_some(())
+    });
     let mut after = [asked, another].map(sample);
     for (after, before) in after.iter_mut().zip(before) {
         for (series, count) in after.iter_mut() {
@@ -142,7 +148,7 @@ async fn requests(client: &mut Client) -> i64 {
         revision,
         ..Default::default()
     };
-    kv.compact(compaction(3)).await.expect("a compaction");
+    kv.compact(compaction(7)).await.expect("a compaction");
     let refused = kv.compact(compaction(99)).await;
     refused.expect_err("there is no such revision");
     let last = kv.put(put("h", 0)).await.expect("a put").into_inner();

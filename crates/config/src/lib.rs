@@ -196,7 +196,7 @@ impl Config {
         }
     }
 
-    /// The maximum number of rows that one compaction step removes.
+    /// The maximum number of key versions that one compaction step removes.
     pub fn compaction_batch(&self) -> usize {
         match self.compaction_batch_limit {
             0 => 1000,

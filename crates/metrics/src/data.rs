@@ -34,7 +34,7 @@ families! {
         db_total_size_in_use: gauge("etcd_mvcc_db_total_size_in_use_in_bytes");
         /// Open read views.
         db_open_read_transactions: gauge("etcd_mvcc_db_open_read_transactions");
-        /// Rows removed by compaction.
+        /// Key versions removed by compaction.
         compaction_keys: counter("etcd_debugging_mvcc_db_compaction_keys_total");
         /// Time of the last completed compaction, in seconds since 1970.
         compaction_last: gauge("etcd_debugging_mvcc_db_compaction_last");

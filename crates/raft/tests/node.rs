@@ -253,7 +253,7 @@ impl Observer for Housekeeping {
         self.0.lock().push("flush");
     }
 
-    fn dead_rows_removed(&self, _rows: u64, _took: Duration) {
+    fn versions_removed(&self, _versions: u64, _took: Duration) {
         self.0.lock().push("step");
     }
 
@@ -293,7 +293,7 @@ async fn an_interrupted_compaction_continues_after_the_start() {
         node.propose(put("key", "value")).await.unwrap();
     }
     node.propose(compact(20)).await.unwrap();
-    // The compaction is throttled to one row per hour, so it can't finish before the shutdown.
+    // The compaction is throttled to one step per hour, so it can't finish before the shutdown.
     node.shutdown().await;
     assert!(!node.reads().view().compaction_finished());
     drop(node);

@@ -47,7 +47,7 @@ pub use event::{Change, Event, RevisionEvents, StateChange};
 pub use ids::{LeaseId, LogMark, MemberId, Revision};
 pub use import::Importer;
 pub use lease::LeaseInfo;
-pub use mvcc::compaction::{CompactionPlan, CompactionProgress};
+pub use mvcc::compaction::{CompactionPlan, CompactionProgress, ROWS_PER_VERSION};
 pub use options::{Durability, StorageOptions};
 pub use read::{
     BoundedView, EncodedResponse, HashKv, HashTask, HistoryRows, RangeCursor, ReadBudget,

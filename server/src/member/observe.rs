@@ -105,8 +105,8 @@ impl Observer for NodeObserver {
         }
     }
 
-    fn dead_rows_removed(&self, rows: u64, took: Duration) {
-        self.metrics.mvcc.compaction_keys.inc_by(rows);
+    fn versions_removed(&self, versions: u64, took: Duration) {
+        self.metrics.mvcc.compaction_keys.inc_by(versions);
         self.metrics
             .mvcc
             .compaction_pause

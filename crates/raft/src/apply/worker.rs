@@ -20,8 +20,8 @@ use std::{
 use sternpost_proto::internal::command::Verb;
 use sternpost_storage::{
     Applied, AppliedBatch, CompactionPlan, CompactionProgress, Entry as StoredEntry,
-    EntryPayload as StoredPayload, Fault, LogMark, ReadHandle, StateChange, StateMachine,
-    StorageOptions, failpoint,
+    EntryPayload as StoredPayload, Fault, LogMark, ROWS_PER_VERSION, ReadHandle, StateChange,
+    StateMachine, StorageOptions, failpoint,
 };
 
 /// The result of a compaction step.
@@ -214,7 +214,8 @@ impl ApplyWorker {
         self.feed.refresh(view);
         let took = started.elapsed();
         if progress.rows_deleted > 0 {
-            self.faults.dead_rows_removed(progress.rows_deleted, took);
+            let versions = progress.rows_deleted / ROWS_PER_VERSION as u64;
+            self.faults.versions_removed(versions, took);
         }
         Some(CompactionResult {
             progress,

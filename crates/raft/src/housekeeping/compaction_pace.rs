@@ -1,6 +1,7 @@
 //! The pace at which compaction removes obsolete rows from the store.
 
 use std::time::{Duration, Instant};
+use sternpost_storage::ROWS_PER_VERSION;
 
 /// The time budget of one compaction step on the apply thread.
 const STEP_TIME_MAX: Duration = Duration::from_millis(1);
@@ -35,11 +36,11 @@ pub(crate) struct CompactionPace {
 }
 
 impl CompactionPace {
-    /// A step removes up to `batch` rows. The pause after a step is proportional to the rows
-    /// removed, and is `sleep` for a full batch. If reading the history took longer, the pause is as
-    /// long as that, so that a compaction uses at most half of a core.
+    /// A step removes up to `batch` versions of keys. The pause after a step is proportional to the
+    /// rows removed, and is `sleep` for a full batch. If reading the history took longer, the pause
+    /// is as long as that, so that a compaction uses at most half of a core.
     pub(crate) fn new(batch: usize, sleep: Duration) -> Self {
-        let rows_max = batch.max(1);
+        let rows_max = batch.max(1).saturating_mul(ROWS_PER_VERSION);
         Self {
             rows_max,
             sleep,
@@ -100,7 +101,7 @@ mod tests {
                 false,
             );
         }
-        assert_eq!(compaction.rows, 1000);
+        assert_eq!(compaction.rows, 1000 * ROWS_PER_VERSION);
     }
 
     #[test]
@@ -114,8 +115,11 @@ mod tests {
     }
 
     #[test]
-    fn pauses_are_proportional_to_rows_and_longer_during_stalls() {
-        let pause = |rows, stalled| compaction().pause(deleted(rows, Duration::ZERO), stalled);
+    fn pauses_are_proportional_to_versions_and_longer_during_stalls() {
+        let pause = |versions, stalled| {
+            let rows = versions * ROWS_PER_VERSION as u64;
+            compaction().pause(deleted(rows, Duration::ZERO), stalled)
+        };
         assert_eq!(pause(1000, false), Duration::from_millis(10));
         assert_eq!(pause(100, false), Duration::from_millis(1));
         assert_eq!(pause(100, true), Duration::from_millis(100));

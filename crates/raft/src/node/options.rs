@@ -29,7 +29,7 @@ pub struct NodeOptions {
     pub catchup_entries: u64,
     /// etcd's `--unsafe-no-fsync`.
     pub unsafe_no_fsync: bool,
-    /// The maximum number of obsolete rows that one compaction step removes.
+    /// The maximum number of key versions that one compaction step removes.
     pub compaction_batch: usize,
     /// The pause between compaction steps.
     pub compaction_sleep: Duration,

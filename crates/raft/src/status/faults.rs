@@ -68,8 +68,8 @@ impl Observer for FaultReporter {
         self.observer.state_flushed(took);
     }
 
-    fn dead_rows_removed(&self, rows: u64, took: std::time::Duration) {
-        self.observer.dead_rows_removed(rows, took);
+    fn versions_removed(&self, versions: u64, took: std::time::Duration) {
+        self.observer.versions_removed(versions, took);
     }
 
     fn compaction_finished(&self, took: std::time::Duration) {

@@ -28,9 +28,8 @@ pub trait Observer: Send + Sync + 'static {
     fn heartbeats_late(&self, _by: Duration) {}
     /// One flush of the state machine.
     fn state_flushed(&self, _took: Duration) {}
-    /// One compaction step removed this many dead rows (rows that the compaction has made
-    /// obsolete).
-    fn dead_rows_removed(&self, _rows: u64, _took: Duration) {}
+    /// One compaction step removed this many obsolete versions of keys.
+    fn versions_removed(&self, _versions: u64, _took: Duration) {}
     /// A compaction has finished removing its dead rows, and took this long.
     fn compaction_finished(&self, _took: Duration) {}
     /// A snapshot transfer has begun.

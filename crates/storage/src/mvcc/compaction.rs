@@ -48,7 +48,7 @@ const UNPLANNED_STEP_ROWS: usize = 64;
 const STEP_BYTES_MAX: usize = 4 << 20;
 
 /// A version has one row in `log` (the history) and one in `ver` (the index of older versions).
-const ROWS_PER_VERSION: usize = 2;
+pub const ROWS_PER_VERSION: usize = 2;
 
 /// An event can make two versions obsolete: the one that it replaced, and itself.
 const ROWS_PER_EVENT_MAX: usize = 2 * ROWS_PER_VERSION;
