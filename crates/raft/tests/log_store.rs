@@ -287,11 +287,13 @@ async fn watched_log() -> (LogStore, impl Fn() -> bool + Clone + Send + 'static)
     (log, synced_here)
 }
 
+/// The roles in which the caller of a small append writes it inline.
+const INLINE_ROLES: [fn(&LogStore); 2] = [|log| log.set_alone(true), |log| log.set_follows(true)];
+
 #[test]
 fn a_sole_member_and_a_follower_sync_small_appends_without_the_writer_thread() {
     run(async {
-        let roles: [fn(&LogStore); 2] = [|log| log.set_alone(true), |log| log.set_follows(true)];
-        for role in roles {
+        for role in INLINE_ROLES {
             let (mut log, synced_here) = watched_log().await;
             role(&log);
             // If the writer thread is awake to prepare a segment, it may write the append before
@@ -354,16 +356,18 @@ fn the_writer_thread_takes_over_when_the_inline_writer_stops() {
 }
 
 #[test]
-fn a_follower_leaves_a_slow_disk_to_the_writer_thread() {
+fn a_sole_member_and_a_follower_leave_a_slow_disk_to_the_writer_thread() {
     run(async {
-        let (mut log, synced_here) = watched_log().await;
-        log.set_follows(true);
-        for index in 1..100 {
-            log.set_quick(false);
-            let done = append(&mut log, [entry(1, index, 1)]).await;
-            done.await.unwrap().unwrap();
+        for role in INLINE_ROLES {
+            let (mut log, synced_here) = watched_log().await;
+            role(&log);
+            for index in 1..100 {
+                log.set_quick(false);
+                let done = append(&mut log, [entry(1, index, 1)]).await;
+                done.await.unwrap().unwrap();
+            }
+            assert!(!synced_here());
         }
-        assert!(!synced_here());
     });
 }
 

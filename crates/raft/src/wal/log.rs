@@ -202,18 +202,17 @@ impl Wal {
         let sent_first = !alone && !follows;
         if small && sent_first && inline_task {
             self.shared.wake_inline.notify_one();
-        } else if !small
-            || sent_first
-            || !self.try_write_inline(|writer| alone || writer.is_quick())
-        {
+        } else if !small || sent_first || !self.try_write_inline() {
             self.shared.wake.notify_one();
         }
         Ok(())
     }
 
-    fn try_write_inline(&self, may: impl FnOnce(&Writer) -> bool) -> bool {
+    /// Writes the queued records on this thread, unless the disk is slow. During an inline write,
+    /// waiting proposals can't reach the log, so they would miss the next fdatasync as well.
+    fn try_write_inline(&self) -> bool {
         let writer = self.writer.try_lock();
-        writer.is_some_and(|mut writer| may(&writer) && writer.try_write_inline())
+        writer.is_some_and(|mut writer| writer.is_quick() && writer.try_write_inline())
     }
 
     /// On a leader with followers, writes small appends on this thread until the future is dropped.
@@ -224,7 +223,7 @@ impl Wal {
         loop {
             self.shared.wake_inline.notified().await;
             tokio::task::yield_now().await;
-            if !self.try_write_inline(Writer::is_quick) {
+            if !self.try_write_inline() {
                 self.shared.wake.notify_one();
             }
         }
@@ -284,8 +283,8 @@ impl Wal {
     }
 
     /// Sets whether this member is the only one and has no peers to replicate to. If so, small
-    /// appends are written inline by their caller, and the cache keeps only the entries that are
-    /// still to be applied.
+    /// appends are written inline by their caller, as long as the disk is fast, and the cache keeps
+    /// only the entries that are still to be applied.
     pub fn set_alone(&self, alone: bool) {
         let mut inner = self.shared.inner.lock();
         inner.alone = alone;

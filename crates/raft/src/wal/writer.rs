@@ -28,9 +28,8 @@ use std::{
 };
 use sternpost_storage::failpoint;
 
-/// A write that takes longer than this marks the disk as slow. While the disk is slow, the thread
-/// that handles peer messages does not write inline. The limit equals the default heartbeat
-/// interval.
+/// A write that takes longer than this marks the disk as slow. While the disk is slow, no caller
+/// writes inline. The limit equals the default heartbeat interval.
 const SLOW_SYNC: Duration = Duration::from_millis(100);
 /// How long a disk counts as slow after a slow write.
 const SLOW_FOR: Duration = Duration::from_secs(1);
