@@ -11,6 +11,7 @@
  *     sync, read, write   the operation fails with the errno <number>
  *     short               writes store half of the data; writes below 16 bytes fail with <number>
  *     slow                a sync is delayed by <number> milliseconds
+ *     hold                a read at an offset blocks until the rule is removed
  *     rate                the disk writes <number> bytes per second
  *
  * The file also counts the operations that the rule has affected. */
@@ -89,6 +90,12 @@ static void delay(int fd) {
   }
 }
 
+static void hold(int fd) {
+  long unused;
+  if (!hit("hold", fd, &unused)) return;
+  while (atomic_load(&control->armed)) usleep(1000);
+}
+
 static long long now_ns(void) {
   struct timespec now;
   clock_gettime(CLOCK_MONOTONIC, &now);
@@ -155,10 +162,12 @@ ssize_t read(int fd, void *to, size_t count) {
 }
 
 ssize_t pread(int fd, void *to, size_t count, off_t at) {
+  hold(fd);
   return fails("read", fd) ? -1 : REAL(pread)(fd, to, count, at);
 }
 
 ssize_t pread64(int fd, void *to, size_t count, off64_t at) {
+  hold(fd);
   return fails("read", fd) ? -1 : REAL(pread64)(fd, to, count, at);
 }
 

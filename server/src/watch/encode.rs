@@ -48,15 +48,9 @@ pub struct EventBatch<'a> {
 }
 
 impl<'a> EventBatch<'a> {
-    /// A batch without any encodings yet. Previous key-value pairs are read from `view`. Responses
-    /// for watches with `fragment` are split at `fragment_bytes`.
-    pub fn new(view: &'a ReadView, events: Vec<&'a Event>, fragment_bytes: usize) -> Self {
-        let encodings = vec![Encodings::default(); events.len()];
-        Self::with_encodings(view, events, encodings, fragment_bytes)
-    }
-
-    /// Like [`EventBatch::new`], with the encodings that each event already has.
-    pub fn with_encodings(
+    /// `encodings` has an item for each event. Missing previous key-value pairs are read from `view`.
+    /// Responses for watches with `fragment` are split at `fragment_bytes`.
+    pub fn new(
         view: &'a ReadView,
         events: Vec<&'a Event>,
         encodings: Vec<Encodings>,

@@ -7,12 +7,15 @@
 //! [`Delivery`], and moves the hub past it. That lock is never held across an await.
 //!
 //! Watchers that are behind take turns. In each turn, the hub reads one batch from the history, and
-//! then the previous values that the watchers need. Long reads run on the runtime's blocking pool.
-//! Short ones run on the hub's own thread, so that a watcher can catch up even if new events arrive
-//! very fast.
+//! then the previous values that the watchers need. Long reads run on a [`ReadThread`]. Short ones
+//! run on the hub's own thread, so that a watcher can catch up even if new events arrive very fast.
+//! The previous values of new events have a second such thread, so that turns don't delay them.
 
 use super::{
+    backlog::{Backlog, ReadAhead},
     delivery::{Counts, Delivery, Limits},
+    previous::PreviousLimits,
+    read_thread::ReadThread,
     session::End,
     turn::{Turn, TurnLimits},
 };
@@ -24,7 +27,7 @@ use sternpost_storage::{ReadError, ReadView};
 use tokio::{
     runtime::{Handle, Id as RuntimeId},
     sync::{Notify, watch::Receiver},
-    task::{spawn_blocking, yield_now},
+    task::yield_now,
     time::{Instant, sleep_until},
 };
 
@@ -33,12 +36,20 @@ use tokio::{
 const TURN_LIMITS: TurnLimits = TurnLimits {
     revisions: 1000,
     bytes: 1 << 20,
-    bytes_with_previous: 3 << 20,
+    previous: PREVIOUS_LIMITS,
+};
+
+const PREVIOUS_LIMITS: PreviousLimits = PreviousLimits {
+    bytes: 3 << 20,
     threads: 4,
 };
 
 /// A read of fewer than this many revisions or previous values runs on the hub's thread.
 const INLINE_READS_MAX: usize = 64;
+
+/// The previous values of new events are read ahead if at least this many are needed. Fewer are read
+/// at delivery, on the hub's thread.
+const READ_AHEAD_MIN: usize = 16;
 
 /// While the feed has more items, the hub lets the connections of its thread run after this time. An
 /// item can take long if its previous values are read from disk.
@@ -184,25 +195,42 @@ impl Hub {
 
     /// Delivers the items of the feed until it ends.
     async fn follow(&self, mut feed: FeedReader) {
+        let (mut backlog, mut reader) = (Backlog::default(), ReadThread::default());
         while let Some(item) = feed.next().await {
-            self.deliver(item);
-            let mut begun = None;
-            while let Some(item) = feed.try_next() {
-                let begun = *begun.get_or_insert_with(Instant::now);
-                self.deliver(item);
-                if begun.elapsed() > TIME_SLICE {
-                    yield_now().await;
-                    break;
+            backlog.push(item);
+            let mut begun = Instant::now();
+            while backlog.fill(|| feed.try_next()) {
+                if backlog.event_count() >= READ_AHEAD_MIN {
+                    backlog = self.read_ahead(backlog, &mut reader).await;
+                }
+                while let Some(item) = backlog.pop() {
+                    self.deliver(item, &mut backlog.read_ahead);
+                    if begun.elapsed() > TIME_SLICE {
+                        yield_now().await;
+                        begun = Instant::now();
+                    }
                 }
             }
         }
     }
 
-    fn deliver(&self, item: FeedItem) {
+    async fn read_ahead(&self, mut backlog: Backlog, reader: &mut ReadThread) -> Backlog {
+        let wanted = self.with(|delivery| delivery.read_ahead_wanted(&backlog));
+        if wanted.len() < READ_AHEAD_MIN {
+            return backlog;
+        }
+        let read = move || {
+            backlog.read_previous(&wanted, PREVIOUS_LIMITS);
+            backlog
+        };
+        reader.run(read).await
+    }
+
+    fn deliver(&self, item: FeedItem, read_ahead: &mut ReadAhead) {
         self.with(|delivery| match &item {
             FeedItem::Next(published) => {
                 self.check_permissions(delivery, &published.view);
-                delivery.publish(published);
+                delivery.publish(published, read_ahead);
             }
             FeedItem::Lagged(view) => {
                 self.check_permissions(delivery, view);
@@ -219,9 +247,10 @@ impl Hub {
 
     /// Takes turns whenever watchers are behind. Never returns.
     async fn serve_history(&self) {
+        let mut reader = ReadThread::default();
         loop {
             self.history_wanted.notified().await;
-            if let Err(error) = self.take_turn().await {
+            if let Err(error) = self.take_turn(&mut reader).await {
                 tracing::error!(%error, "watch history can't be read; closing the streams that need it");
                 self.with(|delivery| delivery.end_catching_up(End::Fault));
             }
@@ -230,7 +259,7 @@ impl Hub {
         }
     }
 
-    async fn take_turn(&self) -> Result<(), ReadError> {
+    async fn take_turn(&self, reader: &mut ReadThread) -> Result<(), ReadError> {
         let view = self.node.reads().view();
         let Some(from) = self.with(|delivery| {
             delivery.cancel_compacted(view.compact_revision());
@@ -239,9 +268,10 @@ impl Hub {
             return Ok(());
         };
         let revisions = usize::try_from(view.revision() - from).unwrap_or(0);
-        let mut turn = run_read(revisions, move || Turn::read(view, from, TURN_LIMITS)).await?;
+        let read = move || Turn::read(view, from, TURN_LIMITS);
+        let mut turn = run_read(reader, revisions, read).await?;
         let wanted = self.with(|delivery| delivery.previous_wanted(&turn));
-        let turn = run_read(wanted.len(), move || {
+        let turn = run_read(reader, wanted.len(), move || {
             turn.read_previous(&wanted);
             turn
         })
@@ -279,13 +309,16 @@ impl Hub {
     }
 }
 
-/// Runs a read of `count` revisions or values: directly if it is short, otherwise on the blocking pool.
-async fn run_read<T: Send + 'static>(count: usize, read: impl FnOnce() -> T + Send + 'static) -> T {
+/// Runs a read of `count` revisions or values: directly if it is short, otherwise on `reader`.
+async fn run_read<T: Send + 'static>(
+    reader: &mut ReadThread,
+    count: usize,
+    read: impl FnOnce() -> T + Send + 'static,
+) -> T {
     if count < INLINE_READS_MAX {
         return read();
     }
-    let read = spawn_blocking(read).await;
-    read.expect("a read of history does not panic")
+    reader.run(read).await
 }
 
 /// Waits for a leadership change. Never returns once the node has stopped.

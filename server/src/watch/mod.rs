@@ -13,11 +13,14 @@
 //! history, one [`turn`] at a time, until it has caught up. Neither the apply thread nor a hub ever
 //! waits for a client.
 
+mod backlog;
 pub mod delivery;
 mod encode;
 pub mod hub;
 mod intervals;
 pub mod permission;
+mod previous;
+mod read_thread;
 pub mod registry;
 pub mod response;
 pub mod session;

@@ -315,6 +315,17 @@ impl Registry {
         self.synced.exact.contains_key(key) || self.synced.ranges.contains(key)
     }
 
+    /// Whether a synced watcher watches this key with `prev_kv`.
+    pub fn is_previous_wanted(&self, key: &[u8]) -> bool {
+        let mut wanted = false;
+        let mut check = |group| wanted |= self.synced.groups[group as usize].with_previous > 0;
+        if let Some(group) = self.synced.exact.get(key) {
+            check(*group);
+        }
+        self.synced.ranges.for_each_containing(key, &mut check);
+        wanted
+    }
+
     /// Matches each event once against the synced watchers.
     pub fn match_synced(&mut self, events: &[&Event]) -> Vec<Hits> {
         self.synced.match_events(events)
@@ -355,12 +366,15 @@ struct Index {
 struct Group {
     selector: Selector,
     members: Vec<Recipient>,
+    /// The number of members with `prev_kv`.
+    with_previous: usize,
     hits: Vec<u32>,
 }
 
 impl Index {
     fn join(&mut self, selector: &Selector, watcher: Recipient) -> GroupSlot {
         let group = self.find(selector).unwrap_or_else(|| self.add(selector));
+        self.groups[group as usize].with_previous += usize::from(watcher.form.prev_kv);
         let members = &mut self.groups[group as usize].members;
         members.push(watcher);
         let position = u32::try_from(members.len() - 1).expect("fewer watchers than u32::MAX");
@@ -371,7 +385,8 @@ impl Index {
     /// returns that watcher.
     fn leave(&mut self, group_slot: GroupSlot) -> Option<WatcherKey> {
         let group = &mut self.groups[group_slot.group as usize];
-        group.members.swap_remove(group_slot.position as usize);
+        let left = group.members.swap_remove(group_slot.position as usize);
+        group.with_previous -= usize::from(left.form.prev_kv);
         let moved = group.members.get(group_slot.position as usize);
         let moved = moved.map(|member| member.key);
         if group.members.is_empty() {
@@ -395,6 +410,7 @@ impl Index {
         let slot = self.groups.insert(Group {
             selector: selector.clone(),
             members: Vec::new(),
+            with_previous: 0,
             hits: Vec::new(),
         });
         let group = GroupKey::try_from(slot).expect("fewer groups than u32::MAX");

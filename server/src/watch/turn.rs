@@ -5,28 +5,21 @@
 
 use super::{
     encode::{Encodings, EventBatch},
+    previous::{self, PreviousLimits},
     registry::Selector,
 };
-use parking_lot::Mutex;
-use std::{ops::Range, sync::Arc, thread};
+use std::{ops::Range, sync::Arc};
 use sternpost_storage::{Event, ReadError, ReadView};
 
-/// Starting a thread pays only for at least this many reads of previous values.
-const READS_PER_THREAD_MIN: usize = 32;
-
-/// The limits of a turn. It exceeds them only to complete a revision, or a read that has begun.
+/// The limits of a turn. It exceeds them only to complete a revision.
 #[derive(Clone, Copy, Debug)]
 pub struct TurnLimits {
     /// The number of revisions.
     pub revisions: usize,
     /// The size of the keys and values.
     pub bytes: usize,
-    /// The size of the events that include a previous value. A delete is small, but its previous
-    /// value may be large.
-    pub bytes_with_previous: usize,
-    /// The number of threads that read previous values. These are scattered over the history, and each
-    /// may need a read from disk. One thread can be slower than a busy cluster's writes.
-    pub threads: usize,
+    /// The limits for reading previous values.
+    pub previous: PreviousLimits,
 }
 
 /// The events that a watcher's keys match, as positions in a turn's events sorted by key.
@@ -45,15 +38,6 @@ pub struct Turn {
     /// The indexes of the events, sorted by key.
     by_key: Vec<u32>,
     encodings: Vec<Encodings>,
-}
-
-/// The events whose previous values no thread has begun to read.
-struct Backlog<'a> {
-    hits: &'a [u32],
-    /// The revision of the last event that was taken.
-    revision: i64,
-    /// The size of the events that are encoded so far.
-    bytes: usize,
 }
 
 impl Turn {
@@ -104,54 +88,16 @@ impl Turn {
     /// Reads the previous values of these events, and encodes the events with them. If the results
     /// exceed their limit, the turn ends at an earlier revision.
     pub fn read_previous(&mut self, hits: &[u32]) {
-        let backlog = Mutex::new(Backlog {
-            hits,
-            revision: self.from,
-            bytes: 0,
-        });
-        let read = || self.read_backlog(&backlog);
-        let found = thread::scope(|scope| {
-            let threads = (hits.len() / READS_PER_THREAD_MIN).min(self.limits.threads);
-            // If a thread can't be started, the others do its work.
-            let start = |_| thread::Builder::new().spawn_scoped(scope, read).ok();
-            let helpers: Vec<_> = (1..threads).filter_map(start).collect();
-            let mut found = read();
-            for helper in helpers {
-                found.extend(helper.join().expect("a read of history does not panic"));
-            }
-            found
-        });
-        for (index, encodings) in found {
-            self.encodings[index] = encodings;
+        let hits = hits.iter().map(|hit| *hit as usize);
+        let lookup = |hit: usize| (&*self.view, &self.events[hit]);
+        let lookups: Vec<_> = hits.clone().map(lookup).collect();
+        let found = previous::read(&lookups, self.limits.previous);
+        let first_unread = lookups.get(found.len()).map(|(_, it)| it.revision.main);
+        for (hit, encodings) in hits.zip(found) {
+            self.encodings[hit] = encodings;
         }
-        let backlog = backlog.into_inner();
-        if !backlog.hits.is_empty() {
-            self.end_at(backlog.revision);
-        }
-    }
-
-    /// Takes events from the backlog, in order, until it is empty or the limit is reached. Returns
-    /// their indexes and encodings.
-    fn read_backlog(&self, backlog: &Mutex<Backlog<'_>>) -> Vec<(usize, Encodings)> {
-        let (mut found, mut last_bytes) = (Vec::new(), 0);
-        loop {
-            let mut backlog = backlog.lock();
-            backlog.bytes += last_bytes;
-            let Some((index, rest)) = backlog.hits.split_first() else {
-                return found;
-            };
-            let (index, event) = (*index as usize, &self.events[*index as usize]);
-            let is_full = backlog.bytes >= self.limits.bytes_with_previous;
-            if is_full && event.revision.main > backlog.revision {
-                return found;
-            }
-            (backlog.hits, backlog.revision) = (rest, event.revision.main);
-            drop(backlog);
-            let mut encodings = Encodings::default();
-            // After an error, delivery reads the value again and ends the streams that need it.
-            let encoded = encodings.get(&self.view, event, true);
-            last_bytes = encoded.map_or(0, |encoded| encoded.len());
-            found.push((index, encodings));
+        if let Some(revision) = first_unread {
+            self.end_at(revision - 1);
         }
     }
 
@@ -169,6 +115,6 @@ impl Turn {
     /// `fragment_bytes`.
     pub fn batch(&self, fragment_bytes: usize) -> EventBatch<'_> {
         let (events, encodings) = (self.events.iter().collect(), self.encodings.clone());
-        EventBatch::with_encodings(&self.view, events, encodings, fragment_bytes)
+        EventBatch::new(&self.view, events, encodings, fragment_bytes)
     }
 }

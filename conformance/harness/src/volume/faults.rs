@@ -35,6 +35,8 @@ pub enum Fault {
     Short(c_int),
     /// Sync calls take this long.
     Slow(Duration),
+    /// Reads at an offset block until the fault is deactivated.
+    HoldReads,
     /// Limits the combined write rate of all files, in bytes per second.
     Rate(u64),
 }
@@ -122,6 +124,7 @@ impl Faults {
             Fault::Write(errno) => ("write", i64::from(errno)),
             Fault::Short(errno) => ("short", i64::from(errno)),
             Fault::Slow(time) => ("slow", i64::try_from(time.as_millis()).unwrap_or(i64::MAX)),
+            Fault::HoldReads => ("hold", 0),
             Fault::Rate(bytes) => ("rate", i64::try_from(bytes).unwrap_or(i64::MAX)),
         };
         let rule = format!("{kind} {part} {number}\0");

@@ -2,13 +2,14 @@
 
 use super::{Delivery, auth_state};
 use crate::watch::{
+    backlog::{Backlog, ReadAhead},
     encode::{EventBatch, Payload},
     registry::{Form, Recipient},
     session::{End, Origin, Part},
 };
 use std::sync::Arc;
 use sternpost_raft::Published;
-use sternpost_storage::{Event, ReadView, RevisionEvents};
+use sternpost_storage::{Event, ReadView, Revision, RevisionEvents};
 
 /// A cache of encoded payloads, keyed by the requested form (`prev_kv`, filters and `fragment`) and
 /// the first event, so that watchers can share the payloads.
@@ -36,11 +37,16 @@ impl Delivery {
         passes
     }
 
+    /// The events of a backlog that synced watchers need with their previous values.
+    pub fn read_ahead_wanted(&self, backlog: &Backlog) -> Vec<Revision> {
+        backlog.previous_wanted(|key| self.registry.is_previous_wanted(key))
+    }
+
     /// Delivers the events of one applied batch to the synced watchers.
-    pub fn publish(&mut self, published: &Published) {
+    pub fn publish(&mut self, published: &Published, read_ahead: &mut ReadAhead) {
         for events in &published.revisions {
             if events.revision > self.matched {
-                self.deliver(events, &published.view);
+                self.deliver(events, &published.view, read_ahead);
                 self.matched = events.revision;
             }
         }
@@ -80,11 +86,18 @@ impl Delivery {
         self.awaiting_progress = waiting;
     }
 
-    fn deliver(&mut self, events: &Arc<RevisionEvents>, view: &ReadView) {
+    fn deliver(
+        &mut self,
+        events: &Arc<RevisionEvents>,
+        view: &ReadView,
+        read_ahead: &mut ReadAhead,
+    ) {
         let revision = events.revision;
+        let encodings = |event: &Event| read_ahead.remove(&event.revision).unwrap_or_default();
         let mut batch = EventBatch::new(
             view,
             events.events.iter().collect(),
+            events.events.iter().map(encodings).collect(),
             self.limits.fragment_bytes,
         );
         let mut members = std::mem::take(&mut self.members);

@@ -152,7 +152,7 @@ fn events_from_the_history_do_not_stall_synced_watchers() {
 #[test]
 fn large_previous_values_shorten_a_turn() {
     let mut stream = Stream::new();
-    stream.world.bytes_with_previous = 3 * VALUE_BYTES;
+    stream.world.previous_limits.bytes = 3 * VALUE_BYTES;
     for number in 0..KEYS {
         stream.world.write(&format!("delete k{number}"));
     }
@@ -168,7 +168,10 @@ fn large_previous_values_shorten_a_turn() {
 #[test]
 fn threads_that_share_a_turn_keep_its_limit_and_each_previous_value() {
     let mut stream = Stream::with(Limits::new(1 << 20));
-    (stream.world.threads, stream.world.bytes_with_previous) = (3, 40 * VALUE_BYTES);
+    stream.world.previous_limits = PreviousLimits {
+        bytes: 40 * VALUE_BYTES,
+        threads: 3,
+    };
     for number in 0..KEYS {
         stream.world.write(&format!("delete k{number}"));
     }

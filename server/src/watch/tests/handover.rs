@@ -26,6 +26,7 @@ enum Op {
     Delete(u8),
     Txn(Vec<u8>),
     Compact(i64),
+    ReadAhead,
     Publish,
     Lag,
     Install,
@@ -78,6 +79,7 @@ fn op() -> impl Strategy<Value = Op> {
         4 => (0u8..5).prop_map(Op::Delete),
         3 => prop::collection::vec(0u8..5, 1..4).prop_map(Op::Txn),
         1 => (0i64..10).prop_map(Op::Compact),
+        3 => Just(Op::ReadAhead),
         12 => Just(Op::Publish),
         1 => Just(Op::Lag),
         1 => Just(Op::Install),
@@ -127,7 +129,7 @@ struct Run {
 impl Run {
     fn new() -> Self {
         let mut world = World::new(LIMITS);
-        world.bytes_with_previous = 50;
+        world.previous_limits.bytes = 50;
         let keys = (0..STREAMS).map(|_| world.delivery.open(false)).collect();
         Self {
             world,
@@ -188,6 +190,7 @@ impl Run {
                     self.write(&format!("compact {revision}"));
                 }
             }
+            Op::ReadAhead => self.world.read_ahead(),
             Op::Publish => drop(self.world.publish()),
             Op::Lag => self.world.lag(),
             Op::Install => self.world.install(),

@@ -4,10 +4,13 @@
 mod catch_up;
 mod golden;
 mod handover;
+mod read_ahead;
 
 use super::{
+    backlog::Backlog,
     delivery::{CreateRequest, Delivery, Limits, SessionKey},
     permission::Permission,
+    previous::PreviousLimits,
     response::Head,
     session::End,
     turn::{Turn, TurnLimits},
@@ -18,7 +21,7 @@ use std::{
     task::Waker,
 };
 use sternpost_proto::etcdserverpb as pb;
-use sternpost_raft::Published;
+use sternpost_raft::{FeedItem, Published};
 use sternpost_storage::{
     Entry, EntryPayload, LogMark, ReadHandle, RevisionEvents, StateMachine, StorageOptions,
     testing::script::{Step, parse},
@@ -30,13 +33,12 @@ struct World {
     reads: ReadHandle,
     index: u64,
     feed: VecDeque<Published>,
+    /// The batches that the hub has taken from the feed, and has not delivered yet.
+    backlog: Backlog,
     delivery: Delivery,
     /// Responses that have left the queue of a stream, and that its client has not read yet.
     in_transit: HashMap<SessionKey, VecDeque<pb::WatchResponse>>,
-    /// The limit of a turn for events with previous values.
-    bytes_with_previous: usize,
-    /// The number of threads that read previous values.
-    threads: usize,
+    previous_limits: PreviousLimits,
 }
 
 impl World {
@@ -50,10 +52,13 @@ impl World {
             reads,
             index: 0,
             feed: VecDeque::new(),
+            backlog: Backlog::default(),
             delivery,
             in_transit: HashMap::new(),
-            bytes_with_previous: usize::MAX,
-            threads: 1,
+            previous_limits: PreviousLimits {
+                bytes: usize::MAX,
+                threads: 1,
+            },
         }
     }
 
@@ -110,20 +115,34 @@ impl World {
         steps.into_iter().flat_map(apply).collect()
     }
 
-    /// Delivers the next batch from the feed. Returns false if there is none.
+    /// Moves batches from the feed to the backlog, and reads the previous values that watchers need.
+    fn read_ahead(&mut self) {
+        let next = || Some(FeedItem::Next(Arc::new(self.feed.pop_front()?)));
+        self.backlog.fill(next);
+        let wanted = self.delivery.read_ahead_wanted(&self.backlog);
+        self.backlog.read_previous(&wanted, self.previous_limits);
+    }
+
+    /// Delivers the next batch from the backlog or the feed. Returns false if there is none.
     fn publish(&mut self) -> bool {
-        let Some(published) = self.feed.pop_front() else {
-            return false;
+        let published = match self.backlog.pop() {
+            Some(FeedItem::Next(published)) => published,
+            Some(FeedItem::Lagged(_)) => unreachable!("`lag` bypasses the backlog"),
+            None => match self.feed.pop_front() {
+                Some(published) if self.delivery.try_pass(&published) => return true,
+                Some(published) => Arc::new(published),
+                None => return false,
+            },
         };
-        if !self.delivery.try_pass(&published) {
-            self.delivery.publish(&published);
-        }
+        let read_ahead = &mut self.backlog.read_ahead;
+        self.delivery.publish(&published, read_ahead);
         true
     }
 
     /// Drops everything in the feed that the hub has not received.
     fn lag(&mut self) {
         self.feed.clear();
+        while self.publish() {}
         let revision = self.revision();
         self.delivery.skip_to(revision);
     }
@@ -157,8 +176,7 @@ impl World {
         let limits = TurnLimits {
             revisions: revisions_max,
             bytes: usize::MAX,
-            bytes_with_previous: self.bytes_with_previous,
-            threads: self.threads,
+            previous: self.previous_limits,
         };
         let mut turn = Turn::read(view, from, limits).expect("not compacted");
         turn.read_previous(&self.delivery.previous_wanted(&turn));

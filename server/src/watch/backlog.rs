@@ -1,0 +1,99 @@
+//! The items that a hub has taken from the feed of applied changes, and has not delivered yet.
+//!
+//! If watchers need many previous values of these items, the hub has them read ahead on other
+//! threads. So the further a hub lags, the more of its reads overlap, and its watchers stay synced.
+
+use super::{
+    encode::Encodings,
+    previous::{self, PreviousLimits},
+};
+use std::collections::{BTreeMap, VecDeque};
+use sternpost_raft::FeedItem;
+use sternpost_storage::{Event, ReadView, Revision};
+
+/// A backlog takes no further item once it has this many events.
+const EVENTS_MAX: usize = 256;
+
+/// Events that were encoded with their previous values before their delivery.
+pub type ReadAhead = BTreeMap<Revision, Encodings>;
+
+/// Items of the feed, in order.
+#[derive(Default)]
+pub struct Backlog {
+    items: VecDeque<FeedItem>,
+    events: usize,
+    /// The results of [`Backlog::read_previous`]. Delivery removes those that it uses.
+    pub read_ahead: ReadAhead,
+}
+
+impl Backlog {
+    /// Appends an item.
+    pub fn push(&mut self, item: FeedItem) {
+        self.events += count_events(&item);
+        self.items.push_back(item);
+    }
+
+    /// Appends the items of `next` until there is none, or the backlog is full. Returns whether
+    /// there is anything to deliver.
+    pub fn fill(&mut self, mut next: impl FnMut() -> Option<FeedItem>) -> bool {
+        while self.events < EVENTS_MAX
+            && let Some(item) = next()
+        {
+            self.push(item);
+        }
+        !self.items.is_empty()
+    }
+
+    /// Takes the oldest item.
+    pub fn pop(&mut self) -> Option<FeedItem> {
+        let Some(item) = self.items.pop_front() else {
+            self.read_ahead.clear();
+            return None;
+        };
+        self.events -= count_events(&item);
+        Some(item)
+    }
+
+    /// The number of events.
+    pub fn event_count(&self) -> usize {
+        self.events
+    }
+
+    /// The revisions of the events that have a previous value and a key that is `wanted`, in
+    /// ascending order.
+    pub fn previous_wanted(&self, wanted: impl Fn(&[u8]) -> bool) -> Vec<Revision> {
+        let events = self.events().map(|(_, event)| event);
+        let events = events.filter(|event| event.previous.is_some() && wanted(&event.key));
+        events.map(|event| event.revision).collect()
+    }
+
+    /// Reads the previous values of the events with these revisions. Those beyond the limit are left
+    /// to be read at delivery.
+    pub fn read_previous(&mut self, wanted: &[Revision], limits: PreviousLimits) {
+        let lookups: Vec<_> = self
+            .events()
+            .filter(|(_, event)| wanted.binary_search(&event.revision).is_ok())
+            .collect();
+        let revisions = lookups.iter().map(|(_, event)| event.revision);
+        self.read_ahead = revisions.zip(previous::read(&lookups, limits)).collect();
+    }
+
+    /// Each event, with the state after its item.
+    fn events(&self) -> impl Iterator<Item = (&ReadView, &Event)> {
+        let published = self.items.iter().filter_map(|item| match item {
+            FeedItem::Next(published) => Some(published),
+            FeedItem::Lagged(_) => None,
+        });
+        published.flat_map(|published| {
+            let events = published.revisions.iter().flat_map(|it| &it.events);
+            events.map(|event| (&*published.view, event))
+        })
+    }
+}
+
+fn count_events(item: &FeedItem) -> usize {
+    match item {
+        FeedItem::Next(published) => published.revisions.iter().map(|it| it.events.len()).sum(),
+        FeedItem::Lagged(_) => 0,
+    }
+}
