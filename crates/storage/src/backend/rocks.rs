@@ -5,7 +5,7 @@
 //! last flush.
 
 mod defragment;
-mod file_size;
+mod history_size;
 
 use super::{
     Backend, EngineSizes, FlushPace, Read, Scan, WriteBatch,
@@ -25,7 +25,7 @@ use std::{
     path::Path,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
@@ -46,8 +46,8 @@ struct Database {
     /// Bytes written since the last explicit flush. RocksDB's automatic flushes
     /// aren't subtracted, so the number may be too high.
     unflushed_bytes: AtomicU64,
-    /// The size of the files that compactions of `log` write.
-    log_file_bytes: AtomicU64,
+    /// Whether `log` has the options for a small history.
+    is_history_small: AtomicBool,
 }
 
 impl Rocks {
@@ -91,7 +91,7 @@ impl Rocks {
             try_write_options,
             read_options: ReadOptions::default(),
             unflushed_bytes: AtomicU64::new(0),
-            log_file_bytes: AtomicU64::new(rocks_options::TARGET_FILE_BYTES),
+            is_history_small: AtomicBool::new(false),
         };
         Ok(Self {
             database: Arc::new(database),
@@ -310,10 +310,10 @@ impl Backend for Rocks {
         let subtract = |bytes: u64| Some(bytes.saturating_sub(before));
         let unflushed_bytes = &self.database.unflushed_bytes;
         let _ = unflushed_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract);
-        // The flush has succeeded even if this fails. The size of files affects only speed.
+        // The flush has succeeded even if this fails. These options affect only speed and space.
         let _ = self
             .database
-            .adjust_file_size(file_size::SMALL_HISTORY_BYTES_MAX);
+            .adapt_to_history_size(history_size::SMALL_HISTORY_BYTES_MAX);
         Ok(())
     }
 

@@ -56,6 +56,10 @@ const DELETION_TRIGGER: usize = 64;
 const DELETION_RATIO: f64 = 0.5;
 /// Files are kept small, because the file system takes a long time to free a large deleted file.
 pub(super) const TARGET_FILE_BYTES: u64 = 16 << 20;
+/// The age from which a file of a large history is rewritten to drop rows that a view had pinned. The
+/// `rocksdb` crate has no method for this setting.
+pub(super) const REWRITE_DELAY_SECS: u32 = 3600;
+pub(super) const REWRITE_DELAY_OPTION: &str = "bottommost_file_compaction_delay";
 /// The rate at which files are deleted after a compaction has replaced them.
 /// Deleting them all at once would keep the disk busy for several hundred
 /// milliseconds, especially if the file system discards free blocks (RocksDB's
@@ -156,13 +160,14 @@ pub(super) fn families(options: &StorageOptions, cache: &Cache) -> Vec<ColumnFam
 }
 
 fn one_family(family: Family, options: &StorageOptions, cache: &Cache) -> Options {
-    let mut family_options = match family {
+    let setting = match family {
         // New rows of the history go to its end, which RocksDB tries first by default.
-        Family::Log => Options::default(),
-        Family::Cur | Family::Ver | Family::Meta => Options::default()
-            .get_options_from_string(INSERT_FROM_LAST_ROW)
-            .expect("RocksDB knows the option"),
+        Family::Log => format!("{REWRITE_DELAY_OPTION}={REWRITE_DELAY_SECS}"),
+        Family::Cur | Family::Ver | Family::Meta => INSERT_FROM_LAST_ROW.to_owned(),
     };
+    let mut family_options = Options::default()
+        .get_options_from_string(setting)
+        .expect("RocksDB knows the option");
     family_options.set_block_based_table_factory(&table(family, cache));
     family_options.set_write_buffer_size(match family {
         Family::Cur | Family::Log => options.write_buffer_bytes,

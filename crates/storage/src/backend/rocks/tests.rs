@@ -415,6 +415,22 @@ fn only_a_small_history_is_split_into_small_files() {
     manual.rocks.flush().unwrap();
     assert!(files_after_rewrite() >= 4);
 
-    database.adjust_file_size(8 << 20).unwrap();
+    database.adapt_to_history_size(8 << 20).unwrap();
     assert_eq!(files_after_rewrite(), 1);
+}
+
+#[test]
+fn only_a_small_history_rewrites_a_new_file_when_its_view_is_released() {
+    let manual = Manual::new();
+    let database = &manual.rocks.database;
+    manual.write_file(Family::Log, 0..10, Some(b"value"));
+    manual.merge(Family::Log);
+    manual.write_file(Family::Cur, 0..1, Some(b"later"));
+    // The flusher holds a view of the empty store.
+    drop(manual.flusher);
+    let pending = || database.property(Family::Log, properties::COMPACTION_PENDING);
+    assert_eq!(pending().unwrap(), 1);
+
+    database.adapt_to_history_size(0).unwrap();
+    assert_eq!(pending().unwrap(), 0);
 }
