@@ -160,12 +160,25 @@ impl Writer {
         inner.is_low_on_space
     }
 
+    /// Whether a large segment is worth reusing. Freeing one can keep the writer and the disk busy
+    /// for tens of milliseconds, and a heavy load would do that every second.
+    fn reuses_large(&self, segment: &Segment) -> bool {
+        self.load.is_heavy && segment.bytes == LOADED_SEGMENT_BYTES
+    }
+
+    /// Whether the only segment without entries after `upto` is kept, to be reused once the spare
+    /// segment has been taken.
+    fn keeps_for_reuse(&self, upto: u64) -> bool {
+        let index = &self.shared.inner.lock().index;
+        index.removable(upto) == 1 && self.reuses_large(&index.segments[0])
+    }
+
     /// Removes the segments that contain no entries after `upto`, or reuses one as the next
     /// segment. On a full disk the segments are kept until the log needs their space, because other
     /// processes would take any space that is freed.
     fn free_segments(&mut self, upto: u64) -> Result<(), Halt> {
         let files = self.shared.files.clone();
-        while !(self.spare.is_some() && self.recheck_space())
+        while !(self.spare.is_some() && (self.recheck_space() || self.keeps_for_reuse(upto)))
             && self.shared.inner.lock().index.removable(upto) > 0
         {
             failpoint!("raftBeforeWALRelease");
@@ -173,9 +186,10 @@ impl Writer {
             let oldest = oldest.expect("a removable segment is there");
             let name = segment::name(oldest.sequence);
             // Don't recycle the file while a reader may still be using the segment.
+            let is_normal = || oldest.file.len().is_ok_and(|len| len == self.segment_bytes);
             let reusable = self.spare.is_none()
                 && Arc::strong_count(&oldest) == 1
-                && oldest.file.len().is_ok_and(|len| len == self.segment_bytes);
+                && (self.reuses_large(&oldest) || is_normal());
             let released = if reusable {
                 files.rename(&name, SPARE)
             } else {

@@ -357,7 +357,7 @@ impl Writer {
     }
 
     /// Switches to the next segment. The active one must be durable.
-    fn switch(&mut self) -> Result<(), Halt> {
+    pub(super) fn switch(&mut self) -> Result<(), Halt> {
         failpoint!("walBeforeRotate");
         let next = loop {
             if self.spare.is_none()

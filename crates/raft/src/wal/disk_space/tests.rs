@@ -56,6 +56,50 @@ fn heavy_load_tries_no_other_size_if_segments_are_already_large() {
     }
 }
 
+/// A log with a normal segment and three large ones. Entry n is in segment n + 1.
+fn with_large_segments() -> TestLog {
+    let log = TestLog::new();
+    for _ in 0..3 {
+        log.append(1, 10);
+        assert!(log.wal.turn());
+        let mut writer = log.writer();
+        writer.load.is_heavy = true;
+        writer.make_spare().unwrap();
+        assert!(writer.switch().is_ok());
+    }
+    log
+}
+
+/// Purges up to an entry. Returns the segments that are left.
+fn purge(log: &TestLog, index: u64, is_heavy: bool) -> Vec<u64> {
+    log.wal.purge(log_id(1, index)).unwrap();
+    log.writer().load.is_heavy = is_heavy;
+    assert!(log.wal.turn());
+    let exists = |sequence: &u64| log.disk.file_len(&segment::name(*sequence)).is_some();
+    (1..=5).filter(exists).collect()
+}
+
+#[test]
+fn heavy_load_keeps_one_large_segment_and_reuses_it() {
+    let log = with_large_segments();
+    log.writer().make_spare().unwrap();
+    assert_eq!(purge(&log, 2, true), [3, 4]);
+
+    let mut writer = log.writer();
+    writer.load.is_heavy = true;
+    assert!(writer.switch().is_ok() && writer.retire().is_ok());
+    assert_eq!(log.disk.file_len(&segment::name(3)), None);
+    assert_eq!(log.disk.file_len(SPARE), Some(LOADED_SEGMENT_BYTES));
+}
+
+#[test]
+fn large_segments_are_removed_once_the_load_is_light() {
+    let log = with_large_segments();
+    log.writer().make_spare().unwrap();
+    assert_eq!(purge(&log, 1, true), [2, 3, 4]);
+    assert_eq!(purge(&log, 2, false), [4]);
+}
+
 #[test]
 fn the_log_is_low_on_space_until_a_segment_fits_again() {
     let log = TestLog::new();
