@@ -227,7 +227,8 @@ async fn a_bundle_has_no_secrets() {
     let file = tempfile::NamedTempFile::new().expect("the temporary directory is writable");
     let line = format!("doctor {} --bundle {}", at(&target), file.path().display());
     assert_eq!(sternpost(&format!("{line} --user=reader:reader")).code, 2);
-    assert!(sternpost(&format!("{line} --user=root:root")).code < 2);
+    let output = sternpost(&format!("{line} --user=root:root"));
+    assert!(output.code < 2, "{}{}", output.answer, output.errors);
     let content = Command::new("tar")
         .arg("-xzOf")
         .arg(file.path())
