@@ -1,0 +1,1 @@
+//! Distributed tracing and CPU profiles.
