@@ -217,9 +217,9 @@ async fn snapshots_of_old_etcd_versions_are_restored() {
     }
 }
 
-/// The restore command of docs/operating.md, adapted to the names and addresses of this member.
+/// The documented restore command, adapted to the names and addresses of this member.
 fn documented(cluster: &Cluster, nth: usize, file: &Path) -> Vec<String> {
-    let guide = root().join("docs/operating.md");
+    let guide = root().join("docs/operating/snapshots.md");
     let guide = std::fs::read_to_string(guide).expect("the guide is there");
     let begin = guide.find("sternpost snapshot restore backup.db");
     let command = guide[begin.expect("the guide has the command")..]
@@ -246,7 +246,7 @@ fn documented(cluster: &Cluster, nth: usize, file: &Path) -> Vec<String> {
     words.map(str::to_owned).collect()
 }
 
-/// Three members are restored from one snapshot with the commands in docs/operating.md. A watch
+/// Three members are restored from one snapshot with the commands in the manual. A watch
 /// that resumes from before the restore gets a compaction error, because it has missed revisions.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_members_from_one_snapshot() {
