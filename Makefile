@@ -35,7 +35,7 @@ help:
 	@echo 'make sim          simulate a cluster with one seed and print every event (SEED=17)'
 	@echo 'make fuzz         fuzz the parsers, SECS=120 for each; MERGE=1 adds new inputs to the corpora'
 	@echo 'make bench        compare the performance with etcd and update docs/benchmarks.md (BENCH="--only put-1 ..." selects sections)'
-	@echo 'make instructions update conformance/instructions.tsv, the expected CPU instructions of six kinds of requests'
+	@echo 'make instructions update bench/instructions.tsv, the expected CPU instructions of six kinds of requests'
 	@echo 'make reference    build etcd and its tools, which the tests compare with'
 	@echo 'make deps         check for a C++ compiler, libclang and Go, and install them if possible'
 
@@ -73,8 +73,8 @@ cluster: deps
 
 reference: deps
 	@scripts/prometheus.sh
-	@scripts/conda.sh seaweedfs seaweedfs=4.18 weed
-	@scripts/conda.sh chart kubernetes-helm=4.2 helm
+	@scripts/conda.sh seaweedfs=4.18 weed
+	@scripts/conda.sh kubernetes-helm=4.2 helm
 	cd $(REFERENCE) && go build -o bin/ tool
 
 test: deps
@@ -83,15 +83,15 @@ test: deps
 lint: deps
 	cargo fmt --all --check
 	cargo clippy --locked --workspace --all-targets $(TESTING) -- -D warnings
-	cargo clippy --locked --workspace $(TESTING) --test azurite --test clients --test kubernetes --test chart_accepted -- -D warnings
+	cargo clippy --locked --workspace $(TESTING) --test ecosystem -- -D warnings
 # Without the test features, as in the release.
 	cargo clippy --locked -p sternpost-server -- -D warnings
 	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps --quiet
 
 check: lint
-	cargo test --locked --workspace --exclude sternpost-conformance --exclude sternpost-bench --exclude sternpost-chart --exclude sternpost-inspect-tests $(TESTING) --lib --bins
+	cargo test --locked --workspace --exclude sternpost-conformance --exclude sternpost-bench $(TESTING) --lib --bins
 	cargo test --locked -p sternpost-storage --test golden
-	cargo test --locked -p sternpost-conformance --test tidy --test mutants
+	cargo test --locked -p sternpost-conformance --test project
 
 fix:
 	cargo clippy --fix --allow-dirty --allow-staged --workspace --all-targets
@@ -100,10 +100,10 @@ fix:
 browser: reference
 	$(serve)
 	scripts/deps.sh browser
-	cd conformance/inspect/browser && npm ci --silent && STERNPOST_BIN=$(BIN) SCREENSHOTS=$(abspath $(SCREENSHOTS)) npm test
+	cd conformance/clients/browser && npm ci --silent && STERNPOST_BIN=$(BIN) SCREENSHOTS=$(abspath $(SCREENSHOTS)) npm test
 
 conformance: build release reference browser
-	STERNPOST_BIN=$(RELEASE) STERNPOST_INSTRUCTIONS=required cargo test --locked --workspace $(TESTING) --test instructions -- --nocapture
+	STERNPOST_BIN=$(RELEASE) STERNPOST_NO_SKIPS=1 cargo test --locked --workspace $(TESTING) --test limits instructions:: -- --nocapture
 	scripts/conformance.sh
 
 mutants: deps
@@ -125,5 +125,5 @@ bench: release reference
 
 instructions: build release
 	for build in $(BIN) $(RELEASE); do \
-		STERNPOST_BIN=$$build STERNPOST_INSTRUCTIONS=write cargo test --locked -q --workspace $(TESTING) --test instructions -- --nocapture || exit; \
+		STERNPOST_BIN=$$build STERNPOST_INSTRUCTIONS=write cargo test --locked -q --workspace $(TESTING) --test limits instructions:: -- --nocapture || exit; \
 	done

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# conda.sh DIRECTORY PACKAGE PROGRAM: installs a program from conda-forge in
-# conformance/DIRECTORY/bin, unless it is on the PATH. Without micromamba, the tests skip it.
+# conda.sh PACKAGE PROGRAM: installs a program from conda-forge in
+# conformance/reference/bin, unless it is on the PATH. Without micromamba, the tests skip it.
 set -euo pipefail
-cd "$(dirname "$0")/../conformance/$1"
-readonly package=$2 program=$3
+cd "$(dirname "$0")/../conformance/reference"
+readonly package=$1 program=$2
 
 [ -x "bin/$program" ] && exit 0
 command -v "$program" >/dev/null && exit 0

@@ -24,9 +24,9 @@ export STERNPOST_ARCHIVE_ROUNDS=${STERNPOST_ARCHIVE_ROUNDS:-20}
 export STERNPOST_LIFE_CYCLES=${STERNPOST_LIFE_CYCLES:-40}
 export STERNPOST_ARCHIVE_MOMENTS=${STERNPOST_ARCHIVE_MOMENTS:-50}
 scripts/deps.sh clients
-(cd conformance/azurite && npm ci --silent)
+(cd conformance/reference/azurite && npm ci --silent)
 scripts/kubernetes.sh
-scripts/conda.sh chart kubernetes-client kubectl
+scripts/conda.sh kubernetes-client kubectl
 cargo test --locked -p sternpost-conformance -- --nocapture
 STERNPOST_CHART_PERCENT=100 cargo test --locked -p sternpost-chart --test chart --test chart_accepted -- --nocapture
-exec cargo test --locked -p sternpost-conformance --test azurite --test clients --test kubernetes -- --nocapture --test-threads=1
+exec cargo test --locked -p sternpost-conformance --test ecosystem -- --nocapture --test-threads=1

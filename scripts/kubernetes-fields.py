@@ -12,7 +12,7 @@ FIELD = re.compile(r"^  (optional |repeated |map<string, )([\w.]+)>? (\w+) = (\d
 
 def module(name):
     command = ["go", "list", "-m", "-f", "{{.Dir}}", name]
-    return pathlib.Path(subprocess.check_output(command, cwd=ROOT / "conformance/kubernetes", text=True).strip())
+    return pathlib.Path(subprocess.check_output(command, cwd=ROOT / "conformance/reference/kubernetes", text=True).strip())
 
 
 def short(name):

@@ -5,7 +5,7 @@
 #
 # There are thousands of changes, so a run takes one of many shards: `make mutants` the first one,
 # about an hour, `make mutants SHARD=7/50` another. The changes of a shard are spread over all files.
-# The run fails if a change survives that conformance/mutants/accepted.tsv doesn't list.
+# The run fails if a change survives that conformance/planted/accepted.tsv doesn't list.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 : "${CARGO_TARGET_DIR:?run this with: make mutants}"
@@ -30,7 +30,7 @@ unexplained() {
     awk -F '\t' 'NR == FNR { accepted[$1 "\t" $2]; next }
         { key = $0; sub(/:[0-9]+:[0-9]+: /, "\t", key) }
         !(key in accepted) { print "needs a test or a reason: " $0; found = 1 }
-        END { exit found }' conformance/mutants/accepted.tsv -
+        END { exit found }' conformance/planted/accepted.tsv -
 }
 
 # part NAME DIRECTORY TEST_TARGET...: skipped if PARTS is set and lacks the name.

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Plants every bug of conformance/mutants and checks that the test named in its header detects it:
+# Plants every bug of conformance/planted and checks that the test named in its header detects it:
 # `scripts/planted.sh` for all, `scripts/planted.sh NAME...` for some.
 #
 # All patches are applied to one copy of the sources, which is built once. A process has the bug
@@ -13,7 +13,7 @@ export STERNPOST_REFERENCE_BIN=${STERNPOST_REFERENCE_BIN:-$root/conformance/refe
 # Outside of all other workspaces, whose cargo settings would apply to the copy. Always the same
 # directory, so that a second run builds less.
 work=${TMPDIR:-/tmp}/sternpost-mutants-$(id -u)
-patches=$root/conformance/mutants
+patches=$root/conformance/planted
 logs=$work/logs
 export STERNPOST_BIN=$work/sternpost
 

@@ -2,7 +2,7 @@
 # Installs Prometheus and promtool for the tests. They are extracted from Debian's package, because
 # installing the package would start a service. Without that package, the tests skip them.
 set -euo pipefail
-cd "$(dirname "$0")/../conformance/prometheus"
+cd "$(dirname "$0")/../conformance/reference"
 
 [ -x bin/prometheus ] && exit 0
 command -v prometheus >/dev/null && command -v promtool >/dev/null && exit 0

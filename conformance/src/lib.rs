@@ -18,6 +18,7 @@
 //! * [`client`] and [`http`]: gRPC and HTTP clients;
 //! * [`http2`]: a raw HTTP/2 client that can violate the protocol;
 //! * [`tls`]: certificates for tests, and connections that use them;
+//! * [`chart`]: the pods of the Helm chart as local processes;
 //! * [`compose`]: the members of `docker-compose.yml` as local processes.
 //!
 //! Comparison with etcd:
@@ -50,6 +51,7 @@
 
 pub mod auth;
 pub mod backup_tool;
+pub mod chart;
 pub mod client;
 pub mod cluster;
 pub mod compose;
@@ -77,5 +79,5 @@ pub mod wire;
 pub mod work;
 
 pub use sternpost_harness::{
-    binaries, http, modes, network, port, preload, process, tls, usage, volume, wait,
+    binaries, http, modes, network, port, preload, process, skip, tls, usage, volume, wait,
 };

@@ -52,17 +52,11 @@ impl ObjectStore {
     /// returns `None`.
     ///
     /// # Panics
-    /// When SeaweedFS does not start, or is not installed although `STERNPOST_SEAWEEDFS` is
-    /// `required`.
+    /// When SeaweedFS does not start.
     #[must_use]
     pub fn start(bucket: &str) -> Option<Self> {
-        let Some(program) = binaries::seaweedfs() else {
-            let setting = std::env::var("STERNPOST_SEAWEEDFS").unwrap_or_default();
-            assert!(
-                setting != "required",
-                "SeaweedFS is missing: run `make reference`"
-            );
-            println!("SeaweedFS is missing: backups to S3 are not tested");
+        let Some(program) = binaries::installed("weed") else {
+            crate::skip("SeaweedFS is missing: run `make reference`");
             return None;
         };
         for _ in 0..START_TRIES {

@@ -23,10 +23,10 @@ const LIMIT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Name of the config file in the working directory.
 const FILE: &str = "file.yaml";
-/// Placeholders that the test cases in `starts/table.txt` use for invisible characters.
+/// Placeholders that the test cases in `testdata/starts.txt` use for invisible characters.
 const PLACEHOLDERS: [(&str, &str); 3] = [("{BOM}", "\u{feff}"), ("{CR}", "\r"), ("{TAB}", "\t")];
 
-/// One test case from `starts/table.txt`: a way to start a server.
+/// One test case from `testdata/starts.txt`: a way to start a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Start {
     /// The row's text: variables and flags.
@@ -39,7 +39,7 @@ pub struct Start {
     pub says: Option<String>,
 }
 
-/// Parses a table of starts. `starts/table.txt` describes the format.
+/// Parses a table of starts. `testdata/starts.txt` describes the format.
 #[must_use]
 pub fn read(table: &str) -> Vec<Start> {
     let mut starts: Vec<Start> = Vec::new();

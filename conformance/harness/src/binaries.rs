@@ -2,8 +2,8 @@
 //!
 //! `STERNPOST_BIN` names the Sternpost binary. By default it is taken from the directory that the
 //! tests were built into. `STERNPOST_REFERENCE_BIN` names the directory of the reference etcd
-//! (default: `conformance/reference/bin`). `STERNPOST_KUBERNETES_BIN` names the directory of the
-//! Kubernetes API server (default: `conformance/kubernetes/bin`).
+//! (default: `conformance/reference/bin`). The other
+//! third-party programs are there too.
 
 use std::env;
 use std::path::PathBuf;
@@ -87,26 +87,11 @@ pub fn benchmark() -> PathBuf {
     reference("benchmark")
 }
 
-/// The path of a Prometheus program (`prometheus` or `promtool`), if it is installed. `make
-/// reference` installs it in `conformance/prometheus/bin`, which is searched before `PATH`.
+/// The path of a program in the reference directory or on the `PATH`.
 #[must_use]
-pub fn prometheus(name: &str) -> Option<PathBuf> {
-    installed("prometheus", name)
-}
-
-/// The path of SeaweedFS, an object store, if it is installed. `conformance/seaweedfs/bin` is
-/// searched before `PATH`.
-#[must_use]
-pub fn seaweedfs() -> Option<PathBuf> {
-    installed("seaweedfs", "weed")
-}
-
-/// The path of a program in `conformance/DIR/bin` or on the `PATH`.
-#[must_use]
-pub fn installed(dir: &str, name: &str) -> Option<PathBuf> {
+pub fn installed(name: &str) -> Option<PathBuf> {
     let path = env::var_os("PATH").unwrap_or_default();
-    let own = conformance_dir().join(dir).join("bin");
-    let mut dirs = std::iter::once(own).chain(env::split_paths(&path));
+    let mut dirs = std::iter::once(reference_dir()).chain(env::split_paths(&path));
     dirs.find_map(|dir| Some(dir.join(name)).filter(|program| program.is_file()))
 }
 
@@ -116,11 +101,10 @@ pub fn installed(dir: &str, name: &str) -> Option<PathBuf> {
 /// When the binary is missing: `scripts/kubernetes.sh` builds it, which takes some minutes.
 #[must_use]
 pub fn kube_apiserver() -> PathBuf {
-    let dir = env::var_os("STERNPOST_KUBERNETES_BIN").map_or_else(
-        || conformance_dir().join("kubernetes").join("bin"),
-        PathBuf::from,
-    );
-    existing(dir.join("kube-apiserver"), "scripts/kubernetes.sh")
+    existing(
+        reference_dir().join("kube-apiserver"),
+        "scripts/kubernetes.sh",
+    )
 }
 
 /// The top directory of the clone that contains the current directory.
@@ -150,11 +134,12 @@ pub fn conformance_dir() -> PathBuf {
 }
 
 fn reference(name: &str) -> PathBuf {
-    let dir = env::var_os("STERNPOST_REFERENCE_BIN").map_or_else(
-        || conformance_dir().join("reference").join("bin"),
-        PathBuf::from,
-    );
-    existing(dir.join(name), "make reference")
+    existing(reference_dir().join(name), "make reference")
+}
+
+fn reference_dir() -> PathBuf {
+    let dir = env::var_os("STERNPOST_REFERENCE_BIN");
+    dir.map_or_else(|| conformance_dir().join("reference/bin"), PathBuf::from)
 }
 
 /// The path of a binary that was built together with the tests. Test executables are in

@@ -23,7 +23,10 @@ pub mod network;
 pub mod port;
 pub mod preload;
 pub mod process;
+mod skip;
 pub mod tls;
 pub mod usage;
 pub mod volume;
 pub mod wait;
+
+pub use skip::skip;

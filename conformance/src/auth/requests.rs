@@ -1,4 +1,4 @@
-//! Reads `auth/requests.txt`, which has requests for every RPC method.
+//! Reads `testdata/auth-requests.txt`, which has requests for every RPC method.
 
 use crate::methods::{self, Method};
 use serde_json::Value;
@@ -21,7 +21,7 @@ pub struct Row {
 #[must_use]
 pub fn read(peer_url: &str) -> Vec<Row> {
     let methods = methods::all();
-    let table = include_str!("../../auth/requests.txt");
+    let table = include_str!("../../testdata/auth-requests.txt");
     let lines = table
         .lines()
         .filter(|line| !line.is_empty() && !line.starts_with('#'));
@@ -40,7 +40,7 @@ pub fn read(peer_url: &str) -> Vec<Row> {
         let has_one = rows.iter().any(|row| row.method == method);
         assert!(
             has_one,
-            "auth/requests.txt has nothing for {}",
+            "testdata/auth-requests.txt has nothing for {}",
             method.short()
         );
     }

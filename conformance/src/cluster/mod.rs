@@ -14,12 +14,12 @@
 
 mod acked;
 pub mod failover;
-mod hands;
 pub mod member;
 pub mod older;
 mod operator;
 pub mod state;
 pub mod steady;
+mod switchover;
 
 use crate::client::Client;
 use crate::environment::background::BackgroundClients;

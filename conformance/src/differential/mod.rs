@@ -63,7 +63,7 @@ impl Difference {
         let _ = writeln!(text, "--- {other} returns:\n{}", truncated(&right));
         let _ = write!(
             text,
-            "--- repeat with: STERNPOST_SEEDS={} STERNPOST_OPS={} cargo test -p sternpost-conformance --test differential -- --nocapture {}",
+            "--- repeat with: STERNPOST_SEEDS={} STERNPOST_OPS={} cargo test -p sternpost-conformance --test compat -- --nocapture {}",
             self.seed,
             self.number + 1,
             self.test

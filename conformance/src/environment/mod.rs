@@ -179,11 +179,7 @@ impl Environment {
             let Err(why) = condition.prepare() else {
                 return true;
             };
-            let required = condition.required_by().is_some_and(|required_by| {
-                std::env::var(required_by).is_ok_and(|word| word == "required")
-            });
-            assert!(!required, "{condition:?} is required: {why}");
-            println!("NOT TESTED: {condition:?}: {why}");
+            crate::skip(&format!("{condition:?}: {why}"));
             false
         });
         self
@@ -269,16 +265,6 @@ impl Condition {
             }
             Self::IdleConnections => raise_descriptor_limit(),
             _ => Ok(()),
-        }
-    }
-
-    /// The name of an environment variable. If that variable is set to `required`, a test fails
-    /// when this condition is impossible, instead of skipping the condition.
-    fn required_by(self) -> Option<&'static str> {
-        match self {
-            Self::LogVolume => Some("STERNPOST_POWER"),
-            Self::FirstProcess | Self::OnlyIpv6 => Some("STERNPOST_NETWORK"),
-            _ => None,
         }
     }
 }

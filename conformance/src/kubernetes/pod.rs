@@ -10,7 +10,7 @@ use serde_yaml_ng::Value;
 use std::path::Path;
 use std::time::Duration;
 
-const MANIFEST: &str = include_str!("../../kubeadm/etcd.yaml");
+const MANIFEST: &str = include_str!("../../testdata/kubeadm-etcd.yaml");
 /// Directories inside the pod, as named in the manifest.
 const CERTIFICATES: &str = "/etc/kubernetes/pki/etcd";
 const DATA: &str = "/var/lib/etcd";

@@ -1,4 +1,4 @@
-//! The kinds of faults that a run can inject. [`super::happen`] implements them.
+//! The kinds of faults that a run can inject. [`super::inject`] implements them.
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,7 +34,7 @@ pub enum Fault {
     /// Messages from the leader to the other members are lost.
     LeaderUnheard,
     /// Messages from the other members to the leader are lost.
-    LeaderDeaf,
+    LeaderInboundCut,
     /// A follower is isolated from the other members, but not from clients.
     FollowerAlone,
     /// Messages from the leader to a follower are lost.
@@ -73,7 +73,7 @@ const PROCESSES: [Fault; 13] = [
 const LINKS: [Fault; 11] = [
     Fault::LeaderAlone,
     Fault::LeaderUnheard,
-    Fault::LeaderDeaf,
+    Fault::LeaderInboundCut,
     Fault::FollowerAlone,
     Fault::FollowerDeaf,
     Fault::Bridge,

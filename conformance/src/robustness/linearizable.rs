@@ -1,5 +1,5 @@
 //! Checks the recorded operations for linearizability with Porcupine, in a Go program
-//! (`conformance/porcupine`).
+//! (`conformance/harness/porcupine`).
 
 use super::change_log::ChangeLog;
 use super::operation::{OpRequest, Operation, Recorded};
@@ -26,7 +26,7 @@ pub fn test() {
 
 /// Runs `go` in the directory of the checker, and returns that directory.
 fn go(arguments: &[&str]) -> PathBuf {
-    let dir = binaries::conformance_dir().join("porcupine");
+    let dir = binaries::conformance_dir().join("harness/porcupine");
     let status = Command::new("go")
         .args(arguments)
         .current_dir(&dir)

@@ -20,7 +20,7 @@
 //! * [`record`]: the record that all clients write to;
 //! * [`ending`]: final requests to every member after the traffic, when the correct responses are
 //!   known;
-//! * [`fault`]: the kinds of faults; [`happen`] injects them, and calls [`stuck`] for faults of the
+//! * [`fault`]: the kinds of faults; [`inject`] injects them, and calls [`stuck`] for faults of the
 //!   leader's disk;
 //! * [`change_log`]: all changes by revision, merged from the events that the watchers received;
 //! * [`linearizable`]: checks the recorded operations with Porcupine;
@@ -31,7 +31,7 @@ pub mod checks;
 pub mod compactor;
 pub mod ending;
 pub mod fault;
-pub mod happen;
+pub mod inject;
 pub mod linearizable;
 pub mod operation;
 pub mod record;

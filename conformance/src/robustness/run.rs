@@ -6,7 +6,7 @@ use super::checks::History;
 use super::compactor::Compactor;
 use super::ending::{self, FinalState};
 use super::fault::Fault;
-use super::happen;
+use super::inject;
 use super::linearizable;
 use super::operation::{Outcome, PREFIX};
 use super::record::Record;
@@ -126,7 +126,7 @@ pub async fn run(settings: &RunSettings<'_>, seed: u64) -> Result<RunStats, Vec<
     });
     wait_progress(&record).await;
     for fault in &settings.faults {
-        happen::happen(*fault, &mut cluster, settings.disk, &mut rng).await;
+        inject::inject(*fault, &mut cluster, settings.disk, &mut rng).await;
         let rest = rng.random_range(PAUSE_MS);
         tokio::time::sleep(Duration::from_millis(rest)).await;
     }

@@ -72,11 +72,9 @@ impl Network {
     /// Reports that a test was skipped because there is no test network.
     ///
     /// # Panics
-    /// When `STERNPOST_NETWORK=required` is set.
+    /// As [`crate::skip()`].
     pub fn missing(why: &str) {
-        let required = std::env::var("STERNPOST_NETWORK").is_ok_and(|word| word == "required");
-        assert!(!required, "no test network: {why}");
-        println!("NOT TESTED: cut and slow links: no test network: {why}");
+        crate::skip(&format!("cut and slow links: no test network: {why}"));
     }
 
     /// Creates the hosts and the switch, and moves the calling thread to the clients' host.

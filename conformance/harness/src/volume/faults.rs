@@ -1,6 +1,6 @@
 //! Makes file operations of a server fail or slow down.
 //!
-//! The library `faults/faults.c` is loaded into the server by `LD_PRELOAD` and replaces system
+//! The library `harness/faults.c` is loaded into the server by `LD_PRELOAD` and replaces system
 //! calls. The test and the server share a page of memory, the control page. It contains the rule
 //! that describes the active fault, and a count of the affected calls.
 
@@ -70,7 +70,7 @@ impl Faults {
         let dir = tempfile::Builder::new().prefix("faults-").tempdir();
         let dir = dir.expect("the temporary directory is writable");
         let library = preload::library(
-            "faults/faults.c",
+            "harness/faults.c",
             &[format!("-DCONTROL=\"{variable}\"")],
             dir.path(),
         );

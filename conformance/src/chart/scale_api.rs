@@ -1,0 +1,51 @@
+//! A mock of the StatefulSet's `scale` subresource, the only part of the Kubernetes API that
+//! members read. The suite `chart_accepted` checks the same request against the real API server.
+
+use super::{kubelet::Kubelet, manifests::NAME};
+use crate::tls::{authority::Subject, credentials::certified, pki::Pki};
+use rustls::{ServerConfig, ServerConnection, StreamOwned, sign::SingleCertAndKey};
+use std::io::{self, BufRead as _, BufReader, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering::Relaxed},
+};
+
+/// Starts the mock API server on `host`. It reports the current value of `replicas` as the scale,
+/// and runs until the process ends. Returns a kubelet whose pods use this server.
+pub fn serve(host: &str, replicas: Arc<AtomicUsize>) -> Kubelet {
+    let pki = Pki::new();
+    let issued = pki.issue("api", &Subject::member("api", &[host.to_owned()]));
+    let key = SingleCertAndKey::from(certified(&issued.certificate, &issued.key));
+    let config = Arc::new(
+        ServerConfig::builder_with_provider(
+            Arc::new(rustls::crypto::aws_lc_rs::default_provider()),
+        )
+        .with_safe_default_protocol_versions()
+        .expect("the provider has them")
+        .with_no_client_auth()
+        .with_cert_resolver(Arc::new(key)),
+    );
+    let listener = TcpListener::bind((host, 0)).expect("there is a free port");
+    let address = listener.local_addr().expect("it is bound").to_string();
+    std::thread::spawn(move || {
+        for socket in listener.incoming().flatten() {
+            let (config, replicas) = (config.clone(), replicas.load(Relaxed));
+            std::thread::spawn(move || answer(socket, config, replicas));
+        }
+    });
+    Kubelet::new(&address, pki.authority().certificate(), "token")
+}
+
+fn answer(socket: TcpStream, config: Arc<ServerConfig>, replicas: usize) -> io::Result<()> {
+    let connection = ServerConnection::new(config).map_err(io::Error::other)?;
+    let mut stream = StreamOwned::new(connection, socket);
+    let lines = BufReader::new(&mut stream).lines().map_while(Result::ok);
+    let head: String = lines.take_while(|line| !line.is_empty()).collect();
+    if head.contains(&format!("/namespaces/default/statefulsets/{NAME}/scale ")) {
+        let scale = serde_json::json!({"kind": "Scale", "spec": {"replicas": replicas}});
+        stream.write_all(format!("HTTP/1.0 200 OK\r\n\r\n{scale}").as_bytes())?;
+    }
+    stream.conn.send_close_notify();
+    stream.flush()
+}

@@ -1,0 +1,130 @@
+//! Each value is applied, refused or reported as ignored, also in a subchart.
+
+use serde_json::{Value, json};
+use std::fs;
+use sternpost_conformance::chart::{Manifests, chart_dir, helm};
+use sternpost_conformance::snapshots;
+
+fn rendered(arguments: &[&str]) -> String {
+    Value::from(Manifests::render(arguments).expect("the chart renders").0).to_string()
+}
+
+#[test]
+fn values_reach_the_manifests() {
+    let Some(_) = helm() else { return };
+    let paths = "service.loadBalancerSourceRanges[0] service.loadBalancerClass service.loadBalancerIP \
+        service.nodePorts.client service.clusterIP service.externalIPs[0] service.externalTrafficPolicy \
+        service.sessionAffinity service.extraPorts[0].name service.headless.annotations.a \
+        service.peerPortNameOverride persistence.selector.matchLabels.a image.digest commonAnnotations.a \
+        extraDeploy[0].kind extraVolumeClaimTemplates[0].metadata.name nodeAffinityPreset.values[0] \
+        networkPolicy.ingressNSMatchLabels.a networkPolicy.ingressNSPodMatchLabels.a updateStrategy.type \
+        schedulerName runtimeClassName hostAliases[0].ip serviceAccount.labels.a \
+        metrics.podMonitor.relabelings[0].action";
+    let paths = paths.split(' ').enumerate();
+    let values: Vec<String> = paths
+        .clone()
+        .map(|(nth, path)| format!("{path}=x{nth}x"))
+        .collect();
+    let manifests = rendered(&[
+        "--set=service.type=LoadBalancer,networkPolicy.allowExternal=false",
+        "--set=nodeAffinityPreset.type=hard,metrics.podMonitor.enabled=true",
+        "--set",
+        &values.join(","),
+    ]);
+    for (nth, path) in paths {
+        assert!(manifests.contains(&format!("x{nth}x")), "{path}");
+    }
+}
+
+/// The values with all keys at `depth` left empty, other than switches and optional settings.
+fn emptied(values: &Value, depth: usize) -> Value {
+    let optional = [
+        "resources",
+        "podAntiAffinityPreset",
+        "initialClusterToken",
+        "terminationGracePeriodSeconds",
+    ];
+    let is_verbatim = |key: &str| {
+        ["Probe", "Context", "Strategy"]
+            .iter()
+            .any(|it| key.ends_with(it))
+    };
+    let keys = values.as_object().into_iter().flatten();
+    keys.filter_map(|(key, value)| match depth {
+        _ if value.is_boolean() || optional.contains(&key.as_str()) => None,
+        0 => Some((key, Value::Null)),
+        _ => (value.is_object() && !is_verbatim(key)).then(|| (key, emptied(value, depth - 1))),
+    })
+    .collect()
+}
+
+#[test]
+fn empty_keys_have_their_defaults() {
+    let Some(_) = helm() else { return };
+    let text = fs::read_to_string(chart_dir() + "/values.yaml").unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let render = |values: Value| {
+        fs::write(&file, values.to_string()).unwrap();
+        let mut all = Manifests::render(&["-f", file.path().to_str().unwrap()])
+            .unwrap()
+            .0;
+        all.retain(|it| it["kind"] != "Secret");
+        all
+    };
+    let expected = render(json!({}));
+    for depth in 0..3 {
+        assert_eq!(
+            render(emptied(&Manifests::parse(&text).0[0], depth)),
+            expected,
+            "depth {depth}"
+        );
+    }
+}
+
+#[test]
+fn openshift_assigns_the_ids_that_are_not_chosen() {
+    let Some(_) = helm() else { return };
+    let manifests = rendered(&[
+        "--api-versions=security.openshift.io/v1",
+        "--set=podSecurityContext.fsGroup=7",
+    ]);
+    assert!(!manifests.contains("runAsUser") && manifests.contains(r#""fsGroup":7"#));
+}
+
+#[test]
+fn a_parent_chart_finds_the_secret_and_keeps_its_helpers() {
+    let Some(helm) = helm() else { return };
+    let dir = tempfile::tempdir().unwrap();
+    let write = |name: &str, text: &str| {
+        let file = dir.path().join(name);
+        fs::create_dir_all(file.parent().unwrap()).unwrap();
+        fs::write(file, text).unwrap();
+    };
+    let chart = |name| format!("apiVersion: v2\nversion: 1.0.0\nname: {name}\n");
+    write(
+        "Chart.yaml",
+        &(chart("parent") + "dependencies: [{name: sternpost, alias: meta, version: '*'}]"),
+    );
+    write(
+        "values.yaml",
+        "meta: {prefix: /apisix, service: {port: 2379}}",
+    );
+    write(
+        "templates/uses.yaml",
+        r#"uses: {{ include "common.names.fullname" .Subcharts.meta }} {{ include "etcd.secretName" .Subcharts.meta }}"#,
+    );
+    write("charts/other/Chart.yaml", &chart("other"));
+    std::os::unix::fs::symlink(chart_dir(), dir.path().join("charts/sternpost")).unwrap();
+    let assert_renders = |text: &str| {
+        let output = snapshots::run(&helm, &["template", "my", dir.path().to_str().unwrap()]);
+        assert!(output.answer.contains(text), "{text}: {}", output.errors);
+    };
+    assert_renders("uses: my-etcd my-etcd");
+    assert_renders("# Ignored values: service.port prefix");
+    write("charts/other/charts/common/Chart.yaml", &chart("common"));
+    write(
+        "charts/other/charts/common/templates/_names.tpl",
+        r#"{{ define "common.names.fullname" }}theirs{{ end }}"#,
+    );
+    assert_renders("uses: theirs my-etcd");
+}

@@ -1,0 +1,21 @@
+//! Sternpost answers like etcd: over gRPC, JSON and TLS, to etcd's tools, and with etcd's flags.
+
+mod advisories;
+mod auth_table;
+mod cluster;
+mod cluster_metrics;
+mod differential;
+mod discovery;
+mod downgrade;
+mod etcdctl;
+mod etcdctl_cluster;
+mod etcdutl;
+mod gateway;
+mod go_client;
+mod http;
+mod logins;
+mod nospace;
+mod peer_sockets;
+mod protocol;
+mod starts;
+mod tls_matrix;

@@ -1,0 +1,7 @@
+//! Third-party programs that take minutes to download and build. `make conformance` runs these
+//! tests; `make test` does not.
+
+mod azurite;
+mod chart_accepted;
+mod clients;
+mod kubernetes;

@@ -1,0 +1,143 @@
+//! The cluster detects a member whose data differs from the other members' data.
+
+use std::time::{Duration, Instant};
+use sternpost_conformance::client::Client;
+use sternpost_conformance::cluster::Cluster;
+use sternpost_conformance::etcdctl::run::etcdctl;
+use sternpost_conformance::failpoints::Failpoints;
+use sternpost_conformance::wait;
+use sternpost_proto::etcdserverpb as pb;
+use tonic::{Code, Status};
+
+/// At this failpoint one member rejects a put that the others apply.
+pub const POINT: &str = "applyPutRefused";
+
+/// Time limit for detecting the corrupt member. Detection takes seconds on an idle machine, and the
+/// test prints the actual time.
+const DETECTION_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Makes one member diverge by having it skip a put that the others apply.
+async fn diverge(cluster: &Cluster, points: &[Failpoints], nth: usize) {
+    points[nth].arm(POINT, "1*return");
+    let by = (nth + 1) % cluster.size();
+    put(&mut cluster.client(by), "k").await.expect("a put");
+    wait::until_async("the refusal", DETECTION_TIMEOUT, || async {
+        (points[nth].passed(POINT) > 0).then_some(())
+    })
+    .await;
+    points[nth].disarm(POINT);
+}
+
+async fn put(client: &mut Client, key: &str) -> Result<(), Status> {
+    let request = pb::PutRequest {
+        key: key.to_owned().into(),
+        value: "v".into(),
+        ..Default::default()
+    };
+    client.kv.put(request).await.map(|_| ())
+}
+
+fn command(cluster: &Cluster, words: &[&str]) -> String {
+    let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
+    etcdctl(&cluster.endpoints(), &words, "", None).to_string()
+}
+
+/// Waits until the alarm CORRUPT names this member, and no other one.
+async fn wait_for_corrupt_alarm(cluster: &Cluster, id: u64) {
+    let expected = format!("memberID:{id} ");
+    let begun = Instant::now();
+    wait::until("the alarm CORRUPT", DETECTION_TIMEOUT, || {
+        let listed = command(cluster, &["alarm", "list"]);
+        match listed.contains("CORRUPT") {
+            true => {
+                assert!(listed.contains(&expected), "{listed}");
+                assert_eq!(listed.matches("memberID").count(), 1, "{listed}");
+                Some(())
+            }
+            false => None,
+        }
+    });
+    println!("named after {:?}", begun.elapsed());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_diverged_follower_raises_the_alarm_and_writes_are_refused() {
+    let checks = "--feature-gates=InitialCorruptCheck=true";
+    let (mut cluster, points) = crate::failpoints::cluster::members(&[checks]);
+    let (leader, nth) = (cluster.wait_leader().await, cluster.follower().await);
+    let id = cluster.id(nth).await;
+    let mut client = cluster.client(leader);
+    put(&mut client, "k").await.expect("nothing is wrong yet");
+    diverge(&cluster, &points, nth).await;
+    wait_for_corrupt_alarm(&cluster, id).await;
+
+    let log = cluster.member(leader).log_text();
+    let line = log.lines().find(|line| line.contains("data corruption"));
+    let line = line.expect("the leader says so");
+    for part in [&format!("{id:x}"), "entry ", "etcdctl member remove"] {
+        assert!(line.contains(part), "{line}: lacks {part}");
+    }
+    refused(&cluster, &mut client).await;
+
+    // Clearing the alarm has no lasting effect: it is raised again as long as the corrupt member is
+    // in the cluster.
+    let disarmed = command(&cluster, &["alarm", "disarm"]);
+    assert!(disarmed.contains("CORRUPT"), "{disarmed}");
+    wait_for_corrupt_alarm(&cluster, id).await;
+    // Stop the member cleanly: after a crash, replaying the log would repair its data.
+    let _ended = cluster.stop(nth);
+    cluster.spawn(nth);
+    let (status, line) = cluster.wait_end(nth);
+    assert_eq!(status.code(), Some(1));
+    let why = format!("{id:x} found data inconsistency with peers");
+    assert!(line.contains(&why), "{line}");
+
+    cluster.empty(nth);
+    cluster.replace(nth, id).await;
+    cluster.wait_healthy(nth);
+    let _disarmed = command(&cluster, &["alarm", "disarm"]);
+    put(&mut client, "k").await.expect("all is well again");
+    cluster.wait_equal().await;
+    assert_eq!(command(&cluster, &["alarm", "list"]), "[0]");
+}
+
+/// Checks that the same requests succeed and fail as in etcd while the CORRUPT alarm is active.
+async fn refused(cluster: &Cluster, client: &mut Client) {
+    let status = put(client, "k").await.expect_err("writes are refused");
+    assert_eq!(
+        (status.code(), status.message()),
+        (Code::DataLoss, "etcdserver: corrupt cluster")
+    );
+    let range = pb::RangeRequest {
+        key: "k".into(),
+        ..Default::default()
+    };
+    client.kv.range(range).await.expect("reads are served");
+    let page = |path: &str| {
+        let answer = sternpost_conformance::http::get(cluster.endpoint(0), path);
+        let answer = answer.expect("pages are served");
+        (answer.status, answer.body)
+    };
+    let health = r#"{"health":"false","reason":"ALARM CORRUPT"}"#;
+    assert_eq!(page("/health"), (503, format!("{health}\n")));
+    let (status, body) = page("/readyz");
+    assert_eq!(status, 503);
+    let failed = "[-]data_corruption failed: alarm activated: CORRUPT";
+    assert!(body.contains(failed), "{body}");
+    assert_eq!(page("/livez").0, 200);
+    let health = command(cluster, &["endpoint", "health"]);
+    assert!(health.ends_with("[1]"), "{health}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_diverged_leader_raises_the_alarm_and_steps_down() {
+    let (cluster, points) = crate::failpoints::cluster::members(&[]);
+    let leader = cluster.wait_leader().await;
+    let id = cluster.id(leader).await;
+    diverge(&cluster, &points, leader).await;
+    wait_for_corrupt_alarm(&cluster, id).await;
+    wait::until_async("another leader", DETECTION_TIMEOUT, || async {
+        cluster.leader().await.filter(|nth| *nth != leader)
+    })
+    .await;
+}

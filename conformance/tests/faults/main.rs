@@ -1,0 +1,16 @@
+//! No acknowledged write is lost when processes, disks, clocks and networks fail.
+
+mod clock;
+mod cluster_crash;
+mod crash;
+mod damage;
+mod disk;
+mod environment;
+mod failpoints;
+mod full_log;
+mod leases;
+mod older_copy;
+mod power;
+mod robustness;
+mod space;
+mod stuck_leader;

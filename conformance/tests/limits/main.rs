@@ -1,0 +1,10 @@
+//! The server's use of CPU, memory, disk and descriptors stays bounded, whatever clients do.
+
+mod descriptors;
+mod http2;
+mod instructions;
+mod memory;
+mod readers;
+mod slow_follower;
+mod watch_reads;
+mod watchers;

@@ -1,0 +1,140 @@
+//! Leads a cluster and its backup location through random changes and disasters. A model remembers
+//! every state. Each restore must return one of them, and whatever `backup list` calls restorable
+//! must be restored.
+
+mod changes;
+mod checks;
+mod disasters;
+mod model;
+mod world;
+
+use rand::seq::IndexedRandom as _;
+use std::panic::{self, AssertUnwindSafe};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread;
+use sternpost_conformance::ledger::restarts::number;
+use sternpost_conformance::preload;
+use tempfile::TempDir;
+use world::World;
+
+const STEPS: usize = 20;
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    Changes,
+    LargeTransaction,
+    Compaction,
+    Kill,
+    Stop,
+    Failover,
+    Wipe,
+    ForcedCluster,
+    OlderCopy,
+    Restore,
+    ManualBackup,
+    Prune,
+    ClockJump,
+    Outage,
+    Damage,
+    SecondCluster,
+}
+
+const WEIGHTS: [(Step, u32); 16] = [
+    (Step::Changes, 14),
+    (Step::LargeTransaction, 1),
+    (Step::Compaction, 4),
+    (Step::Kill, 2),
+    (Step::Stop, 1),
+    (Step::Failover, 2),
+    (Step::Wipe, 1),
+    (Step::ForcedCluster, 2),
+    (Step::OlderCopy, 1),
+    (Step::Restore, 2),
+    (Step::ManualBackup, 3),
+    (Step::Prune, 2),
+    (Step::ClockJump, 1),
+    (Step::Outage, 2),
+    (Step::Damage, 2),
+    (Step::SecondCluster, 1),
+];
+
+#[test]
+fn every_restore_returns_a_state_that_the_cluster_had() {
+    let dir = TempDir::new().expect("the temporary directory is writable");
+    let clock = preload::library("harness/clock.c", &[], dir.path());
+    let first = number("STERNPOST_SEED", 1);
+    let (next, end) = (
+        AtomicU64::new(first),
+        first + number("STERNPOST_LIFE_CYCLES", 3),
+    );
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime starts");
+    let fails = |seed: &u64| {
+        let run = || runtime.block_on(async { live(World::new(*seed, &clock)).await });
+        panic::catch_unwind(AssertUnwindSafe(run)).is_err()
+    };
+    let work = || -> Vec<u64> {
+        let seeds = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
+        seeds.take_while(|seed| *seed < end).filter(fails).collect()
+    };
+    let failed: Vec<u64> = thread::scope(|scope| {
+        let workers: Vec<_> = (0..number("STERNPOST_LIFE_CYCLES_AT_ONCE", 3))
+            .map(|_| scope.spawn(work))
+            .collect();
+        workers
+            .into_iter()
+            .flat_map(|worker| worker.join().expect("panics are caught"))
+            .collect()
+    });
+    assert!(
+        failed.is_empty(),
+        "repeat with STERNPOST_LIFE_CYCLES=1 and STERNPOST_SEED from {failed:?}"
+    );
+}
+
+async fn live(mut world: World) {
+    world.begin_history(Vec::new()).await;
+    for _ in 0..STEPS {
+        let (step, _) = *WEIGHTS
+            .choose_weighted(&mut world.random, |it| it.1)
+            .expect("weights are positive");
+        world.trace.push(format!("{step:?}"));
+        match step {
+            Step::Changes => world.changes().await,
+            Step::LargeTransaction => world.large_transaction().await,
+            Step::Compaction => world.compact().await,
+            Step::Failover if world.members > 1 => world.fail_over().await,
+            Step::Kill | Step::Failover => world.kill().await,
+            Step::Stop => world.stop().await,
+            Step::Wipe => world.wipe().await,
+            Step::OlderCopy if world.members == 1 => world.go_back(Vec::new()).await,
+            Step::ForcedCluster | Step::OlderCopy => {
+                world
+                    .go_back(vec![("ETCD_FORCE_NEW_CLUSTER".to_owned(), "true".into())])
+                    .await
+            }
+            Step::Restore => world.restore_and_carry_on().await,
+            Step::ManualBackup => {
+                drop(world.backup(&["save", "--endpoints", world.cluster.endpoint(0)]))
+            }
+            Step::Prune => drop(world.backup(&["prune", "--keep", "2"])),
+            Step::ClockJump => world.jump_clock().await,
+            Step::Outage => world.outage().await,
+            Step::Damage => world.damage().await,
+            Step::SecondCluster => world.second_cluster().await,
+        }
+    }
+    world.settle().await;
+    world.cluster.kill_all();
+    world.check_latest().await;
+    world.check_any_revision().await;
+    for range in world.ranges() {
+        world.check_range(&range).await;
+    }
+    world.backup(&["verify", "--timeline", &world.history().timeline]);
+    println!(
+        "seed {}: {} timelines, {} restores",
+        world.seed,
+        world.histories.len(),
+        world.restores
+    );
+}

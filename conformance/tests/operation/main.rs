@@ -1,0 +1,10 @@
+//! What operators set up around a server: packages, service managers, monitoring and backups.
+
+mod archive;
+mod backups;
+mod compose;
+mod object_stores;
+mod package;
+mod pid1;
+mod prometheus;
+mod service_manager;

@@ -1,0 +1,4 @@
+//! Checks of the repository itself. They start no server.
+
+mod planted;
+mod tidy;
