@@ -1,7 +1,7 @@
 //! The timelines in a location, and the choice between them.
 
 use crate::{
-    Backup, Description, Full, Listing, Moment, Repository, Scope, Timeline, TimelineEnd,
+    Backup, Description, Full, Listing, Repository, RestoreGoal, Scope, Timeline, TimelineEnd,
     description::FORMAT,
     lineage::{self, Branch},
     repository::CONCURRENT_DOWNLOADS,
@@ -182,10 +182,10 @@ impl Catalog {
     }
 
     /// The timeline to restore. Fails with a list if there is more than one candidate.
-    pub fn choose(&self, scope: &Scope, moment: Moment) -> Result<&Timeline, String> {
+    pub fn choose(&self, scope: &Scope, moment: RestoreGoal) -> Result<&Timeline, String> {
         let mut candidates = self.current(scope);
         // A cluster that was wiped and founded again had only one history before that.
-        if let Moment::Time(time) = moment
+        if let RestoreGoal::Time(time) = moment
             && candidates
                 .windows(2)
                 .all(|two| two[0].cluster == two[1].cluster)

@@ -19,7 +19,7 @@
 //! * [`Keys`]: encryption with age;
 //! * [`increment`]: the format of increments;
 //! * [`Catalog`] and [`Timeline`]: the files of a location, and the states that they restore;
-//! * [`Target`]: the state that a [`Moment`] means; [`Entries`] and [`Replay`] restore it;
+//! * [`Target`]: the state that a [`RestoreGoal`] means; [`Entries`] and [`Replay`] restore it;
 //! * [`legacy`]: restores files of format 1.
 
 mod aws_profile;
@@ -33,13 +33,13 @@ mod encryption;
 mod entries;
 mod environment;
 mod error;
+mod goal;
 mod google;
 pub mod increment;
 pub mod legacy;
 pub mod lineage;
 mod listing;
 mod location;
-mod moment;
 mod name;
 mod partial;
 mod plan;
@@ -58,8 +58,8 @@ pub use catalog::Catalog;
 pub use description::{Description, Reason, TimelineEnd};
 pub use encryption::{Identities, Keys, NO_IDENTITY, Recipients};
 pub use entries::Entries;
+pub use goal::{RestoreGoal, RestorePoint, format_time};
 pub use location::Location;
-pub use moment::{Moment, RestorePoint, format_time};
 pub use name::{Backup, Name};
 pub use plan::BackupPlan;
 pub use replay::Replay;

@@ -2,7 +2,7 @@
 //! decide which files are combined.
 
 use crate::{
-    Backup, Catalog, Entries, Moment, Name, Reason, Repository, Scope, Timeline, format_time,
+    Backup, Catalog, Entries, Name, Reason, Repository, RestoreGoal, Scope, Timeline, format_time,
     legacy::RestoreSet,
 };
 
@@ -36,12 +36,12 @@ impl Target {
         repository: &Repository,
         catalog: &Catalog,
         scope: &Scope,
-        moment: Option<Moment>,
+        moment: Option<RestoreGoal>,
     ) -> Result<Self, String> {
         let is_backup_alone = moment.is_none() && scope.backup.is_some();
-        let moment = moment.unwrap_or(Moment::Latest);
+        let moment = moment.unwrap_or(RestoreGoal::Latest);
         let chosen = match moment {
-            Moment::Point(point) => {
+            RestoreGoal::Point(point) => {
                 let found = catalog.get(point.timeline);
                 found.ok_or_else(|| {
                     format!(
@@ -83,7 +83,7 @@ impl Target {
             .timelines
             .iter()
             .rfind(replaces)
-            .filter(|_| moment == Moment::Latest)
+            .filter(|_| moment == RestoreGoal::Latest)
         {
             warnings.push(format!(
                 "the newer timeline {} of cluster {} has replaced this one",
@@ -112,12 +112,12 @@ fn starting_at(timeline: &Timeline, name: Name) -> Timeline {
 
 /// The timeline in the lineage of `chosen` that contains a moment, and the highest index in that
 /// timeline that the moment may mean.
-fn ancestor_at(catalog: &Catalog, chosen: &Timeline, moment: Moment) -> (Timeline, u64) {
+fn ancestor_at(catalog: &Catalog, chosen: &Timeline, moment: RestoreGoal) -> (Timeline, u64) {
     let (mut found, mut index_max) = (chosen, u64::MAX);
     for (branch, parent) in chosen.lineage.iter().zip(&chosen.lineage[1..]) {
         let (own, parent) = (catalog.get(branch.timeline), catalog.get(parent.timeline));
         let is_earlier = match moment {
-            Moment::Revision(revision) => {
+            RestoreGoal::Revision(revision) => {
                 let has = |own: &Timeline| {
                     own.fulls
                         .iter()
@@ -125,20 +125,20 @@ fn ancestor_at(catalog: &Catalog, chosen: &Timeline, moment: Moment) -> (Timelin
                 };
                 revision <= branch.parent_revision && !own.is_some_and(has)
             }
-            Moment::Time(time) => {
+            RestoreGoal::Time(time) => {
                 let millis = time.timestamp_millis();
                 let seen = |it: Option<&Timeline>| Some(last_before(it?, millis)?.unix_millis);
                 // The files count too, in case the clock was ahead when the timeline began.
                 millis < branch.began_unix_millis && seen(own) <= seen(parent)
             }
-            Moment::Latest | Moment::Point(_) => false,
+            RestoreGoal::Latest | RestoreGoal::Point(_) => false,
         };
         if !is_earlier {
             break;
         }
         if let Some(parent) = parent {
             found = parent;
-            if matches!(moment, Moment::Revision(_)) {
+            if matches!(moment, RestoreGoal::Revision(_)) {
                 index_max = branch.parent_index;
             }
         }
@@ -162,16 +162,18 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    async fn goal(&mut self, moment: Moment, index_max: u64) -> Result<Option<Goal>, String> {
+    async fn goal(&mut self, moment: RestoreGoal, index_max: u64) -> Result<Option<Goal>, String> {
         let index = match moment {
-            Moment::Point(point) => Some(point.index),
-            Moment::Latest if self.timeline.ends_in_format_1() => return Ok(self.legacy(moment)),
-            Moment::Latest => self.latest(),
-            Moment::Revision(revision) => match self.at_revision(revision).await? {
+            RestoreGoal::Point(point) => Some(point.index),
+            RestoreGoal::Latest if self.timeline.ends_in_format_1() => {
+                return Ok(self.legacy(moment));
+            }
+            RestoreGoal::Latest => self.latest(),
+            RestoreGoal::Revision(revision) => match self.at_revision(revision).await? {
                 Some(index) if index_max > 0 => Some(index.min(index_max)),
                 _ => return Ok(self.legacy(moment)),
             },
-            Moment::Time(time) => match last_before(&self.timeline, time.timestamp_millis()) {
+            RestoreGoal::Time(time) => match last_before(&self.timeline, time.timestamp_millis()) {
                 Some(file) if file.is_legacy() => return Ok(self.legacy(moment)),
                 Some(file) => self.at_time(file, time.timestamp_millis()).await?,
                 None => None,
@@ -194,12 +196,12 @@ impl Search<'_> {
         Some(latest.index)
     }
 
-    fn legacy(&mut self, moment: Moment) -> Option<Goal> {
+    fn legacy(&mut self, moment: RestoreGoal) -> Option<Goal> {
         let legacy = &self.timeline.legacy;
         if !legacy.complete.is_sorted_by_key(|it| it.name.revision) {
             self.warnings.push("the revision went back between backups of format 1, so they have several histories: append the name of a backup to the URL to choose one".to_owned());
         }
-        if matches!(moment, Moment::Time(_)) {
+        if matches!(moment, RestoreGoal::Time(_)) {
             self.warnings.push(
                 "backups of format 1 don't record gaps: check the time of the restored state"
                     .to_owned(),

@@ -71,7 +71,7 @@ mod tests {
     use super::*;
     use crate::{
         format::{IS_BUCKET, LEAF},
-        read::Source,
+        read::ReadAt,
     };
     use std::{
         io,
@@ -84,7 +84,7 @@ mod tests {
     /// A file that counts its reads.
     struct CountingSource(Vec<u8>, Arc<AtomicUsize>);
 
-    impl Source for CountingSource {
+    impl ReadAt for CountingSource {
         fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<()> {
             if !into.is_empty() {
                 self.1.fetch_add(1, Ordering::Relaxed);

@@ -26,10 +26,10 @@ pub(crate) enum Ready {
 
 /// Any thread may add to the queue.
 #[derive(Default)]
-pub(crate) struct Queue(Mutex<State>);
+pub(crate) struct Queue(Mutex<QueueState>);
 
 #[derive(Default)]
-struct State {
+struct QueueState {
     ready: VecDeque<Ready>,
     /// Set only while the task sleeps, so that a running task is never woken.
     sleeping_task: Option<Waker>,
@@ -65,9 +65,9 @@ impl Queue {
 
     /// Drops the streams that have not started, because they may own a handle of this queue.
     pub(crate) fn close(&self) {
-        let closed = State {
+        let closed = QueueState {
             is_closed: true,
-            ..State::default()
+            ..QueueState::default()
         };
         let state = std::mem::replace(&mut *self.0.lock(), closed);
         // The lock is released by now: a stream may wake others when it is dropped.

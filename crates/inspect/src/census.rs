@@ -30,14 +30,14 @@ enum Pass {
 }
 
 /// A census in progress.
-pub struct Census {
+pub struct UsageScan {
     pass: Pass,
     candidates: FrequentPrefixes,
     prefixes: HashMap<Box<[u8]>, PrefixUsage>,
     result: UsageResponse,
 }
 
-impl Census {
+impl UsageScan {
     /// Starts a census at the revision of `view`.
     pub fn begin(view: &ReadView) -> Self {
         Self {

@@ -1,6 +1,6 @@
 //! Shows operators what is inside a member. The server's `Inspect` service calls this crate.
 //!
-//! - [`Census`] measures the space that each prefix uses. [`Usage`] repeats the census in the
+//! - [`UsageScan`] measures the space that each prefix uses. [`Usage`] repeats the census in the
 //!   background, and counts the traffic by prefix and by client.
 //! - [`doctor`] turns a member's state into findings.
 //! - [`browse`] and [`history`] read keys for the [`console`].
@@ -19,7 +19,7 @@ mod prefix;
 mod usage;
 
 pub use browse::{browse, history};
-pub use census::Census;
+pub use census::UsageScan;
 pub use clients::ClientMeter;
 pub use prefix::{escape, parent, range_of};
 pub use usage::Usage;

@@ -3,7 +3,7 @@
 //! prefix and by client.
 
 use crate::{
-    census::{Census, changes},
+    census::{UsageScan, changes},
     clients::{ClientMeter, Clients, FindUser},
     frequent::FrequentPrefixes,
     gauges::Gauges,
@@ -136,7 +136,7 @@ impl Usage {
             let now = Instant::now();
             if now >= step_at {
                 let result = census
-                    .get_or_insert_with(|| Census::begin(&view))
+                    .get_or_insert_with(|| UsageScan::begin(&view))
                     .step(&view)?;
                 // Cap the pause: a step may be slow only because the thread was descheduled.
                 step_at = now + (now.elapsed() * PAUSE_FACTOR).min(WINDOW);

@@ -19,14 +19,14 @@ pub enum ScanResult {
 /// Scans one value.
 #[derive(Default)]
 pub struct Scanner {
-    state: State,
+    state: ScanState,
     /// The objects and arrays that enclose the current position.
     open: Vec<OpenContainer>,
 }
 
 /// The state of the scanner: the part of the syntax that the next byte belongs to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum State {
+enum ScanState {
     #[default]
     Value,
     ValueOrEnd,
@@ -74,7 +74,7 @@ impl Scanner {
     pub fn find_end(&mut self, piece: &[u8]) -> Result<ScanResult, JsonError> {
         let mut at = 0;
         while at < piece.len() {
-            if self.state == State::Text {
+            if self.state == ScanState::Text {
                 // Fast path for long strings, which rarely contain special characters.
                 at += plain(&piece[at..]);
                 if at == piece.len() {
@@ -92,7 +92,7 @@ impl Scanner {
 
     /// Whether the scanner has seen only whitespace so far.
     pub fn is_before(&self) -> bool {
-        self.state == State::Value && self.open.is_empty()
+        self.state == ScanState::Value && self.open.is_empty()
     }
 
     /// Whether the value is complete if the text ends here. Only a number needs this check: it has
@@ -100,7 +100,7 @@ impl Scanner {
     pub fn is_complete_at_eof(&self) -> bool {
         let is_number = matches!(
             self.state,
-            State::Zero | State::Digits | State::Fraction | State::ExponentDigits
+            ScanState::Zero | ScanState::Digits | ScanState::Fraction | ScanState::ExponentDigits
         );
         is_number && self.open.is_empty()
     }
@@ -110,48 +110,59 @@ impl Scanner {
         let hex = "in \\u hexadecimal character escape";
         self.state = match (self.state, byte) {
             (
-                State::Value | State::ValueOrEnd | State::Name | State::NameOrEnd | State::After,
+                ScanState::Value
+                | ScanState::ValueOrEnd
+                | ScanState::Name
+                | ScanState::NameOrEnd
+                | ScanState::After,
                 b' ' | b'\t' | b'\r' | b'\n',
             ) => self.state,
-            (State::ValueOrEnd, b']') | (State::NameOrEnd, b'}') => return Ok(self.close()),
-            (State::Value | State::ValueOrEnd, _) => self.begin(byte)?,
-            (State::Name | State::NameOrEnd, b'"') => State::Text,
-            (State::Name | State::NameOrEnd, _) => {
+            (ScanState::ValueOrEnd, b']') | (ScanState::NameOrEnd, b'}') => return Ok(self.close()),
+            (ScanState::Value | ScanState::ValueOrEnd, _) => self.begin(byte)?,
+            (ScanState::Name | ScanState::NameOrEnd, b'"') => ScanState::Text,
+            (ScanState::Name | ScanState::NameOrEnd, _) => {
                 return refused("looking for beginning of object key string");
             }
-            (State::After, _) => return self.after(byte),
-            (State::Text, b'"') => return Ok(self.ended()),
-            (State::Text, b'\\') => State::Escape,
-            (State::Text, 0..b' ') => return refused("in string literal"),
-            (State::Text, _) => State::Text,
-            (State::Escape, b'b' | b'f' | b'n' | b'r' | b't' | b'\\' | b'/' | b'"') => State::Text,
-            (State::Escape, b'u') => State::Hex(4),
-            (State::Escape, _) => return refused("in string escape code"),
-            (State::Hex(1), b'0'..=b'9' | b'a'..=b'f' | b'A'..=b'F') => State::Text,
-            (State::Hex(n), b'0'..=b'9' | b'a'..=b'f' | b'A'..=b'F') => State::Hex(n - 1),
-            (State::Hex(_), _) => return refused(hex),
-            (State::Literal(word, read), _) => return self.literal(word, read, byte),
+            (ScanState::After, _) => return self.after(byte),
+            (ScanState::Text, b'"') => return Ok(self.ended()),
+            (ScanState::Text, b'\\') => ScanState::Escape,
+            (ScanState::Text, 0..b' ') => return refused("in string literal"),
+            (ScanState::Text, _) => ScanState::Text,
+            (ScanState::Escape, b'b' | b'f' | b'n' | b'r' | b't' | b'\\' | b'/' | b'"') => {
+                ScanState::Text
+            }
+            (ScanState::Escape, b'u') => ScanState::Hex(4),
+            (ScanState::Escape, _) => return refused("in string escape code"),
+            (ScanState::Hex(1), b'0'..=b'9' | b'a'..=b'f' | b'A'..=b'F') => ScanState::Text,
+            (ScanState::Hex(n), b'0'..=b'9' | b'a'..=b'f' | b'A'..=b'F') => ScanState::Hex(n - 1),
+            (ScanState::Hex(_), _) => return refused(hex),
+            (ScanState::Literal(word, read), _) => return self.literal(word, read, byte),
             (_, _) => return self.number(byte),
         };
         Ok(Step::Inside)
     }
 
-    fn begin(&mut self, byte: u8) -> Result<State, JsonError> {
+    fn begin(&mut self, byte: u8) -> Result<ScanState, JsonError> {
         Ok(match byte {
-            b'{' => self.open(OpenContainer::Name, byte, State::NameOrEnd)?,
-            b'[' => self.open(OpenContainer::Array, byte, State::ValueOrEnd)?,
-            b'"' => State::Text,
-            b'-' => State::Minus,
-            b'0' => State::Zero,
-            b'1'..=b'9' => State::Digits,
-            b't' => State::Literal("true", 1),
-            b'f' => State::Literal("false", 1),
-            b'n' => State::Literal("null", 1),
+            b'{' => self.open(OpenContainer::Name, byte, ScanState::NameOrEnd)?,
+            b'[' => self.open(OpenContainer::Array, byte, ScanState::ValueOrEnd)?,
+            b'"' => ScanState::Text,
+            b'-' => ScanState::Minus,
+            b'0' => ScanState::Zero,
+            b'1'..=b'9' => ScanState::Digits,
+            b't' => ScanState::Literal("true", 1),
+            b'f' => ScanState::Literal("false", 1),
+            b'n' => ScanState::Literal("null", 1),
             _ => return Err(JsonError::of_byte(byte, "looking for beginning of value")),
         })
     }
 
-    fn open(&mut self, what: OpenContainer, byte: u8, next: State) -> Result<State, JsonError> {
+    fn open(
+        &mut self,
+        what: OpenContainer,
+        byte: u8,
+        next: ScanState,
+    ) -> Result<ScanState, JsonError> {
         if self.open.len() == DEPTH_MAX {
             return Err(JsonError::of_byte(byte, "exceeded max depth"));
         }
@@ -166,7 +177,7 @@ impl Scanner {
 
     /// Called at the end of a value or a field name.
     fn ended(&mut self) -> Step {
-        self.state = State::After;
+        self.state = ScanState::After;
         match self.open.is_empty() {
             true => Step::Last,
             false => Step::Inside,
@@ -180,16 +191,16 @@ impl Scanner {
         let context = match (*around, byte) {
             (OpenContainer::Name, b':') => {
                 *around = OpenContainer::Member;
-                self.state = State::Value;
+                self.state = ScanState::Value;
                 return Ok(Step::Inside);
             }
             (OpenContainer::Member, b',') => {
                 *around = OpenContainer::Name;
-                self.state = State::Name;
+                self.state = ScanState::Name;
                 return Ok(Step::Inside);
             }
             (OpenContainer::Array, b',') => {
-                self.state = State::Value;
+                self.state = ScanState::Value;
                 return Ok(Step::Inside);
             }
             (OpenContainer::Member, b'}') | (OpenContainer::Array, b']') => return Ok(self.close()),
@@ -210,32 +221,35 @@ impl Scanner {
         if read + 1 == word.len() {
             return Ok(self.ended());
         }
-        self.state = State::Literal(word, read + 1);
+        self.state = ScanState::Literal(word, read + 1);
         Ok(Step::Inside)
     }
 
     fn number(&mut self, byte: u8) -> Result<Step, JsonError> {
         self.state = match (self.state, byte) {
-            (State::Minus, b'0') => State::Zero,
-            (State::Minus, b'1'..=b'9') | (State::Digits, b'0'..=b'9') => State::Digits,
-            (State::Minus, _) => return Err(JsonError::of_byte(byte, "in numeric literal")),
-            (State::Zero | State::Digits, b'.') => State::Point,
-            (State::Point | State::Fraction, b'0'..=b'9') => State::Fraction,
-            (State::Point, _) => {
+            (ScanState::Minus, b'0') => ScanState::Zero,
+            (ScanState::Minus, b'1'..=b'9') | (ScanState::Digits, b'0'..=b'9') => ScanState::Digits,
+            (ScanState::Minus, _) => return Err(JsonError::of_byte(byte, "in numeric literal")),
+            (ScanState::Zero | ScanState::Digits, b'.') => ScanState::Point,
+            (ScanState::Point | ScanState::Fraction, b'0'..=b'9') => ScanState::Fraction,
+            (ScanState::Point, _) => {
                 let context = "after decimal point in numeric literal";
                 return Err(JsonError::of_byte(byte, context));
             }
-            (State::Zero | State::Digits | State::Fraction, b'e' | b'E') => State::Exponent,
-            (State::Exponent, b'+' | b'-') => State::ExponentSign,
-            (State::Exponent | State::ExponentSign | State::ExponentDigits, b'0'..=b'9') => {
-                State::ExponentDigits
+            (ScanState::Zero | ScanState::Digits | ScanState::Fraction, b'e' | b'E') => {
+                ScanState::Exponent
             }
-            (State::Exponent | State::ExponentSign, _) => {
+            (ScanState::Exponent, b'+' | b'-') => ScanState::ExponentSign,
+            (
+                ScanState::Exponent | ScanState::ExponentSign | ScanState::ExponentDigits,
+                b'0'..=b'9',
+            ) => ScanState::ExponentDigits,
+            (ScanState::Exponent | ScanState::ExponentSign, _) => {
                 let context = "in exponent of numeric literal";
                 return Err(JsonError::of_byte(byte, context));
             }
             _ => {
-                self.state = State::After;
+                self.state = ScanState::After;
                 return match byte {
                     b' ' | b'\t' | b'\r' | b'\n' if !self.open.is_empty() => Ok(Step::Inside),
                     _ => self.after(byte),

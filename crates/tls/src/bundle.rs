@@ -3,7 +3,7 @@
 //! This module doesn't check whether such a certificate may sign others or has expired. The module
 //! `x509` checks both for each chain.
 
-use super::{identity::certificates, source::Source, x509::Certificate};
+use super::{identity::certificates, source::FlagFile, x509::Certificate};
 use rustls::{
     DistinguishedName,
     pki_types::{CertificateDer, UnixTime},
@@ -37,7 +37,7 @@ impl Trusted {
 
 impl Bundle {
     /// Parses one file.
-    pub fn parse(sources: &[Source], files: &[Vec<u8>]) -> Result<Self, String> {
+    pub fn parse(sources: &[FlagFile], files: &[Vec<u8>]) -> Result<Self, String> {
         let found = certificates(&sources[0], &files[0])?;
         let read = |(at, certificate)| {
             Trusted::new(certificate).map_err(|why| sources[0].certificate_error(at + 1, why))

@@ -2,13 +2,13 @@
 
 use super::{
     bundle::Bundle,
-    hello::{RECORD_HEADER_BYTES, mask, original},
     identity::identity,
     names::Names,
     revoked::Revoked,
-    rules::{Allowed, ClientVerifier, Trust},
-    source::Source,
+    sni::hello::{RECORD_HEADER_BYTES, mask, original},
+    source::FlagFile,
     testing::Authority,
+    verifiers::{Allowed, ClientVerifier, Trust},
     x509::Certificate,
 };
 use base64::{Engine as _, prelude::BASE64_STANDARD};
@@ -29,7 +29,7 @@ pub fn fuzz_certificates(data: &[u8]) {
             data[RECORD_HEADER_BYTES..]
         );
     }
-    let source = Source {
+    let source = FlagFile {
         flag: "--file".to_owned(),
         path: "file".into(),
     };
@@ -61,7 +61,7 @@ pub fn fuzz_certificates(data: &[u8]) {
 }
 
 static RULES: LazyLock<ClientVerifier> = LazyLock::new(|| {
-    let source = Source {
+    let source = FlagFile {
         flag: "--trusted-ca-file".to_owned(),
         path: "ca".into(),
     };

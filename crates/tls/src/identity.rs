@@ -1,6 +1,6 @@
 //! A certificate chain with its private key, which identifies this server to the other end.
 
-use super::source::Source;
+use super::source::FlagFile;
 use rustls::{
     crypto::aws_lc_rs::sign::any_supported_type,
     pki_types::{
@@ -12,7 +12,7 @@ use rustls::{
 use x509_parser::{certificate::X509Certificate, prelude::FromDer as _};
 
 /// Parses the certificate file and the key file, in this order.
-pub fn identity(sources: &[Source], files: &[Vec<u8>]) -> Result<CertifiedKey, String> {
+pub fn identity(sources: &[FlagFile], files: &[Vec<u8>]) -> Result<CertifiedKey, String> {
     let chain = certificates(&sources[0], &files[0])?;
     let key = private_key(&sources[1], &files[1])?;
     let key = any_supported_type(&key).map_err(|_| {
@@ -38,7 +38,10 @@ pub fn identity(sources: &[Source], files: &[Vec<u8>]) -> Result<CertifiedKey, S
 }
 
 /// All certificates in a file. A file without any is an error.
-pub fn certificates(source: &Source, file: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+pub fn certificates(
+    source: &FlagFile,
+    file: &[u8],
+) -> Result<Vec<CertificateDer<'static>>, String> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(file).collect();
     match found {
         Ok(found) if found.is_empty() => {
@@ -63,7 +66,7 @@ fn describe_pem_error(error: &pem::Error) -> &'static str {
 }
 
 /// Parses a key in PKCS#1, SEC1 or PKCS#8 format.
-fn private_key(source: &Source, file: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
+fn private_key(source: &FlagFile, file: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
     let encrypted = b"ENCRYPTED";
     if file.windows(encrypted.len()).any(|part| part == encrypted) {
         return Err(source.error(
@@ -84,8 +87,8 @@ mod tests {
     use crate::testing::Authority;
     use rcgen::{KeyPair, PKCS_ECDSA_P384_SHA384, PKCS_ECDSA_P521_SHA512, PKCS_ED25519};
 
-    fn sources() -> [Source; 2] {
-        ["--cert-file", "--key-file"].map(|flag| Source {
+    fn sources() -> [FlagFile; 2] {
+        ["--cert-file", "--key-file"].map(|flag| FlagFile {
             flag: flag.to_owned(),
             path: flag.trim_start_matches('-').into(),
         })

@@ -11,39 +11,36 @@
 //! - Files: `source`, `identity`, `bundle` and `revoked` parse them. `reloadable` reloads a changed
 //!   file, `state` builds the rustls configuration from all of them, and `reloader` provides the
 //!   current configuration.
-//! - Verification: `rules` decides whether to accept a certificate, `x509` verifies its chain,
+//! - Verification: `verifiers` decides whether to accept a certificate, `x509` verifies its chain,
 //!   `names` and `address` compare its names.
 //! - Handshakes: `incoming` and `outgoing` perform them on the threads that `thread` provides.
-//!   `movable` then moves the socket to the thread that uses it. `reach` opens TCP connections.
-//! - Server names: `first`, `hello` and `unmask` make rustls accept names that etcd accepts but
-//!   rustls would reject.
+//!   `movable` then moves the socket to the thread that uses it. `dial` opens TCP connections.
+//! - Server names: `sni` makes rustls accept names that etcd accepts but rustls would reject.
 
 mod address;
 mod bundle;
-mod first;
+mod dial;
 #[cfg(any(test, feature = "testing"))]
 #[allow(clippy::unwrap_used, reason = "only tests use it")]
 pub mod fuzz;
 mod groups;
-mod hello;
 mod identity;
 mod incoming;
 mod movable;
 mod names;
 mod outgoing;
-mod process;
-mod reach;
 mod reloadable;
 mod reloader;
 mod revoked;
-mod rules;
 mod self_signed;
 mod settings;
+mod setup;
+mod sni;
 mod source;
 mod state;
 mod suites;
 mod thread;
-mod unmask;
+mod verifiers;
 mod x509;
 
 #[cfg(any(test, feature = "testing"))]
@@ -55,4 +52,4 @@ mod tests;
 pub use incoming::TlsAcceptor;
 pub use movable::{MovableSocket, Socket};
 pub use outgoing::{ClientFiles, TlsDialer};
-pub use process::Tls;
+pub use setup::Tls;

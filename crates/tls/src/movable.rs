@@ -3,7 +3,7 @@
 //! A TLS handshake runs on a different thread than the requests after it, but a Tokio socket
 //! belongs to one runtime.
 
-use super::first::ClientHelloFilter;
+use super::sni::filter::ClientHelloFilter;
 use socket2::SockRef;
 use std::{
     io::{self, IoSlice},

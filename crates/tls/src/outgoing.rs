@@ -1,11 +1,11 @@
 //! Opens TLS connections to other members, and to servers that this process uses as a client.
 
 use super::{
+    dial::connect_tcp,
     movable::{MovableSocket, Socket},
-    reach::reach,
     reloader::TlsReloader,
     settings::{Settings, Side},
-    source::Source,
+    source::FlagFile,
     suites::Suites,
     thread::HandshakeThreads,
 };
@@ -83,7 +83,7 @@ impl TlsDialer {
 
     /// A dialer for a client with these options. Invalid files are an error.
     pub fn of_client(files: ClientFiles) -> Result<Self, String> {
-        let source = |flag: &str, path| Source {
+        let source = |flag: &str, path| FlagFile {
             flag: flag.to_owned(),
             path,
         };
@@ -100,7 +100,7 @@ impl TlsDialer {
     /// timeout.
     pub async fn call(&self, authority: &str) -> io::Result<TlsConnection> {
         let (called, from) = (authority.to_owned(), self.from);
-        let connecting = async move { reach(&called, from).await };
+        let connecting = async move { connect_tcp(&called, from).await };
         self.secure(connecting, authority).await
     }
 
@@ -132,7 +132,7 @@ impl Dial for TlsDialer {
             let connection: Box<dyn Connection> =
                 match (authority("https://"), authority("http://")) {
                     (Some(authority), _) => Box::new(self.call(authority).await?),
-                    (None, Some(authority)) => Box::new(reach(authority, self.from).await?),
+                    (None, Some(authority)) => Box::new(connect_tcp(authority, self.from).await?),
                     (None, None) => {
                         let why = format!("{url}: the scheme must be http:// or https://");
                         return Err(io::Error::new(io::ErrorKind::InvalidInput, why));

@@ -3,7 +3,7 @@
 //! Files aren't watched; they are checked whenever their value is needed. This works on every file
 //! system and through symbolic links, and costs nothing while there are no connections.
 
-use super::source::Source;
+use super::source::FlagFile;
 use aws_lc_rs::digest::{Context, SHA256};
 use std::{
     os::unix::fs::MetadataExt as _,
@@ -17,11 +17,11 @@ use std::{
 const SETTLED_AFTER: Duration = Duration::from_secs(2);
 
 /// Parses the contents of all files. The error is one sentence.
-type Make<T> = fn(&[Source], &[Vec<u8>]) -> Result<T, String>;
+type Make<T> = fn(&[FlagFile], &[Vec<u8>]) -> Result<T, String>;
 
 /// The last valid value that was parsed from a set of files.
 pub struct ReloadableFiles<T> {
-    sources: Vec<Source>,
+    sources: Vec<FlagFile>,
     make: Make<T>,
     seen: LastRead,
     value: Arc<T>,
@@ -47,7 +47,7 @@ struct Stamp {
 }
 
 impl Stamp {
-    fn of(source: &Source) -> Option<Self> {
+    fn of(source: &FlagFile) -> Option<Self> {
         let found = std::fs::metadata(&source.path).ok()?;
         Some(Self {
             file: (found.dev(), found.ino()),
@@ -68,7 +68,7 @@ impl Stamp {
 
 impl<T> ReloadableFiles<T> {
     /// Reads the files for the first time. Invalid files are an error.
-    pub fn open(sources: Vec<Source>, make: Make<T>) -> Result<Self, String> {
+    pub fn open(sources: Vec<FlagFile>, make: Make<T>) -> Result<Self, String> {
         let mut seen = LastRead::stamped(&sources);
         let files = read(&sources)?;
         seen.digest = digest(&files);
@@ -119,14 +119,14 @@ impl<T> ReloadableFiles<T> {
     }
 
     fn named(&self) -> Vec<String> {
-        self.sources.iter().map(Source::to_string).collect()
+        self.sources.iter().map(FlagFile::to_string).collect()
     }
 }
 
 impl LastRead {
     /// Records the current metadata of the files. Must be called before the files are read, so that
     /// the next check detects a change made between this call and the read.
-    fn stamped(sources: &[Source]) -> Self {
+    fn stamped(sources: &[FlagFile]) -> Self {
         let stamps: Vec<_> = sources.iter().map(Stamp::of).collect();
         Self {
             is_recent: stamps.iter().flatten().any(Stamp::is_recent),
@@ -136,8 +136,8 @@ impl LastRead {
     }
 }
 
-fn read(sources: &[Source]) -> Result<Vec<Vec<u8>>, String> {
-    sources.iter().map(Source::read).collect()
+fn read(sources: &[FlagFile]) -> Result<Vec<Vec<u8>>, String> {
+    sources.iter().map(FlagFile::read).collect()
 }
 
 fn digest(files: &[Vec<u8>]) -> Vec<u8> {
@@ -155,7 +155,7 @@ mod tests {
     use std::fs;
 
     /// Parses the first byte of each file; empty files are invalid.
-    fn first_bytes(sources: &[Source], files: &[Vec<u8>]) -> Result<Vec<u8>, String> {
+    fn first_bytes(sources: &[FlagFile], files: &[Vec<u8>]) -> Result<Vec<u8>, String> {
         let all = sources.iter().zip(files);
         all.map(|(source, file)| file.first().copied().ok_or(source.error("is empty")))
             .collect()
@@ -165,7 +165,7 @@ mod tests {
     fn every_change_is_seen_and_a_bad_one_changes_nothing() {
         let dir = tempfile::tempdir().unwrap();
         let paths = ["one", "two"].map(|name| dir.path().join(name));
-        let sources = paths.clone().map(|path| Source {
+        let sources = paths.clone().map(|path| FlagFile {
             flag: "--file".to_owned(),
             path,
         });
@@ -206,7 +206,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("one");
         fs::write(&path, "a").unwrap();
-        let source = Source {
+        let source = FlagFile {
             flag: "--file".to_owned(),
             path,
         };

@@ -6,7 +6,7 @@
 
 use super::{
     settings::{Settings, Side},
-    state::{Files, State},
+    state::{Files, HandshakeConfig},
     suites::Suites,
 };
 use parking_lot::Mutex;
@@ -37,7 +37,7 @@ pub struct TlsReloader {
 }
 
 struct ReloaderState {
-    newest: Mutex<Arc<State>>,
+    newest: Mutex<Arc<HandshakeConfig>>,
     /// When the check in progress started.
     busy_since: Mutex<Option<Instant>>,
 }
@@ -79,7 +79,7 @@ impl TlsReloader {
     }
 
     /// Requests a new check of the files, waits for it, and returns the current configuration.
-    pub async fn current(&self) -> Arc<State> {
+    pub async fn current(&self) -> Arc<HandshakeConfig> {
         let (done, reloaded) = oneshot::channel();
         if let Some(requests) = &self.requests
             && !self.shared.is_stuck()

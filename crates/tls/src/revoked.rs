@@ -6,7 +6,7 @@
 //! CA's issuer. Without this condition, a root that has the same serial number as a revoked leaf
 //! would count as revoked too.
 
-use super::{source::Source, x509::Certificate};
+use super::{source::FlagFile, x509::Certificate};
 use rustls::pki_types::{CertificateRevocationListDer, pem::PemObject as _};
 use std::collections::BTreeSet;
 use x509_parser::{prelude::FromDer as _, revocation_list::CertificateRevocationList};
@@ -21,7 +21,7 @@ pub struct Revoked {
 
 impl Revoked {
     /// Parses one file, in DER format as etcd requires, or in PEM.
-    pub fn parse(sources: &[Source], files: &[Vec<u8>]) -> Result<Self, String> {
+    pub fn parse(sources: &[FlagFile], files: &[Vec<u8>]) -> Result<Self, String> {
         let der = match CertificateRevocationListDer::from_pem_slice(&files[0]) {
             Ok(list) => list.to_vec(),
             Err(_) => files[0].clone(),
@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn der_and_pem_lists_revoke_only_listed_serials() {
-        let source = Source {
+        let source = FlagFile {
             flag: "--client-crl-file".to_owned(),
             path: "list".into(),
         };

@@ -1,6 +1,6 @@
 //! TLS settings from the flags, for clients or for members.
 
-use super::{rules::Allowed, self_signed, source::Source};
+use super::{self_signed, source::FlagFile, verifiers::Allowed};
 use std::{
     fmt,
     path::{self, Path, PathBuf},
@@ -25,8 +25,8 @@ impl Side {
         }
     }
 
-    fn source(self, name: &str, path: &Path) -> Option<Source> {
-        (!path.as_os_str().is_empty()).then(|| Source {
+    fn source(self, name: &str, path: &Path) -> Option<FlagFile> {
+        (!path.as_os_str().is_empty()).then(|| FlagFile {
             flag: self.flag(name),
             path: path.to_owned(),
         })
@@ -39,13 +39,13 @@ pub struct Settings {
     /// The kind of connections.
     pub side: Side,
     /// Certificate and key for incoming connections.
-    pub server_cert: Option<[Source; 2]>,
+    pub server_cert: Option<[FlagFile; 2]>,
     /// Certificate and key for outgoing connections, if they differ from `server_cert`.
-    pub client_cert: Option<[Source; 2]>,
+    pub client_cert: Option<[FlagFile; 2]>,
     /// Trusted CA certificates; `None` for those of the operating system.
-    pub authorities: Option<Source>,
+    pub authorities: Option<FlagFile>,
     /// The revocation list.
-    pub revoked: Option<Source>,
+    pub revoked: Option<FlagFile>,
     /// Requires a client certificate for incoming connections.
     pub client_cert_auth: bool,
     /// The names that client certificates must have.
@@ -76,13 +76,13 @@ impl fmt::Display for Settings {
     }
 }
 
-fn path(source: Option<&Source>) -> path::Display<'_> {
+fn path(source: Option<&FlagFile>) -> path::Display<'_> {
     source
         .map_or(Path::new(""), |source| &source.path)
         .display()
 }
 
-fn paths(pair: &Option<[Source; 2]>) -> [path::Display<'_>; 2] {
+fn paths(pair: &Option<[FlagFile; 2]>) -> [path::Display<'_>; 2] {
     [0, 1].map(|at| path(pair.as_ref().map(|pair| &pair[at])))
 }
 
@@ -150,7 +150,7 @@ impl Settings {
     /// Settings for connections to the discovery service.
     pub fn of_discovery(config: &Config) -> Result<Self, String> {
         let source = |flag: &str, path: &Path| {
-            (!path.as_os_str().is_empty()).then(|| Source {
+            (!path.as_os_str().is_empty()).then(|| FlagFile {
                 flag: flag.to_owned(),
                 path: path.to_owned(),
             })
@@ -176,8 +176,8 @@ impl Settings {
     /// Settings for outgoing connections only. The arguments specify the client certificate and the
     /// trusted CA certificates, and whether to accept every server certificate.
     pub fn of_client(
-        client_cert: Option<[Source; 2]>,
-        authorities: Option<Source>,
+        client_cert: Option<[FlagFile; 2]>,
+        authorities: Option<FlagFile>,
         skip_verify: bool,
     ) -> Self {
         Self {
@@ -254,7 +254,7 @@ impl TlsFlags<'_> {
         certificate: &Path,
         key_name: &str,
         key: &Path,
-    ) -> Result<Option<[Source; 2]>, String> {
+    ) -> Result<Option<[FlagFile; 2]>, String> {
         let certificate = self.side.source(certificate_name, certificate);
         match (certificate, self.side.source(key_name, key)) {
             (Some(certificate), Some(key)) => Ok(Some([certificate, key])),
@@ -288,7 +288,7 @@ impl TlsFlags<'_> {
 }
 
 fn auto_tls_settings(side: Side, [certificate, key]: [PathBuf; 2]) -> Settings {
-    let source = |path| Source {
+    let source = |path| FlagFile {
         flag: side.flag("auto-tls"),
         path,
     };

@@ -15,20 +15,20 @@ const FILE_MAX_BYTES: u64 = 64 << 20;
 
 /// A file and the flag that refers to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Source {
+pub struct FlagFile {
     /// The flag, with its dashes.
     pub flag: String,
     /// The path of the file.
     pub path: PathBuf,
 }
 
-impl fmt::Display for Source {
+impl fmt::Display for FlagFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}={}", self.flag, self.path.display())
     }
 }
 
-impl Source {
+impl FlagFile {
     /// Reads the whole file.
     pub fn read(&self) -> Result<Vec<u8>, String> {
         let mut bytes = Vec::new();

@@ -4,15 +4,15 @@
 use super::{
     bundle::Bundle,
     groups::has_preferred,
-    hello::original,
     identity::identity,
     reloadable::ReloadableFiles,
     revoked::Revoked,
-    rules::{ClientVerifier, RestoreMessages, ServerVerifier, Trust},
     settings::{Settings, Side},
-    source::Source,
+    sni::hello::original,
+    sni::unmask::unmasking,
+    source::FlagFile,
     suites::Suites,
-    unmask::unmasking,
+    verifiers::{ClientVerifier, RestoreMessages, ServerVerifier, Trust},
 };
 use rustls::{
     ClientConfig, ServerConfig,
@@ -44,7 +44,7 @@ pub struct Files {
 impl Files {
     /// Reads the files for the first time.
     pub fn open(settings: Settings, suites: Suites) -> Result<Self, String> {
-        let pair = |pair: &Option<[Source; 2]>| {
+        let pair = |pair: &Option<[FlagFile; 2]>| {
             let pair = pair.clone();
             pair.map(|pair| ReloadableFiles::open(pair.into(), identity))
                 .transpose()
@@ -93,7 +93,7 @@ impl Files {
     }
 
     /// Builds the configuration from the current values.
-    pub fn state(&self) -> State {
+    pub fn state(&self) -> HandshakeConfig {
         let server_cert = self
             .server_cert
             .as_ref()
@@ -102,7 +102,7 @@ impl Files {
             .client_cert
             .as_ref()
             .map(|client_cert| client_cert.value().clone());
-        let state = State {
+        let state = HandshakeConfig {
             settings: self.settings.clone(),
             suites: self.suites.clone(),
             authorities: self.authorities.as_ref().map(|file| file.value().clone()),
@@ -115,7 +115,7 @@ impl Files {
         let providers = [&self.suites.preferred, &self.suites.provider];
         let make = |provider| state.make_incoming(provider, |sent| Cow::Borrowed(sent));
         let [preferred, other] = providers.map(make);
-        State {
+        HandshakeConfig {
             incoming: preferred.zip(other).map(<[_; 2]>::from),
             ..state
         }
@@ -123,7 +123,7 @@ impl Files {
 }
 
 /// The configuration for handshakes.
-pub struct State {
+pub struct HandshakeConfig {
     settings: Settings,
     suites: Suites,
     authorities: Option<Arc<Bundle>>,
@@ -141,7 +141,7 @@ pub struct State {
 /// `Suites::new` has already checked the combination of versions and cipher suites.
 const VALIDATED: &str = "versions and suites fit together";
 
-impl State {
+impl HandshakeConfig {
     /// The configuration for a client with this `ClientHello`; `None` if the server has no
     /// certificate. `is_masked` means that the client's server name was hidden from rustls, which
     /// would reject it. Such clients are rare, so their configuration is built on demand.

@@ -1,6 +1,6 @@
 //! Tests of TLS connections between two members with different flags and files.
 
-use super::{process::Tls, testing::Authority};
+use super::{setup::Tls, testing::Authority};
 use rcgen::{BasicConstraints, ExtendedKeyUsagePurpose, IsCa, date_time_ymd};
 use std::{
     fs,

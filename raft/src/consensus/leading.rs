@@ -77,7 +77,7 @@ impl Progress {
 }
 
 /// The operations of a leader: report progress, confirm leadership, transfer leadership.
-pub(crate) struct Lead<'a> {
+pub(crate) struct LeaderOps<'a> {
     pub(crate) member: u64,
     pub(crate) raft: &'a Raft,
     pub(crate) counters: &'a Arc<NodeCounters>,
@@ -86,7 +86,7 @@ pub(crate) struct Lead<'a> {
     pub(crate) election_timeout: Duration,
 }
 
-impl Lead<'_> {
+impl LeaderOps<'_> {
     fn leads(&self) -> Option<u64> {
         let leadership = *self.leadership.borrow();
         let own = leadership.leader == Some(self.member);

@@ -10,15 +10,15 @@
 //! - `changer`: membership changes. `joint`: completes a joint configuration that an earlier leader
 //!   left unfinished.
 //! - `leadership_tracker`: publishes the leadership from openraft's metrics. `leading`: the
-//!   followers' progress, and leadership transfer. `handover`: transfers leadership away from a
+//!   followers' progress, and leadership transfer. `abdication`: transfers leadership away from a
 //!   member whose disk writes are stalled.
 
+mod abdication;
 mod batcher;
 mod changer;
 mod cluster_bootstrap;
 mod context;
 mod forwarder;
-mod handover;
 mod joint;
 mod leadership_tracker;
 mod leading;
@@ -38,7 +38,7 @@ pub use self::{
 pub(crate) use self::{
     changer::{CHANGES_MAX, ChangeRequest},
     context::Context,
-    leading::Lead,
+    leading::LeaderOps,
     tasks::Inboxes,
     thread::{Engine, Opened, RaftThread, Setup},
 };

@@ -1,11 +1,11 @@
 //! The tasks that run alongside openraft, and their input channels.
 
 use super::{
+    abdication::Abdication,
     batcher::Batcher,
     changer::{ChangeRequest, Changer},
     context::Context,
     forwarder::{self, Forwarder},
-    handover::Handover,
     joint::JointEnd,
     leadership_tracker::LeadershipTracker,
     read_rounds::ReadRounds,
@@ -58,7 +58,7 @@ impl Tasks {
     pub(super) fn start(self, inboxes: Inboxes) -> JoinSet<()> {
         let (forward, forwarding) = mpsc::channel(forwarder::BATCHES_MAX);
         let mut tasks = JoinSet::new();
-        tasks.spawn(self.handover().run());
+        tasks.spawn(self.abdication().run());
         tasks.spawn(write_inline(self.context.log.clone(), self.stop.clone()));
         tasks.spawn(self.changer(inboxes.changes).run());
         tasks.spawn(
@@ -74,8 +74,8 @@ impl Tasks {
         tasks
     }
 
-    fn handover(&self) -> Handover {
-        Handover {
+    fn abdication(&self) -> Abdication {
+        Abdication {
             permit: self.context.permit.clone(),
             member: self.member,
             raft: self.raft.clone(),

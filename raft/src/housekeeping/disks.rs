@@ -2,7 +2,7 @@
 //!
 //! A write is stalled once it has waited for an election timeout. The exception is a write to the
 //! store on a disk that has free space, which is stalled only after five election timeouts. During
-//! a stall, this member gives up its leadership (`handover`), the `watchdog` logs a warning, and
+//! a stall, this member gives up its leadership (`abdication`), the `watchdog` logs a warning, and
 //! the health check fails.
 
 use crate::{
@@ -32,7 +32,7 @@ pub(crate) enum StalledData {
 
 /// A stalled write, and the reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Stuck {
+pub(crate) struct WriteStall {
     pub(crate) part: StalledData,
     pub(crate) why: String,
 }
@@ -47,7 +47,7 @@ pub(crate) struct Disks {
 
 impl Disks {
     /// The reason why this member can't write, once a write is stalled.
-    pub(crate) fn stuck(&self) -> Option<Stuck> {
+    pub(crate) fn stuck(&self) -> Option<WriteStall> {
         let of = |part, wait| stuck(part, wait, self.election_timeout);
         of(StalledData::Log, self.log.writing().waits())
             .or_else(|| of(StalledData::State, self.counters.applying().waits()))
@@ -82,13 +82,13 @@ impl Disks {
     }
 }
 
-fn stuck(part: StalledData, wait: Option<Wait>, election_timeout: Duration) -> Option<Stuck> {
+fn stuck(part: StalledData, wait: Option<Wait>, election_timeout: Duration) -> Option<WriteStall> {
     let wait = wait?;
     let limit = match part {
         StalledData::State if wait.full.is_none() => BUSY_ELECTIONS * election_timeout,
         _ => election_timeout,
     };
-    (wait.since.elapsed() >= limit).then(|| Stuck {
+    (wait.since.elapsed() >= limit).then(|| WriteStall {
         part,
         why: why(part, &wait),
     })

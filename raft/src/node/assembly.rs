@@ -1,7 +1,7 @@
 //! Connects the parts of a node: the shared handles, the work of each thread, and the channels
 //! between threads and callers.
 
-use super::{data::State, options::NodeOptions, settings::config};
+use super::{data::OpenedState, options::NodeOptions, settings::config};
 use crate::{
     apply::{
         Applier, ApplyLoop, ApplyWorker, Feed, HousekeeperWakeups, JobSender, Views,
@@ -54,7 +54,7 @@ pub(crate) fn assemble(
     options: NodeOptions,
     identity: Identity,
     log: LogStore,
-    state: State,
+    state: OpenedState,
     faults: FaultReporter,
 ) -> Assembly {
     let (context, wakes) = context(&options, identity, log, &state, faults);
@@ -121,7 +121,7 @@ fn context(
     options: &NodeOptions,
     identity: Identity,
     log: LogStore,
-    state: &State,
+    state: &OpenedState,
     faults: FaultReporter,
 ) -> (Context, HousekeeperWakeups) {
     let machine = &state.machine;
@@ -160,7 +160,7 @@ fn context(
     (context, wakes)
 }
 
-fn apply_worker(context: &Context, state: State) -> ApplyWorker {
+fn apply_worker(context: &Context, state: OpenedState) -> ApplyWorker {
     ApplyWorker {
         machine: state.machine,
         reads: context.reads.clone(),

@@ -15,7 +15,7 @@ use std::{ops::Range, path::Path};
 use sternpost_storage::{LogMark, StateMachine, StorageOptions};
 
 /// An opened state machine, and the location of its stores.
-pub(crate) struct State {
+pub(crate) struct OpenedState {
     pub(crate) machine: StateMachine,
     pub(crate) stores: Stores,
     /// The options that the store was opened with.
@@ -23,7 +23,7 @@ pub(crate) struct State {
 }
 
 /// Opens the newest store, and removes files that earlier runs left next to it.
-pub(crate) fn open_state(options: &NodeOptions, log: &LogStore) -> Result<State, OpenError> {
+pub(crate) fn open_state(options: &NodeOptions, log: &LogStore) -> Result<OpenedState, OpenError> {
     let stores = Stores::new(&options.storage.path);
     let io = |source| OpenError::Io {
         path: options.storage.path.display().to_string(),
@@ -43,7 +43,7 @@ pub(crate) fn open_state(options: &NodeOptions, log: &LogStore) -> Result<State,
         applied = ?machine.applied(), log = ?range, store = %storage.path.display(),
         "opened raft log and state machine"
     );
-    Ok(State {
+    Ok(OpenedState {
         machine,
         stores,
         storage,
@@ -56,10 +56,10 @@ pub(crate) fn given_state(
     options: &NodeOptions,
     log: &LogStore,
     machine: StateMachine,
-) -> Result<State, OpenError> {
+) -> Result<OpenedState, OpenError> {
     let storage = options.storage.clone();
     check_continuity(&machine, log, &options.wal_dir, &storage.path)?;
-    Ok(State {
+    Ok(OpenedState {
         machine,
         stores: Stores::new(&storage.path),
         storage,

@@ -5,7 +5,7 @@ use super::{assembly::Callers, scrubber::Scrubber, threads::Threads};
 use crate::{
     apply::{Feed, Raft},
     consensus::{
-        ChangeRequest, Context, Lead, MembershipChange, Opened, Progress, roster::ListedMember,
+        ChangeRequest, Context, LeaderOps, MembershipChange, Opened, Progress, roster::ListedMember,
     },
     peer::{Endpoint, EndpointParts, PeerService},
     status::now_us,
@@ -383,8 +383,8 @@ impl RaftNode {
 }
 
 impl Inner {
-    fn lead(&self) -> Lead<'_> {
-        Lead {
+    fn lead(&self) -> LeaderOps<'_> {
+        LeaderOps {
             member: self.context.identity.member_id,
             raft: &self.raft,
             counters: &self.context.counters,

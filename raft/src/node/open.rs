@@ -2,7 +2,7 @@
 
 use super::{
     assembly::{Assembly, assemble},
-    data::{State, open_state},
+    data::{OpenedState, open_state},
     force,
     handle::RaftNode,
     options::NodeOptions,
@@ -56,7 +56,7 @@ fn accept(
     options: &NodeOptions,
     log: &LogStore,
     recovered: &Recovered,
-    state: &State,
+    state: &OpenedState,
 ) -> Result<(), OpenError> {
     let member = recovered.identity.member_id;
     let place = DataLocation::new(member, &options.wal_dir, &options.storage.path);

@@ -8,7 +8,7 @@ use super::{
     deferred_acks::{self, DeferrableAcks},
     leader_contact::LeaderContact,
     permit::ConsensusPermit,
-    propose::{Intake, Proposals},
+    propose::{ProposalContext, Proposals},
     read_index::read_position,
     takeover::{self, TakeoverCheck},
     transport::{Incoming, PeerError},
@@ -364,7 +364,7 @@ impl Endpoint {
         proposals: Incoming<'static, pb::ForwardedProposals>,
     ) -> Result<Incoming<'static, pb::ForwardedRefusals>, PeerError> {
         self.admit(caller)?;
-        let intake = Intake {
+        let intake = ProposalContext {
             raft: self.parts.raft.clone(),
             log: self.parts.log.clone(),
             counters: self.parts.counters.clone(),

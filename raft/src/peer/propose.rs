@@ -26,7 +26,7 @@ const BATCHES_MAX: usize = 256;
 type Settling = Pin<Box<dyn Future<Output = Vec<ForwardedRefusal>> + Send>>;
 
 /// The handles that a leader needs to accept a follower's proposals.
-pub(super) struct Intake {
+pub(super) struct ProposalContext {
     pub(super) raft: Raft,
     pub(super) log: LogStore,
     pub(super) counters: Arc<NodeCounters>,
@@ -35,13 +35,16 @@ pub(super) struct Intake {
 
 /// A stream of proposals from one follower.
 pub(super) struct Proposals {
-    intake: Arc<Intake>,
+    intake: Arc<ProposalContext>,
     incoming: Option<Incoming<'static, ForwardedProposals>>,
     settling: FuturesUnordered<Settling>,
 }
 
 impl Proposals {
-    pub(super) fn new(intake: Intake, incoming: Incoming<'static, ForwardedProposals>) -> Self {
+    pub(super) fn new(
+        intake: ProposalContext,
+        incoming: Incoming<'static, ForwardedProposals>,
+    ) -> Self {
         Self {
             intake: Arc::new(intake),
             incoming: Some(incoming),
@@ -98,7 +101,7 @@ fn all(proposals: impl Iterator<Item = u64>, reason: ForwardedReason) -> Vec<For
 }
 
 /// Proposes a batch and waits for its results. Returns the refusals.
-async fn propose(intake: Arc<Intake>, batch: ForwardedProposals) -> Vec<ForwardedRefusal> {
+async fn propose(intake: Arc<ProposalContext>, batch: ForwardedProposals) -> Vec<ForwardedRefusal> {
     let ids = |batch: &ForwardedProposals| {
         let ids: Vec<u64> = batch.proposals.iter().map(|p| p.id).collect();
         ids.into_iter()

@@ -1,7 +1,7 @@
 //! Fuzzes the receiver of snapshots.
 
 use super::{
-    incoming::{IncomingState, Working},
+    incoming::{IncomingState, ProgressSender},
     receive::Announced,
 };
 use crate::state::Sessions;
@@ -35,7 +35,7 @@ pub fn fuzz_snapshot_stream(data: &[u8]) {
         .now_or_never()
         .expect("the slot is free");
     let (progress, _steps) = mpsc::channel(1);
-    let working = Working { progress, bytes: 0 };
+    let working = ProgressSender { progress, bytes: 0 };
     let dir = place.path().join("incoming");
     if let Ok(mut incoming) = IncomingState::open(dir, slot, announced.files, working) {
         while let Some(part) = next() {

@@ -30,12 +30,12 @@ fn invalid(detail: impl Into<String>) -> io::Error {
 }
 
 /// Reports progress to the sender. Reporting fails once the sender has disconnected.
-pub(super) struct Working {
+pub(super) struct ProgressSender {
     pub(super) progress: mpsc::Sender<SnapshotProgress>,
     pub(super) bytes: u64,
 }
 
-impl Working {
+impl ProgressSender {
     fn advance(&mut self, bytes: usize) -> io::Result<()> {
         if self.progress.is_closed() {
             return Err(io::ErrorKind::BrokenPipe.into());
@@ -100,7 +100,7 @@ pub(super) struct IncomingState {
     /// The last complete file. It is synced after the next one has been received, so that the
     /// network doesn't wait for the disk.
     unsynced: Option<Unsynced>,
-    working: Working,
+    working: ProgressSender,
 }
 
 impl IncomingState {
@@ -110,7 +110,7 @@ impl IncomingState {
         dir: PathBuf,
         slot: Slot,
         files: Vec<SnapshotFile>,
-        mut working: Working,
+        mut working: ProgressSender,
     ) -> io::Result<Self> {
         stores::make(&dir)?;
         let mut left = leftovers(&dir, &files)?;

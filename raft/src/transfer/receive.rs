@@ -2,7 +2,7 @@
 //! snapshot to openraft.
 
 use super::{
-    incoming::{IncomingState, Working},
+    incoming::{IncomingState, ProgressSender},
     report::SnapshotTransfer,
 };
 use crate::{
@@ -185,7 +185,7 @@ impl Receiver {
             snapshots: self.snapshots.clone(),
             announced: announced.clone(),
             slot,
-            working: Working { progress, bytes: 0 },
+            working: ProgressSender { progress, bytes: 0 },
         };
         let received_snapshot = tokio::select! {
             biased;
@@ -245,7 +245,7 @@ struct SnapshotWriter {
     snapshots: Arc<Snapshots>,
     announced: Announced,
     slot: Slot,
-    working: Working,
+    working: ProgressSender,
 }
 
 impl SnapshotWriter {

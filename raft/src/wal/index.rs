@@ -159,12 +159,12 @@ impl Index {
 }
 
 /// A run of entries that can be fetched with a single file read.
-pub struct Stretch {
+pub struct EntryRun {
     segment: Arc<Segment>,
     positions: Vec<Position>,
 }
 
-impl Stretch {
+impl EntryRun {
     /// Splits a range of entries into stretches, each for one read.
     pub fn plan(
         index: &Index,
@@ -316,7 +316,7 @@ mod tests {
     fn adjacent_entries_share_a_read_up_to_the_byte_limit() {
         let index = index_of(0..7);
         let entries_per_read = |bytes_max| -> Vec<usize> {
-            let stretches = Stretch::plan(&index, 0..7, bytes_max).unwrap();
+            let stretches = EntryRun::plan(&index, 0..7, bytes_max).unwrap();
             stretches.iter().map(|read| read.positions.len()).collect()
         };
         assert_eq!(entries_per_read(u64::MAX), [7]);

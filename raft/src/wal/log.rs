@@ -5,7 +5,7 @@ use super::{
     disk_space,
     durable::{Durability, Durable},
     files::{self, Files},
-    index::{Index, Stretch},
+    index::{EntryRun, Index},
     marks::{Marks, Op},
     record,
     recover::{self, RecoveredLog},
@@ -264,7 +264,7 @@ impl Wal {
 
     /// Whether the files contain an entry with this term and index.
     pub fn has_stored(&self, id: LogId) -> bool {
-        let entry = Stretch::of_entry(&self.shared.inner.lock().index, id.index);
+        let entry = EntryRun::of_entry(&self.shared.inner.lock().index, id.index);
         entry.and_then(|entry| entry.read_id(&*self.shared.files).ok()) == Some(id)
     }
 
@@ -350,7 +350,7 @@ impl Wal {
         // content stays readable as long as the plan refers to it.
         let index = &inner.index;
         let limit = index.limit(start..end.min(cached), bytes_max as u64);
-        let stretches = Stretch::plan(index, start..limit, READ_BYTES_MAX)?;
+        let stretches = EntryRun::plan(index, start..limit, READ_BYTES_MAX)?;
         let rest = match bytes_max {
             usize::MAX if limit < end => inner.tail.cached(limit..end, usize::MAX),
             _ => Vec::new(),

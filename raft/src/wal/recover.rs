@@ -15,7 +15,7 @@
 
 use super::{
     files::{File, Files},
-    index::{Index, Stretch},
+    index::{EntryRun, Index},
     marks::{Marks, Op},
     record::{HEAD_LEN, Mark, Window, kind},
     segment::{self, Active, Header, Segment},
@@ -131,7 +131,7 @@ fn unrecorded(files: &dyn Files, index: &Index, noted: &[LogId]) -> Result<Vec<O
     };
     let has_later_entries = index.marks.first <= upto.index && index.marks.end() > upto.index + 1;
     let conflicts = has_later_entries && {
-        let read = Stretch::of_entry(index, upto.index).map(|entry| entry.read_id(files));
+        let read = EntryRun::of_entry(index, upto.index).map(|entry| entry.read_id(files));
         let stored = read
             .transpose()
             .map_err(|error| failed(files, "", &error))?;

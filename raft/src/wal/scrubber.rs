@@ -13,11 +13,11 @@ use std::io;
 pub(crate) struct LogScrubber {
     /// The sequence number of the last segment that was read to its end.
     done: u64,
-    reading: Option<Reading>,
+    reading: Option<ScrubCursor>,
 }
 
 /// The position in the segment that is being read.
-struct Reading {
+struct ScrubCursor {
     /// The offset of the next record, and the running checksum at that offset.
     at: (u64, u32),
     /// The end offset and running checksum of the segment's final record, as stated in the next
@@ -38,7 +38,7 @@ impl LogScrubber {
         };
         let reading = match self.reading.take() {
             Some(reading) if segment.sequence == self.done + 1 => Ok(reading),
-            _ => Reading::begin(&segment, &next),
+            _ => ScrubCursor::begin(&segment, &next),
         };
         self.done = segment.sequence;
         let read = reading.and_then(|mut reading| {
@@ -59,7 +59,7 @@ fn damaged(detail: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, detail)
 }
 
-impl Reading {
+impl ScrubCursor {
     fn begin(segment: &Segment, next: &Segment) -> io::Result<Self> {
         let header = |segment: &Segment| {
             let mut window = Window::new(segment.file.clone())?;
@@ -198,7 +198,7 @@ mod tests {
             bytes: 1000,
             start: Marks::default(),
         };
-        let mut reading = Reading {
+        let mut reading = ScrubCursor {
             at: (100, 0),
             end: (350, crc),
         };

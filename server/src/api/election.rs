@@ -4,8 +4,8 @@
 use super::{
     generated::election_server::Election,
     in_process_client::{InProcessClient, strip_code},
+    lock_queue::{self, EnterResult, Queue, QueueEntry, created_at, operation},
     observe,
-    queue::{self, EnterResult, Queue, QueueEntry, created_at, operation},
 };
 use crate::{
     actor::Actor,
@@ -184,7 +184,7 @@ async fn resign(
 ) -> Result<pb::ResignResponse, Status> {
     let caller = InProcessClient::new(services, actor);
     let leader = request.leader.ok_or(ApiError::LeaderFieldMissing)?;
-    let left = queue::leave(&caller, leader.key, leader.rev).await;
+    let left = lock_queue::leave(&caller, leader.key, leader.rev).await;
     let header = left.map_err(strip_code)?;
     Ok(pb::ResignResponse { header })
 }

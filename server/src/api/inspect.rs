@@ -12,7 +12,7 @@ use crate::{
 use std::{sync::Arc, time::Duration};
 use sternpost_config::ConsoleMode;
 use sternpost_inspect::{
-    self as inspect, Census,
+    self as inspect, UsageScan,
     doctor::{self, Facts, Observation, Samples},
 };
 use sternpost_proto::sternpostpb as pb;
@@ -94,7 +94,7 @@ async fn counts(services: &Services, recount: bool) -> Result<pb::UsageResponse,
 /// Takes a census of this member's store. It needs no quorum, so it also works during an outage.
 async fn count(services: &Services) -> Result<pb::UsageResponse, ApiError> {
     let view = services.member.node.reads().view();
-    let mut census = Census::begin(&view);
+    let mut census = UsageScan::begin(&view);
     loop {
         let (reader, view) = (services.reader.clone(), view.clone());
         let steps = move || {

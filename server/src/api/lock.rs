@@ -3,7 +3,7 @@
 use super::{
     generated::lock_server::Lock,
     in_process_client::{InProcessClient, strip_code},
-    queue::{EnterResult, Queue, QueueEntry},
+    lock_queue::{EnterResult, Queue, QueueEntry},
 };
 use crate::{actor::Actor, error::ApiError, rpc, services::Services};
 use bytes::Bytes;

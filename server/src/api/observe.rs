@@ -2,7 +2,7 @@
 
 use super::{
     in_process_client::{Changes, InProcessClient},
-    queue::{Queue, is_delete},
+    lock_queue::{Queue, is_delete},
 };
 use crate::rpc::ReplyStream;
 use bytes::Bytes;

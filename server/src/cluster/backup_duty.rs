@@ -21,11 +21,11 @@ const FAILURE_TTL: Duration = Duration::from_secs(30 * 60);
 
 /// This member's backup assignment and, on the leader, the state for choosing the assignee.
 pub struct BackupDuty {
-    state: Mutex<State>,
+    state: Mutex<DutyState>,
 }
 
 #[derive(Default)]
-struct State {
+struct DutyState {
     /// Whether this member has a backup location and a backup thread.
     is_capable: bool,
     /// When this member's backups were last seen to keep failing.
@@ -61,9 +61,9 @@ impl BackupDuty {
     /// Starts without an assignment.
     pub fn new(is_configured: bool) -> Self {
         Self {
-            state: Mutex::new(State {
+            state: Mutex::new(DutyState {
                 is_capable: is_configured,
-                ..State::default()
+                ..DutyState::default()
             }),
         }
     }
@@ -154,7 +154,7 @@ impl BackupDuty {
     }
 }
 
-impl State {
+impl DutyState {
     fn is_failing(&self, now: Instant) -> bool {
         self.failed_at
             .is_some_and(|at| now.duration_since(at) < FAILURE_TTL)
@@ -213,7 +213,7 @@ mod tests {
 
     /// A leader with two followers and a simulated clock.
     struct Leader {
-        state: State,
+        state: DutyState,
         now: Instant,
         failing: Vec<u64>,
     }
@@ -221,7 +221,7 @@ mod tests {
     impl Leader {
         fn new() -> Self {
             Self {
-                state: State::default(),
+                state: DutyState::default(),
                 now: Instant::now(),
                 failing: Vec::new(),
             }

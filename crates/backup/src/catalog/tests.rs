@@ -22,8 +22,8 @@ fn file(timeline: u64, index: u64, day: i64) -> Backup {
     }
 }
 
-fn day(day: i64) -> Moment {
-    Moment::Time(chrono::DateTime::from_timestamp(day * DAY_SECS, 0).unwrap())
+fn day(day: i64) -> RestoreGoal {
+    RestoreGoal::Time(chrono::DateTime::from_timestamp(day * DAY_SECS, 0).unwrap())
 }
 
 impl Files {
@@ -59,7 +59,7 @@ impl Files {
     }
 
     /// The timeline and the index; the index is 0 for format 1.
-    async fn find(&self, moment: Moment) -> Result<(u64, u64), String> {
+    async fn find(&self, moment: RestoreGoal) -> Result<(u64, u64), String> {
         let dir = tempfile::tempdir().unwrap();
         let repository = Repository::open(&Location::parse(dir.path().to_str().unwrap())?)?;
         let target = Target::find(
@@ -95,16 +95,19 @@ async fn a_restore_replaces_its_relatives_unless_they_go_on() {
     files.full(&[3, 1], 11, 3, Reason::Schedule);
     // Timeline 4 has no backups.
     files.full(&[5, 4, 1], 20, 5, Reason::Schedule);
-    assert_eq!(files.find(Moment::Latest).await, Ok((5, 20)));
+    assert_eq!(files.find(RestoreGoal::Latest).await, Ok((5, 20)));
     assert_eq!(files.find(day(2)).await, Ok((1, 15)));
-    assert_eq!(files.find(Moment::Revision(10)).await, Ok((1, 10)));
-    assert!(files.find(Moment::Revision(15)).await.is_err(), "abandoned");
+    assert_eq!(files.find(RestoreGoal::Revision(10)).await, Ok((1, 10)));
+    assert!(
+        files.find(RestoreGoal::Revision(15)).await.is_err(),
+        "abandoned"
+    );
     assert!(files.find(day(4)).await.is_err());
     files.increment(15, 16, 6);
     files.full(&[5, 4, 1], 30, 7, Reason::Schedule);
     assert!(
         files
-            .find(Moment::Latest)
+            .find(RestoreGoal::Latest)
             .await
             .unwrap_err()
             .contains("--timeline")
@@ -116,7 +119,7 @@ async fn a_wiped_cluster_is_not_the_default() {
     let mut files = Files::default();
     files.full(&[1], 10, 1, Reason::Schedule);
     files.full(&[3], 1, 3, Reason::Schedule);
-    for moment in [Moment::Latest, day(4), Moment::Revision(1)] {
+    for moment in [RestoreGoal::Latest, day(4), RestoreGoal::Revision(1)] {
         assert!(files.find(moment).await.unwrap_err().contains("--timeline"));
     }
     assert_eq!(files.find(day(2)).await, Ok((1, 10)));
@@ -131,15 +134,15 @@ async fn a_gap_is_an_error_and_clocks_decide_no_order() {
     }
     assert!(
         files
-            .find(Moment::Latest)
+            .find(RestoreGoal::Latest)
             .await
             .unwrap_err()
             .contains("--at-point 1:30")
     );
     files.full(&[1], 45, 5, Reason::Repair);
-    assert_eq!(files.find(Moment::Latest).await, Ok((1, 50)));
+    assert_eq!(files.find(RestoreGoal::Latest).await, Ok((1, 50)));
     assert_eq!(files.find(day(3)).await, Ok((1, 30)));
-    for moment in [day(4), Moment::Revision(35), Moment::Revision(42)] {
+    for moment in [day(4), RestoreGoal::Revision(35), RestoreGoal::Revision(42)] {
         assert!(files.find(moment).await.unwrap_err().contains("gap"));
     }
 }
@@ -153,11 +156,11 @@ async fn either_format_may_be_the_newest_during_an_upgrade() {
     };
     files.1.complete.push(old(5, 1));
     files.full(&[1], 10, 3, Reason::Schedule);
-    assert_eq!(files.find(Moment::Latest).await, Ok((1, 10)));
+    assert_eq!(files.find(RestoreGoal::Latest).await, Ok((1, 10)));
     assert_eq!(files.find(day(2)).await, Ok((1, 0)));
     assert_eq!(files.expired(1, "", 9), [0]);
     files.1.complete.push(old(15, 4));
-    assert_eq!(files.find(Moment::Latest).await, Ok((1, 0)));
+    assert_eq!(files.find(RestoreGoal::Latest).await, Ok((1, 0)));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Applies increments of format 1 to a store that was built from a full backup.
 
-use crate::moment::Moment;
+use crate::goal::RestoreGoal;
 use prost::Message as _;
 use std::collections::BTreeSet;
 use sternpost_datadir::snapshot;
@@ -18,7 +18,7 @@ const SHORT_TTL_SECS: i64 = 60;
 /// Tracks how far a restore has advanced through the history after a full backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Position {
-    moment: Moment,
+    moment: RestoreGoal,
     revision: i64,
     /// The ID of the history (sequence of revisions) that the full backup belongs to, if it is
     /// known. Increments with a different history ID are ignored.
@@ -43,7 +43,7 @@ pub struct RevisionRange {
 impl Position {
     /// Starts at `revision`, the last revision of a full backup.
     #[must_use]
-    pub fn new(moment: Moment, revision: i64, history: Option<u64>) -> Self {
+    pub fn new(moment: RestoreGoal, revision: i64, history: Option<u64>) -> Self {
         Self {
             moment,
             revision,
@@ -88,7 +88,7 @@ impl Position {
     pub fn end(&self) -> Result<i64, String> {
         match self.moment {
             _ if self.is_ambiguous => Err("several histories may continue this backup, which names none: append the name of a backup to the URL".to_owned()),
-            Moment::Revision(revision) if revision > self.revision => Err(format!(
+            RestoreGoal::Revision(revision) if revision > self.revision => Err(format!(
                 "revision {revision} is not archived: the archive that continues this backup ends at revision {}",
                 self.revision
             )),

@@ -1,9 +1,9 @@
 //! Selects the files of format 1 that a restore needs.
 
-use crate::{Backup, Listing, Moment};
+use crate::{Backup, Listing, RestoreGoal};
 use sternpost_proto::internal::Increment;
 
-impl Moment {
+impl RestoreGoal {
     /// Whether a backup was taken at or before this point in time.
     fn includes(self, backup: &Backup) -> bool {
         match self {
@@ -44,7 +44,7 @@ pub struct RestoreSet {
 
 impl RestoreSet {
     /// Selects the needed files from those of one cluster.
-    pub(crate) fn select(found: &Listing, moment: Moment) -> Option<Self> {
+    pub(crate) fn select(found: &Listing, moment: RestoreGoal) -> Option<Self> {
         let full = found
             .complete
             .iter()
@@ -54,7 +54,7 @@ impl RestoreSet {
             let follows = name.revision > full.revision
                 || name.first > full.revision && name.unix_millis >= full.unix_millis;
             follows
-                && !matches!(moment, Moment::Revision(last) if name.first.min(name.revision) > last)
+                && !matches!(moment, RestoreGoal::Revision(last) if name.first.min(name.revision) > last)
         };
         let mut increments: Vec<Backup> =
             found.increments.iter().filter(is_needed).cloned().collect();
@@ -84,8 +84,8 @@ mod tests {
         }
     }
 
-    fn time(unix_millis: i64) -> Moment {
-        Moment::Time(DateTime::from_timestamp_millis(unix_millis).unwrap())
+    fn time(unix_millis: i64) -> RestoreGoal {
+        RestoreGoal::Time(DateTime::from_timestamp_millis(unix_millis).unwrap())
     }
 
     #[test]
@@ -104,11 +104,14 @@ mod tests {
             let increments = needed.increments.iter().map(|it| it.name.revision);
             Some((needed.full.name.revision, increments.collect::<Vec<_>>()))
         };
-        assert_eq!(revisions(Moment::Latest), Some((30, vec![40])));
-        assert_eq!(revisions(Moment::Revision(29)), Some((10, vec![20, 40])));
-        assert_eq!(revisions(Moment::Revision(20)), Some((10, vec![20])));
+        assert_eq!(revisions(RestoreGoal::Latest), Some((30, vec![40])));
+        assert_eq!(
+            revisions(RestoreGoal::Revision(29)),
+            Some((10, vec![20, 40]))
+        );
+        assert_eq!(revisions(RestoreGoal::Revision(20)), Some((10, vec![20])));
         assert_eq!(revisions(time(299_999)), Some((10, vec![20, 40])));
-        assert_eq!(revisions(Moment::Revision(9)), None);
+        assert_eq!(revisions(RestoreGoal::Revision(9)), None);
     }
 
     #[test]
@@ -126,10 +129,10 @@ mod tests {
             ..Default::default()
         };
         for (moment, last) in [
-            (Moment::Latest, Some(9)),
-            (Moment::Revision(4), None),
-            (Moment::Revision(8), Some(8)),
-            (Moment::Revision(12), Some(9)),
+            (RestoreGoal::Latest, Some(9)),
+            (RestoreGoal::Revision(4), None),
+            (RestoreGoal::Revision(8), Some(8)),
+            (RestoreGoal::Revision(12), Some(9)),
             (time(999), None),
             (time(1999), Some(7)),
             (time(5000), Some(9)),

@@ -13,7 +13,7 @@ mod reader;
 
 pub use cursor::{Cursor, Row, Value};
 pub use node::Bucket;
-pub use pages::Source;
+pub use pages::ReadAt;
 pub use reader::Reader;
 
 #[cfg(test)]

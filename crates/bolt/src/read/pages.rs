@@ -11,18 +11,18 @@ const PAGE_BYTES_MIN: u32 = 1 << 10;
 const PAGE_BYTES_MAX: u32 = 1 << 25;
 
 /// Random access to the bytes of a file.
-pub trait Source {
+pub trait ReadAt {
     /// Fills `into` with the bytes starting at `offset`. Fails if the source is too short.
     fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<()>;
 }
 
-impl Source for File {
+impl ReadAt for File {
     fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<()> {
         self.read_exact_at(into, offset)
     }
 }
 
-impl Source for Vec<u8> {
+impl ReadAt for Vec<u8> {
     fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<()> {
         let part = usize::try_from(offset)
             .ok()
@@ -34,7 +34,7 @@ impl Source for Vec<u8> {
 
 /// The pages of a file.
 pub(super) struct Pages {
-    pub source: Box<dyn Source + Send + Sync>,
+    pub source: Box<dyn ReadAt + Send + Sync>,
     pub page_bytes: usize,
     pub count: u64,
 }
@@ -43,7 +43,7 @@ impl Pages {
     /// Reads the meta pages of `source`, which is `bytes` long. Returns the
     /// pages and the root page of the root bucket.
     pub(super) fn find(
-        source: impl Source + Send + Sync + 'static,
+        source: impl ReadAt + Send + Sync + 'static,
         bytes: u64,
     ) -> Result<(Self, u64), Error> {
         let meta = newest_meta(&source, bytes)?;
@@ -66,7 +66,7 @@ impl Pages {
 /// Returns the current meta page: the valid one with the higher transaction ID.
 /// The offset of the second meta page depends on the page size, so all page
 /// sizes are tried if the first meta page is damaged.
-fn newest_meta(source: &dyn Source, bytes: u64) -> Result<Meta, Error> {
+fn newest_meta(source: &dyn ReadAt, bytes: u64) -> Result<Meta, Error> {
     let foreign = || Error::NotBbolt("not a bbolt file, or both meta pages are damaged".into());
     let meta_at = |offset: u64| -> Result<Option<Meta>, Error> {
         let mut head = [0; META_BYTES];

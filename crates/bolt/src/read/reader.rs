@@ -3,7 +3,7 @@
 use super::{
     cursor::{Cursor, Value},
     node::Bucket,
-    pages::{Pages, Source},
+    pages::{Pages, ReadAt},
 };
 use crate::error::Error;
 
@@ -15,7 +15,7 @@ pub struct Reader {
 
 impl Reader {
     /// Opens `source`, which is `bytes` long.
-    pub fn open(source: impl Source + Send + Sync + 'static, bytes: u64) -> Result<Self, Error> {
+    pub fn open(source: impl ReadAt + Send + Sync + 'static, bytes: u64) -> Result<Self, Error> {
         let (pages, root) = Pages::find(source, bytes)?;
         let top = Bucket::on(root);
         Ok(Self { pages, top })

@@ -1,10 +1,10 @@
 //! The flags that several commands share.
 
-use super::Source;
+use super::Backups;
 use chrono::{DateTime, Utc};
 use clap::Args;
 use std::path::PathBuf;
-use sternpost_backup::{Identities, Keys, Location, Moment, RestorePoint};
+use sternpost_backup::{Identities, Keys, Location, RestoreGoal, RestorePoint};
 
 /// The flag that selects a timeline.
 #[derive(Args, Debug, Default)]
@@ -19,10 +19,10 @@ pub struct TimelineFlag {
 pub struct MomentFlags {
     /// Revision to restore, or "latest" for the newest archived one [default: latest]
     #[arg(long, value_name = "REVISION", conflicts_with = "at_time", value_parser = revision)]
-    at_revision: Option<Moment>,
+    at_revision: Option<RestoreGoal>,
     /// Point in time to restore, such as 2026-12-24T10:15:00Z, or "latest"
     #[arg(long, value_name = "TIME", value_parser = time)]
-    at_time: Option<Moment>,
+    at_time: Option<RestoreGoal>,
     /// Exact state to restore, as printed by an earlier restore or by `backup list`
     #[arg(long, value_name = "POINT", conflicts_with_all = ["at_revision", "at_time", "timeline"])]
     at_point: Option<RestorePoint>,
@@ -32,10 +32,10 @@ pub struct MomentFlags {
 
 impl MomentFlags {
     /// The selected point in time; `None` if no flag is set.
-    pub fn moment(&self) -> Option<Moment> {
+    pub fn moment(&self) -> Option<RestoreGoal> {
         self.at_revision
             .or(self.at_time)
-            .or(self.at_point.map(Moment::Point))
+            .or(self.at_point.map(RestoreGoal::Point))
     }
 
     /// Whether any of the flags is set.
@@ -44,8 +44,8 @@ impl MomentFlags {
     }
 
     /// Opens the backups at a URL.
-    pub fn open(&self, url: &str, identity: &IdentityFlag) -> Result<Source, String> {
-        Source::open(
+    pub fn open(&self, url: &str, identity: &IdentityFlag) -> Result<Backups, String> {
+        Backups::open(
             &Location::parse(url)?,
             self.timeline.timeline,
             identity.keys()?,
@@ -53,18 +53,18 @@ impl MomentFlags {
     }
 }
 
-fn revision(text: &str) -> Result<Moment, &'static str> {
+fn revision(text: &str) -> Result<RestoreGoal, &'static str> {
     match text.parse() {
-        Ok(revision @ 1..) => Ok(Moment::Revision(revision)),
-        _ if text == "latest" => Ok(Moment::Latest),
+        Ok(revision @ 1..) => Ok(RestoreGoal::Revision(revision)),
+        _ if text == "latest" => Ok(RestoreGoal::Latest),
         _ => Err("expected a revision of 1 or higher, or latest"),
     }
 }
 
-fn time(text: &str) -> Result<Moment, &'static str> {
+fn time(text: &str) -> Result<RestoreGoal, &'static str> {
     match DateTime::parse_from_rfc3339(text.trim()) {
-        Ok(time) => Ok(Moment::Time(time.with_timezone(&Utc))),
-        Err(_) if text == "latest" => Ok(Moment::Latest),
+        Ok(time) => Ok(RestoreGoal::Time(time.with_timezone(&Utc))),
+        Err(_) if text == "latest" => Ok(RestoreGoal::Latest),
         Err(_) => Err("expected a time with its zone, such as 2026-12-24T10:15:00Z"),
     }
 }
@@ -98,7 +98,7 @@ mod tests {
         assert_eq!(utc.to_string(), "2026-12-24T10:15:00Z");
         assert_eq!(
             [time("latest"), revision("latest")],
-            [Ok(Moment::Latest); 2]
+            [Ok(RestoreGoal::Latest); 2]
         );
         assert!(time("2026-12-24 10:15").unwrap_err().contains("zone"));
     }

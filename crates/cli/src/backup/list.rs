@@ -1,6 +1,6 @@
 //! `backup list`: the full backups, and the states that each timeline restores.
 
-use super::{Source, TimelineFlag, fields, location, text_field};
+use super::{Backups, TimelineFlag, fields, location, text_field};
 use crate::{
     failure::Failure,
     print::{self, Field},
@@ -30,7 +30,7 @@ pub struct List {
 impl List {
     /// Runs the command.
     pub fn run(&self, form: &str) -> Result<String, Failure> {
-        let source = Source::open(
+        let source = Backups::open(
             &location(&self.url)?,
             self.timeline.timeline,
             Keys::default(),

@@ -23,7 +23,7 @@ use extract::Extract;
 use flags::TimelineFlag;
 use list::List;
 use prune::Prune;
-use source::Source;
+use source::Backups;
 use sternpost_backup::{
     Backup as Saved, Catalog, Description, Keys, Location, Name, Recipients, Repository, Scope,
     lineage,

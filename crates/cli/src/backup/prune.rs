@@ -1,6 +1,6 @@
 //! `backup prune`: deletes old backups, or a whole timeline.
 
-use super::{Source, TimelineFlag, location};
+use super::{Backups, TimelineFlag, location};
 use crate::failure::Failure;
 use chrono::Utc;
 use clap::Args;
@@ -43,7 +43,7 @@ fn period(text: &str) -> Result<Duration, &'static str> {
 impl Prune {
     /// Runs the command.
     pub fn run(&self) -> Result<String, Failure> {
-        let source = Source::open(
+        let source = Backups::open(
             &location(&self.url)?,
             self.timeline.timeline,
             Keys::default(),
@@ -53,7 +53,7 @@ impl Prune {
             .map_err(Failure::Work)
     }
 
-    async fn prune(&self, source: &Source) -> Result<String, String> {
+    async fn prune(&self, source: &Backups) -> Result<String, String> {
         if source.scope.backup.is_some() {
             return Err("a single backup can't be pruned: remove its name from the URL".to_owned());
         }
@@ -89,7 +89,7 @@ impl Prune {
 }
 
 /// Fails if the newest backup is damaged, because an older one may then be the only intact one.
-async fn check_newest(source: &Source, timeline: &Timeline) -> Result<(), String> {
+async fn check_newest(source: &Backups, timeline: &Timeline) -> Result<(), String> {
     if let Some(Full {
         backup,
         description,

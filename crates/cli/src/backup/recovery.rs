@@ -1,12 +1,12 @@
 //! Reads a full backup and the increments that lead from it to the target state.
 
-use super::{Source, scratch, taken_at};
+use super::{Backups, scratch, taken_at};
 use crate::progress::progress;
 use futures_util::StreamExt as _;
 use std::pin::pin;
 use sternpost_backup::{
-    Backup, Description, Entries, Goal, Moment, NO_IDENTITY, Replay, Target, Timeline, format_time,
-    legacy, lineage,
+    Backup, Description, Entries, Goal, NO_IDENTITY, Replay, RestoreGoal, Target, Timeline,
+    format_time, legacy, lineage,
 };
 use sternpost_datadir::snapshot::{self, Compactions, File};
 use sternpost_proto::internal::{Increment, timeline::Cause};
@@ -19,10 +19,10 @@ type Visit<'v, A, B> = dyn FnMut(&A, &B) -> Result<(), String> + 'v;
 
 /// A downloaded full backup, and the way from it to the target.
 pub struct Recovery<'a> {
-    source: &'a Source,
+    source: &'a Backups,
     timeline: Timeline,
     goal: Goal,
-    moment: Moment,
+    moment: RestoreGoal,
     file: File,
     /// The full backup.
     pub full: Backup,
@@ -35,17 +35,22 @@ pub struct Recovery<'a> {
 
 impl<'a> Recovery<'a> {
     /// Finds the state at a moment, and downloads the full backup for it.
-    pub fn open(source: &'a Source, moment: Option<Moment>) -> Result<Self, String> {
+    pub fn open(source: &'a Backups, moment: Option<RestoreGoal>) -> Result<Self, String> {
         let Target { timeline, goal, .. } = source.target(&source.scope, moment)?;
-        Self::of(source, timeline, goal, moment.unwrap_or(Moment::Latest))
+        Self::of(
+            source,
+            timeline,
+            goal,
+            moment.unwrap_or(RestoreGoal::Latest),
+        )
     }
 
     /// Downloads the newest intact full backup from which the goal can be reached.
     pub fn of(
-        source: &'a Source,
+        source: &'a Backups,
         mut timeline: Timeline,
         goal: Goal,
-        moment: Moment,
+        moment: RestoreGoal,
     ) -> Result<Self, String> {
         loop {
             let full = match &goal {
@@ -155,7 +160,7 @@ impl<'a> Recovery<'a> {
         index: u64,
         visit: &mut dyn FnMut(&Entries) -> Result<(), String>,
     ) -> Result<(), String> {
-        let Source {
+        let Backups {
             runtime,
             repository,
             ..
@@ -205,7 +210,7 @@ impl<'a> Recovery<'a> {
             }
         }
         match self.moment {
-            Moment::Revision(revision) if revision != self.reached.revision => Err(format!(
+            RestoreGoal::Revision(revision) if revision != self.reached.revision => Err(format!(
                 "revision {revision} is not archived\n{}",
                 self.timeline
             )),
@@ -218,7 +223,7 @@ impl<'a> Recovery<'a> {
         files: Vec<Backup>,
         visit: &mut Visit<'_, Increment, legacy::RevisionRange>,
     ) -> Result<(), String> {
-        let Source {
+        let Backups {
             runtime,
             repository,
             ..
@@ -255,9 +260,9 @@ impl<'a> Recovery<'a> {
 }
 
 /// Downloads a snapshot to a file that is deleted when it is closed, and checks its SHA-256.
-fn download(source: &Source, full: &Backup) -> Result<(File, Description), String> {
+fn download(source: &Backups, full: &Backup) -> Result<(File, Description), String> {
     eprintln!("reading the backup {full}, taken at {}", taken_at(full));
-    let Source {
+    let Backups {
         runtime,
         repository,
         ..

@@ -1,18 +1,18 @@
 //! An open location with its timelines.
 
 use super::runtime;
-use sternpost_backup::{Catalog, Keys, Location, Moment, Repository, Scope, Target, Timeline};
+use sternpost_backup::{Catalog, Keys, Location, Repository, RestoreGoal, Scope, Target, Timeline};
 use tokio::runtime::Runtime;
 
 /// The backups that a URL refers to.
-pub struct Source {
+pub struct Backups {
     pub repository: Repository,
     pub catalog: Catalog,
     pub scope: Scope,
     pub runtime: Runtime,
 }
 
-impl Source {
+impl Backups {
     /// Lists a location. The URL may end in a cluster ID, or in the name of a backup.
     pub fn open(url: &Location, timeline: Option<u64>, keys: Keys) -> Result<Self, String> {
         let runtime = runtime()?;
@@ -39,7 +39,7 @@ impl Source {
     }
 
     /// Finds the state to restore, and prints the warnings about it.
-    pub fn target(&self, scope: &Scope, moment: Option<Moment>) -> Result<Target, String> {
+    pub fn target(&self, scope: &Scope, moment: Option<RestoreGoal>) -> Result<Target, String> {
         let target =
             self.runtime
                 .block_on(Target::find(&self.repository, &self.catalog, scope, moment))?;

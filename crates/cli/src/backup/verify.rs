@@ -1,9 +1,9 @@
 //! `backup verify`: restores backups into a temporary store.
 
-use super::{IdentityFlag, Recovery, Source, TimelineFlag, location, recovery::hash_kv, scratch};
+use super::{Backups, IdentityFlag, Recovery, TimelineFlag, location, recovery::hash_kv, scratch};
 use crate::{failure::Failure, print::length};
 use clap::Args;
-use sternpost_backup::{Description, Goal, Moment, Scope, Target, Timeline};
+use sternpost_backup::{Description, Goal, RestoreGoal, Scope, Target, Timeline};
 use sternpost_storage::{Importer, StorageOptions};
 
 /// Check that the backups and the archive can be restored
@@ -34,13 +34,13 @@ impl Verify {
         let source = self
             .identity
             .keys()
-            .and_then(|keys| Source::open(&url, self.timeline.timeline, keys));
+            .and_then(|keys| Backups::open(&url, self.timeline.timeline, keys));
         source
             .and_then(|source| self.verify(source))
             .map_err(Failure::Work)
     }
 
-    fn verify(&self, mut source: Source) -> Result<String, String> {
+    fn verify(&self, mut source: Backups) -> Result<String, String> {
         if let Some(text) = &self.backup {
             let named = text
                 .split_once('/')
@@ -62,7 +62,7 @@ impl Verify {
     }
 }
 
-fn verify_timeline(source: &Source, timeline: &Timeline) -> Result<String, String> {
+fn verify_timeline(source: &Backups, timeline: &Timeline) -> Result<String, String> {
     let scope = Scope {
         timeline: Some(timeline.id),
         ..source.scope.clone()
@@ -82,7 +82,7 @@ fn verify_timeline(source: &Source, timeline: &Timeline) -> Result<String, Strin
             source,
             alone,
             Goal::Index(index),
-            Moment::Point(timeline.point(index)),
+            RestoreGoal::Point(timeline.point(index)),
         );
         let recovery = recovery
             .map_err(|_| format!("{} can't be restored: see the message above", full.backup))?;
@@ -93,7 +93,7 @@ fn verify_timeline(source: &Source, timeline: &Timeline) -> Result<String, Strin
     }
     if matches!(latest, Goal::Legacy(_)) {
         report += &replay(
-            Recovery::of(source, timeline.clone(), latest, Moment::Latest)?,
+            Recovery::of(source, timeline.clone(), latest, RestoreGoal::Latest)?,
             None,
         )?;
     }

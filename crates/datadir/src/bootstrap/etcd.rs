@@ -11,7 +11,7 @@ use super::{
     pending_takeover::PendingTakeover,
 };
 use crate::takeover::{
-    self, Divergence, ReplacedLog, Source, TakeoverNote, Target, WrittenEntries, lockout,
+    self, Divergence, EtcdMember, ReplacedLog, TakeoverNote, Target, WrittenEntries, lockout,
 };
 use std::{
     fs::{File, TryLockError},
@@ -41,7 +41,7 @@ pub(super) fn take_over(
         .newest()
         .map_err(|error| path_error(member, &error))?;
     let is_done = has_store(&state);
-    let source = Source {
+    let source = EtcdMember {
         snap: member.join("snap"),
         wal: wal.to_owned(),
     };
@@ -113,7 +113,7 @@ pub fn unlock_etcd(data_dir: &Path, wal_dir: Option<&Path>) -> Result<bool, Stri
 
 /// Fails if there is an etcd log but no database. Such data is incomplete, and must not be mistaken
 /// for an empty directory.
-fn check_no_log(source: &Source, database: &Path) -> Result<(), String> {
+fn check_no_log(source: &EtcdMember, database: &Path) -> Result<(), String> {
     let log = takeover::log_files(&source.wal).map_err(|error| path_error(&source.wal, &error))?;
     match log.first() {
         Some(file) => Err(format!(
@@ -128,7 +128,7 @@ fn check_no_log(source: &Source, database: &Path) -> Result<(), String> {
 /// Refuses a first takeover if etcd's log is missing or locked, or if there is a Sternpost log
 /// without its store. Such a log is allowed if `has_begun` is set, which means that an earlier
 /// takeover was interrupted and may have left the log behind.
-fn check_first(source: &Source, state: &Path, has_begun: bool) -> Result<(), String> {
+fn check_first(source: &EtcdMember, state: &Path, has_begun: bool) -> Result<(), String> {
     let wal = &source.wal;
     let log = takeover::log_files(wal).map_err(|error| path_error(wal, &error))?;
     if log.is_empty() {
@@ -163,7 +163,7 @@ fn check_first(source: &Source, state: &Path, has_begun: bool) -> Result<(), Str
 /// etcd and Sternpost have accepted client writes, because another takeover would lose Sternpost's
 /// writes.
 fn check_retakeover(
-    source: &Source,
+    source: &EtcdMember,
     state: &Path,
     pending: &PendingTakeover<'_>,
 ) -> Result<Option<ReplacedLog>, String> {
@@ -215,7 +215,7 @@ fn check_retakeover(
     Ok(None)
 }
 
-fn conflict_error(source: &Source, state: &Path, found: &str) -> String {
+fn conflict_error(source: &EtcdMember, state: &Path, found: &str) -> String {
     let member = state.parent().unwrap_or(state).display();
     let (snap, wal) = (source.snap.display(), source.wal.display());
     format!(
@@ -228,7 +228,7 @@ fn conflict_error(source: &Source, state: &Path, found: &str) -> String {
 /// Builds the new store and log next to the ones in use.
 fn build(
     config: &Config,
-    source: &Source,
+    source: &EtcdMember,
     pending: &PendingTakeover<'_>,
     replaced: ReplacedLog,
 ) -> Result<(), String> {

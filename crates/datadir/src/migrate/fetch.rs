@@ -1,6 +1,6 @@
 //! Downloads a snapshot of the source.
 
-use super::{errors::MigrateError, source::Source};
+use super::{errors::MigrateError, source::SourceCluster};
 use crate::snapshot::File;
 use std::{fs, io::Write as _, path::Path};
 use tokio::runtime::Runtime;
@@ -12,7 +12,7 @@ const ATTEMPTS: usize = 5;
 /// its disk space is free as soon as it is closed. `on_progress` is called with the number of bytes
 /// received so far.
 pub fn snapshot(
-    source: &Source,
+    source: &SourceCluster,
     runtime: &Runtime,
     scratch: &Path,
     on_progress: &mut dyn FnMut(u64),
@@ -25,7 +25,7 @@ pub fn snapshot(
 
 /// Downloads a snapshot to `path` and verifies its SHA-256.
 pub fn save_verified(
-    source: &Source,
+    source: &SourceCluster,
     runtime: &Runtime,
     path: &Path,
     on_progress: &mut dyn FnMut(u64),
@@ -45,7 +45,7 @@ pub fn save_verified(
 }
 
 async fn save(
-    source: &Source,
+    source: &SourceCluster,
     path: &Path,
     on_progress: &mut dyn FnMut(u64),
 ) -> Result<(), MigrateError> {

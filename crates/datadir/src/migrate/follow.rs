@@ -1,7 +1,7 @@
 //! Copies the source cluster's changes from a watch into the journal (a file-backed queue of
 //! changes waiting to be applied). The watch is resumed after lost connections and leader changes.
 
-use super::{errors::MigrateError, journal::Journal, source::Source};
+use super::{errors::MigrateError, journal::Journal, source::SourceCluster};
 use std::{convert::Infallible, sync::Arc, time::Duration};
 use sternpost_proto::{etcdserverpb::WatchResponse, mvccpb::Event};
 use tokio::time::sleep;
@@ -11,7 +11,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Writes all changes to the journal, starting at revision `next`. Stops when a change is missed or
 /// a permanent error occurs.
-pub async fn follow(source: Arc<Source>, next: i64, journal: Arc<Journal>) {
+pub async fn follow(source: Arc<SourceCluster>, next: i64, journal: Arc<Journal>) {
     let mut position = WatchPosition {
         next,
         part: Vec::new(),
@@ -37,7 +37,7 @@ struct WatchPosition {
 impl WatchPosition {
     async fn listen(
         &mut self,
-        source: &Source,
+        source: &SourceCluster,
         journal: &Journal,
     ) -> Result<Infallible, MigrateError> {
         self.part.clear();

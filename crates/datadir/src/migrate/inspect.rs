@@ -3,7 +3,7 @@
 
 use super::{
     SourceOptions,
-    source::{SLOW_RPC_TIMEOUT, Source},
+    source::{SLOW_RPC_TIMEOUT, SourceCluster},
 };
 use std::time::Duration;
 use sternpost_proto::sternpostpb::{self as pb, inspect_client::InspectClient};
@@ -15,13 +15,13 @@ use tonic::{Code, Status};
 const RETRY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A client for `sternpost usage` and `sternpost doctor`.
-pub struct Inspector(Source);
+pub struct Inspector(SourceCluster);
 
 impl Inspector {
     /// Uses the first of `urls` that responds, with the credentials in `options`.
     pub fn new(options: &SourceOptions, urls: Vec<String>) -> Result<Self, String> {
         let tls = TlsDialer::of_client(options.tls.clone())?;
-        let mut source = Source::new(tls, urls, options.login.clone());
+        let mut source = SourceCluster::new(tls, urls, options.login.clone());
         source.retry_timeout = RETRY_TIMEOUT;
         Ok(Self(source))
     }

@@ -45,7 +45,7 @@ pub use stop_signal::StopSignal;
 use crate::{bootstrap, snapshot::File};
 use errors::MigrateError;
 use session::Session;
-use source::Source;
+use source::SourceCluster;
 use std::{path::Path, sync::Arc};
 use sternpost_tls::TlsDialer;
 use tokio::runtime::{Builder, Runtime};
@@ -97,10 +97,10 @@ fn runtime() -> Result<Runtime, String> {
     runtime.map_err(|error| format!("can't start threads: {error}"))
 }
 
-fn connect(options: &SourceOptions, runtime: &Runtime) -> Result<Source, String> {
+fn connect(options: &SourceOptions, runtime: &Runtime) -> Result<SourceCluster, String> {
     let tls = TlsDialer::of_client(options.tls.clone())?;
     let _guard = runtime.enter();
-    Ok(Source::new(
+    Ok(SourceCluster::new(
         tls,
         options.urls.clone(),
         options.login.clone(),

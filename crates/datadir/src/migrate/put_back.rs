@@ -1,6 +1,6 @@
 //! Restores keys from a backup into a running cluster.
 
-use super::{SourceOptions, connect, errors::MigrateError, runtime, source::Source};
+use super::{SourceOptions, connect, errors::MigrateError, runtime, source::SourceCluster};
 use sternpost_proto::{
     etcdserverpb::{Compare, PutRequest, RequestOp, TxnRequest, compare, request_op::Request},
     mvccpb::KeyValue,
@@ -56,7 +56,7 @@ pub fn put_back(
 /// Puts a key, unless the key already has this value, or another client changes it between our read
 /// and our write.
 async fn put(
-    cluster: &Source,
+    cluster: &SourceCluster,
     kv: &KeyValue,
     dry_run: bool,
 ) -> Result<Option<PutBack>, MigrateError> {

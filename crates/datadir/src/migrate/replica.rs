@@ -1,7 +1,7 @@
 //! A migration's copy of the source cluster, while it is being built. Each revision of the source
 //! gets the same number in the copy.
 
-use super::{errors::MigrateError, fetch, source::Source};
+use super::{errors::MigrateError, fetch, source::SourceCluster};
 use crate::snapshot::{self, Compactions, File};
 use prost::Message as _;
 use std::{
@@ -17,7 +17,7 @@ pub struct Replica<'a> {
     /// The store.
     pub store: &'a mut Importer,
     /// The source cluster.
-    pub source: &'a Source,
+    pub source: &'a SourceCluster,
     /// The runtime for requests to the source.
     pub runtime: &'a Runtime,
     /// The size in bytes of the snapshot from which the copy started.
@@ -31,7 +31,7 @@ pub struct Replica<'a> {
     compactions: Compactions,
     /// The granted TTL of each lease, in seconds.
     leases: BTreeMap<i64, i64>,
-    /// The result of [`Source::users`], fetched just before users and roles were last copied. If a
+    /// The result of [`SourceCluster::users`], fetched just before users and roles were last copied. If a
     /// later call returns something else, users or roles have changed and must be copied again.
     users: String,
 }
@@ -40,7 +40,7 @@ impl<'a> Replica<'a> {
     /// Starts with the content of a snapshot. `users` must have been fetched before the snapshot
     /// was taken.
     pub fn begin(
-        (source, runtime): (&'a Source, &'a Runtime),
+        (source, runtime): (&'a SourceCluster, &'a Runtime),
         store: &'a mut Importer,
         (file, users): (&File, String),
         on_progress: &mut dyn FnMut(usize),

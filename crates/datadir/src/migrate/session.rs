@@ -8,7 +8,7 @@ use super::{
     journal::Journal,
     options::MigrateOptions,
     replica::Replica,
-    source::Source,
+    source::SourceCluster,
     stop_signal::StopSignal,
     write_block::WriteBlock,
 };
@@ -82,7 +82,7 @@ pub struct Report {
 
 /// The state of a migration. It is kept if the copy has to start again from a new snapshot.
 pub struct Session<'a> {
-    source: Arc<Source>,
+    source: Arc<SourceCluster>,
     runtime: &'a Runtime,
     options: &'a MigrateOptions,
     stop: &'a StopSignal,
@@ -101,7 +101,7 @@ pub struct Session<'a> {
 impl<'a> Session<'a> {
     /// A migration that has not sent any request yet.
     pub fn new(
-        source: Arc<Source>,
+        source: Arc<SourceCluster>,
         runtime: &'a Runtime,
         options: &'a MigrateOptions,
         stop: &'a StopSignal,

@@ -58,7 +58,7 @@ pub struct Login {
 }
 
 /// A client of the source cluster.
-pub struct Source {
+pub struct SourceCluster {
     /// How long a failing request is repeated.
     pub retry_timeout: Duration,
     transport: GrpcTransport,
@@ -76,7 +76,7 @@ struct ActiveEndpoint {
     index: usize,
 }
 
-impl Source {
+impl SourceCluster {
     /// A client for these URLs. It must be created in the runtime that will use it.
     pub fn new(tls: TlsDialer, urls: Vec<String>, login: Option<Login>) -> Self {
         let transport = GrpcTransport::new(Arc::new(tls), KEEPALIVE_TIMEOUT);
@@ -494,7 +494,7 @@ mod tests {
         }
     }
 
-    /// The result of `Source::users` for an etcd 3.4 with authentication turned on or off.
+    /// The result of `SourceCluster::users` for an etcd 3.4 with authentication turned on or off.
     async fn users(has_authentication: bool) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
@@ -503,7 +503,10 @@ mod tests {
             server.serve_with_incoming(TcpListenerStream::new(listener)),
         ));
         let tls = TlsDialer::of_client(ClientFiles::default()).unwrap();
-        Source::new(tls, vec![url], None).users().await.unwrap()
+        SourceCluster::new(tls, vec![url], None)
+            .users()
+            .await
+            .unwrap()
     }
 
     #[tokio::test]

@@ -8,7 +8,7 @@ use super::{
     database::Database,
     log::EtcdLog,
     note::TakeoverNote,
-    source::{EntryId, Source, are_newer, files, stamps},
+    source::{EntryId, EtcdMember, are_newer, files, stamps},
     trace::Trace,
 };
 use std::path::Path;
@@ -73,7 +73,7 @@ impl Divergence {
 /// log, and the store is in `state`. `known` is the saved takeover note. It may be missing, because
 /// older versions of Sternpost didn't write one.
 pub fn find_divergence(
-    source: &Source,
+    source: &EtcdMember,
     state: &Path,
     known: Option<TakeoverNote>,
 ) -> Result<Divergence, String> {
@@ -122,7 +122,7 @@ struct Logs {
 }
 
 impl Logs {
-    fn read(source: &Source, last: Option<EntryId>) -> Result<Self, String> {
+    fn read(source: &EtcdMember, last: Option<EntryId>) -> Result<Self, String> {
         let mut reader = LogReader::open(&source.wal).map_err(|error| error.to_string())?;
         let ours = Traces::of_ours(&mut reader)?;
         let begins = last.map_or(ours.first, |last| last.index.min(ours.first));
@@ -157,7 +157,7 @@ impl Logs {
 }
 
 /// Fails if the database is ahead of the raft log in this directory.
-fn check_database(source: &Source, last: EntryId) -> Result<(), String> {
+fn check_database(source: &EtcdMember, last: EntryId) -> Result<(), String> {
     let path = source.snap.join("db");
     if Database::open(&path)?.index <= last.index {
         return Ok(());

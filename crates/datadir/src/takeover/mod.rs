@@ -54,7 +54,7 @@ use sternpost_storage::{Importer, LogMark, StorageOptions, TakeoverTerms};
 
 pub use divergence::{Divergence, ReplacedLog, WrittenEntries, find_divergence};
 pub use note::TakeoverNote;
-pub use source::{EntryId, FileStamp, Source, files as log_files, stamps};
+pub use source::{EntryId, EtcdMember, FileStamp, files as log_files, stamps};
 
 /// Part of the error for the data of a removed member.
 pub(crate) const WAS_REMOVED: &str = "was removed from its cluster";
@@ -78,7 +78,11 @@ pub struct Target<'a> {
 /// Builds the store and the raft log of the member whose data is in `source`, and returns the last
 /// entry of etcd's log. On failure, it returns a one-sentence message, and the partly built files
 /// must not be used.
-pub fn take_over(config: &Config, source: &Source, target: &Target<'_>) -> Result<EntryId, String> {
+pub fn take_over(
+    config: &Config,
+    source: &EtcdMember,
+    target: &Target<'_>,
+) -> Result<EntryId, String> {
     let found = EtcdData::read(config, source)?;
     found.check()?;
     tracing::info!(
@@ -116,7 +120,7 @@ struct EtcdData {
 }
 
 impl EtcdData {
-    fn read(config: &Config, source: &Source) -> Result<Self, String> {
+    fn read(config: &Config, source: &EtcdMember) -> Result<Self, String> {
         let mut database = Database::open(&source.snap.join("db"))?;
         let (mut log, mut v2) = Self::read_log(config, source, &database)?;
         if let Some(received) = log.received
@@ -158,7 +162,7 @@ impl EtcdData {
 
     fn read_log(
         config: &Config,
-        source: &Source,
+        source: &EtcdMember,
         database: &Database,
     ) -> Result<(EtcdLog, Option<database::V2Store>), String> {
         let v2 = match database.has_membership {

@@ -14,7 +14,7 @@ const SUFFIX: &str = ".wal";
 pub(super) const LOCKED: &str = "taken-over-by-sternpost-";
 
 /// The directories of an etcd member.
-pub struct Source {
+pub struct EtcdMember {
     /// The directory of its database, `db`.
     pub snap: PathBuf,
     /// The directory of its raft log.
@@ -78,7 +78,7 @@ pub fn number(path: &Path, which: usize) -> Option<u64> {
 }
 
 /// The current sizes and modification times of etcd's database and of its newest log file.
-pub fn stamps(source: &Source) -> Result<Vec<FileStamp>, String> {
+pub fn stamps(source: &EtcdMember) -> Result<Vec<FileStamp>, String> {
     let mut paths = vec![source.snap.join("db")];
     let log = files(&source.wal).map_err(|error| path_error(&source.wal, &error))?;
     paths.extend(log.into_iter().next_back());
@@ -127,7 +127,7 @@ mod tests {
         let log = |sequence: u8| wal.join(format!("{sequence:016x}-0000000000000000.wal"));
         fs::write(snap.join("db"), "bolt").unwrap();
         fs::write(log(0), "").unwrap();
-        let source = Source {
+        let source = EtcdMember {
             snap,
             wal: wal.clone(),
         };

@@ -2,7 +2,7 @@ use super::*;
 use crate::{
     types::log_id,
     wal::{
-        index::Stretch,
+        index::EntryRun,
         log::fixture::{SEGMENT_BYTES, TestLog},
     },
 };
@@ -110,7 +110,7 @@ fn a_segment_of_any_size_is_recycled_only_if_it_has_no_reader() {
             purge_and_switch(&log, index - 1);
         }
         let file = log.wal.complete_after(index).unwrap()[0].file.clone();
-        let reader = Stretch::of_entry(&log.writer().shared.inner.lock().index, index);
+        let reader = EntryRun::of_entry(&log.writer().shared.inner.lock().index, index);
         let reader = has_reader.then_some(reader.unwrap());
         purge_and_switch(&log, index);
         log.append(1, 500);

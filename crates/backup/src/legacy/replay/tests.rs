@@ -45,7 +45,7 @@ fn increment(first: i64, rows: Vec<ArchivedRow>) -> Increment {
 }
 
 /// Restores to `moment`, and returns the resulting keys and leases.
-fn restored(moment: Moment, increments: &[Increment]) -> (Vec<String>, Vec<(i64, i64)>) {
+fn restored(moment: RestoreGoal, increments: &[Increment]) -> (Vec<String>, Vec<(i64, i64)>) {
     let dir = tempfile::tempdir().unwrap();
     let mut store = Importer::create(&StorageOptions::at(dir.path())).unwrap();
     let mut position = Position::new(moment, 1, None);
@@ -90,10 +90,10 @@ fn a_lease_that_ended_meanwhile_keeps_its_keys_for_a_short_time() {
         ended: Vec::new(),
     });
     let all = [short];
-    let (keys, leases) = restored(Moment::Revision(3), &all);
+    let (keys, leases) = restored(RestoreGoal::Revision(3), &all);
     assert_eq!(keys, ["leased", "alive"]);
     assert_eq!(leases, [(7, SHORT_TTL_SECS), (8, 600)]);
-    let (keys, leases) = restored(Moment::Latest, &all);
+    let (keys, leases) = restored(RestoreGoal::Latest, &all);
     assert_eq!((keys, leases), (vec!["alive".to_owned()], vec![(8, 600)]));
 }
 
@@ -112,14 +112,14 @@ fn increments_may_overlap_and_belong_to_other_histories() {
         increment(7, vec![put(7, "after a gap")]),
     ];
     let value = |moment| restored(moment, &all).0.join(",");
-    assert_eq!(value(Moment::Latest), "5");
-    assert_eq!(value(Moment::Revision(4)), "4");
-    assert_eq!(value(Moment::Revision(2)), "2");
+    assert_eq!(value(RestoreGoal::Latest), "5");
+    assert_eq!(value(RestoreGoal::Revision(4)), "4");
+    assert_eq!(value(RestoreGoal::Revision(2)), "2");
 }
 
 #[test]
 fn a_revision_that_is_not_archived_is_an_error() {
-    let mut position = Position::new(Moment::Revision(7), 3, None);
+    let mut position = Position::new(RestoreGoal::Revision(7), 3, None);
     assert!(!position.is_reached());
     let increment = |last| Increment {
         first_revision: 4,
@@ -135,7 +135,7 @@ fn a_revision_that_is_not_archived_is_an_error() {
 
 #[test]
 fn a_missing_increment_is_an_error() {
-    let mut position = Position::new(Moment::Latest, 1, Some(HISTORY));
+    let mut position = Position::new(RestoreGoal::Latest, 1, Some(HISTORY));
     for first in [2, 4] {
         position.advance(&increment(first, vec![row(first, "a", None)]));
     }
@@ -145,7 +145,7 @@ fn a_missing_increment_is_an_error() {
 
 #[test]
 fn an_increment_without_revisions_applies_only_at_its_position() {
-    let mut position = Position::new(Moment::Latest, 5, Some(HISTORY));
+    let mut position = Position::new(RestoreGoal::Latest, 5, Some(HISTORY));
     assert_eq!(position.advance(&increment(5, vec![])), None);
     assert!(position.advance(&increment(6, vec![])).is_some());
     assert_eq!(position.end(), Ok(5));
@@ -153,7 +153,7 @@ fn an_increment_without_revisions_applies_only_at_its_position() {
 
 #[test]
 fn a_manual_backup_is_not_continued_by_one_of_two_histories() {
-    let mut position = Position::new(Moment::Latest, 1, None);
+    let mut position = Position::new(RestoreGoal::Latest, 1, None);
     for history_id in [1, 2] {
         position.advance(&Increment {
             history_id,

@@ -5,7 +5,7 @@ use std::{fmt, str::FromStr};
 
 /// A point in a cluster's history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Moment {
+pub enum RestoreGoal {
     /// The newest state that is archived.
     Latest,
     /// The last state with this revision. Users, roles and leases change without a new revision.
@@ -16,7 +16,7 @@ pub enum Moment {
     Point(RestorePoint),
 }
 
-impl fmt::Display for Moment {
+impl fmt::Display for RestoreGoal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Latest => f.write_str("the newest state"),

@@ -9,7 +9,7 @@
 //! The leader keeps its leadership if a transfer would not help. That is the case if the other
 //! members have no quorum without the leader, or if every member's disk is full.
 
-use super::leading::Lead;
+use super::leading::LeaderOps;
 use crate::{
     apply::Raft,
     housekeeping::{Disks, StalledData},
@@ -34,7 +34,7 @@ const CHECKS_PER_ELECTION: u32 = 8;
 const LEADERLESS_ELECTIONS: u32 = 5;
 
 /// The task that transfers leadership away from a member that can't write.
-pub(crate) struct Handover {
+pub(crate) struct Abdication {
     pub(crate) member: u64,
     pub(crate) raft: Raft,
     pub(crate) disks: Disks,
@@ -47,16 +47,16 @@ pub(crate) struct Handover {
 
 /// The state that the task keeps between two checks.
 #[derive(Default)]
-struct HandoverState {
+struct AbdicationState {
     leaderless_since: Option<Instant>,
     /// When a transfer was last requested.
     asked: Option<Instant>,
 }
 
-impl Handover {
+impl Abdication {
     /// Runs until stopped.
     pub(crate) async fn run(mut self) {
-        let mut state = HandoverState::default();
+        let mut state = AbdicationState::default();
         let mut checks = tokio::time::interval(self.disks.election_timeout / CHECKS_PER_ELECTION);
         checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -79,7 +79,7 @@ impl Handover {
         }
     }
 
-    async fn check(&self, state: &mut HandoverState) {
+    async fn check(&self, state: &mut AbdicationState) {
         let is_sole = {
             let metrics = self.raft.server_metrics();
             let metrics = metrics.borrow_watched();
@@ -125,7 +125,7 @@ impl Handover {
         if part == StalledData::Log && !self.disks.cluster_is_ahead() {
             return None;
         }
-        let lead = Lead {
+        let lead = LeaderOps {
             member: self.member,
             raft: &self.raft,
             counters: &self.disks.counters,

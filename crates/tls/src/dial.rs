@@ -7,7 +7,7 @@ use std::{
 use tokio::net::{TcpSocket, TcpStream, lookup_host};
 
 /// Connects to `host:port`, from the local address `from` if one is given.
-pub async fn reach(authority: &str, from: Option<IpAddr>) -> io::Result<TcpStream> {
+pub async fn connect_tcp(authority: &str, from: Option<IpAddr>) -> io::Result<TcpStream> {
     let stream = match from {
         Some(from) => connect_from(from, authority).await?,
         None => TcpStream::connect(authority).await?,
@@ -44,9 +44,9 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let authority = listener.local_addr().unwrap().to_string();
         let from = "127.0.0.5".parse().unwrap();
-        let _caller = reach(&authority, Some(from)).await.unwrap();
+        let _caller = connect_tcp(&authority, Some(from)).await.unwrap();
         assert_eq!(listener.accept().await.unwrap().1.ip(), from);
-        let other = reach(&authority, Some("::1".parse().unwrap())).await;
+        let other = connect_tcp(&authority, Some("::1".parse().unwrap())).await;
         assert!(other.unwrap_err().to_string().contains("no address"));
     }
 }
