@@ -3,6 +3,7 @@
 //! such as `todo!`, wording, and the size of tracked files. The checks read the source text and
 //! assume that rustfmt has formatted it.
 
+mod docs;
 mod tracked;
 mod words;
 
