@@ -10,7 +10,7 @@ use sternpost_conformance::http::{self, HttpResponse, Request};
 use sternpost_conformance::tls::{credentials::Credentials, pki::Pki};
 use sternpost_proto::sternpostpb::{self as pb, inspect_client::InspectClient};
 
-fn call(credentials: &Credentials, endpoint: &str, method: &str, body: &str) -> HttpResponse {
+pub fn call(credentials: &Credentials, endpoint: &str, method: &str, body: &str) -> HttpResponse {
     let request = Request {
         host: endpoint,
         method: "POST",
@@ -90,6 +90,10 @@ async fn a_certificate_has_the_permissions_of_its_user() {
         ("Browse", r#"{"prefix":"ay8="}"#, [200, 200, 403]),
         ("Browse", r#"{"prefix":"aw=="}"#, [200, 403, 403]),
         ("History", r#"{"key":"ay8="}"#, [200, 200, 403]),
+        ("Search", r#"{"prefix":"ay8="}"#, [200, 200, 403]),
+        ("Search", r#"{"prefix":"aw=="}"#, [200, 403, 403]),
+        ("RangeStream", r#"{"key":"ay8="}"#, [200, 200, 403]),
+        ("Backups", "", [200, 403, 403]),
         ("Usage", "", [200, 403, 403]),
         ("Report", "", [200, 403, 403]),
     ] {

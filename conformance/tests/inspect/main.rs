@@ -2,6 +2,7 @@
 //! console's pages.
 
 mod console;
+mod console_reads;
 mod doctor_cluster;
 mod doctor_member;
 mod usage;

@@ -4,11 +4,12 @@
 //! table overflowed, its counts are too low, and a second pass counts the selected prefixes
 //! exactly. The last pass counts the current keys. The result is exact if all steps get the same
 //! read view of the store. A caller can instead pass a new view to each step, which is less exact
-//! but avoids pinning old data.
+//! but avoids pinning old data. The same passes find heavy keys, such as one that is rewritten
+//! constantly.
 
 use crate::{frequent::FrequentPrefixes, prefix, unix_millis};
 use bytes::Bytes;
-use std::{cmp::Reverse, collections::HashMap, ops::ControlFlow, sync::Arc};
+use std::{cmp::Reverse, collections::HashMap, mem::take, ops::ControlFlow, sync::Arc};
 use sternpost_proto::{
     etcdserverpb::RangeRequest,
     sternpostpb::{KeySize, PrefixUsage, UsageResponse},
@@ -20,8 +21,11 @@ const STEP_ROWS: usize = 1000;
 const STEP_BYTES: usize = 512 << 10;
 /// How many of the largest keys to report.
 const LARGEST: usize = 10;
-/// The names of the reported keys are truncated to this length.
+/// The names of the largest keys are truncated to this length. Longer keys are never heavy keys.
 const NAME_BYTES_MAX: usize = 500;
+/// A key is heavy if its revisions take one part in this many of the store.
+const HEAVY_SHARE: u64 = 100;
+const FIRST_KEY: &[u8] = b"\0";
 
 enum Pass {
     Select(Revision),
@@ -34,6 +38,8 @@ pub struct UsageScan {
     pass: Pass,
     candidates: FrequentPrefixes,
     prefixes: HashMap<Box<[u8]>, PrefixUsage>,
+    key_candidates: FrequentPrefixes,
+    keys: HashMap<Box<[u8]>, PrefixUsage>,
     result: UsageResponse,
 }
 
@@ -44,6 +50,8 @@ impl UsageScan {
             pass: Pass::Select(Revision::new(0, 0)),
             candidates: FrequentPrefixes::default(),
             prefixes: HashMap::from([(Box::default(), PrefixUsage::default())]),
+            key_candidates: FrequentPrefixes::default(),
+            keys: HashMap::new(),
             result: UsageResponse {
                 revision: view.revision(),
                 counted_unix_millis: unix_millis(),
@@ -54,25 +62,23 @@ impl UsageScan {
 
     /// Runs one step. Returns the result if this was the last step, and `None` otherwise.
     pub fn step(&mut self, view: &Arc<ReadView>) -> Result<Option<UsageResponse>, ReadError> {
-        let (to, first_key) = (self.result.revision, Bytes::from_static(b"\0"));
+        let to = self.result.revision;
         self.pass = match &self.pass {
             Pass::Select(from) => match changes(view, *from, to, |key, bytes| {
-                self.candidates.add(key, bytes)
+                self.candidates.add(key, bytes);
+                if key.len() <= NAME_BYTES_MAX {
+                    self.key_candidates.add_to([key], bytes);
+                }
             })? {
                 Some(next) => Pass::Select(next),
-                None => {
-                    self.adopt_candidates();
-                    match self.result.truncated {
-                        true => Pass::Recount(Revision::new(0, 0)),
-                        false => Pass::Current(first_key),
-                    }
-                }
+                None => self.adopt_candidates(),
             },
             &Pass::Recount(from) => {
                 let count = |key: &[u8], bytes| {
                     self.count(key, bytes, |it| (&mut it.revisions, &mut it.held_bytes))
                 };
-                changes(view, from, to, count)?.map_or(Pass::Current(first_key), Pass::Recount)
+                changes(view, from, to, count)?
+                    .map_or(Pass::Current(FIRST_KEY.into()), Pass::Recount)
             }
             Pass::Current(from) => match self.count_current(view, from.clone())? {
                 Some(next) => Pass::Current(next),
@@ -82,24 +88,41 @@ impl UsageScan {
         Ok(None)
     }
 
-    fn adopt_candidates(&mut self) {
-        self.result.truncated = self.candidates.is_truncated;
-        for (prefix, totals) in self.candidates.totals.drain() {
-            let usage = self.prefixes.entry(prefix).or_default();
-            if !self.result.truncated {
-                (usage.revisions, usage.held_bytes) = totals;
+    /// Ends the first pass, and returns the next.
+    fn adopt_candidates(&mut self) -> Pass {
+        let (prefixes, mut keys) = (take(&mut self.candidates), take(&mut self.key_candidates));
+        let held_bytes = prefixes.totals.get(&b""[..]).map_or(0, |total| total.1);
+        // The weights may be too low, so half of the share is enough for a candidate.
+        keys.totals
+            .retain(|_, total| total.1 * HEAVY_SHARE * 2 >= held_bytes);
+        self.result.truncated = prefixes.is_truncated;
+        let recounts = prefixes.is_truncated || (keys.is_truncated && !keys.totals.is_empty());
+        for (candidates, selected) in [(prefixes, &mut self.prefixes), (keys, &mut self.keys)] {
+            for (name, totals) in candidates.totals {
+                let usage = selected.entry(name).or_default();
+                if !recounts {
+                    (usage.revisions, usage.held_bytes) = totals;
+                }
             }
+        }
+        match recounts {
+            true => Pass::Recount(Revision::new(0, 0)),
+            false => Pass::Current(FIRST_KEY.into()),
         }
     }
 
-    /// Counts a row for each selected prefix of `key`. `fields` picks the row counter and the byte
-    /// counter to increase.
+    /// Counts a row for `key` and its prefixes, where they are selected. `fields` picks the row
+    /// counter and the byte counter to increase.
     fn count(
         &mut self,
         key: &[u8],
         bytes: u64,
         fields: fn(&mut PrefixUsage) -> (&mut u64, &mut u64),
     ) {
+        if let Some((rows, total)) = self.keys.get_mut(key).map(fields) {
+            *rows += 1;
+            *total += bytes;
+        }
         for prefix in prefix::of(key) {
             let Some((rows, total)) = self.prefixes.get_mut(prefix).map(fields) else {
                 return;
@@ -141,10 +164,18 @@ impl UsageScan {
             ..usage
         });
         self.result.prefixes = named.collect();
-        self.result
-            .prefixes
-            .sort_by_key(|it| (Reverse(it.held_bytes), it.prefix.clone()));
-        std::mem::take(&mut self.result)
+        let heaviest_first = |it: &PrefixUsage| (Reverse(it.held_bytes), it.prefix.clone());
+        self.result.prefixes.sort_by_key(heaviest_first);
+        let held_bytes = self.result.prefixes.first().map_or(0, |all| all.held_bytes);
+        let keys = self.keys.drain().map(|(key, usage)| PrefixUsage {
+            prefix: key.into(),
+            ..usage
+        });
+        self.result.heavy_keys = keys
+            .filter(|it| it.held_bytes * HEAVY_SHARE >= held_bytes)
+            .collect();
+        self.result.heavy_keys.sort_by_key(heaviest_first);
+        take(&mut self.result)
     }
 }
 

@@ -5,7 +5,7 @@ use sternpost_config::ConsoleMode;
 
 /// The headers of every response. The Trusted Types policy makes the browser refuse to insert any
 /// string into the page as HTML.
-pub const HEADERS: [(&str, &str); 4] = [
+pub const HEADERS: [(&str, &str); 5] = [
     (
         "content-security-policy",
         "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
@@ -14,38 +14,41 @@ pub const HEADERS: [(&str, &str); 4] = [
     ("x-content-type-options", "nosniff"),
     ("referrer-policy", "no-referrer"),
     ("cache-control", "no-store"),
+    // Without this header, nginx holds back the events of a watch.
+    ("x-accel-buffering", "no"),
 ];
 
-/// Pairs of an HTTP path and a gRPC path. Only `write` mode exposes a method that changes keys.
+/// Pairs of an HTTP path and a gRPC path, for methods that are listed by service.
+macro_rules! methods {
+    ($($service:literal: $($method:ident)+;)+) => {
+        &[$($((
+            concat!("/console/api/", stringify!($method)),
+            concat!("/", $service, "/", stringify!($method)),
+        ),)+)+]
+    };
+}
+
+const READS: &[(&str, &str)] = methods! {
+    "sternpostpb.Inspect": Session Report Usage Backups Browse Search History;
+    "etcdserverpb.KV": RangeStream;
+    "etcdserverpb.Watch": Watch;
+    "etcdserverpb.Lease": LeaseLeases LeaseTimeToLive;
+    "etcdserverpb.Auth": Authenticate UserList UserGet RoleList RoleGet;
+};
+
+const WRITES: &[(&str, &str)] = methods! {
+    "etcdserverpb.KV": Txn;
+    "etcdserverpb.Lease": LeaseGrant LeaseKeepAlive LeaseRevoke;
+    "etcdserverpb.Auth": UserAdd UserDelete UserChangePassword UserGrantRole UserRevokeRole
+        RoleAdd RoleDelete RoleGrantPermission RoleRevokePermission;
+};
+
+/// Pairs of an HTTP path and a gRPC path. Only `write` mode exposes methods that change anything.
 pub fn routes(mode: ConsoleMode) -> Vec<(&'static str, &'static str)> {
-    let mut routes = vec![
-        ("/console/api/Session", "/sternpostpb.Inspect/Session"),
-        ("/console/api/Report", "/sternpostpb.Inspect/Report"),
-        ("/console/api/Usage", "/sternpostpb.Inspect/Usage"),
-        ("/console/api/Browse", "/sternpostpb.Inspect/Browse"),
-        ("/console/api/History", "/sternpostpb.Inspect/History"),
-        ("/console/api/Watch", "/etcdserverpb.Watch/Watch"),
-        (
-            "/console/api/LeaseLeases",
-            "/etcdserverpb.Lease/LeaseLeases",
-        ),
-        (
-            "/console/api/LeaseTimeToLive",
-            "/etcdserverpb.Lease/LeaseTimeToLive",
-        ),
-        (
-            "/console/api/Authenticate",
-            "/etcdserverpb.Auth/Authenticate",
-        ),
-        ("/console/api/UserList", "/etcdserverpb.Auth/UserList"),
-        ("/console/api/UserGet", "/etcdserverpb.Auth/UserGet"),
-        ("/console/api/RoleList", "/etcdserverpb.Auth/RoleList"),
-        ("/console/api/RoleGet", "/etcdserverpb.Auth/RoleGet"),
-    ];
-    if mode == ConsoleMode::Write {
-        routes.push(("/console/api/Txn", "/etcdserverpb.KV/Txn"));
+    match mode == ConsoleMode::Write {
+        true => [READS, WRITES].concat(),
+        false => READS.to_vec(),
     }
-    routes
 }
 
 /// The content type and the content of a file below `/console/`.

@@ -19,7 +19,12 @@ impl FrequentPrefixes {
     /// Counts a key towards all its prefixes. A prefix is at least as heavy as each of its
     /// children, so a prefix is never dropped before its children.
     pub fn add(&mut self, key: &[u8], weight: u64) {
-        for prefix in prefix::of(key) {
+        self.add_to(prefix::of(key), weight);
+    }
+
+    /// Counts a key towards exactly these prefixes.
+    pub fn add_to<'a>(&mut self, prefixes: impl IntoIterator<Item = &'a [u8]>, weight: u64) {
+        for prefix in prefixes {
             match self.totals.get_mut(prefix) {
                 Some(total) => *total = (total.0 + 1, total.1 + weight),
                 None => drop(self.totals.insert(prefix.into(), (1, weight))),

@@ -3,7 +3,7 @@
 //! - [`UsageScan`] measures the space that each prefix uses. [`Usage`] repeats the census in the
 //!   background, and counts the traffic by prefix and by client.
 //! - [`doctor`] turns a member's state into findings.
-//! - [`browse`] and [`history`] read keys for the [`console`].
+//! - [`browse`], [`search`] and [`history`] read keys for the [`console`].
 //!
 //! Memory use is bounded, regardless of the number of keys and clients. Keys are arbitrary user
 //! input: [`escape`] them before displaying them.
@@ -18,7 +18,7 @@ mod gauges;
 mod prefix;
 mod usage;
 
-pub use browse::{browse, history};
+pub use browse::{browse, history, search};
 pub use census::UsageScan;
 pub use clients::ClientMeter;
 pub use prefix::{escape, parent, range_of};

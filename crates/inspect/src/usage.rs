@@ -87,6 +87,16 @@ impl Usage {
         self.census.lock().clone()
     }
 
+    /// The size of the current keys and values of a prefix, if the last census lists it.
+    pub fn bytes_of(&self, prefix: &[u8]) -> Option<u64> {
+        let census = self.census.lock();
+        let prefixes = &census.as_ref()?.prefixes;
+        prefixes
+            .iter()
+            .find(|it| it.prefix == prefix)
+            .map(|it| it.bytes)
+    }
+
     /// Stores a census result, unless a newer one is already stored.
     pub fn keep(&self, census: UsageResponse) {
         let mut kept = self.census.lock();

@@ -48,6 +48,20 @@ impl Inspect for Services {
         rpc::unary(self, request, browse).await
     }
 
+    async fn search(
+        self: Arc<Self>,
+        request: rpc::Request<pb::SearchRequest>,
+    ) -> rpc::Response<pb::SearchResponse> {
+        rpc::unary(self, request, search).await
+    }
+
+    async fn backups(
+        self: Arc<Self>,
+        request: rpc::Request<pb::BackupsRequest>,
+    ) -> rpc::Response<pb::BackupsResponse> {
+        rpc::unary(self, request, backups).await
+    }
+
     async fn history(
         self: Arc<Self>,
         request: rpc::Request<pb::HistoryRequest>,
@@ -179,7 +193,35 @@ async fn browse(
 ) -> Result<pb::BrowseResponse, Status> {
     let (key, end) = inspect::range_of(&request.prefix);
     let view = permitted_view(&services, &actor, &key, &end).await?;
-    on_reader(&services, move |_| inspect::browse(&view, &request)).await
+    on_reader(&services, move |services| {
+        let estimate = |prefix: &[u8]| services.member.usage.as_ref()?.bytes_of(prefix);
+        inspect::browse(&view, &request, estimate)
+    })
+    .await
+}
+
+async fn search(
+    services: Arc<Services>,
+    actor: Actor,
+    request: pb::SearchRequest,
+) -> Result<pb::SearchResponse, Status> {
+    let (key, end) = inspect::range_of(&request.prefix);
+    let view = permitted_view(&services, &actor, &key, &end).await?;
+    let step = move || inspect::search(&view, &request).map_err(ApiError::from);
+    Ok(services.reader.pool.run(ReadClass::Long, step).await??)
+}
+
+async fn backups(
+    services: Arc<Services>,
+    _: Actor,
+    _: pb::BackupsRequest,
+) -> Result<pb::BackupsResponse, Status> {
+    crate::backup::restorable(&services.member)
+        .await
+        .map_err(|error| {
+            tracing::warn!(error, "the backup location can't be listed");
+            Status::unavailable("the backup location can't be listed: see this member's log")
+        })
 }
 
 async fn history(

@@ -15,9 +15,11 @@ mod audit;
 mod backlog;
 mod failures;
 mod increments;
+mod restorable;
 mod session;
 mod snapshots;
 
+pub use restorable::restorable;
 pub use sternpost_backup::BackupPlan;
 
 use crate::{cluster::Prober, read::Reader, write::propose::Proposer};

@@ -51,7 +51,11 @@ impl Console {
             return reply::text(StatusCode::MISDIRECTED_REQUEST, why);
         }
         let Some(name) = request.uri().path().strip_prefix("/console/") else {
-            return reply::redirect(request.method(), "/console/");
+            // The target is relative, so that it stays below the path of a reverse proxy.
+            return match request.uri().path() {
+                "/console" => reply::redirect(request.method(), "console/"),
+                _ => reply::not_found(),
+            };
         };
         let deny = |why| errors::page(&Status::permission_denied(why));
         let mut response = if let Some((kind, content)) = console::file(name) {

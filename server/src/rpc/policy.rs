@@ -23,7 +23,9 @@ pub fn method_policy(path: &str) -> MethodPolicy {
         ("/etcdserverpb.Lease", "LeaseRevoke") => MethodPolicy::AnyUser,
         ("/etcdserverpb.Maintenance", "Status") => MethodPolicy::AnyUser,
         ("/etcdserverpb.Maintenance", "Alarm") => MethodPolicy::PerRequest,
-        ("/sternpostpb.Inspect", "Browse" | "History" | "Session") => MethodPolicy::AnyUser,
+        ("/sternpostpb.Inspect", "Browse" | "Search" | "History" | "Session") => {
+            MethodPolicy::AnyUser
+        }
         // For keys, leases, watches, members and users, the permission depends on the request. Some
         // of these requests, such as `Authenticate`, are sent before the client has authenticated.
         ("/etcdserverpb.KV" | "/etcdserverpb.Watch" | "/etcdserverpb.Lease", _)
