@@ -4,6 +4,7 @@ use bytes::Bytes;
 use prost::Message;
 use serde_json::{Value, json};
 use sternpost_proto::etcdserverpb::{self as pb, request_op::Request};
+use sternpost_proto::sternpostpb::{BrowseRequest, HistoryRequest, SearchRequest};
 
 /// Longer keys are truncated.
 const KEY_BYTES_MAX: usize = 1 << 10;
@@ -54,6 +55,7 @@ pub fn describe_request(method: &str, message: &Bytes) -> Value {
         ),
         _ if method.starts_with("/etcdserverpb.Cluster/") => describe_member_call(name, message),
         _ if method.starts_with("/etcdserverpb.Auth/") => describe_auth_call(name, message),
+        _ if method.starts_with("/sternpostpb.Inspect/") => describe_inspect_call(name, message),
         _ => Value::Null,
     }
 }
@@ -123,6 +125,21 @@ fn describe_txn(txn: &pb::TxnRequest) -> Value {
         }
     }
     json!({ "operations": all, "first": operations })
+}
+
+fn describe_inspect_call(name: &str, message: &Bytes) -> Value {
+    match name {
+        "History" => decode_with(message, |history: HistoryRequest| span(&history.key, b"")),
+        "Browse" => decode_with(
+            message,
+            |browse: BrowseRequest| json!({ "prefix": text(&browse.prefix) }),
+        ),
+        "Search" => decode_with(
+            message,
+            |search: SearchRequest| json!({ "prefix": text(&search.prefix), "text": text(&search.text) }),
+        ),
+        _ => Value::Null,
+    }
 }
 
 fn describe_member_call(name: &str, message: &Bytes) -> Value {
