@@ -6,7 +6,8 @@ use crate::{
     service::{JoinService, random_id},
     size::{Size, SizeSource},
     steps::{REPORT_EVERY, StepLog},
-    survey::{BUSY_PAUSE, Survey, Surveyor},
+    survey::{BUSY_PAUSE, Survey},
+    surveyor::Surveyor,
 };
 use std::sync::Arc;
 use sternpost_config::Config;

@@ -1,7 +1,7 @@
 //! Automatic membership (`--sternpost-join`): processes with the same command line form a cluster,
 //! scale it, and replace members that have lost their data.
 //!
-//! Every process repeatedly polls all others for their status (`survey`, `service`). The processes
+//! Every process repeatedly polls all others for their status (`surveyor`, `service`). They
 //! exchange nothing else. The main parts are:
 //!
 //! - A process without data is a [`Candidate`] with a new random ID. It waits until that ID is in
@@ -30,6 +30,7 @@ mod sole_voter;
 mod steps;
 mod supervisor;
 mod survey;
+mod surveyor;
 
 pub use candidate::Candidate;
 pub use defaults::complete;

@@ -1,7 +1,10 @@
 //! Recovery from a lost quorum: finds the member with the newest log, and makes it the only member.
 //! The other processes then join it as new members.
 
-use crate::survey::{BUSY_PAUSE, Survey, Surveyor, cause};
+use crate::{
+    survey::{BUSY_PAUSE, Survey},
+    surveyor::{Surveyor, cause},
+};
 use std::{fmt::Write as _, sync::Arc, time::Duration};
 use sternpost_config::Url;
 use sternpost_proto::internal::{ForceNewClusterRequest, Node, PeerStatus};

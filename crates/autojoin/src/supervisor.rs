@@ -9,7 +9,8 @@ use crate::{
     size::{Size, SizeSource},
     sole_voter::{self, Verdict, is_sole_voter},
     steps::{REPORT_EVERY, StepLog},
-    survey::{BUSY_PAUSE, Survey, Surveyor},
+    survey::{BUSY_PAUSE, Survey},
+    surveyor::Surveyor,
 };
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};

@@ -1,0 +1,247 @@
+//! A survey asks all known processes for their status. It queries every address that the
+//! `--sternpost-join` URLs resolve to. It also queries the URLs of recent callers, and the URLs
+//! learned from earlier responses.
+
+use crate::{
+    scope::Scope,
+    service::{JoinService, MESSAGE_BYTES_MAX, URLS_MAX},
+    survey::{RESPONSE_TIMEOUT, Survey},
+};
+use futures_util::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    error::Error,
+    io,
+    net::SocketAddr,
+    sync::Arc,
+    time::Duration,
+};
+use sternpost_config::Url;
+use sternpost_proto::internal::{
+    ExchangeRequest, ExchangeResponse, PeerStatus, join_client::JoinClient,
+};
+use sternpost_raft::peer::{Connection, Dial, GrpcTransport};
+use sternpost_tls::TlsDialer;
+use tokio::{
+    net::{TcpStream, lookup_host},
+    time::timeout,
+};
+use tonic::transport::Channel;
+
+/// A connection is closed after this long without any sign of life.
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// A URL, and one of the addresses that it resolves to.
+type Target = (Url, SocketAddr);
+
+/// Runs surveys, and keeps the connections open between rounds.
+pub struct Surveyor {
+    join: Vec<Url>,
+    tls: Arc<TlsDialer>,
+    clients: Mutex<BTreeMap<Target, JoinClient<Channel>>>,
+    /// The URLs learned from the last round's responses.
+    learned: Mutex<BTreeSet<String>>,
+}
+
+impl Surveyor {
+    pub fn new(join: Vec<Url>, tls: Arc<TlsDialer>) -> Self {
+        Self {
+            join,
+            tls,
+            clients: Mutex::default(),
+            learned: Mutex::default(),
+        }
+    }
+
+    /// Asks all processes in parallel. `own` is `None` in the command line tool.
+    pub async fn survey(&self, own: Option<&JoinService>) -> Survey {
+        let request = ExchangeRequest {
+            caller: own.map(JoinService::status),
+        };
+        let mut named = self.learned.lock().clone();
+        named.extend(request.caller.iter().flat_map(urls_in));
+        named.extend(own.into_iter().flat_map(JoinService::callers));
+        let named = named
+            .iter()
+            .filter_map(|url| Url::parse(url).ok())
+            .take(URLS_MAX);
+        let urls: BTreeSet<Url> = named.chain(self.join.clone()).collect();
+        let results = join_all(urls.iter().map(|url| self.ask_all(url, &request))).await;
+        let (mut survey, mut working) = (Survey::default(), BTreeSet::new());
+        let join_scope = Scope::new(&self.join);
+        let scope = own.map_or(&join_scope, |it| &it.scope);
+        let mut responses = Vec::new();
+        for (url, results) in urls.iter().zip(results) {
+            for result in results {
+                let admitted = result.and_then(|(address, response)| {
+                    response.status.iter().try_for_each(|it| scope.check(it))?;
+                    working.insert((url.clone(), address));
+                    Ok(response)
+                });
+                match admitted {
+                    Ok(response) => responses.push((url, response)),
+                    Err(error) if self.join.contains(url) => {
+                        survey.errors.push(format!("{url}: {error}"))
+                    }
+                    Err(_) => {}
+                }
+            }
+        }
+        let own_cluster = request.caller.as_ref().map_or(0, |it| it.cluster_id);
+        self.record_all(&mut survey, own_cluster, responses);
+        self.clients
+            .lock()
+            .retain(|target, _| working.contains(target));
+        *self.learned.lock() = survey.statuses().flat_map(urls_in).collect();
+        survey
+    }
+
+    /// Records the responses, except those from members of other clusters. A process without a
+    /// cluster goes by the members at the `--sternpost-join` addresses, if there are any.
+    fn record_all(
+        &self,
+        survey: &mut Survey,
+        own_cluster: u64,
+        responses: Vec<(&Url, ExchangeResponse)>,
+    ) {
+        let cluster =
+            |it: &ExchangeResponse| Some(it.status.as_ref()?.cluster_id).filter(|id| *id != 0);
+        let joined = responses.iter().filter(|(url, _)| self.join.contains(url));
+        let ours: Vec<u64> = match own_cluster {
+            0 => joined.filter_map(|(_, it)| cluster(it)).collect(),
+            id => vec![id],
+        };
+        for (url, response) in responses {
+            if ours.is_empty() || cluster(&response).is_none_or(|id| ours.contains(&id)) {
+                record(survey, url.to_string(), response);
+            } else if self.join.contains(url) {
+                survey.rivals.extend(response.status.map(|it| it.name));
+            }
+        }
+    }
+
+    /// A client for a URL that has answered in the last round.
+    pub fn client(&self, url: &str) -> Option<JoinClient<Channel>> {
+        let clients = self.clients.lock();
+        let found = clients
+            .iter()
+            .find(|((known, _), _)| known.to_string() == url);
+        found.map(|(_, client)| client.clone())
+    }
+
+    async fn ask_all(
+        &self,
+        url: &Url,
+        request: &ExchangeRequest,
+    ) -> Vec<Result<(SocketAddr, ExchangeResponse), String>> {
+        let addresses: Vec<SocketAddr> =
+            match timeout(RESPONSE_TIMEOUT, lookup_host(url.authority.clone())).await {
+                Ok(Ok(addresses)) => addresses.take(URLS_MAX).collect(),
+                Ok(Err(error)) => return vec![Err(error.to_string())],
+                Err(_) => return vec![Err("the DNS lookup timed out".to_owned())],
+            };
+        let results = join_all(
+            addresses
+                .iter()
+                .map(|address| self.ask(url, *address, request)),
+        )
+        .await;
+        // A member that has both an IPv4 and an IPv6 address may listen on only one of them. If
+        // only one address family answers, ignore the errors from the other.
+        let families: Vec<bool> = results
+            .iter()
+            .flatten()
+            .map(|(at, _)| at.is_ipv4())
+            .collect();
+        let counts = |at: &SocketAddr| families.is_empty() || families.contains(&at.is_ipv4());
+        let results = addresses.iter().zip(results).filter(|(at, _)| counts(at));
+        results.map(|(_, result)| result).collect()
+    }
+
+    async fn ask(
+        &self,
+        url: &Url,
+        address: SocketAddr,
+        request: &ExchangeRequest,
+    ) -> Result<(SocketAddr, ExchangeResponse), String> {
+        let connect = || {
+            let dial = Arc::new(AddressDial {
+                tls: self.tls.clone(),
+                address,
+            });
+            let channel =
+                GrpcTransport::new(dial, KEEPALIVE_TIMEOUT).connection(&[url.to_string()]);
+            JoinClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
+        };
+        let mut client = self
+            .clients
+            .lock()
+            .entry((url.clone(), address))
+            .or_insert_with(connect)
+            .clone();
+        match timeout(RESPONSE_TIMEOUT, client.exchange(request.clone())).await {
+            Ok(Ok(response)) => Ok((address, response.into_inner())),
+            Ok(Err(status)) => Err(format!("{address}: {}", cause(&status))),
+            Err(_) => Err(format!("{address}: no answer in time")),
+        }
+    }
+}
+
+/// The innermost error, such as a refused certificate.
+pub fn cause(status: &tonic::Status) -> String {
+    if status.code() == tonic::Code::Unimplemented {
+        return "it runs without --sternpost-join".to_owned();
+    }
+    let causes = std::iter::successors(status.source(), |error| (*error).source());
+    causes
+        .last()
+        .map_or_else(|| status.message().to_owned(), ToString::to_string)
+}
+
+fn urls_in(status: &PeerStatus) -> impl Iterator<Item = String> {
+    let listed = status
+        .members
+        .iter()
+        .filter_map(|member| member.node.as_ref());
+    listed
+        .flat_map(|node| &node.peer_urls)
+        .chain(&status.peer_urls)
+        .cloned()
+}
+
+fn record(survey: &mut Survey, url: String, response: ExchangeResponse) {
+    let Some(status) = response.status else {
+        return;
+    };
+    let answer = survey.answers.entry(status.member_id).or_default();
+    if status.peer_urls.contains(&url) {
+        answer.reached_at = Some(url);
+    }
+    answer.status = status;
+    answer.lists_us |= response.caller_is_member;
+    answer.has_removed_us |= response.caller_is_removed;
+}
+
+/// Connects to one address. The certificate must be valid for the host name in the URL.
+struct AddressDial {
+    tls: Arc<TlsDialer>,
+    address: SocketAddr,
+}
+
+impl Dial for AddressDial {
+    fn dial<'a>(&'a self, url: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {
+        let address = self.address;
+        let connecting = async move {
+            let stream = TcpStream::connect(address).await?;
+            stream.set_nodelay(true).map(|()| stream)
+        };
+        Box::pin(async move {
+            let connection: Box<dyn Connection> = match url.strip_prefix("https://") {
+                Some(authority) => Box::new(self.tls.secure(connecting, authority).await?),
+                None => Box::new(connecting.await?),
+            };
+            Ok(connection)
+        })
+    }
+}
