@@ -63,6 +63,9 @@ auth:
     caFilename: ""
   # Peer certificates must be valid for NAME-headless.NAMESPACE.svc.DOMAIN and for *. before it.
   peer: *tls
+  # Lets a rolling update turn on peer TLS: members of a cluster without it keep accepting
+  # plaintext, and log that, until all have TLS. If false, delete all pods after the upgrade.
+  peerTLSRollout: true
 
 certManager:
   # For example {name: etcd-ca, kind: Issuer}. The issuer must provide ca.crt.

@@ -11,6 +11,7 @@
 //! - [`PeerRoutes`] let members reach each other at new addresses before there is a leader.
 //! - Pods of other releases are ignored (`scope`). A member that may have stale data (`sole_voter`)
 //!   or finds a second cluster (`conflict`) reports that through [`Readiness`].
+//! - A rolling restart can turn on peer TLS (`tls_rollout`).
 //! - [`Recovery`] lets an operator recover from a lost quorum.
 //!
 //! A process without data never takes the ID of an earlier member, because that member may have
@@ -31,6 +32,7 @@ mod steps;
 mod supervisor;
 mod survey;
 mod surveyor;
+mod tls_rollout;
 
 pub use candidate::Candidate;
 pub use defaults::complete;

@@ -1,6 +1,6 @@
 //! The gRPC service `Join`, which reports the status of this process to other processes.
 
-use crate::{scope::Scope, sole_voter};
+use crate::{scope::Scope, sole_voter, tls_rollout};
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use sternpost_config::Config;
@@ -14,6 +14,7 @@ use tokio::{
     sync::{Notify, watch},
     time::Instant,
 };
+use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, service::Routes};
 
 /// After another process has called this service, this process includes the caller's URL in its
@@ -35,6 +36,9 @@ pub enum Restart {
 
 /// Serves status and recovery requests from other processes.
 pub struct JoinService {
+    /// Until this is cancelled, the TLS peer listeners must also accept plaintext. It is cancelled
+    /// from the start, unless a rolling restart is turning on peer TLS.
+    pub plaintext_ended: CancellationToken,
     /// The parts of the status that don't come from the raft node.
     pub(crate) own: Mutex<PeerStatus>,
     /// Wakes the supervisor when a process is waiting to join or to leave, or has conflicting data.
@@ -52,7 +56,7 @@ impl JoinService {
         let urls = config.initial_advertise_peer_urls.iter();
         let mut peer_urls: Vec<String> = urls.map(ToString::to_string).collect();
         peer_urls.sort_unstable();
-        let own = PeerStatus {
+        let mut own = PeerStatus {
             token: config.initial_cluster_token.clone(),
             name: config.name.clone(),
             peer_urls,
@@ -61,7 +65,17 @@ impl JoinService {
             size: config.sternpost_cluster_size,
             ..PeerStatus::default()
         };
+        let members = node.as_ref().map(RaftNode::members).unwrap_or_default();
+        let plaintext_ended = CancellationToken::new();
+        if config.sternpost_peer_tls_rollout && tls_rollout::begin(&mut own, &members) {
+            tracing::warn!(
+                "membership: turning on peer TLS; the peer port accepts unauthenticated plaintext until all members have TLS"
+            );
+        } else {
+            plaintext_ended.cancel();
+        }
         Arc::new(Self {
+            plaintext_ended,
             own: Mutex::new(own),
             called: Notify::new(),
             restart: watch::Sender::new(None),

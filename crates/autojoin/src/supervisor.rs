@@ -11,6 +11,7 @@ use crate::{
     steps::{REPORT_EVERY, StepLog},
     survey::{BUSY_PAUSE, Survey},
     surveyor::Surveyor,
+    tls_rollout,
 };
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -114,6 +115,7 @@ impl Supervisor {
                 }
                 !survey.statuses().any(|it| it.leads)
             };
+            self.advance_tls_rollout(&survey);
             sleep(BUSY_PAUSE).await;
             if !is_busy {
                 tokio::select! {
@@ -215,16 +217,30 @@ impl Supervisor {
         }
     }
 
+    fn advance_tls_rollout(&self, survey: &Survey) {
+        if self.service.plaintext_ended.is_cancelled() {
+            return;
+        }
+        let members = self.node.members();
+        let advanced = tls_rollout::advance(&mut self.service.own.lock(), &members, survey);
+        match advanced {
+            Ok(()) => {
+                self.service.plaintext_ended.cancel();
+                tracing::info!("membership: the peer port now requires TLS");
+            }
+            Err(missing) => self.report(&format!(
+                "the peer port accepts unauthenticated plaintext until {missing}"
+            )),
+        }
+    }
+
     fn report_missing_quorum(&self, survey: &Survey) {
         let own = self.node.identity().member_id;
         let mut others = self.node.members();
         let voters = others.iter().filter(|it| it.is_voter).count();
         others.retain(|it| it.is_voter && it.id != own);
-        let uses_tls = self
-            .config
-            .initial_advertise_peer_urls
-            .iter()
-            .any(|it| it.scheme.is_tls());
+        let advertised = self.service.own.lock().peer_urls.clone();
+        let uses_tls = advertised.iter().any(|url| url.starts_with("https:"));
         let mut urls = others.iter().flat_map(|it| &it.peer_urls);
         let missing = others
             .iter()

@@ -18,6 +18,8 @@ pub struct Answer {
     /// The advertised URL at which the process answered. `None` if it answered only at another
     /// address, for example because its new DNS name doesn't resolve yet.
     pub reached_at: Option<String>,
+    /// Whether it has answered over TLS at an advertised host and port.
+    pub has_tls: bool,
     pub lists_us: bool,
     pub has_removed_us: bool,
 }
@@ -38,4 +40,9 @@ impl Survey {
     pub fn statuses(&self) -> impl Iterator<Item = &PeerStatus> + Clone {
         self.answers.values().map(|answer| &answer.status)
     }
+}
+
+/// The `https://` URL with the same host and port.
+pub fn with_tls(url: &str) -> String {
+    url.replacen("http://", "https://", 1)
 }

@@ -5,7 +5,7 @@
 use crate::{
     scope::Scope,
     service::{JoinService, MESSAGE_BYTES_MAX, URLS_MAX},
-    survey::{RESPONSE_TIMEOUT, Survey},
+    survey::{RESPONSE_TIMEOUT, Survey, with_tls},
 };
 use futures_util::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
@@ -62,6 +62,9 @@ impl Surveyor {
         let mut named = self.learned.lock().clone();
         named.extend(request.caller.iter().flat_map(urls_in));
         named.extend(own.into_iter().flat_map(JoinService::callers));
+        if own.is_some_and(|it| !it.plaintext_ended.is_cancelled()) {
+            named.extend(named.clone().iter().map(|url| with_tls(url)));
+        }
         let named = named
             .iter()
             .filter_map(|url| Url::parse(url).ok())
@@ -215,6 +218,7 @@ fn record(survey: &mut Survey, url: String, response: ExchangeResponse) {
         return;
     };
     let answer = survey.answers.entry(status.member_id).or_default();
+    answer.has_tls |= status.peer_urls.iter().any(|it| with_tls(it) == url);
     if status.peer_urls.contains(&url) {
         answer.reached_at = Some(url);
     }

@@ -278,6 +278,8 @@ flags! {
     sternpost_statefulset: String as Text = "" => Built;
     /// With --sternpost-join, replace members that have lost or stale data. Not in etcd.
     sternpost_replace_lost_members: bool as Bool = "false" => Built;
+    /// With --sternpost-join, let a rolling restart turn on peer TLS: a member that is listed with an http:// URL also accepts plaintext, until all members have TLS. Not in etcd.
+    sternpost_peer_tls_rollout: bool as Bool = "false" => Built;
     /// This member's client URLs, as advertised to clients.
     advertise_client_urls: Vec<Url> as Urls = "http://localhost:2379" => Built;
     /// Token of the new cluster in the discovery service.

@@ -17,6 +17,9 @@ ETCD_AUTO_COMPACTION_MODE: {{ .Values.autoCompactionMode | quote }}
 ETCD_AUTO_COMPACTION_RETENTION: {{ toJson .Values.autoCompactionRetention | trimAll "\"" | quote }}
 ETCD_STERNPOST_JOIN: {{ $peer.scheme }}://{{ $domain }}:{{ $ports.peer }}
 ETCD_STERNPOST_REPLACE_LOST_MEMBERS: {{ .Values.replaceLostMembers | quote }}
+{{- if .Values.auth.peer.secureTransport }}
+ETCD_STERNPOST_PEER_TLS_ROLLOUT: {{ .Values.auth.peerTLSRollout }}
+{{- end }}
 {{- if .Values.rbac.create }}
 ETCD_STERNPOST_STATEFULSET: {{ include "sternpost.name" . | quote }}
 {{- else }}

@@ -310,7 +310,8 @@ async fn run_member(
         return Err(io::Error::other(why));
     }
     report::serving(member, &sockets.peer, &sockets.metrics);
-    for listener in sockets.peer {
+    for mut listener in sockets.peer {
+        listener.protocols.plain_until = supervisor.map(|it| it.service.plaintext_ended.clone());
         peers.listen(listener, handlers.peer.clone())?;
     }
     for listener in sockets.metrics {

@@ -19,6 +19,7 @@ use tokio::{
     net::{TcpStream, UnixStream},
 };
 use tokio_rustls::server::TlsStream;
+use tokio_util::sync::CancellationToken;
 
 /// How many connections the kernel queues until they are accepted.
 const BACKLOG: i32 = 4096;
@@ -32,11 +33,13 @@ const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(30))
     .with_interval(Duration::from_secs(30));
 
-/// Protocols that a listener accepts. If neither is set, the listener closes every connection.
+/// Protocols that a listener accepts. If none is set, the listener closes every connection.
 #[derive(Clone, Default)]
 pub struct Protocols {
     /// Plaintext, without TLS.
     pub plain: bool,
+    /// Plaintext besides TLS until this token is cancelled, which also closes those connections.
+    pub plain_until: Option<CancellationToken>,
     /// TLS, with the acceptor for its handshakes.
     pub tls: Option<Arc<TlsAcceptor>>,
 }

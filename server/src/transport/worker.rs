@@ -212,20 +212,34 @@ async fn serve_all(
         let handshakes = handshakes.clone();
         tasks.spawn(async move {
             let _live = live;
+            let plain_until = protocols.plain_until.filter(|it| !it.is_cancelled());
+            let may_be_plain = protocols.plain || plain_until.is_some();
             let opened = match protocols.tls {
                 None if protocols.plain => plain(socket, remote),
                 None => None,
                 // Boxed to keep the task small: the handshake state is needed only briefly.
                 Some(incoming) => {
                     let accepted =
-                        handshakes.open(number, (protocols.plain, incoming), socket, remote);
+                        handshakes.open(number, (may_be_plain, incoming), socket, remote);
                     let accepted = stops.this.run_until_cancelled(Box::pin(accepted)).await;
                     accepted.flatten()
                 }
             };
             if let Some((stream, mut context)) = opened {
                 context.account = account;
-                serve(stream, service.for_connection(context), limits, &stops).await;
+                match plain_until.filter(|_| !protocols.plain && !matches!(stream, Stream::Tls(_)))
+                {
+                    None => serve(stream, service.for_connection(context), limits, &stops).await,
+                    Some(until) => {
+                        let serving = Box::pin(serve(
+                            stream,
+                            service.for_connection(context),
+                            limits,
+                            &stops,
+                        ));
+                        until.run_until_cancelled(serving).await;
+                    }
+                }
             }
         });
     }
