@@ -81,7 +81,7 @@ impl SizeSource {
         let replicas = tokio::time::timeout(RESPONSE_TIMEOUT, self.replicas()).await;
         let replicas = replicas.unwrap_or_else(|elapsed| Err(elapsed.into()));
         replicas.map(Size::Replicas).map_err(|error| {
-            format!("--sternpost-statefulset: can't read the scale of {} from the Kubernetes API server: {error}", self.stateful_set)
+            format!("--sternpost-statefulset: can't read the scale of {} from the Kubernetes API server: {error}; allow the request, or use --sternpost-cluster-size (in the chart: rbac.create=false)", self.stateful_set)
         })
     }
 

@@ -6,7 +6,7 @@
 //! index. So it must not exchange any entry with other members until this check has passed.
 
 use crate::survey::Survey;
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, env, fs, path::PathBuf};
 use sternpost_proto::internal::PeerStatus;
 use sternpost_raft::RaftNode;
 use sternpost_storage::MemberId;
@@ -47,6 +47,29 @@ pub fn check(
         Verdict::Unknown
     } else {
         Verdict::Current
+    }
+}
+
+/// An empty file that exists while this member serves as the only voter. It is in the temporary
+/// directory, which lasts as long as the pod. A container that finds it has only restarted, so it
+/// needs no API server to trust its data.
+pub struct PodMarker(PathBuf);
+
+impl PodMarker {
+    pub fn new(member_id: u64) -> Self {
+        Self(env::temp_dir().join(format!("sternpost-sole-voter-{member_id:x}")))
+    }
+
+    pub fn exists(&self) -> bool {
+        self.0.exists()
+    }
+
+    /// Errors are ignored: without the file, a restart waits for the API server.
+    pub fn update(&self, node: &RaftNode) {
+        let _ = match is_sole_voter(node) {
+            true => fs::File::create_new(&self.0).map(drop),
+            false => fs::remove_file(&self.0),
+        };
     }
 }
 

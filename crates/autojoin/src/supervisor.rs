@@ -6,8 +6,8 @@ use crate::{
     readiness::Readiness,
     routes::PeerRoutes,
     service::{JoinService, Restart},
-    size::{Size, SizeSource},
-    sole_voter::{self, Verdict, is_sole_voter},
+    size::SizeSource,
+    sole_voter::{self, PodMarker, Verdict, is_sole_voter},
     steps::{REPORT_EVERY, StepLog},
     survey::{BUSY_PAUSE, Survey},
     surveyor::Surveyor,
@@ -44,6 +44,8 @@ pub struct Supervisor {
     node: RaftNode,
     surveyor: Surveyor,
     size: SizeSource,
+    /// `None` outside of Kubernetes.
+    marker: Option<PodMarker>,
     /// Connections to and from other members must follow these routes.
     pub routes: Arc<PeerRoutes>,
     /// Must be part of `/readyz`.
@@ -69,6 +71,8 @@ impl Supervisor {
             service: JoinService::new(config, Some(node.clone())),
             surveyor: Surveyor::new(config.sternpost_join.clone(), tls),
             size: SizeSource::new(config),
+            marker: (!config.sternpost_statefulset.is_empty())
+                .then(|| PodMarker::new(node.identity().member_id)),
             config: config.clone(),
             node,
             routes,
@@ -89,6 +93,9 @@ impl Supervisor {
         let mut silent_since = BTreeMap::new();
         let mut leadership = self.node.leadership();
         loop {
+            if let Some(marker) = &self.marker {
+                marker.update(&self.node);
+            }
             let mut survey = self.survey().await;
             self.check_rivals(&mut survey, &mut rivals).await;
             let now = *leadership.borrow_and_update();
@@ -272,7 +279,11 @@ impl Supervisor {
             let size = self.size.get(&survey).await;
             rivals.observe(&survey, size.clone().ok());
             self.log.conflicts.set(rivals.count() as i64);
-            let needed = size.clone().map_or(u64::MAX, Size::count);
+            let needed = match &size {
+                Ok(size) => size.count(),
+                Err(_) if self.marker.as_ref().is_some_and(PodMarker::exists) => 1,
+                Err(_) => u64::MAX,
+            };
             let is_removed = |id| self.node.reads().view().is_removed_member(MemberId(id));
             match sole_voter::check(&self.service.status(), &survey, needed, is_removed) {
                 Verdict::OlderCopy => {
