@@ -90,6 +90,23 @@ backup:
   # A secret with variables such as AWS_ACCESS_KEY_ID.
   existingSecret: ""
 
+# Applies only while all volumes are empty. Uses the credentials in backup.existingSecret.
+restore:
+  # Backups, or a snapshot file in extraVolumes. Remove it after the restore.
+  url: ""
+  # At most one of these three; by default the newest state. Quote long numbers.
+  point: ""
+  revision: ""
+  time: ""
+  # Needed if the URL has several histories.
+  timeline: ""
+  # Raise the revision by this number and compact, for clients that cache by revision.
+  bumpRevision: ""
+  # For encrypted backups: a secret with the age secret key under the name identity.
+  identitySecret: ""
+  # Without url, if backup.url has backups of this release: wait, restore, or ignore and start empty.
+  ifBackupsExist: wait
+
 containerPorts:
   client: 2379
   peer: 2380

@@ -51,7 +51,9 @@ fn a_scale_down_removes_a_dead_pod() {
 #[test]
 fn peer_tls_is_turned_on_by_restarting_all_pods() {
     with_release("", |set, ledger| {
-        set.install("auth.peer.secureTransport=true,auth.peer.useAutoTLS=true");
+        set.install(
+            "auth.peer.secureTransport=true,auth.peer.useAutoTLS=true,auth.peerTLSRollout=false",
+        );
         set.until("the updated pod says why it waits", |set| {
             set.log(2).contains("peer TLS was turned on")
         });

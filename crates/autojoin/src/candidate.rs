@@ -40,14 +40,22 @@ impl Candidate {
     }
 
     /// Waits, without a timeout, until this process can join a cluster or bootstrap a new one. The
-    /// result says which of the two to do.
-    pub async fn wait(mut self, log: &StepLog) -> Bootstrap {
+    /// result says which of the two to do. `prepare` is called in each round in which this process
+    /// is elected to bootstrap; its error is a reason to keep waiting.
+    pub async fn wait(
+        mut self,
+        log: &StepLog,
+        mut prepare: impl AsyncFnMut() -> Result<(), String>,
+    ) -> Bootstrap {
         log.waiting.set(1);
         tracing::info!("membership: this process has no usable data; looking for the cluster");
         let mut reported = Instant::now();
         loop {
-            match self.attempt(log).await {
+            match self.attempt(&mut prepare).await {
                 Ok(bootstrap) => {
+                    if matches!(bootstrap, Bootstrap::New { .. }) {
+                        log.founded();
+                    }
                     log.waiting.set(0);
                     return bootstrap;
                 }
@@ -64,7 +72,10 @@ impl Candidate {
 
     /// Queries the other processes once (a survey), and decides whether to join or to bootstrap.
     /// The error says why the process must keep waiting.
-    async fn attempt(&mut self, log: &StepLog) -> Result<Bootstrap, String> {
+    async fn attempt(
+        &mut self,
+        prepare: &mut impl AsyncFnMut() -> Result<(), String>,
+    ) -> Result<Bootstrap, String> {
         let own = self.service.status();
         let identity = |cluster_id| Identity {
             member_id: own.member_id,
@@ -98,8 +109,8 @@ impl Candidate {
             return Err("the StatefulSet is scaled to zero".to_owned());
         }
         self.election.check(&own, &survey, size.count())?;
+        prepare().await?;
         let identity = identity(random_id());
-        log.founded(identity.cluster_id);
         let node = Node {
             id: own.member_id,
             name: own.name,

@@ -47,12 +47,9 @@ impl Default for StepLog {
 }
 
 impl StepLog {
-    pub(crate) fn founded(&self, cluster_id: u64) {
+    pub(crate) fn founded(&self) {
         self.steps.with_label_values(&["found"]).inc();
-        tracing::info!(
-            "cluster-id" = format!("{cluster_id:x}"),
-            "membership: bootstrapping a new cluster"
-        );
+        tracing::info!("membership: bootstrapping a new cluster");
     }
 
     pub(crate) fn taken(&self, step: &Step, roster: &Roster) {

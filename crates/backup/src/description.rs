@@ -39,6 +39,10 @@ pub struct Description {
     /// Where the related timelines ended when this timeline got its first backup.
     #[serde(default)]
     pub supersedes: Vec<TimelineEnd>,
+    /// The hosts in `--sternpost-join` of the server that took the backup. Unlike the cluster ID,
+    /// they are still known when all data is lost.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub join_hosts: Vec<String>,
 }
 
 /// Why a backup was taken.

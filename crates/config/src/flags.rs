@@ -482,6 +482,12 @@ flags! {
     sternpost_backup_recipients: Vec<String> as List = "" => Built;
     /// Maximum rate of uploads in bytes per second; 0: no limit.
     sternpost_backup_bandwidth: u64 as Uint = "0" => Built;
+    /// With --sternpost-join, if no member has data: restore these backups or this snapshot file.
+    sternpost_restore_url: String as Text = "" => Built;
+    /// Flags of `snapshot restore` for that restore, such as at-revision=7,identity=key.txt.
+    sternpost_restore_options: Vec<String> as List = "" => Built;
+    /// With --sternpost-join, if no member has data but --sternpost-backup-url has this cluster's backups: "wait", "restore" or "ignore".
+    sternpost_if_backups_exist: IfBackupsExist as IfBackupsExist = "ignore" => Built;
 
     Unsafe:
     /// Turn this member, with its data, into a new cluster of one member.

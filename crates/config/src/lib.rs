@@ -41,8 +41,8 @@ pub use rotation::Rotation;
 pub use sources::{EarlyExit, Loaded, load};
 pub use urls::{Scheme, Url, join as join_urls};
 pub use values::{
-    AutoCompactionMode, ClusterState, ConsoleMode, LogFormat, LogLevel, MetricsLevel, Retention,
-    duration as parse_duration,
+    AutoCompactionMode, ClusterState, ConsoleMode, IfBackupsExist, LogFormat, LogLevel,
+    MetricsLevel, Retention, duration as parse_duration,
 };
 
 use std::{
@@ -79,6 +79,15 @@ impl Default for Config {
 }
 
 impl Config {
+    /// The host of each URL in `--sternpost-join`.
+    #[must_use]
+    pub fn join_hosts(&self) -> Vec<String> {
+        self.sternpost_join
+            .iter()
+            .map(|url| url.host().to_owned())
+            .collect()
+    }
+
     /// Fills in the defaults that depend on other flags.
     fn derive(&mut self) {
         if self.warning_unary_request_duration.is_zero() {

@@ -310,6 +310,19 @@ choice!(
     late: true, else |text| Err(format!("unknown auto-compaction-mode {text:?}"))
 );
 choice!(
+    /// What a cluster without data does if it has backups.
+    IfBackupsExist {
+        /// It starts empty.
+        Ignore = "ignore",
+        /// It waits for the operator.
+        Wait = "wait",
+        /// It restores the newest state.
+        Restore = "restore",
+    }
+    late: false, else |_| Err("expected wait, restore or ignore".to_owned())
+);
+
+choice!(
     /// Whether the first start creates a cluster or joins one.
     ClusterState {
         /// It creates a new cluster.

@@ -46,8 +46,8 @@ Here it gets its default back, unless the key is a switch or an optional setting
 {{- fail "image names etcd: set image.registry, image.repository and image.tag to a Sternpost image" -}}
 {{- else if and (.Values.disasterRecovery).enabled (not .Values.backup.url) -}}
 {{- fail "disasterRecovery takes no backups in this chart: set backup.url" -}}
-{{- else if (.Values.startFromSnapshot).enabled -}}
-{{- fail "startFromSnapshot is not supported: run `sternpost snapshot restore` on the first pod's volume" -}}
+{{- else if and (.Values.startFromSnapshot).enabled (not .Values.restore.url) -}}
+{{- fail "startFromSnapshot is not supported: mount the snapshot with extraVolumes, and set restore.url to its path" -}}
 {{- else if or .Values.configuration .Values.existingConfigmap .Values.command .Values.args -}}
 {{- fail "configuration, existingConfigmap, command and args are not supported: set ETCD_* variables in extraEnvVars" -}}
 {{- else if (.Values.statefulset).replicaCount -}}

@@ -34,6 +34,11 @@ ETCD_STERNPOST_BACKUP_SCHEDULE: {{ .Values.backup.schedule | quote }}
 ETCD_STERNPOST_BACKUP_RETENTION: {{ .Values.backup.retention | quote }}
 ETCD_STERNPOST_BACKUP_ARCHIVE_INTERVAL: {{ .Values.backup.archiveInterval | quote }}
 ETCD_STERNPOST_BACKUP_RECIPIENTS: {{ join "," .Values.backup.recipients | quote }}
+{{- if .Values.backup.url }}
+ETCD_STERNPOST_IF_BACKUPS_EXIST: {{ .Values.restore.ifBackupsExist }}
+{{- end }}
+ETCD_STERNPOST_RESTORE_URL: {{ .Values.restore.url | quote }}
+ETCD_STERNPOST_RESTORE_OPTIONS: {{ include "sternpost.restoreOptions" .Values.restore | quote }}
 {{- range $side, $prefix := dict "client" "ETCD" "peer" "ETCD_PEER" }}
 {{- $tls := include "sternpost.tls" (list $ $side) | fromYaml }}
 {{- if $tls.secret }}
@@ -45,4 +50,19 @@ ETCD_STERNPOST_BACKUP_RECIPIENTS: {{ join "," .Values.backup.recipients | quote 
 {{ $prefix }}_AUTO_TLS: "true"
 {{- end }}
 {{- end }}
+{{- end -}}
+
+{{/* Takes the section restore. Returns flags of `snapshot restore`, separated by commas. */}}
+{{- define "sternpost.restoreOptions" -}}
+{{- $goals := compact (list .point .revision .time) -}}
+{{- if or (gt (len $goals) 1) (and .point .timeline) -}}
+{{- fail "set only one of restore.point, restore.revision and restore.time, and no restore.timeline with a point" -}}
+{{- else if and (or $goals .timeline) (not .url) -}}
+{{- fail "restore.point, restore.revision, restore.time and restore.timeline need restore.url" -}}
+{{- end -}}
+{{- $options := list (and .bumpRevision "mark-compacted") (and .identitySecret "identity=/opt/bitnami/etcd/restore/identity") -}}
+{{- range $flag, $value := dict "at-point" .point "at-revision" .revision "at-time" .time "timeline" .timeline "bump-revision" .bumpRevision -}}
+  {{- $options = append $options (and $value (print $flag "=" (toJson $value | trimAll "\""))) -}}
+{{- end -}}
+{{- compact $options | join "," -}}
 {{- end -}}

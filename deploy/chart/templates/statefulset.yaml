@@ -83,6 +83,9 @@ spec:
           {{- if .Values.auth.rbac.create }}
           {{- $secrets = set $secrets "password" (dict "dir" "/opt/bitnami/etcd/secrets" "secret" (include "sternpost.password" . | fromYaml).name) }}
           {{- end }}
+          {{- with .Values.restore.identitySecret }}
+          {{- $secrets = set $secrets "restore-identity" (dict "dir" "/opt/bitnami/etcd/restore" "secret" (tpl . $)) }}
+          {{- end }}
           volumeMounts:
             - {name: data, mountPath: /bitnami/etcd}
             - {name: tmp, mountPath: /tmp}

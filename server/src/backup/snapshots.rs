@@ -130,6 +130,7 @@ async fn take(
         let description = Description {
             sha256: hex(&digest),
             reason,
+            join_hosts: member.config.join_hosts(),
             ..Description::new(hash, bytes, member.identity.cluster_id, taken_at)
         };
         complete(

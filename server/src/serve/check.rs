@@ -1,5 +1,6 @@
 //! `--check-config`: runs all startup checks that need neither a socket nor the data directory.
 
+use super::initial_data::InitialData;
 use crate::{api::RootPassword, backup::BackupPlan};
 use std::{fs, os::unix::fs::DirBuilderExt as _, path::PathBuf};
 use sternpost_auth::Tokens;
@@ -24,6 +25,7 @@ pub fn run(mut config: Config) -> Result<String, String> {
     Tls::open(&config)?;
     Tokens::load(&config)?;
     BackupPlan::new(&config)?;
+    InitialData::new(&config)?;
     RootPassword::read(&config)?;
     Ok(found)
 }

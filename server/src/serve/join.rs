@@ -1,6 +1,6 @@
 //! Connects automatic membership (`--sternpost-join`) to the process lifecycle.
 
-use super::{signals::Signals, sockets::Sockets};
+use super::{initial_data::InitialData, signals::Signals, sockets::Sockets};
 use crate::{
     listener_service::ListenerService,
     transport::{Limits, PeerListeners},
@@ -42,6 +42,7 @@ impl AutoJoin {
         metrics.add(&join.log.steps);
         metrics.add(&join.log.waiting);
         metrics.add(&join.log.conflicts);
+        let mut data = InitialData::new(config)?;
         if config.sternpost_join.is_empty() {
             return Ok(ControlFlow::Continue(None));
         }
@@ -49,13 +50,22 @@ impl AutoJoin {
         if let Some(dir) = VacantDir::open(config)? {
             let candidate = Candidate::new(config, tls.outgoing.clone(), dir.is_retired);
             let runtime = super::runtime()?;
-            let waited = runtime.block_on(join.wait(candidate, config, sockets, metrics));
+            let waited =
+                runtime.block_on(join.wait((candidate, &mut data), config, sockets, metrics));
             // A DNS lookup that hangs must not delay the start.
             runtime.shutdown_background();
             if let Some(signal) = waited.map_err(|error| error.to_string())? {
                 return Ok(ControlFlow::Break(signal));
             }
             dir.clear(config)?;
+            if matches!(join.bootstrap, Some(Bootstrap::New { .. }))
+                && data
+                    .install()
+                    .map_err(|error| format!("can't install the restored data: {error}"))?
+            {
+                join.bootstrap = None;
+            }
+            data.discard();
         }
         Ok(ControlFlow::Continue(Some(join)))
     }
@@ -73,7 +83,7 @@ impl AutoJoin {
 
     async fn wait(
         &mut self,
-        candidate: Candidate,
+        (candidate, data): (Candidate, &mut InitialData<'_>),
         config: &Config,
         sockets: Sockets,
         metrics: &Metrics,
@@ -95,7 +105,7 @@ impl AutoJoin {
             }
         }
         let signal = tokio::select! {
-            bootstrap = candidate.wait(&self.log) => {
+            bootstrap = candidate.wait(&self.log, async || data.prepare().await) => {
                 self.bootstrap = Some(bootstrap);
                 None
             }

@@ -10,6 +10,7 @@
 //!    services, the node and the peer connections.
 
 mod check;
+mod initial_data;
 mod join;
 mod report;
 mod signals;
