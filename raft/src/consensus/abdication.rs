@@ -98,9 +98,10 @@ impl Abdication {
         let campaigns = is_sole || may_campaign(stuck, leaderless, election_timeout);
         // The startup check for stale data (`startup_check`) also disables elections through this
         // setting. So enable them only if both the disk's state and that check allow it.
-        self.raft
-            .runtime_config()
-            .elect(campaigns && self.permit.may_campaign());
+        let campaigns = campaigns && self.permit.may_campaign();
+        if self.raft.runtime_config().is_elect_enabled() != campaigns {
+            self.raft.runtime_config().elect(campaigns);
+        }
         let Some(part) = stuck else { return };
         let is_asked = |asked: Instant| now.duration_since(asked) < election_timeout / 2;
         if state.asked.is_some_and(is_asked) {

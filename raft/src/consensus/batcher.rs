@@ -21,7 +21,7 @@ use futures_util::{
 };
 use openraft::{
     errors::{ClientWriteError, Fatal},
-    raft::WriteResult,
+    raft::{WriteOption, WriteResult},
 };
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 use tokio::sync::{mpsc, watch};
@@ -119,7 +119,11 @@ impl Batcher {
             forward: self.forward.clone(),
             proposals: batch.clone().into_iter(),
         };
-        match self.raft.client_write_many(batch).await {
+        match self
+            .raft
+            .client_write_many(batch, WriteOption::default())
+            .await
+        {
             Ok(results) => Some(pending.watch(results)),
             Err(_) => {
                 pending.refuse(ProposeError::Stopped);

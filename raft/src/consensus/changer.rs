@@ -250,6 +250,9 @@ fn outcome(written: Written) -> Result<u64, MembershipError> {
             ChangeMembershipError::EmptyMembership(_) => MembershipError::LastVoter,
             ChangeMembershipError::LearnerNotFound(_) => MembershipError::NotFound,
             ChangeMembershipError::UnsupportedMembershipTransition(_)
+            | ChangeMembershipError::UnprovenReadWriteIntersection(_)
+            | ChangeMembershipError::WriteVoterWithoutReceiveLogs(_)
+            | ChangeMembershipError::UserDefined(_)
             | ChangeMembershipError::NodeMetadataChanged(_) => MembershipError::InFlight,
         },
     })

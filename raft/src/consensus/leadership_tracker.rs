@@ -121,9 +121,12 @@ impl LeadershipTracker {
             self.counters
                 .set_sole_leader(alone, |alone| self.log.set_alone(alone));
         }
-        // A leader needs openraft's timer only for heartbeats. Without other members, it would wake
-        // this thread 50 times a second for nothing.
-        self.raft.runtime_config().tick(!alone);
+        // Without other members, the heartbeat timer would wake this thread for nothing.
+        // Setting a switch wakes openraft even if nothing changes.
+        let switches = self.raft.runtime_config();
+        if switches.is_tick_enabled() == alone {
+            switches.tick(!alone);
+        }
         let leader = server.current_leader.filter(|leader| {
             if *leader == self.member {
                 is_leader && confirmed

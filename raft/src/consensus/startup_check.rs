@@ -203,7 +203,15 @@ impl StartupCheck {
         let Some((term, candidate)) = votes.max().filter(|(term, _)| *term > own.term) else {
             return Some(());
         };
-        let request = VoteRequest::new(Vote::new(term, candidate), own.last);
+        // After a start, openraft refuses votes as if the last leader had just been heard. Only a
+        // request in that leader's name is exempt.
+        let member = self.member;
+        let unheard_leader = self.raft.with_raft_state(move |state| {
+            let is_unheard = state.last_leader_contact().is_none();
+            Some(*state.vote_ref()).filter(|vote| is_unheard && vote.leader_id.voted_for != member)
+        });
+        let mut request = VoteRequest::new(Vote::new(term, candidate), own.last);
+        request.leadership_transfer_from = unheard_leader.await.ok()?;
         self.raft.vote(request).await.ok().map(drop)
     }
 }

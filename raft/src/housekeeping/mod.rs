@@ -19,6 +19,6 @@ pub(crate) use self::{
     disks::{Disks, StalledData},
     housekeeper::{DEFRAGMENT_WAITERS_MAX, DefragmentWaiter, Housekeeper, Rules},
     purger::{PURGE_ENTRIES_MIN, Purge, Purger},
-    retention::{FLUSH_ENTRIES_MAX, Retention},
+    retention::Retention,
     watchdog::{Watch, Watchdog},
 };

@@ -24,7 +24,7 @@ const STATE_SIZE_DIVISOR: u64 = 16;
 
 /// The maximum number of entries between flushes, so that the replay after a restart takes at most
 /// half a second.
-pub(crate) const FLUSH_ENTRIES_MAX: u64 = 20_000;
+const FLUSH_ENTRIES_MAX: u64 = 20_000;
 
 /// etcd's default for `--snapshot-count`, which kubeadm also sets.
 const SNAPSHOT_ENTRIES_DEFAULT: u64 = 10_000;

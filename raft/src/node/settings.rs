@@ -1,7 +1,7 @@
 //! openraft's configuration, derived from etcd's flags.
 
 use super::options::NodeOptions;
-use crate::{housekeeping::FLUSH_ENTRIES_MAX, status::BACKLOG_MAX};
+use crate::status::BACKLOG_MAX;
 use openraft::{Config, SnapshotPolicy};
 use std::time::Duration;
 
@@ -35,7 +35,6 @@ pub(crate) fn config(options: &NodeOptions) -> Config {
     // within 1.2 election timeouts, whereas etcd waits for a random 1 to 2 election timeouts.
     let election_min = (election * 2 / 5).max(heartbeat + 1);
     let election_max = (election * 3 / 5).max(election_min + 1);
-    let snapshot_entries = options.snapshot_entries.max(FLUSH_ENTRIES_MAX);
     Config {
         cluster_name: "sternpost".into(),
         heartbeat_interval: heartbeat,
@@ -45,11 +44,10 @@ pub(crate) fn config(options: &NodeOptions) -> Config {
         // `startup_check` enables elections once it has asked the peers what this member had
         // acknowledged.
         enable_elect: false,
-        // A restarted leader has to be elected again, because it may have lost applied changes that
-        // were not flushed yet.
+        // A restarted leader must not campaign before `startup_check` allows it.
         enable_leader_restore: Some(false),
         // A leader without a quorum must not keep followers from voting for another member, so it
-        // pauses its heartbeats from time to time.
+        // pauses its messages from time to time.
         quorum_loss_probe_interval: Some(election_max * 3),
         // openraft must not schedule snapshots: the housekeeper thread decides when to flush the
         // store and purge the log. A snapshot only records the position of the last flush.
@@ -59,12 +57,8 @@ pub(crate) fn config(options: &NodeOptions) -> Config {
         max_payload_entries: PAYLOAD_ENTRIES_MAX,
         // openraft must not merge appends, because it would ignore their size (see
         // `wal::admission`). The batcher merges proposals, and the log merges writes.
-        api_batch_capacity: 1,
+        api_batch_capacity: Some(1),
         max_append_entries: Some(1),
-        // Followers get entries, not a snapshot, as long as the log contains the entries.
-        replication_lag_threshold: snapshot_entries
-            .saturating_mul(4)
-            .saturating_add(options.catchup_entries),
         install_snapshot_timeout: millis(INSTALL_SNAPSHOT_TIMEOUT),
         state_machine_channel_size: Some(APPLIES_MAX),
         ..Config::default()

@@ -9,8 +9,8 @@ use crate::types::{
     },
 };
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderError,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use std::io;
 use sternpost_proto::internal::{self as pb, append_response, transfer_leader_response};
@@ -99,17 +99,17 @@ impl Convert<pb::AppendRequest> for AppendEntriesRequest<TypeConfig> {
     }
 }
 
-impl Convert<pb::AppendResponse> for StreamAppendResult<TypeConfig> {
+impl Convert<pb::AppendResponse> for AppendResult<TypeConfig> {
     /// The caller has to set `is_stuck`.
     fn to_message(&self) -> pb::AppendResponse {
         use append_response::Outcome;
         pb::AppendResponse {
             outcome: Some(match self {
                 Ok(id) => Outcome::Matched(matched(id.as_ref())),
-                Err(StreamAppendError::Conflict(id)) => Outcome::Conflict(log_id_to_message(id)),
-                Err(StreamAppendError::HigherVote(vote)) => {
-                    Outcome::HigherVote(vote_to_message(vote))
+                Err(AppendError::Conflict { log_id: id, .. }) => {
+                    Outcome::Conflict(log_id_to_message(id))
                 }
+                Err(AppendError::HigherVote(vote)) => Outcome::HigherVote(vote_to_message(vote)),
             }),
             is_stuck: false,
         }
@@ -119,11 +119,12 @@ impl Convert<pb::AppendResponse> for StreamAppendResult<TypeConfig> {
         use append_response::Outcome;
         Ok(match message.outcome {
             Some(Outcome::Matched(matched)) => Ok(log_id(matched.log_id.as_ref())),
-            Some(Outcome::Conflict(id)) => {
-                Err(StreamAppendError::Conflict(log_id_from_message(&id)))
-            }
+            Some(Outcome::Conflict(id)) => Err(AppendError::Conflict {
+                log_id: log_id_from_message(&id),
+                hint: None,
+            }),
             Some(Outcome::HigherVote(vote)) => {
-                Err(StreamAppendError::HigherVote(vote_from_message(&vote)))
+                Err(AppendError::HigherVote(vote_from_message(&vote)))
             }
             None => return Err(missing("the outcome")),
         })
@@ -137,18 +138,17 @@ impl Convert<pb::VoteRequest> for VoteRequest<TypeConfig> {
             vote: Some(vote_to_message(&self.vote)),
             last: position(self.last_log_id.as_ref()),
             pre_vote: false,
-            leadership_transfer: self.leadership_transfer,
+            leadership_transfer: self.leadership_transfer_from.is_some(),
             addressee_has_run: false,
             addressee_acknowledged: None,
             etcd_term: 0,
         }
     }
 
+    /// The caller has to set `leadership_transfer_from`, which the message does not name.
     fn from_message(message: pb::VoteRequest) -> io::Result<Self> {
         let last = log_id(message.last.as_ref());
-        let mut request = Self::new(vote(message.vote.as_ref())?, last);
-        request.leadership_transfer = message.leadership_transfer;
-        Ok(request)
+        Ok(Self::new(vote(message.vote.as_ref())?, last))
     }
 }
 
@@ -253,15 +253,18 @@ mod tests {
             let request = AppendEntriesRequest::<TypeConfig>::from_message(message.clone());
             assert_eq!(request.unwrap().to_message(), message);
         }
-        let outcomes: [StreamAppendResult<TypeConfig>; 4] = [
+        let outcomes: [AppendResult<TypeConfig>; 4] = [
             Ok(None),
             Ok(Some(log_id(1, 2))),
-            Err(StreamAppendError::Conflict(log_id(3, 4))),
-            Err(StreamAppendError::HigherVote(Vote::new(5, 6))),
+            Err(AppendError::Conflict {
+                log_id: log_id(3, 4),
+                hint: None,
+            }),
+            Err(AppendError::HigherVote(Vote::new(5, 6))),
         ];
         for outcome in outcomes {
             let message: pb::AppendResponse = outcome.to_message();
-            assert_eq!(StreamAppendResult::from_message(message).unwrap(), outcome);
+            assert_eq!(AppendResult::from_message(message).unwrap(), outcome);
         }
     }
 
@@ -279,18 +282,19 @@ mod tests {
         assert!(!is_accepted(pb::AppendRequest::default()));
         assert!(VoteRequest::<TypeConfig>::from_message(pb::VoteRequest::default()).is_err());
         let empty = pb::AppendResponse::default();
-        assert!(StreamAppendResult::<TypeConfig>::from_message(empty).is_err());
+        assert!(AppendResult::<TypeConfig>::from_message(empty).is_err());
     }
 
     #[test]
     fn votes_and_transfers_round_trip() {
         let mut request =
             VoteRequest::<TypeConfig>::new(Vote::new(7, 1), Some(log_id(6, u64::MAX)));
-        request.leadership_transfer = true;
         assert_eq!(
             VoteRequest::from_message(request.to_message()).unwrap(),
             request
         );
+        request.leadership_transfer_from = Some(Vote::new_committed(6, 2));
+        assert!(request.to_message().leadership_transfer);
         let answer = VoteResponse::<TypeConfig>::new(Vote::new(7, 1), None, true);
         assert_eq!(
             VoteResponse::from_message(answer.to_message()).unwrap(),

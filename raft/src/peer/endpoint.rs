@@ -20,7 +20,7 @@ use crate::{
     status::{FaultReporter, NodeCounters},
     transfer::Receiver,
     types::{
-        Acknowledged, Identity, Leadership, ReadIndexError, TypeConfig,
+        Acknowledged, Identity, Leadership, ReadIndexError, TypeConfig, Vote,
         codec::{log_id_from_message, log_id_to_message, vote_to_message},
         membership::is_removed,
     },
@@ -29,7 +29,7 @@ use crate::{
 use futures_util::{StreamExt as _, stream};
 use openraft::{
     RaftLogReader as _,
-    raft::{AppendEntriesRequest, StreamAppendError, TransferLeaderRequest, VoteRequest},
+    raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest},
 };
 use std::{io, sync::Arc};
 use sternpost_proto::internal as pb;
@@ -78,6 +78,15 @@ impl EndpointParts {
         let last = last.map(log_id_from_message);
         self.acknowledged
             .note(caller.from, Acknowledged { term, last });
+    }
+
+    /// The vote of the leader of the term before `term`, if this member follows that leader or is
+    /// it. Only that leader can have asked a candidate to take over in `term`.
+    async fn leader_before(&self, term: u64) -> Result<Option<Vote>, PeerError> {
+        let own = self.raft.with_raft_state(|state| *state.vote_ref()).await;
+        let own = own.map_err(fatal)?;
+        let precedes = own.leader_id.term.checked_add(1) == Some(term);
+        Ok((own.committed && precedes).then_some(own))
     }
 
     /// The newest term and entry that this member could have acknowledged.
@@ -230,9 +239,8 @@ impl Endpoint {
         let first = request.prev_log_id;
         let last = request.entries.last().map(|entry| entry.log_id).or(first);
         let answer = self.parts.raft.append_entries(request).await;
-        let answer = answer.map_err(fatal)?;
-        let result = answer.into_stream_result(first, last);
-        if let Err(StreamAppendError::Conflict(_)) = result
+        let result = answer.map_err(fatal)?;
+        if let Err(AppendError::Conflict { .. }) = result
             && first == last
         {
             let own = self.parts.own().await?;
@@ -269,7 +277,11 @@ impl Endpoint {
         if !pre_vote {
             self.parts.note(caller, term, None);
         }
-        let request = VoteRequest::<TypeConfig>::from_message(request).map_err(invalid)?;
+        let is_transfer = request.leadership_transfer;
+        let mut request = VoteRequest::<TypeConfig>::from_message(request).map_err(invalid)?;
+        if is_transfer {
+            request.leadership_transfer_from = self.parts.leader_before(term).await?;
+        }
         if self
             .parts
             .permit
@@ -364,13 +376,13 @@ impl Endpoint {
         proposals: Incoming<'static, pb::ForwardedProposals>,
     ) -> Result<Incoming<'static, pb::ForwardedRefusals>, PeerError> {
         self.admit(caller)?;
-        let intake = ProposalContext {
+        let context = ProposalContext {
             raft: self.parts.raft.clone(),
             log: self.parts.log.clone(),
             counters: self.parts.counters.clone(),
             leadership: self.parts.leadership.clone(),
         };
-        Ok(Proposals::new(intake, proposals).answers())
+        Ok(Proposals::new(context, proposals).answers())
     }
 
     /// Returns the read index, for a linearizable read on a follower.

@@ -3,7 +3,7 @@
 use super::{caller::Caller, codec::Convert};
 use crate::types::TypeConfig;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use prost::Message;
 use std::fmt::Debug;
@@ -18,7 +18,7 @@ pub fn fuzz_peer_messages(data: &[u8]) {
     };
     match kind % 6 {
         0 => round_trip::<AppendEntriesRequest<TypeConfig>, pb::AppendRequest>(data),
-        1 => round_trip::<StreamAppendResult<TypeConfig>, pb::AppendResponse>(data),
+        1 => round_trip::<AppendResult<TypeConfig>, pb::AppendResponse>(data),
         2 => round_trip::<VoteRequest<TypeConfig>, pb::VoteRequest>(data),
         3 => round_trip::<VoteResponse<TypeConfig>, pb::VoteResponse>(data),
         4 => round_trip::<TransferLeaderRequest<TypeConfig>, pb::TransferLeaderRequest>(data),

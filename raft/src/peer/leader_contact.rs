@@ -2,7 +2,7 @@
 //! until a new one is elected, even if the old leader has been gone for a long time.
 
 use crate::types::TypeConfig;
-use openraft::raft::{StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendError, AppendResult};
 use std::{
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
     time::Duration,
@@ -41,8 +41,8 @@ impl LeaderContact {
 
     /// Records contact with the leader, given this member's response. A response with a higher vote
     /// doesn't count, because the sender is no longer the leader.
-    pub(crate) fn note(&self, answer: &StreamAppendResult<TypeConfig>) {
-        if matches!(answer, Err(StreamAppendError::HigherVote(_))) {
+    pub(crate) fn note(&self, answer: &AppendResult<TypeConfig>) {
+        if matches!(answer, Err(AppendError::HigherVote(_))) {
             return;
         }
         self.last.store(self.now(), Ordering::Release);

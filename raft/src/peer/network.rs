@@ -1,7 +1,6 @@
 //! Implements openraft's network on top of a [`Transport`].
 //!
-//! When a call reaches openraft's hard timeout, openraft cancels it without learning why it failed.
-//! So each call here uses a shorter timeout.
+//! openraft waits for every call until it ends, so each call here has its own timeout.
 
 mod append_stream;
 
@@ -26,11 +25,10 @@ use futures_util::Stream;
 use openraft::{
     AnyError, OptionalSend, RaftNetworkFactory, RaftNetworkV2,
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable},
-    network::{RPCOption, RPCTypes, stream_append_sequential},
+    network::{Backoff, RPCOption, RPCTypes, stream_append_sequential},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
-        StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
-        VoteResponse,
+        AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+        TransferLeaderResponse, VoteRequest, VoteResponse,
     },
     type_config::alias::SnapshotOf,
 };
@@ -41,12 +39,17 @@ use sternpost_storage::{ReadHandle, failpoint};
 
 type Failure = RPCError<TypeConfig>;
 
+/// The pause before replication to an unreachable member is tried again. It doesn't grow, so that
+/// a restarted member catches up at once.
+const REPLICATION_RETRY: Duration = Duration::from_millis(100);
+
 /// Connects to other members, for openraft and for this crate's own calls.
 #[derive(Clone)]
 pub(crate) struct Peers {
     pub(crate) identity: Identity,
     pub(crate) transport: Arc<dyn Transport>,
-    /// Provides the members' current URLs, because openraft doesn't reconnect when they change.
+    /// Provides the members' applied URLs. openraft would switch to new URLs before their entry is
+    /// committed, which may need the answer of a member that still listens at the old ones.
     pub(crate) reads: ReadHandle,
     pub(crate) observer: Arc<dyn Observer>,
     pub(crate) stuck: Arc<StuckMembers>,
@@ -237,37 +240,32 @@ impl Peer {
 impl RaftNetworkV2<TypeConfig> for Peer {
     type SnapshotData = SnapshotData;
 
+    fn backoff(&self) -> Option<Backoff> {
+        matches!(self.purpose, Purpose::Replication)
+            .then(|| Backoff::new(std::iter::repeat(REPLICATION_RETRY)))
+    }
+
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, Failure> {
+    ) -> Result<AppendResult<TypeConfig>, Failure> {
         self.refresh_urls();
-        let last = request.entries.last().map(|entry| entry.log_id);
-        let last = last.or(request.prev_log_id);
         failpoint!("raftBeforeLeaderSend");
         let mut message = request.to_message();
         self.peers.takeover.name_terms(&mut message);
         let call = self.channel.append_one(message);
+        // An answer that takes longer than the heartbeat interval still confirms the leadership.
         let answer = self
-            .within(option.soft_ttl(), RPCTypes::AppendEntries, call)
+            .within(option.hard_ttl() * 2, RPCTypes::AppendEntries, call)
             .await?;
         self.peers.stuck.note(self.id, answer.is_stuck);
-        let result: StreamAppendResult<TypeConfig> = self.read(answer)?;
-        Ok(match result {
-            Ok(matched) if matched == last => AppendEntriesResponse::Success,
-            Ok(matched) => AppendEntriesResponse::PartialSuccess(matched),
-            Err(StreamAppendError::Conflict(_)) if request.prev_log_id.is_some() => {
-                AppendEntriesResponse::Conflict
-            }
-            Err(StreamAppendError::Conflict(_)) => {
-                let error = PeerError::Broken(
-                    "the peer reported a conflict before the first log entry".into(),
-                );
-                return Err(self.failure(&error));
-            }
-            Err(StreamAppendError::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote),
-        })
+        let result: AppendResult<TypeConfig> = self.read(answer)?;
+        if matches!(result, Err(AppendError::Conflict { .. })) && request.prev_log_id.is_none() {
+            let text = "the peer reported a conflict before the first log entry";
+            return Err(self.failure(&PeerError::Broken(text.into())));
+        }
+        Ok(result)
     }
 
     fn stream_append<'s, S>(

@@ -12,7 +12,7 @@ use futures_util::{
     StreamExt as _,
     stream::{self, FuturesUnordered},
 };
-use openraft::errors::ClientWriteError;
+use openraft::{errors::ClientWriteError, raft::WriteOption};
 use std::{future::Future, pin::Pin, sync::Arc};
 use sternpost_proto::internal::{
     ForwardedProposal, ForwardedProposals, ForwardedReason, ForwardedRefusal, ForwardedRefusals,
@@ -35,18 +35,18 @@ pub(super) struct ProposalContext {
 
 /// A stream of proposals from one follower.
 pub(super) struct Proposals {
-    intake: Arc<ProposalContext>,
+    context: Arc<ProposalContext>,
     incoming: Option<Incoming<'static, ForwardedProposals>>,
     settling: FuturesUnordered<Settling>,
 }
 
 impl Proposals {
     pub(super) fn new(
-        intake: ProposalContext,
+        context: ProposalContext,
         incoming: Incoming<'static, ForwardedProposals>,
     ) -> Self {
         Self {
-            intake: Arc::new(intake),
+            context: Arc::new(context),
             incoming: Some(incoming),
             settling: FuturesUnordered::new(),
         }
@@ -80,7 +80,7 @@ impl Proposals {
                 }
                 batch = incoming, if is_open => match batch {
                     Some(Ok(batch)) => {
-                        let settling = propose(self.intake.clone(), batch);
+                        let settling = propose(self.context.clone(), batch);
                         self.settling.push(Box::pin(settling));
                     }
                     Some(Err(_)) | None => self.incoming = None,
@@ -101,16 +101,19 @@ fn all(proposals: impl Iterator<Item = u64>, reason: ForwardedReason) -> Vec<For
 }
 
 /// Proposes a batch and waits for its results. Returns the refusals.
-async fn propose(intake: Arc<ProposalContext>, batch: ForwardedProposals) -> Vec<ForwardedRefusal> {
+async fn propose(
+    context: Arc<ProposalContext>,
+    batch: ForwardedProposals,
+) -> Vec<ForwardedRefusal> {
     let ids = |batch: &ForwardedProposals| {
         let ids: Vec<u64> = batch.proposals.iter().map(|p| p.id).collect();
         ids.into_iter()
     };
-    let leadership = *intake.leadership.borrow();
+    let leadership = *context.leadership.borrow();
     if !leadership.leads || leadership.term != batch.term {
         return all(ids(&batch), ForwardedReason::NotLeader);
     }
-    if intake.counters.admit().is_err() {
+    if context.counters.admit().is_err() {
         return all(ids(&batch), ForwardedReason::Overloaded);
     }
     let (mut accepted, mut refusals) = (Vec::new(), Vec::new());
@@ -121,13 +124,16 @@ async fn propose(intake: Arc<ProposalContext>, batch: ForwardedProposals) -> Vec
         }
     }
     let (ids, commands): (Vec<u64>, Vec<Data>) = accepted.into_iter().unzip();
-    let _in_flight = InFlight::new(&intake.counters, &commands);
+    let _in_flight = InFlight::new(&context.counters, &commands);
     let mut ids = ids.into_iter();
-    if !has_space_for(&commands, &intake.log, &intake.counters) {
+    if !has_space_for(&commands, &context.log, &context.counters) {
         refusals.extend(all(ids, ForwardedReason::Overloaded));
         return refusals;
     }
-    let Ok(mut results) = intake.raft.client_write_many(commands).await else {
+    let written = context
+        .raft
+        .client_write_many(commands, WriteOption::default());
+    let Ok(mut results) = written.await else {
         refusals.extend(all(ids, ForwardedReason::NotLeader));
         return refusals;
     };

@@ -1,12 +1,12 @@
 //! Requests of an append stream that the peer has not answered yet.
 
-use crate::types::{LogId, TypeConfig};
+use crate::types::TypeConfig;
 use openraft::{
     LogIdOptionExt as _,
-    raft::{AppendEntriesRequest, StreamAppendResult},
+    raft::{AppendEntriesRequest, AppendResult},
 };
 use parking_lot::Mutex;
-use std::{collections::VecDeque, sync::Arc};
+use std::sync::Arc;
 
 /// The unanswered requests of one stream.
 #[derive(Clone, Default)]
@@ -14,8 +14,8 @@ pub(super) struct Unanswered(Arc<Mutex<Sent>>);
 
 #[derive(Default)]
 struct Sent {
-    /// For each unanswered request, the last entry that it covers.
-    unanswered: VecDeque<Option<LogId>>,
+    /// The number of unanswered requests.
+    unanswered: usize,
     /// At least one request of the stream was answered.
     answered: bool,
     /// The first entry that the peer is not known to have. `None` before the first request.
@@ -27,32 +27,21 @@ impl Unanswered {
     /// No commit may depend on the response. The peer must also have responded on this stream
     /// before, so that the state of its log is known.
     pub(super) fn note(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
-        let last = request.entries.last().map(|entry| entry.log_id);
         let mut sent = self.0.lock();
         sent.needs.get_or_insert(request.prev_log_id.next_index());
-        sent.unanswered.push_back(last.or(request.prev_log_id));
-        let all_committed = last.is_none() && request.leader_commit >= request.prev_log_id;
+        sent.unanswered += 1;
+        let all_committed =
+            request.entries.is_empty() && request.leader_commit >= request.prev_log_id;
         sent.answered && all_committed
     }
 
-    /// Records the answer to the oldest request. Returns true if the answer must be withheld from
-    /// openraft.
-    ///
-    /// A successful response names the last entry that matches the leader's log. openraft takes it
-    /// as the response to every request that ends at or before that entry. That includes a request
-    /// without entries that was sent later and is still unanswered. The peer would then seem to
-    /// have confirmed the leadership more recently than it did. Withholding the response loses
-    /// nothing, because the response to the later request names the same entry.
-    pub(super) fn answered(&self, answer: &StreamAppendResult<TypeConfig>) -> bool {
+    /// Records the answer to the oldest request.
+    pub(super) fn answered(&self, answer: &AppendResult<TypeConfig>) {
         let mut sent = self.0.lock();
         sent.answered = true;
-        sent.unanswered.pop_front();
+        sent.unanswered = sent.unanswered.saturating_sub(1);
         if let (Ok(Some(matched)), Some(needs)) = (answer, &mut sent.needs) {
             *needs = (*needs).max(matched.index + 1);
-        }
-        match (answer, sent.unanswered.front()) {
-            (Ok(matched), Some(next)) => next <= matched,
-            _ => false,
         }
     }
 
@@ -63,7 +52,7 @@ impl Unanswered {
 
     /// Whether all requests are answered.
     pub(super) fn is_empty(&self) -> bool {
-        self.0.lock().unanswered.is_empty()
+        self.0.lock().unanswered == 0
     }
 }
 
@@ -87,21 +76,6 @@ mod tests {
         }
     }
 
-    /// Requests are sent without waiting for answers. If a late answer to an old request confirmed
-    /// a newer one, a deposed leader would believe that it still leads, and return stale reads.
-    #[test]
-    fn a_response_does_not_confirm_a_later_request() {
-        let unanswered = Unanswered::default();
-        unanswered.note(&request(1, 3));
-        // This request carries only the commit index, and no entries.
-        unanswered.note(&request(3, 3));
-        unanswered.note(&request(3, 4));
-        assert!(unanswered.answered(&Ok(Some(log_id(1, 3)))));
-        assert!(!unanswered.answered(&Ok(Some(log_id(1, 3)))));
-        assert!(!unanswered.answered(&Ok(Some(log_id(1, 4)))));
-        assert!(unanswered.is_empty());
-    }
-
     #[test]
     fn the_next_needed_entry_follows_the_last_match() {
         let unanswered = Unanswered::default();
@@ -113,7 +87,9 @@ mod tests {
         assert_eq!(unanswered.needs(), Some(4));
         unanswered.answered(&Ok(Some(log_id(1, 2))));
         assert_eq!(unanswered.needs(), Some(4));
+        assert!(!unanswered.is_empty());
         unanswered.answered(&Ok(Some(log_id(1, 5))));
+        assert!(unanswered.is_empty());
         assert_eq!(unanswered.needs(), Some(6));
     }
 

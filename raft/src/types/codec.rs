@@ -80,6 +80,9 @@ pub fn membership_from_message(message: internal::Membership) -> io::Result<Memb
     if configs.is_empty() && nodes.is_empty() {
         return Ok(Membership::default());
     }
+    if configs.iter().any(BTreeSet::is_empty) {
+        return Err(invalid("membership: a set of voters is empty".into()));
+    }
     Membership::new(configs, nodes).map_err(|error| invalid(format!("membership: {error}")))
 }
 
@@ -194,6 +197,13 @@ mod tests {
     fn a_voter_without_a_node_is_refused() {
         let mut message = membership_to_message(&membership());
         message.nodes.remove(0);
+        assert!(membership_from_message(message).is_err());
+    }
+
+    #[test]
+    fn an_empty_set_of_voters_is_refused() {
+        let mut message = membership_to_message(&membership());
+        message.configs[0].ids.clear();
         assert!(membership_from_message(message).is_err());
     }
 

@@ -42,7 +42,10 @@ pub(crate) fn is_learner(membership: &StoredMembership, member: u64) -> bool {
     let joining = membership
         .get_node(&member)
         .is_some_and(|node| node.joining);
-    !joining && membership.learner_ids().any(|learner| learner == member)
+    !joining
+        && membership
+            .non_write_voter_ids()
+            .any(|learner| learner == member)
 }
 
 #[cfg(test)]

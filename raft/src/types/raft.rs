@@ -16,7 +16,6 @@ openraft::declare_raft_types!(
         NodeId = u64,
         Node = Node,
         LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>,
-        AsyncRuntime = openraft::impls::TokioRuntime,
 );
 
 /// A position in the log: term and index.
@@ -28,7 +27,7 @@ pub type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;
 /// A log entry. Cheap to clone, unless it holds a membership.
 pub type Entry = openraft::type_config::alias::EntryOf<TypeConfig>;
 /// The content of a log entry.
-pub type EntryPayload = openraft::EntryPayload<Data, u64, Node>;
+pub type EntryPayload = openraft::EntryPayload<Data, Membership>;
 /// The voters and learners of a cluster.
 pub type Membership = openraft::Membership<u64, Node>;
 /// A membership, and the log entry that set it.

@@ -21,7 +21,7 @@ impl World {
             return;
         };
         let voters: Vec<u64> = membership.voter_ids().collect();
-        let learners: Vec<u64> = membership.learner_ids().collect();
+        let learners: Vec<u64> = membership.non_write_voter_ids().collect();
         let all: Vec<u64> = voters.iter().chain(&learners).copied().collect();
         let next = self.highest_id + 1;
         let mut possible = Vec::new();

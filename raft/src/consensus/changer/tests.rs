@@ -49,7 +49,7 @@ fn members_are_added_as_voters_or_learners() {
     );
     let learner = after(add(4, "http://10.0.0.4:2380", Some(2))).unwrap();
     assert_eq!(voters(&learner), [1, 2]);
-    assert_eq!(learner.learner_ids().collect::<Vec<_>>(), [3, 4]);
+    assert_eq!(learner.non_write_voter_ids().collect::<Vec<_>>(), [3, 4]);
 }
 
 #[test]

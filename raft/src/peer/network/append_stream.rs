@@ -16,7 +16,7 @@ use openraft::{
     AnyError, OptionalSend,
     errors::NetworkError,
     network::RPCTypes,
-    raft::{AppendEntriesRequest, StreamAppendResult},
+    raft::{AppendEntriesRequest, AppendResult},
 };
 use std::{pin::Pin, time::Duration};
 use sternpost_proto::internal as pb;
@@ -29,9 +29,6 @@ const UNANSWERED_MAX: Duration = Duration::from_secs(10);
 /// How often a silent stream is checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The pause after a stream could not be opened.
-const REOPEN_AFTER: Duration = Duration::from_millis(100);
-
 /// The pause before a stream is ended again for the same lag. While a member receives a snapshot,
 /// openraft opens a new stream to it for every commit.
 const LAG_RETRY_AFTER: Duration = Duration::from_millis(25);
@@ -40,7 +37,7 @@ const LAG_RETRY_AFTER: Duration = Duration::from_millis(25);
 const OPENING_MAX: Duration = Duration::from_secs(1);
 
 pub(super) type Answers<'a> =
-    Pin<Box<dyn Stream<Item = Result<StreamAppendResult<TypeConfig>, Failure>> + Send + 'a>>;
+    Pin<Box<dyn Stream<Item = Result<AppendResult<TypeConfig>, Failure>> + Send + 'a>>;
 
 impl Peer {
     /// Opens a stream. Entries are sent without waiting for the answers to earlier ones.
@@ -64,16 +61,9 @@ impl Peer {
             message
         });
         let call = self.channel.append(Box::pin(requests));
-        let opened = self
+        let incoming = self
             .within(OPENING_MAX, RPCTypes::AppendEntries, call)
-            .await;
-        if opened.is_err() {
-            // openraft applies its back-off only when a stream asks it for entries. This stream
-            // failed before it asked for any, so without this pause openraft would retry
-            // immediately.
-            tokio::time::sleep(REOPEN_AFTER).await;
-        }
-        let incoming = opened?;
+            .await?;
         let answers = AppendResponses {
             peer: self,
             incoming,
@@ -120,7 +110,7 @@ struct AppendResponses<'s> {
 }
 
 impl AppendResponses<'_> {
-    async fn next(&mut self) -> Option<Result<StreamAppendResult<TypeConfig>, Failure>> {
+    async fn next(&mut self) -> Option<Result<AppendResult<TypeConfig>, Failure>> {
         let mut waited = Duration::ZERO;
         loop {
             if let Some(next) = self.unanswered.needs()
@@ -144,11 +134,8 @@ impl AppendResponses<'_> {
                 Ok(message) => self.peer.read(message),
                 Err(error) => Err(self.peer.failure(&error)),
             };
-            if let Ok(answer) = &answer
-                && self.unanswered.answered(answer)
-            {
-                waited = Duration::ZERO;
-                continue;
+            if let Ok(answer) = &answer {
+                self.unanswered.answered(answer);
             }
             return Some(answer);
         }
