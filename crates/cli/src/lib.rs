@@ -14,6 +14,7 @@ mod doctor;
 mod failure;
 mod line;
 mod log;
+mod man;
 mod member;
 mod migrate;
 mod owner;
@@ -109,6 +110,7 @@ fn answer(program: &'static str, arguments: Vec<OsString>) -> Result<String, Fai
         Some(Command::UnlockEtcd(command)) => command.run(),
         Some(Command::Version(command)) => Ok(command.run()),
         Some(Command::Completion(command)) => Ok(command.run(&mut line::definition(program))),
+        Some(Command::WriteManPages(command)) => command.run(line::definition("sternpost")),
         None => Ok(line::help(program, &[])),
     }
 }

@@ -7,8 +7,8 @@
 
 use super::{
     backup::Backup, check::Check, cluster::Cluster, completion::Completion, defrag::Defrag,
-    doctor::Doctor, migrate::Migrate, snapshot, unlock_etcd::UnlockEtcd, usage::Usage,
-    version::Version,
+    doctor::Doctor, man::WriteManPages, migrate::Migrate, snapshot, unlock_etcd::UnlockEtcd,
+    usage::Usage, version::Version,
 };
 use clap::{Arg, ArgAction, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use std::ffi::OsString;
@@ -62,6 +62,7 @@ pub enum Command {
     UnlockEtcd(UnlockEtcd),
     Version(Version),
     Completion(Completion),
+    WriteManPages(WriteManPages),
 }
 
 impl CommandLine {

@@ -34,6 +34,7 @@ pub use check::is_stream;
 pub use cluster::{InitialPeer, names, urls_of};
 pub use features::Stage;
 pub use flags::Config;
+pub use help::help;
 pub use limits::LEASE_TTL_MAX_SECS;
 pub use memory::MemoryShares;
 pub use notice::ConfigMessage;
