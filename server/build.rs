@@ -1,5 +1,8 @@
 //! Generates tonic's traits and servers for the client services. The messages come from the crate
-//! `proto`, and are wrapped in the types of `src/rpc/codec.rs`.
+//! `proto`, and are wrapped in the types of `src/rpc/codec.rs`. Also records the commit.
+
+#[path = "build/commit.rs"]
+mod commit;
 
 use prost_build::{Config, Service, ServiceGenerator};
 
@@ -42,6 +45,7 @@ impl ServiceGenerator for WrappedMessages {
 }
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
+    commit::export();
     for directory in DIRECTORIES {
         println!("cargo:rerun-if-changed={directory}");
     }

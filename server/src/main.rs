@@ -36,6 +36,7 @@ use sternpost_cli as cli;
 compile_error!("release builds must not contain failpoints: disable the feature `testing`");
 
 fn main() {
+    sternpost_config::version::set_commit(env!("STERNPOST_COMMIT"));
     let mut arguments = env::args_os();
     let program = arguments.next().unwrap_or_default();
     let arguments: Vec<OsString> = arguments.collect();

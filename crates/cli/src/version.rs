@@ -2,7 +2,7 @@
 
 use clap::Args;
 use std::ffi::OsString;
-use sternpost_config::version::ETCD_VERSION;
+use sternpost_config::version::{self, ETCD_VERSION};
 
 /// Print the versions of etcdutl, of etcd's API and of Sternpost
 #[derive(Args, Debug)]
@@ -18,7 +18,7 @@ impl Version {
     pub fn run(&self) -> String {
         format!(
             "etcdutl version: {ETCD_VERSION}\nAPI version: 3.7\nSternpost version: {}\n",
-            env!("CARGO_PKG_VERSION")
+            version::build()
         )
     }
 }

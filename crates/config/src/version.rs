@@ -1,9 +1,36 @@
 //! The version numbers that this server reports.
 
+use std::sync::OnceLock;
+
+/// Sternpost's version. Between releases it ends in `-dev`.
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The etcd version whose behaviour this server implements.
 pub const ETCD_VERSION: &str = "3.7.4";
 /// The cluster version. Only major and minor are significant.
 pub const CLUSTER_VERSION: &str = "3.7.0";
+
+static COMMIT: OnceLock<&str> = OnceLock::new();
+
+/// Records the commit of this build, unless it is empty. `main` passes it at run time, because a
+/// constant here would recompile most crates after each commit.
+pub fn set_commit(commit: &'static str) {
+    if !commit.is_empty() {
+        COMMIT.get_or_init(|| commit);
+    }
+}
+
+/// The commit of this build, or etcd's text for an unknown one.
+pub fn commit() -> &'static str {
+    COMMIT.get().copied().unwrap_or("Not provided")
+}
+
+/// The version and the commit, such as `0.2.0+1a2b3c4d`.
+pub fn build() -> String {
+    match COMMIT.get() {
+        Some(commit) => format!("{VERSION}+{commit}"),
+        None => VERSION.to_owned(),
+    }
+}
 
 /// Parses major and minor of a full version such as `3.7.0`, with or without a pre-release or
 /// build suffix.
@@ -28,12 +55,11 @@ pub fn major_minor_lenient(text: &str) -> Option<(u64, u64)> {
 /// The output of `--version`: etcd's lines, which scripts parse, followed by our own version.
 pub fn lines() -> String {
     format!(
-        "etcd Version: {ETCD_VERSION}\nGit SHA: {}\nGo Version: none (Rust {})\nGo OS/Arch: {}/{}\nSternpost Version: {}\n",
-        option_env!("STERNPOST_GIT_SHA").unwrap_or("Not provided"),
+        "etcd Version: {ETCD_VERSION}\nGit SHA: {}\nGo Version: none (Rust {})\nGo OS/Arch: {}/{}\nSternpost Version: {VERSION}\n",
+        commit(),
         env!("CARGO_PKG_RUST_VERSION"),
         std::env::consts::OS,
         arch(),
-        env!("CARGO_PKG_VERSION"),
     )
 }
 

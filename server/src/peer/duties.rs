@@ -68,7 +68,7 @@ impl Duties for DutiesService {
             takes_backups,
             backed_up_index: duty.backed_up(),
             backups_fail: duty.is_failing(),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: sternpost_config::version::build(),
             unix_millis: sternpost_inspect::unix_millis(),
             applied_index: self.0.member.node.status().applied_index,
             last_backup_unix_secs: self.0.member.metrics.backup.last_saved.get(),

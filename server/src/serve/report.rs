@@ -69,7 +69,8 @@ pub fn starting(config: &Config, dir: &DataDir) {
         .collect();
     tracing::info!(
         "etcd-version" = ETCD_VERSION,
-        "sternpost-version" = env!("CARGO_PKG_VERSION"),
+        "sternpost-version" = version::VERSION,
+        "git-sha" = version::commit(),
         "rust-version" = env!("CARGO_PKG_RUST_VERSION"),
         "go-os" = std::env::consts::OS,
         "go-arch" = version::arch(),
@@ -111,7 +112,7 @@ pub fn constants(metrics: &Metrics, config: &Config, identity: Identity) {
         });
     server.quota_backend_bytes.set(quota);
     server.version.with_label_values(&[ETCD_VERSION]).set(1);
-    let own = server.build.with_label_values(&[env!("CARGO_PKG_VERSION")]);
+    let own = server.build.with_label_values(&[version::build()]);
     own.set(1);
     server
         .go_version

@@ -82,7 +82,7 @@ fn peer(before: &MemberState, now: &MemberState, heartbeat: Duration) -> Vec<Fin
         )];
     }
     let mut found = Vec::new();
-    if now.version != env!("CARGO_PKG_VERSION") {
+    if now.version != sternpost_config::version::build() {
         found.push(warning(
             "version-mismatch",
             CLUSTER,

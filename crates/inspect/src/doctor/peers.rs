@@ -43,7 +43,7 @@ impl PeerStates {
         for (id, record) in view.members() {
             let (mut state, last_backup) = states.get(&id.0).cloned().unwrap_or_default();
             if id.0 == report.member_id {
-                (state.is_reachable, state.version) = (true, env!("CARGO_PKG_VERSION").to_owned());
+                (state.is_reachable, state.version) = (true, sternpost_config::version::build());
             }
             report.last_backup_unix_secs = report.last_backup_unix_secs.max(last_backup);
             report.members.push(MemberState {
