@@ -7,7 +7,6 @@ use crate::target::Kind;
 use crate::wait;
 use std::path::Path;
 use std::process::Command;
-use sternpost_proto::etcdserverpb as pb;
 use tempfile::TempDir;
 
 /// Minimum cluster size. A smaller cluster has no quorum while a member is being replaced.
@@ -92,15 +91,13 @@ impl Cluster {
     /// Grants and revokes leases, and waits until the member has applied these writes. Lease writes
     /// extend the raft log without changing the store's revision.
     async fn write_leases(&self, nth: usize) {
-        let mut client = self.client(self.wait_leader().await).lease;
+        let leader = self.wait_leader().await;
         for id in 1..=LEASES {
-            let grant = pb::LeaseGrantRequest { id, ttl: 60 };
-            client.lease_grant(grant).await.expect("a quorum runs");
-            let revoke = pb::LeaseRevokeRequest { id };
-            client.lease_revoke(revoke).await.expect("a quorum runs");
+            self.grant_lease(leader, id).await;
+            self.revoke_lease(leader, id).await;
         }
-        let written = self.status(self.wait_leader().await).await;
-        let written = written.expect("the leader answers").raft_applied_index;
+        let status = wait::until_async("a member's status", START_LIMIT, || self.status(leader));
+        let written = status.await.raft_applied_index;
         wait::until_async("the member to apply the leases", START_LIMIT, || async {
             let applied = self.status(nth).await?.raft_applied_index;
             (applied >= written).then_some(())

@@ -61,16 +61,15 @@ impl Cluster {
         if !self.test_env().has(Condition::ChangedHands) {
             return;
         }
-        let client = Client::lazy(self.endpoint(0), self.credentials());
-        let revoked = spawn_thread(async move {
-            let mut client = client.lease;
-            let leases = client.lease_leases(pb::LeaseLeasesRequest {}).await;
-            for lease in leases.expect("the cluster serves").into_inner().leases {
-                let revoke = pb::LeaseRevokeRequest { id: lease.id };
-                client.lease_revoke(revoke).await.expect("a quorum runs");
+        wait::block_on(|| async {
+            let leases = wait::until_async("a list of the leases", LIMIT, || async {
+                let mut client = self.client(0).lease;
+                client.lease_leases(pb::LeaseLeasesRequest {}).await.ok()
+            });
+            for lease in leases.await.into_inner().leases {
+                self.revoke_lease(0, lease.id).await;
             }
         });
-        revoked.join().expect("leases can be revoked");
     }
 
     fn take_turns(&mut self, times: usize, seed: u64, item: Item) {

@@ -237,6 +237,8 @@ impl InboxState {
             if reply.created && !reply.canceled {
                 self.alive.insert(id);
                 self.last.remove(&id);
+                // Answers to repeated progress requests say nothing about the new watch.
+                self.progress.clear();
             } else {
                 self.alive.remove(&id);
             }

@@ -22,7 +22,7 @@ mod ties;
 pub mod users;
 pub mod watch;
 
-use crate::target::Target;
+use crate::target::{Kind, Target};
 use crate::tls::credentials::Credentials;
 use coverage::Coverage;
 use generate::Generator;
@@ -63,7 +63,7 @@ impl Difference {
         let _ = writeln!(text, "--- {other} returns:\n{}", truncated(&right));
         let _ = write!(
             text,
-            "--- repeat with: STERNPOST_SEEDS={} STERNPOST_OPS={} cargo test -p sternpost-conformance --test compat -- --nocapture {}",
+            "--- repeat with: STERNPOST_SEEDS={} STERNPOST_OPS={} cargo test -p sternpost-conformance --test compat -- --nocapture differential::{}",
             self.seed,
             self.number + 1,
             self.test
@@ -180,7 +180,7 @@ impl Run<'_> {
 async fn open(target: &Target, certificates: &BTreeMap<String, Credentials>) -> Session {
     let callers =
         CallerClients::connect(target.client().await, target.endpoint(), certificates).await;
-    let session = Session::open(callers).await;
+    let session = Session::open(callers, target.name() == Kind::Etcd.name()).await;
     session.unwrap_or_else(|status| panic!("{} refuses a watch stream: {status}", target.name()))
 }
 

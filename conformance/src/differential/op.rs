@@ -138,6 +138,9 @@ impl Op {
     }
 }
 
+/// A watch id that is never used.
+pub const NO_WATCH: i64 = 4242;
+
 /// Events that a watcher has received since the last [`Op::Settle`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct Delivery {

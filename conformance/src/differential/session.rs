@@ -34,9 +34,9 @@ impl Session {
     ///
     /// # Errors
     /// When the server rejects a watch stream.
-    pub async fn open(callers: CallerClients) -> Result<Self, Status> {
+    pub async fn open(callers: CallerClients, is_etcd: bool) -> Result<Self, Status> {
         let client = callers.client(&CallerIdentity::InitialConnection);
-        let watches = WatchStreams::open(&client).await?;
+        let watches = WatchStreams::open(&client, is_etcd).await?;
         Ok(Self {
             client,
             callers,

@@ -10,6 +10,7 @@ use crate::client::Client;
 use crate::history::event::revision as revision_of;
 use bytes::Bytes;
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use sternpost_proto::etcdserverpb as pb;
 use sternpost_proto::mvccpb::{Event, KeyValue, event::EventType};
 
@@ -37,6 +38,8 @@ struct Watcher {
     /// The watcher's start revision, if that is the revision of the last compaction and the watcher
     /// has not received events yet.
     from_compacted: Option<i64>,
+    /// The revisions whose events may lack `prev_kv`: see [`complete_prev_kv`].
+    racing: Option<RangeInclusive<i64>>,
 }
 
 /// All long-lived streams to one server.
@@ -47,6 +50,7 @@ pub struct WatchStreams {
     /// All events, as received by the watcher of all keys.
     history: Vec<Event>,
     compacted: Option<i64>,
+    is_etcd: bool,
 }
 
 impl WatchStreams {
@@ -54,7 +58,7 @@ impl WatchStreams {
     ///
     /// # Errors
     /// When the server rejects the watch.
-    pub async fn open(client: &Client) -> Result<Self, tonic::Status> {
+    pub async fn open(client: &Client, is_etcd: bool) -> Result<Self, tonic::Status> {
         let all = WatchStream::open(client);
         all.create(pb::WatchCreateRequest {
             key: Bytes::from_static(b"\0"),
@@ -71,6 +75,7 @@ impl WatchStreams {
             watchers: BTreeMap::new(),
             history: Vec::new(),
             compacted: None,
+            is_etcd,
         })
     }
 
@@ -105,6 +110,8 @@ impl WatchStreams {
                     0 => now + 1,
                     start => start,
                 },
+                racing: (self.is_etcd && request.prev_kv)
+                    .then(|| self.compacted.unwrap_or(0) + 1..=now),
                 from_compacted: self
                     .compacted
                     .filter(|revision| *revision == request.start_revision),
@@ -187,7 +194,10 @@ impl WatchStreams {
             let least = least.map(|revision| compacted_at(revision, &expected));
             let count = least.as_ref().unwrap_or(&expected).len();
             let inbox = &self.streams[stream].inbox;
-            let events = inbox.events(watch_id, count).await;
+            let mut events = inbox.events(watch_id, count).await;
+            if let Some(revisions) = watcher.racing.take() {
+                complete_prev_kv(&mut events, &revisions, &expected);
+            }
             let mut may_be = least.iter().chain([&expected]);
             if !may_be.any(|all| same_changes(&events, all)) {
                 violations.push(format!(
@@ -221,6 +231,18 @@ impl WatchStreams {
             ));
         }
         self.history.extend(events);
+    }
+}
+
+/// Makes up for a race in etcd, which starts a watcher before it notes that the watcher wants
+/// `prev_kv` (`recvLoop` in `v3rpc/watch.go`). Past events that it sends in between lack the field.
+/// It is taken from etcd's own `history` then, so Sternpost's value is still compared.
+fn complete_prev_kv(events: &mut [Event], revisions: &RangeInclusive<i64>, history: &[Event]) {
+    for event in events {
+        if event.prev_kv.is_none() && revisions.contains(&revision_of(event)) {
+            let same = history.iter().find(|other| other.kv == event.kv);
+            event.prev_kv = same.and_then(|same| same.prev_kv.clone());
+        }
     }
 }
 
@@ -287,5 +309,27 @@ fn same_changes(one: &[Event], other: &[Event]) -> bool {
 impl WatchStream {
     fn create(&self, request: pb::WatchCreateRequest) {
         self.send(RequestUnion::CreateRequest(request));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_events_of_the_racing_revisions_get_their_prev_kv() {
+        let kv = |mod_revision| KeyValue {
+            mod_revision,
+            ..Default::default()
+        };
+        let event = |revision: i64, has_prev: bool| Event {
+            r#type: EventType::Put as i32,
+            kv: Some(kv(revision)),
+            prev_kv: has_prev.then(|| kv(revision - 1)),
+        };
+        let history = [3, 4, 5].map(|revision| event(revision, true));
+        let mut events = [3, 4, 5].map(|revision| event(revision, false));
+        complete_prev_kv(&mut events, &(4..=4), &history);
+        assert_eq!(events, [event(3, false), event(4, true), event(5, false)]);
     }
 }

@@ -28,8 +28,10 @@ use tokio::time::MissedTickBehavior;
 const LOG_MAX: u64 = 128 << 20;
 /// Write rate of the follower's disk, in bytes per second.
 const DISK_RATE: u64 = 1_800_000;
-/// Maximum number of concurrent puts.
-const IN_FLIGHT_MAX: usize = 256;
+/// Limit for the values of concurrent puts. After a stall they are written at once. Together with
+/// the steady 25 MiB in two seconds, they must stay below the 32 MiB that count as a heavy load,
+/// for which the log uses files of 64 MiB.
+const IN_FLIGHT_BYTES_MAX: usize = 2 << 20;
 /// Time limit for the default, short load on a busy machine.
 const LOAD_LIMIT: Duration = Duration::from_secs(120);
 /// Time limit until the follower has applied everything.
@@ -179,7 +181,7 @@ impl Puts {
             for number in 0usize.. {
                 next.tick().await;
                 while puts.try_join_next().is_some() {}
-                if puts.len() >= IN_FLIGHT_MAX {
+                if puts.len() >= IN_FLIGHT_BYTES_MAX / load.value_bytes {
                     puts.join_next().await;
                 }
                 let from = number % load.value_bytes;

@@ -71,7 +71,7 @@ const CANCEL: &[Class<i64>] = &[
     ("watch_id: set", |id, _| *id != 0),
     ("watch_id: negative", |id, _| *id < 0),
     ("watch_id: unknown", |id, _| {
-        *id == crate::differential::generate::NO_WATCH
+        *id == crate::differential::op::NO_WATCH
     }),
 ];
 

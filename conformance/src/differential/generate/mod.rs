@@ -24,9 +24,6 @@ use sternpost_proto::etcdserverpb::{TxnRequest, request_op::Request};
 /// Number of operations between two comparisons of HashKV.
 const HASH_EVERY: usize = 1000;
 
-/// A watch id that is never used.
-pub const NO_WATCH: i64 = 4242;
-
 /// Generates operations and tracks their effect.
 pub struct Generator {
     rng: StdRng,

@@ -1,8 +1,8 @@
 //! Generates watch requests. On long-lived streams, the run compares the events. On separate,
 //! short-lived streams, only the response to the request matters.
 
-use super::{Generator, NO_WATCH};
-use crate::differential::op::Op;
+use super::Generator;
+use crate::differential::op::{NO_WATCH, Op};
 use crate::differential::watch::{FUTURE_STREAM, STREAMS};
 use rand::RngExt;
 use sternpost_proto::etcdserverpb as pb;
