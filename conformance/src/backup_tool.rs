@@ -1,8 +1,8 @@
 //! Runs `sternpost backup` and `snapshot restore URL`.
 
 use crate::binaries;
+use crate::command::{ToolOutput, answer, run_with};
 use crate::object_store::SECRET;
-use crate::snapshots::{ToolOutput, answer, run_with};
 use crate::target::{Kind, Plan, Target};
 use std::path::Path;
 use tempfile::TempDir;

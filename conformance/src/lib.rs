@@ -16,6 +16,7 @@
 //! * [`target`]: a single server under test (Sternpost, the reference etcd or a given endpoint);
 //! * [`cluster`]: several members of either implementation;
 //! * [`client`] and [`http`]: gRPC and HTTP clients;
+//! * [`command`]: command line tools;
 //! * [`http2`]: a raw HTTP/2 client that can violate the protocol;
 //! * [`tls`]: certificates for tests, and connections that use them;
 //! * [`chart`]: the pods of the Helm chart as local processes;
@@ -54,6 +55,7 @@ pub mod backup_tool;
 pub mod chart;
 pub mod client;
 pub mod cluster;
+pub mod command;
 pub mod compose;
 pub mod differential;
 pub mod disk;

@@ -112,7 +112,7 @@ impl Environment {
     /// impossible on this machine.
     ///
     /// # Panics
-    /// When a name is unknown, or a required condition is impossible.
+    /// When a name is unknown, or a condition is impossible and skips are forbidden.
     #[must_use]
     pub fn of_run(seed: u64) -> Self {
         let environment = match std::env::var("STERNPOST_ENVIRONMENT") {

@@ -2,7 +2,8 @@
 //! that the archive can be restored.
 
 use super::{Condition, Environment};
-use crate::backup_tool::BackupTool;
+use crate::binaries::Kind;
+use crate::command::answer;
 use std::path::PathBuf;
 use tempfile::TempDir;
 
@@ -44,24 +45,30 @@ impl Drop for OwnBackups {
         if std::thread::panicking() {
             return;
         }
-        let (tool, url) = (BackupTool::default(), self.dir.path().display().to_string());
+        let url = self.dir.path().display().to_string();
         // A server that ran only briefly may have no backup, and a suite may begin several timelines.
-        let ranges = tool.done(&["backup", "list", "--url", &url, "--ranges"]);
+        let ranges = answer(
+            Kind::Sternpost,
+            &["backup", "list", "--url", &url, "--ranges"],
+        );
         for range in ranges.lines().filter(|line| line.contains("restorable")) {
             let columns: Vec<&str> = range.split(", ").collect();
             let dir = TempDir::new().expect("the temporary directory is writable");
             let data = dir.path().display().to_string();
-            tool.done(&[
-                "snapshot",
-                "restore",
-                &url,
-                "--data-dir",
-                &data,
-                "--timeline",
-                columns[1],
-                "--at-revision",
-                columns[5],
-            ]);
+            let _log = answer(
+                Kind::Sternpost,
+                &[
+                    "snapshot",
+                    "restore",
+                    &url,
+                    "--data-dir",
+                    &data,
+                    "--timeline",
+                    columns[1],
+                    "--at-revision",
+                    columns[5],
+                ],
+            );
         }
     }
 }

@@ -31,7 +31,7 @@ fn go(arguments: &[&str]) -> PathBuf {
         .args(arguments)
         .current_dir(&dir)
         .status()
-        .expect("Go is installed: see `make deps`");
+        .expect("Go is installed: see `make reference`");
     assert!(status.success(), "go {} has failed", arguments.join(" "));
     dir
 }
