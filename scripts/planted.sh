@@ -30,7 +30,7 @@ copy() {
     done
     rm -rf "$work/next/.git" "$work/.cargo"
     mv "$work/next/.cargo" "$work/next/rust-toolchain.toml" "$work/next/Cargo.lock" "$work"
-    sed -E '/^members/s/"([a-z/*]+)"/"mutated\/\1"/g; s/path = "/path = "mutated\//' "$work/next/Cargo.toml" >"$work/Cargo.toml"
+    sed -E '/^(default-)?members/s/"([a-z/*]+)"/"mutated\/\1"/g; s/path = "/path = "mutated\//' "$work/next/Cargo.toml" >"$work/Cargo.toml"
     rm "$work/next/Cargo.toml"
     # Unchanged files keep their modification time, so that they are not built again.
     (cd "$work/next" && find . -type f) | while read -r file; do
@@ -70,14 +70,14 @@ commands() {
 # Makes test commands select the same packages and features as `make build`. With others, cargo would
 # compile the libraries again.
 as_built() {
-    sed -E 's/ -p sternpost-conformance/ --workspace/; s/^cargo test --locked/& --features sternpost-server\/testing/'
+    sed -E 's/ -p sternpost-conformance/ --workspace/; s/cargo test --locked/& --features sternpost-server\/testing/'
 }
 
 # The directory to run a test in: the original for black-box suites, otherwise the copy.
 place() {
     local test
     test=$root/conformance/tests/$(sed -nE 's/.* --test ([a-z_]+).*/\1/p' <<<"$1")
-    if [[ -f $test.rs || -f $test/main.rs ]]; then echo "$root"; else echo "$work"; fi
+    if [[ -f $test/main.rs ]]; then echo "$root"; else echo "$work"; fi
 }
 
 # run LOG COMMAND
@@ -145,5 +145,5 @@ build
 printf '%-40s %-16s %-10s %8s  %s\n' mutant rung caught seconds where
 export root work logs
 export -f attempt run place caught found
-# Two at a time, as in scripts/test.sh.
+# Two at a time, because most tests wait more than they compute.
 attempts | xargs -d '\n' -P 2 -I{} bash -c 'IFS=$'"'\\t'"' read -r name rung command <<<"$1"; attempt "$name" "$rung" "$command"' _ {}

@@ -85,7 +85,10 @@ fn every_test_filter_matches_a_function_or_module() {
                 if ["--test", "--bin", "--features", "-p"].contains(&word) {
                     arguments.next();
                 } else if !word.starts_with('-') {
-                    let last = word.rsplit(':').next().unwrap_or(word);
+                    let last = word
+                        .rsplit(':')
+                        .find(|part| !part.is_empty())
+                        .unwrap_or(word);
                     let is_defined = names.iter().any(|name| name.contains(last));
                     assert!(is_defined, "{}: no test matches {word}", mutant.file);
                 }
