@@ -6,7 +6,7 @@
 //! Keys and values are `bytes::Bytes`: a decoded field is a slice of the buffer
 //! that it was decoded from, and keeps the whole buffer in memory. Copy a field
 //! before keeping it for a long time.
-#![allow(missing_docs, clippy::all, clippy::unwrap_used)]
+#![allow(missing_docs, clippy::all, clippy::too_many_lines, clippy::unwrap_used)]
 
 mod secrets;
 

@@ -1,5 +1,5 @@
 //! tonic's traits and servers for the client services, which `build.rs` generates.
-#![allow(clippy::all)]
+#![allow(clippy::all, clippy::too_many_lines)]
 
 include!(concat!(env!("OUT_DIR"), "/etcdserverpb.rs"));
 include!(concat!(env!("OUT_DIR"), "/v3lockpb.rs"));

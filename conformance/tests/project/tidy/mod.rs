@@ -1,7 +1,5 @@
-//! Checks project rules that the compiler does not check. The rules cover each crate's
-//! dependencies, the determinism of the state machine, the length of files and functions, leftovers
-//! such as `todo!`, wording, and the size of tracked files. The checks read the source text and
-//! assume that rustfmt has formatted it.
+//! Checks the project rules that neither the compiler nor clippy can check: each crate's
+//! dependencies, the size of files, machine-specific paths, and wording.
 
 mod docs;
 mod tracked;
@@ -38,26 +36,10 @@ const FORBIDDEN: [(&str, &[&str]); 8] = [
         ],
     ),
 ];
-/// Names that the deterministic state machine must not use: clocks, threads, random numbers, and
-/// hash maps, whose iteration order varies.
-const NOT_IN_STORAGE: [&str; 10] = [
-    "tokio::",
-    "tonic::",
-    "openraft::",
-    "rand::",
-    "std::time",
-    "std::thread",
-    "HashMap",
-    "HashSet",
-    "SystemTime",
-    "Instant",
-];
 /// The test lists files with more lines than this as candidates for a split.
 const FILE_LINES_WARN: usize = 500;
 /// Maximum number of lines in a file.
 const FILE_LINES_MAX: usize = 700;
-/// Maximum number of lines in a function, without comments and empty lines.
-const FUNCTION_LINES_MAX: usize = 70;
 
 #[test]
 fn crates_have_no_forbidden_dependencies() {
@@ -73,33 +55,12 @@ fn crates_have_no_forbidden_dependencies() {
 }
 
 #[test]
-fn only_raft_names_openraft() {
-    for (path, text) in sources() {
-        if !path.starts_with("raft") && !path.starts_with("conformance") {
-            let named = code(&text).any(|(_, line)| line.contains("openraft::"));
-            assert!(!named, "{} uses openraft; only raft may", path.display());
-        }
-    }
-}
-
-#[test]
-fn the_core_is_deterministic() {
-    let only_in_tests = files_only_in_tests();
-    let mut found = Vec::new();
-    for (path, text) in sources() {
-        if !path.starts_with("storage/src") || is_test_file(&path) || only_in_tests.contains(&path)
-        {
-            continue;
-        }
-        for (number, line) in code(&text) {
-            for word in NOT_IN_STORAGE {
-                if line.contains(word) {
-                    found.push(format!("{}:{number}: {word}", path.display()));
-                }
-            }
-        }
-    }
-    none("non-deterministic code in storage", &found);
+fn only_raft_depends_on_openraft() {
+    let mut manifests = files(&root());
+    manifests.retain(|path| {
+        path.ends_with("Cargo.toml") && dependencies(&read(path)).contains(&"openraft".into())
+    });
+    assert_eq!(manifests, [root().join("raft/Cargo.toml")]);
 }
 
 #[test]
@@ -114,55 +75,6 @@ fn files_are_short() {
         }
     }
     none("files too long", &found);
-}
-
-#[test]
-fn functions_are_short() {
-    let mut found = Vec::new();
-    for (path, text) in sources() {
-        for (name, line, length) in functions(&text) {
-            if length > FUNCTION_LINES_MAX {
-                found.push(format!(
-                    "{}:{line}: {name} has {length} lines",
-                    path.display()
-                ));
-            }
-        }
-    }
-    none("functions too long", &found);
-}
-
-#[test]
-fn no_unfinished_code_skipped_tests_or_unwraps() {
-    let open = ["todo", "unimplemented"].map(|name| format!("{name}!("));
-    let skipped = format!("#[{}", "ignore");
-    let unwrap = format!(".{}()", "unwrap");
-    let only_in_tests = files_only_in_tests();
-    let mut found = Vec::new();
-    for (path, text) in sources() {
-        for (number, line) in text.lines().enumerate() {
-            let line = line.trim_start();
-            if !line.starts_with("//") && open.iter().any(|word| line.contains(word)) {
-                found.push(format!(
-                    "{}:{}: unfinished code",
-                    path.display(),
-                    number + 1
-                ));
-            }
-            if line.starts_with(&skipped) {
-                found.push(format!("{}:{}: skipped test", path.display(), number + 1));
-            }
-        }
-        if is_test_file(&path) || only_in_tests.contains(&path) {
-            continue;
-        }
-        for (number, line) in code(&text) {
-            if line.contains(&unwrap) {
-                found.push(format!("{}:{number}: {unwrap}", path.display()));
-            }
-        }
-    }
-    none("leftovers", &found);
 }
 
 #[test]
@@ -265,109 +177,4 @@ fn files(dir: &Path) -> Vec<PathBuf> {
         }
     }
     found
-}
-
-/// Whether a file contains only tests, or models and drivers for tests.
-fn is_test_file(path: &Path) -> bool {
-    let mut parts = path
-        .components()
-        .map(|part| part.as_os_str().to_string_lossy());
-    parts.any(|part| ["tests", "tests.rs", "testing", "benches", "examples"].contains(&&*part))
-}
-
-/// Files that are included by `#[cfg(test)] mod name;`.
-fn files_only_in_tests() -> Vec<PathBuf> {
-    let mut found = Vec::new();
-    for (path, text) in sources() {
-        let dir = path.parent().expect("a source is in a directory");
-        let lines: Vec<&str> = text.lines().map(str::trim).collect();
-        for (number, _) in lines
-            .iter()
-            .enumerate()
-            .filter(|(_, line)| **line == "#[cfg(test)]")
-        {
-            let mut below = lines[number + 1..].iter();
-            let item = below.find(|line| !line.starts_with("#["));
-            let item = item.map(|line| {
-                line.split_once(") ")
-                    .map_or(*line, |(_visibility, rest)| rest)
-            });
-            let name = item.and_then(|line| line.strip_prefix("mod ")?.strip_suffix(';'));
-            if let Some(name) = name {
-                found.push(dir.join(format!("{name}.rs")));
-                found.push(path.with_extension("").join(format!("{name}.rs")));
-            }
-        }
-    }
-    found
-}
-
-/// The lines of code with their numbers, without comments and `#[cfg(test)]` items.
-fn code(text: &str) -> impl Iterator<Item = (usize, &str)> {
-    let mut hidden: Option<usize> = None;
-    let mut lines = text.lines().enumerate();
-    std::iter::from_fn(move || {
-        for (number, line) in lines.by_ref() {
-            let bare = line.trim_start();
-            let indent = line.len() - bare.len();
-            if let Some(depth) = hidden {
-                // rustfmt puts the end of an item, `}` or `;`, at the indentation of its start.
-                let ends = indent == depth && (bare.starts_with('}') || bare.ends_with(';'));
-                if ends {
-                    hidden = None;
-                }
-                continue;
-            }
-            if bare.starts_with("#[cfg(test)]") {
-                hidden = Some(indent);
-                continue;
-            }
-            if !bare.starts_with("//") {
-                return Some((number + 1, line));
-            }
-        }
-        None
-    })
-}
-
-/// Name, first line and number of code lines of each function. rustfmt puts the closing brace at
-/// the indentation of the function.
-fn functions(text: &str) -> Vec<(String, usize, usize)> {
-    let lines: Vec<&str> = text.lines().collect();
-    let mut found = Vec::new();
-    for (number, line) in lines.iter().enumerate() {
-        let bare = line.trim_start();
-        let Some(name) = function_name(bare) else {
-            continue;
-        };
-        let depth = line.len() - bare.len();
-        let close = format!("{}}}", " ".repeat(depth));
-        let end = lines[number..].iter().position(|line| **line == close);
-        if let Some(end) = end.filter(|_| !bare.ends_with(';')) {
-            let inside = &lines[number + 1..number + end.max(1)];
-            let counts = |line: &&&str| !line.trim().is_empty() && !line.trim().starts_with("//");
-            found.push((
-                name.to_owned(),
-                number + 1,
-                inside.iter().filter(counts).count(),
-            ));
-        }
-    }
-    found
-}
-
-fn function_name(line: &str) -> Option<&str> {
-    let mut rest = line;
-    for word in [
-        "pub ",
-        "pub(crate) ",
-        "pub(super) ",
-        "const ",
-        "async ",
-        "unsafe ",
-    ] {
-        rest = rest.strip_prefix(word).unwrap_or(rest);
-    }
-    let rest = rest.strip_prefix("fn ")?;
-    rest.split(['(', '<']).next()
 }

@@ -95,13 +95,8 @@ impl State {
                 .auth_revision,
             ..Self::default()
         };
-        for pb::LeaseStatus { id } in client
-            .lease
-            .lease_leases(pb::LeaseLeasesRequest {})
-            .await?
-            .into_inner()
-            .leases
-        {
+        let listed = client.lease.lease_leases(pb::LeaseLeasesRequest {}).await?;
+        for pb::LeaseStatus { id } in listed.into_inner().leases {
             let lease = client
                 .lease
                 .lease_time_to_live(pb::LeaseTimeToLiveRequest { id, keys: true })
@@ -110,26 +105,16 @@ impl State {
             state.leases.push((id, lease.granted_ttl, lease.keys));
         }
         state.leases.sort();
-        for name in client
-            .auth
-            .user_list(pb::AuthUserListRequest {})
-            .await?
-            .into_inner()
-            .users
-        {
+        let listed = client.auth.user_list(pb::AuthUserListRequest {}).await?;
+        for name in listed.into_inner().users {
             let user = client
                 .auth
                 .user_get(pb::AuthUserGetRequest { name: name.clone() })
                 .await?;
             state.users.push((name, user.into_inner().roles));
         }
-        for role in client
-            .auth
-            .role_list(pb::AuthRoleListRequest {})
-            .await?
-            .into_inner()
-            .roles
-        {
+        let listed = client.auth.role_list(pb::AuthRoleListRequest {}).await?;
+        for role in listed.into_inner().roles {
             let found = client
                 .auth
                 .role_get(pb::AuthRoleGetRequest { role: role.clone() })
