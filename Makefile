@@ -14,6 +14,7 @@ DATA ?= default.etcd
 FLAGS ?=
 BENCH ?=
 CLUSTER ?= default.cluster
+TESTS ?=
 SEED ?= 1
 
 .PHONY: help run cluster test check lint fix build deps release dist deb image reference conformance browser mutants planted sim fuzz bench instructions
@@ -21,7 +22,7 @@ SEED ?= 1
 help:
 	@echo 'make run          build, then run a server on 127.0.0.1:2379 with data in ./$(DATA) (FLAGS="--name a ..." adds flags)'
 	@echo 'make cluster      build, then start the members of docker-compose.yml on 127.0.0.1 with data in ./$(CLUSTER)'
-	@echo 'make test         build, and run all tests'
+	@echo 'make test         build, and run the tests (TESTS=watchers:: selects by name)'
 	@echo 'make release      build the release binary, optimised by a profile (PGO=0 is quicker): $(RELEASE)'
 	@echo 'make dist         pack the release binary for Linux, with a checksum'
 	@echo 'make deb          make a Debian package that replaces etcd-server'
@@ -37,7 +38,7 @@ help:
 	@echo 'make bench        compare the performance with etcd and update docs/benchmarks.md (BENCH="--only put-1 ..." selects sections)'
 	@echo 'make instructions update bench/instructions.tsv, the expected CPU instructions of six kinds of requests'
 	@echo 'make reference    build etcd and its tools, which the tests compare with'
-	@echo 'make deps         check for a C++ compiler, libclang and Go, and install them if possible'
+	@echo 'make deps         check for a C++ compiler and libclang, and install them if possible'
 
 deps:
 	@scripts/deps.sh
@@ -72,16 +73,19 @@ cluster: deps
 	cargo run --locked -q -p sternpost-conformance --bin local-cluster -- docker-compose.yml $(CLUSTER)
 
 reference: deps
+	@scripts/deps.sh test
 	@scripts/prometheus.sh
 	@scripts/conda.sh seaweedfs=4.18 weed
 	@scripts/conda.sh kubernetes-helm=4.2 helm
 	cd $(REFERENCE) && go build -o bin/ tool
 
 test: deps
-	scripts/test.sh
+	scripts/test.sh $(TESTS)
 
 lint: deps
 	cargo fmt --all --check
+	scripts/lint.sh
+	scripts/lint-js.sh
 	cargo clippy --locked --workspace --all-targets $(TESTING) -- -D warnings
 	cargo clippy --locked --workspace $(TESTING) --test ecosystem -- -D warnings
 # Without the test features, as in the release.
@@ -89,9 +93,8 @@ lint: deps
 	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps --quiet
 
 check: lint
-	cargo test --locked --workspace --exclude sternpost-conformance --exclude sternpost-bench $(TESTING) --lib --bins
-	cargo test --locked -p sternpost-storage --test golden
-	cargo test --locked -p sternpost-conformance --test project
+	scripts/nextest.sh --lib --bins --test golden --test project
+	cargo test --locked --workspace $(TESTING) --doc --quiet
 
 fix:
 	cargo clippy --fix --allow-dirty --allow-staged --workspace --all-targets

@@ -4,13 +4,16 @@
 # a cluster, 50 dead leaders, a learner with 1 GB of data, half an hour of robustness tests and
 # 100,000 requests to the JSON gateway. Then it tests client libraries in many languages and the
 # Kubernetes API server. `make test` runs shorter versions.
+#
+# SHIPPED names the binary to test. Tests with failpoints always use the debug build.
 set -euo pipefail
 export STERNPOST_SEEDS=${STERNPOST_SEEDS:-1-100}
 export STERNPOST_OPS=${STERNPOST_OPS:-10000}
 export STERNPOST_ROUNDS=${STERNPOST_ROUNDS:-300}
 export STERNPOST_POWER_ROUNDS=${STERNPOST_POWER_ROUNDS:-50}
-export STERNPOST_POWER=${STERNPOST_POWER:-required}
-export STERNPOST_NETWORK=${STERNPOST_NETWORK:-required}
+export STERNPOST_NO_SKIPS=${STERNPOST_NO_SKIPS:-1}
+export STERNPOST_SLOW_SECS=${STERNPOST_SLOW_SECS:-300}
+export STERNPOST_CHART_PERCENT=${STERNPOST_CHART_PERCENT:-100}
 export STERNPOST_MEMORY=${STERNPOST_MEMORY:-full}
 export STERNPOST_FLIPS=${STERNPOST_FLIPS:-100}
 export STERNPOST_RESTART_MS=${STERNPOST_RESTART_MS:-1000}
@@ -27,6 +30,17 @@ scripts/deps.sh clients
 (cd conformance/reference/azurite && npm ci --silent)
 scripts/kubernetes.sh
 scripts/conda.sh kubernetes-client kubectl
-cargo test --locked -p sternpost-conformance -- --nocapture
-STERNPOST_CHART_PERCENT=100 cargo test --locked -p sternpost-chart --test chart --test chart_accepted -- --nocapture
-exec cargo test --locked -p sternpost-conformance --test ecosystem -- --nocapture --test-threads=1
+
+export NEXTEST_PROFILE=long NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-2}
+readonly BLACK_BOX='package(sternpost-conformance)' FAILPOINTS='test(/^failpoints::/)'
+outcome=0
+run() { scripts/nextest.sh --run-ignored all "$@" || outcome=1; }
+
+# The simulation with 2,000 seeds, and the property tests with new cases.
+export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$RANDOM}
+echo "PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED"
+SEEDS=${SEEDS:-1-2000} run -E "not $BLACK_BOX or $FAILPOINTS"
+[ -z "${SHIPPED:-}" ] || export STERNPOST_BIN=$SHIPPED
+run -E "$BLACK_BOX and not $FAILPOINTS"
+run --test ecosystem --no-capture
+exit $outcome

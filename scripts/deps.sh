@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
-# Checks for the programs that a build needs. With the argument `clients` it also checks for those
-# that the client libraries of other languages need, with `browser` for those of the console's tests.
-# With `layout VERSION` it tries to install that version of BOLT, for scripts/layout.sh.
+# Checks for the programs that a build needs. An argument adds those of another task: `go` (etcd's
+# programs), `test`, `lint`, `clients` (libraries of other languages) or `browser`.
 # As root it installs missing packages with apt; otherwise it prints what to install.
 set -euo pipefail
 
@@ -9,11 +8,25 @@ missing=()
 command -v cargo >/dev/null || { echo "Rust is missing: install it with rustup or from your distribution, then run this again." >&2; exit 1; }
 command -v c++ >/dev/null || command -v g++ >/dev/null || missing+=(g++)
 command -v make >/dev/null || missing+=(make)
-command -v go >/dev/null || missing+=(golang-go)
-# The tests check certificates with these programs.
-command -v curl >/dev/null || missing+=(curl)
-command -v openssl >/dev/null || missing+=(openssl)
 
+if [[ ${1:-} == @(go|test|lint|clients) ]]; then
+  # From 1.21 on, Go downloads the version that a module asks for. Debian 12 has 1.19.
+  if ! [[ $(go version 2>/dev/null) =~ go1\.([0-9]+) ]] || ((BASH_REMATCH[1] < 21)); then
+    echo "Building etcd's programs needs Go 1.21 or later: install it from https://go.dev/dl, then run this again." >&2
+    exit 1
+  fi
+fi
+if [ "${1:-}" = test ]; then
+  for program in curl openssl python3 gzip; do
+    command -v $program >/dev/null || missing+=("$program")
+  done
+  command -v strip >/dev/null || missing+=(binutils)
+fi
+if [ "${1:-}" = lint ]; then
+  command -v shellcheck >/dev/null || missing+=(shellcheck)
+  command -v npm >/dev/null || missing+=(npm)
+  python3 -c 'import ensurepip, venv' 2>/dev/null || missing+=(python3-venv)
+fi
 if [ "${1:-}" = clients ]; then
   command -v java >/dev/null || missing+=(default-jdk-headless)
   command -v mvn >/dev/null || missing+=(maven)
@@ -48,12 +61,14 @@ install() {
   DEBIAN_FRONTEND=noninteractive apt-get install -y -qq "$@" >/dev/null
 }
 
-# Without valgrind no instructions are counted. Without clang the first build takes two minutes
-# longer.
 optional=()
-command -v valgrind >/dev/null || optional+=(valgrind)
+# Without clang the first build takes two minutes longer.
 command -v clang++ >/dev/null || optional+=(clang)
-[ "${1:-}" != layout ] || optional+=("bolt-$2" "libbolt-$2-dev")
+# Without these, some tests are skipped.
+if [ "${1:-}" = test ]; then
+  command -v valgrind >/dev/null || optional+=(valgrind)
+  command -v mkfs.ext4 >/dev/null || optional+=(e2fsprogs)
+fi
 if [ ${#optional[@]} -gt 0 ] && may_install; then
   install --no-install-recommends "${optional[@]}" 2>/dev/null ||
     echo "continuing without ${optional[*]}: the installation failed"

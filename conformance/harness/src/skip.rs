@@ -4,7 +4,7 @@ use std::io::Write;
 
 /// Reports that the calling test, or a part of it, can't run here. `why` names what is missing.
 ///
-/// Rust's test runners know no skips at run time, so `scripts/test.sh` collects them in the file
+/// Rust's test runners know no skips at run time, so `scripts/nextest.sh` collects them in the file
 /// that `STERNPOST_SKIP_LIST` names.
 ///
 /// # Panics

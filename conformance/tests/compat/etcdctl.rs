@@ -41,6 +41,7 @@ fn alarms() {
 /// Runs `etcdctl check perf` with its small load, which takes a minute. The command needs an empty
 /// server.
 #[test]
+#[ignore = "long: make conformance"]
 fn check_perf() {
     same("check perf --load=s\n");
 }

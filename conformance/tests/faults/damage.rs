@@ -1,7 +1,7 @@
 //! Tests the server with damaged, missing, swapped and outdated files. The server must refuse them
 //! with a clear message, repair them, or be unaffected. It must never serve wrong data.
 //!
-//! `STERNPOST_FLIPS` (default 6) is the number of bits to flip in each of these: the log, the store
+//! `STERNPOST_FLIPS` (default 3) is the number of bits to flip in each of these: the log, the store
 //! and the manifest. Only one bit is flipped at a time.
 
 use rand::rngs::StdRng;
@@ -50,7 +50,7 @@ async fn a_flipped_bit_is_never_served() {
     for (class, files, beyond) in classes {
         assert!(!files.is_empty(), "{class}");
         let mut counts = [0; 4];
-        for nth in 0..number("STERNPOST_FLIPS", 6) {
+        for nth in 0..number("STERNPOST_FLIPS", 3) {
             let file = &files[rng.random_range(0..files.len())];
             let mut bytes = dataset.bytes(file);
             let used = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0) + 1;
@@ -104,7 +104,7 @@ async fn a_flipped_bit_in_a_snapshot_is_never_restored() {
         let words = ["snapshot", "restore", &from, "--data-dir", &data];
         tool(Kind::Sternpost, &words)
     };
-    for nth in 0..number("STERNPOST_FLIPS", 6) {
+    for nth in 0..number("STERNPOST_FLIPS", 3) {
         let (at, bit) = (rng.random_range(0..intact.len()), rng.random_range(0..8));
         let mut bytes = intact.clone();
         bytes[at] ^= 1 << bit;

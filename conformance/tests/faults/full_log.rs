@@ -1,8 +1,7 @@
 //! When the volume that holds the raft log is full, the log must reuse its existing segments, both
 //! before and after a restart.
 //!
-//! The tests need root to mount volumes. Without root they print a message and pass, unless
-//! `STERNPOST_POWER=required` is set.
+//! The tests need root to mount volumes. Without root they are skipped.
 
 use std::time::{Duration, Instant};
 use sternpost_conformance::client::Client;

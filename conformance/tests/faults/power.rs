@@ -1,7 +1,7 @@
 //! Power loss under mixed load: everything that was acknowledged must have been synced.
 //!
-//! The tests need root to set up a loop device. Without root they print a message and pass, unless
-//! `STERNPOST_POWER=required` is set. `STERNPOST_POWER_ROUNDS` (default 3) is the number of rounds
+//! The tests need root to set up a loop device. Without root they are skipped.
+//! `STERNPOST_POWER_ROUNDS` (default 3) is the number of rounds
 //! on one disk.
 
 use std::io::Read as _;

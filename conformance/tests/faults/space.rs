@@ -1,8 +1,7 @@
 //! Tests the server on real file systems that are full or lose writes. No acknowledged write may be
 //! lost, reads must be served, and writes must resume once space is available.
 //!
-//! The tests need root to mount volumes. Without root they print a message and pass, unless
-//! `STERNPOST_POWER=required` is set.
+//! The tests need root to mount volumes. Without root they are skipped.
 
 use std::time::Instant;
 use sternpost_conformance::client::Client;

@@ -5,7 +5,7 @@
 //! `STERNPOST_STUCK_ROUNDS` (default 1) is the number of rounds of each kind. With 2 or more
 //! rounds, the stricter time limit for an idle machine applies. A sync hangs for
 //! `STERNPOST_HANG_SECS` (default 8). The tests with a full disk need root to mount volumes.
-//! Without root they print a message and pass, unless `STERNPOST_POWER=required` is set.
+//! Without root they are skipped.
 
 use std::os::unix::fs::symlink;
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
 //! Checks of the repository itself. They start no server.
 
 mod planted;
+mod skips;
 mod tidy;

@@ -6,7 +6,7 @@
 //! The log uses simulated files that lose unsynced data in a crash, and the state machine uses the
 //! in-memory store. gRPC, RocksDB and threads are left out; other suites test them.
 //!
-//! - `cargo test -p sternpost-raft --test sim`: runs 200 seeds.
+//! - `cargo test -p sternpost-raft --test sim`: runs 60 seeds.
 //! - `SEEDS=1-2000 cargo test ...`: runs these seeds.
 //! - `make sim SEED=17`: runs one seed and prints its events.
 //!

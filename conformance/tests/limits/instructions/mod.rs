@@ -9,7 +9,7 @@
 //! you to update the file with `make instructions`. Use the same command to accept an intended
 //! increase.
 //!
-//! Without valgrind the test prints a message and passes, unless `STERNPOST_INSTRUCTIONS=required`.
+//! Without valgrind the test is skipped.
 
 mod callgrind;
 

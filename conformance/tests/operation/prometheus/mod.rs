@@ -1,7 +1,7 @@
 //! Checks that the alerts and dashboards of etcd and of Sternpost find data. A real Prometheus
 //! scrapes three members, first under load and then while members fail.
 //!
-//! Without Prometheus the test prints a message and passes, unless `STERNPOST_PROMETHEUS=required`.
+//! Without Prometheus the test is skipped.
 
 mod expressions;
 mod server;

@@ -1,0 +1,32 @@
+#!/usr/bin/env bash
+# Runs `cargo nextest run` on the workspace with the given arguments. Then lists the tests that
+# skipped something because this machine lacks it, which nextest shows as passed, and prints counts.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+readonly VERSION=0.9.132
+export PATH=$PWD/conformance/reference/bin:$PATH
+command -v cargo-nextest >/dev/null || scripts/conda.sh cargo-nextest=$VERSION cargo-nextest
+command -v cargo-nextest >/dev/null ||
+    cargo install --locked --debug --no-track --root conformance/reference cargo-nextest@$VERSION
+
+# Most tests wait for clocks, disks and elections. With more than 16, the disk is the limit.
+threads=$(($(nproc) * 2 + 1))
+export NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-$((threads < 16 ? threads : 16))}
+STERNPOST_SKIP_LIST=$(mktemp)
+export STERNPOST_SKIP_LIST
+trap 'rm -f "$STERNPOST_SKIP_LIST"' EXIT
+report=target/nextest/${NEXTEST_PROFILE:-default}/junit.xml
+rm -f "$report"
+
+code=0
+# The packages and features of `make build`. Others would compile the crates again.
+cargo nextest run --locked --workspace --features sternpost-server/testing "$@" || code=$?
+[ -f "$report" ] || { echo "No test has run." >&2; exit 1; }
+
+count() { sed -n "s/^<testsuites.* $1=\"\([0-9]*\)\".*/\1/p" "$report"; }
+sort -u "$STERNPOST_SKIP_LIST"
+skipped=$(cut -d ' ' -f 2 "$STERNPOST_SKIP_LIST" | sort -u | wc -l)
+failed=$(($(count failures) + $(count errors)))
+echo "tests: $SECONDS s, $(($(count tests) - failed - skipped)) passed, $failed failed, $skipped skipped"
+exit $code
