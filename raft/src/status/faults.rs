@@ -48,6 +48,10 @@ impl Observer for FaultReporter {
         self.observer.log_synced(took);
     }
 
+    fn entries_durable(&self, end_index: u64, write_started: std::time::Instant) {
+        self.observer.entries_durable(end_index, write_started);
+    }
+
     fn log_written(&self, bytes: u64, took: std::time::Duration) {
         self.observer.log_written(bytes, took);
     }

@@ -1,6 +1,6 @@
 //! The interface through which a node reports measurements and fatal errors.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use sternpost_storage::{Applied, Entry};
 
 /// The direction of a snapshot transfer, and the member at the other end.
@@ -17,6 +17,8 @@ pub enum TransferDirection {
 pub trait Observer: Send + Sync + 'static {
     /// One fdatasync of the log.
     fn log_synced(&self, _took: Duration) {}
+    /// A write has made the entries below `_end_index` durable. They are applied after this call.
+    fn entries_durable(&self, _end_index: u64, _write_started: Instant) {}
     /// One write to the log: its size, and its duration including the sync.
     fn log_written(&self, _bytes: u64, _took: Duration) {}
     /// One batch of entries was applied to the state machine. `_outcomes` omits entries that had

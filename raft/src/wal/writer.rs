@@ -117,6 +117,8 @@ pub struct Writer {
     /// The last purge that was attempted without a purge record, because the disk was full.
     pub(super) tried: Option<LogId>,
     batch: Batch,
+    /// When the writer began to process `batch`.
+    batch_started: Instant,
     /// Whether the writer is running on a caller's thread, which must not wait for disk space.
     pub(super) is_inline: bool,
     /// When the disk was last slow.
@@ -139,6 +141,7 @@ impl Writer {
             noted: opened.noted,
             tried: None,
             batch: Batch::default(),
+            batch_started: Instant::now(),
             is_inline: false,
             slow: None,
             lock: Some(opened.lock),
@@ -238,7 +241,7 @@ impl Writer {
     }
 
     fn process(&mut self) -> Result<(), Halt> {
-        let start = Instant::now();
+        self.batch_started = Instant::now();
         let bytes = self.batch.bytes.len() as u64;
         failpoint!("raftBeforeSave");
         self.write()?;
@@ -246,7 +249,7 @@ impl Writer {
         let purged = self.batch.ops.iter().any(|(op, _)| purges(op));
         if self.batch.sync || (purged && self.removable() > 0) {
             self.sync_upto(self.batch.last)?;
-            let took = start.elapsed();
+            let took = self.batch_started.elapsed();
             if took > SLOW_SYNC {
                 self.slow = Some(Instant::now());
             }
@@ -353,6 +356,8 @@ impl Writer {
         self.sync()?;
         let mut inner = self.shared.inner.lock();
         inner.tail.synced(last);
+        self.observer
+            .entries_durable(inner.tail.durable_end(), self.batch_started);
         self.shared.publish(&inner);
         Ok(())
     }
