@@ -39,6 +39,7 @@ pub fn flags(
     addresses(config).map_err(invalid_config)?;
     bootstrap(config, &is_given).map_err(invalid_config)?;
     timeouts(config).map_err(invalid_config)?;
+    sampling_rate(config).map_err(invalid_config)?;
     tls_versions(config).map_err(invalid_config)?;
     let idle: Vec<&str> = config.feature_gates.without_effect().collect();
     if !idle.is_empty() {
@@ -65,6 +66,18 @@ pub fn flags(
         });
     }
     Ok(())
+}
+
+fn sampling_rate(config: &Config) -> Result<(), String> {
+    let rule = match config.distributed_tracing_sampling_rate {
+        _ if !config.enable_distributed_tracing => return Ok(()),
+        0..=1_000_000 => return Ok(()),
+        ..0 => "positive",
+        _ => "less than 1000000",
+    };
+    Err(format!(
+        "--distributed-tracing-sampling-rate: tracing sampling rate must be {rule}"
+    ))
 }
 
 fn logging(config: &Config) -> Result<(), String> {

@@ -15,7 +15,7 @@ pub enum DeprecatedFlag {
     Refused(&'static str),
 }
 
-const RENAMED: [(&str, &str); 13] = [
+const RENAMED: [(&str, &str); 18] = [
     // A Sternpost flag that had another name in earlier versions.
     ("sternpost-patrol-rate", "sternpost-scrub-rate"),
     (
@@ -52,6 +52,26 @@ const RENAMED: [(&str, &str); 13] = [
         "experimental-bootstrap-defrag-threshold-megabytes",
         "bootstrap-defrag-threshold-megabytes",
     ),
+    (
+        "experimental-enable-distributed-tracing",
+        "enable-distributed-tracing",
+    ),
+    (
+        "experimental-distributed-tracing-address",
+        "distributed-tracing-address",
+    ),
+    (
+        "experimental-distributed-tracing-service-name",
+        "distributed-tracing-service-name",
+    ),
+    (
+        "experimental-distributed-tracing-instance-id",
+        "distributed-tracing-instance-id",
+    ),
+    (
+        "experimental-distributed-tracing-sampling-rate",
+        "distributed-tracing-sampling-rate",
+    ),
     ("experimental-memory-mlock", "memory-mlock"),
     (
         "experimental-snapshot-catchup-entries",
@@ -79,13 +99,8 @@ const GATES: [(&str, &str); 5] = [
 /// Refused flags, each with the value that leaves the feature off.
 const REFUSED: [(&str, &str); 2] = [("discovery", ""), ("proxy", "off")];
 
-const IGNORED: [&str; 33] = [
+const IGNORED: [&str; 28] = [
     "experimental-txn-mode-write-with-shared-buffer",
-    "experimental-enable-distributed-tracing",
-    "experimental-distributed-tracing-address",
-    "experimental-distributed-tracing-service-name",
-    "experimental-distributed-tracing-instance-id",
-    "experimental-distributed-tracing-sampling-rate",
     "experimental-backend-bbolt-freelist-type",
     "experimental-enable-v2v3",
     "discovery-proxy",

@@ -396,8 +396,8 @@ flags! {
     sternpost_console: ConsoleMode as ConsoleMode = "off" => Built;
     /// Track space and traffic by prefix and client in the background; adds metrics. Not in etcd.
     sternpost_usage: bool as Bool = "false" => Built;
-    /// Serve profiles under /debug/pprof/.
-    enable_pprof: bool as Bool = "false" => Ignored;
+    /// Serve CPU profiles at /debug/pprof/profile on client URLs, without authentication.
+    enable_pprof: bool as Bool = "false" => Built;
     /// Level of detail; "extensive" adds a latency histogram for each RPC.
     metrics: MetricsLevel as MetricsLevel = "basic" => Built;
 
@@ -420,16 +420,16 @@ flags! {
     warning_apply_duration: Duration as Threshold = "100ms" => Built;
 
     Tracing:
-    /// Export OpenTelemetry traces.
-    enable_distributed_tracing: bool as Bool = "false" => Ignored;
-    /// Address of the OpenTelemetry collector.
-    distributed_tracing_address: String as Text = "localhost:4317" => Ignored;
-    /// Service name in traces.
-    distributed_tracing_service_name: String as Text = "etcd" => Ignored;
-    /// Instance ID in traces.
-    distributed_tracing_instance_id: String as Text = "" => Ignored;
-    /// Spans to sample per million.
-    distributed_tracing_sampling_rate: u64 as Uint = "0" => Ignored;
+    /// Export OpenTelemetry spans of gRPC calls, as part of the caller's trace if there is one.
+    enable_distributed_tracing: bool as Bool = "false" => Built;
+    /// The collector's OTLP/gRPC address, without TLS: HOST:PORT or unix:PATH.
+    distributed_tracing_address: String as Text = "localhost:4317" => Built;
+    /// Service name in traces; use the same on all members.
+    distributed_tracing_service_name: String as Text = "etcd" => Built;
+    /// Instance ID in traces; use a different one on each member.
+    distributed_tracing_instance_id: String as Text = "" => Built;
+    /// Calls to sample per million that belong to no trace yet; 0: only what the caller samples.
+    distributed_tracing_sampling_rate: i64 as Int = "0" => Built;
 
     Features:
     /// Feature gates, as Name=true,Name=false.

@@ -1,4 +1,4 @@
-//! The HTTP pages: `/health`, `/livez`, `/readyz`, `/version`, `/metrics`, `/debug/vars`, and the
+//! The HTTP pages: `/health`, `/livez`, `/readyz`, `/version`, `/metrics`, `/debug/`, and the
 //! JSON gateway under `/v3/`.
 //!
 //! The listeners call [`Pages::answer`] for each request that is not gRPC. Status codes, headers
@@ -8,6 +8,7 @@ mod debug;
 mod health;
 mod origin_policy;
 mod path;
+mod pprof;
 mod query;
 pub mod reply;
 mod scrape;
@@ -42,7 +43,8 @@ impl Pages {
     pub fn client(services: &Arc<Services>, policy: OriginPolicy) -> Self {
         let router = checks()
             .route("/version", any(version))
-            .route("/debug/vars", any(debug::vars));
+            .route("/debug/vars", any(debug::vars))
+            .merge(pprof::routes(&services.member.config));
         Self {
             router: finish(router, services),
             policy: Some(Arc::new(policy)),

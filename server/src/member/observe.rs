@@ -6,7 +6,7 @@ use crate::member::{MemberRole, restart};
 use std::{
     path::PathBuf,
     sync::Arc,
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 use sternpost_autojoin::Restart;
 use sternpost_config::Config;
@@ -15,6 +15,7 @@ use sternpost_process::{batching::WRITE_LOAD, logging};
 use sternpost_proto::internal::command::Verb;
 use sternpost_raft::{Observer, TransferDirection};
 use sternpost_storage::{Applied, Entry, EntryPayload, StateChange};
+use sternpost_telemetry::traces;
 
 /// The exit code after a fatal error.
 const EXIT_FATAL: i32 = 1;
@@ -73,6 +74,10 @@ impl Observer for NodeObserver {
         self.metrics.disk.wal_fsync.observe(took.as_secs_f64());
     }
 
+    fn entries_durable(&self, end_index: u64, write_started: Instant) {
+        traces::LOG_SYNCS.record(end_index, || write_started.elapsed());
+    }
+
     fn log_written(&self, bytes: u64, took: Duration) {
         self.metrics
             .disk
@@ -87,6 +92,9 @@ impl Observer for NodeObserver {
     }
 
     fn chunk_applied(&self, entries: &[Entry], outcomes: &[Applied], took: Duration) {
+        if let Some(last) = entries.last() {
+            traces::APPLIES.record(last.mark.index + 1, || took);
+        }
         self.metrics.chunk_applied(entries, outcomes, took);
         WRITE_LOAD.count_batch(entries.len());
         WRITE_LOAD.adapt_this_thread();

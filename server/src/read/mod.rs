@@ -28,6 +28,7 @@ use std::{sync::Arc, time::Duration};
 use sternpost_proto::etcdserverpb::{self as pb, range_request::SortTarget, request_op::Request};
 use sternpost_raft::ReadIndexError;
 use sternpost_storage::{Grow, ReadBudget, ReadError, ReadView};
+use sternpost_telemetry::traces;
 use task::{Observe, Read, Reserved, Task};
 use tokio::time::{Instant, timeout_at};
 
@@ -78,6 +79,7 @@ impl Reader {
 
     /// Waits until everything that was acknowledged before this call is applied here.
     pub async fn read_index(&self) -> Result<(), ApiError> {
+        let _span = traces::enter("read_index");
         match self.member.node.read_index().await {
             Ok(()) => Ok(()),
             Err(ReadIndexError::NoLeader) => Box::pin(self.read_index_without_leader()).await,

@@ -2,6 +2,7 @@
 
 use crate::error::ApiError;
 use std::{sync::Arc, thread::available_parallelism};
+use sternpost_telemetry::traces;
 use tokio::{
     sync::{Semaphore, oneshot},
     task::spawn_blocking,
@@ -57,7 +58,9 @@ impl ReadPool {
         read: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, ApiError> {
         let thread = self.classes[class as usize].clone().acquire_owned();
+        let queued = traces::enter("queue");
         let thread = thread.await.expect("the semaphore is never closed");
+        drop(queued);
         // If the caller is dropped, the read continues, and counts toward the limit on concurrent
         // reads until it ends.
         let (sender, done) = oneshot::channel();

@@ -12,6 +12,7 @@ use std::{
 };
 use sternpost_metrics::Metrics;
 use sternpost_storage::{Grow, Growth, ReadBudget, ReadView};
+use sternpost_telemetry::traces;
 
 /// Limit for a short read on the pool. A read that exceeds it is repeated as a long one.
 const SHORT_READ: ReadBudget = ReadBudget {
@@ -56,6 +57,7 @@ where
         view: Arc<ReadView>,
         weight: Weight,
     ) -> Reserved<T> {
+        let _span = traces::enter("read");
         let account = || actor.account();
         let (keys, attempt) = match weight {
             Weight::Point => (1, self.point(&view, account)),

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use prost::Message;
 use std::sync::Arc;
 use sternpost_metrics::Method;
+use sternpost_telemetry::traces::CallTrace;
 use tonic::Code;
 
 /// Larger messages of a stream bypass tonic's buffer. The limit is low, because thousands of streams
@@ -114,6 +115,12 @@ impl Call {
     pub fn record_request(&self, message: &Bytes) -> Result<(), ApiError> {
         self.state.lock().recorder.record_request(message);
         self.hold(message.len())
+    }
+
+    /// The spans of the call, if it is sampled.
+    #[cold]
+    pub fn trace(&self) -> Option<Arc<CallTrace>> {
+        self.state.lock().recorder.trace.clone()
     }
 
     /// Records the size of response messages.

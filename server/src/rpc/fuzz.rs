@@ -12,6 +12,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use std::{convert::Infallible, sync::LazyLock};
 use sternpost_auth::extract_credential;
 use sternpost_metrics::Metrics;
+use sternpost_telemetry::traces;
 use tonic::{Streaming, codec::CompressionEncoding};
 
 static METRICS: LazyLock<Metrics> = LazyLock::new(Metrics::default);
@@ -37,6 +38,7 @@ pub fn fuzz_headers(data: &[u8]) {
     let _ = headers::count_client(&METRICS, method, &headers);
     let _ = headers::timeout(&headers);
     let _ = headers::is_gzip(&headers);
+    let _ = traces::remote_parent(&headers);
     extract_credential(&headers, None, false, true);
 }
 

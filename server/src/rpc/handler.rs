@@ -4,6 +4,7 @@
 use super::{
     call::{Call, RequestContext},
     codec::{Received, Reply, decode},
+    spans,
 };
 use crate::{actor::Actor, error::ApiError};
 use bytes::Bytes;
@@ -14,6 +15,7 @@ use std::{
     sync::Arc,
     task::{Context, Poll, ready},
 };
+use sternpost_telemetry::traces;
 use tonic::{Status, Streaming};
 
 /// The request of a method that takes one message.
@@ -130,6 +132,11 @@ impl<Q: Message + Default> Stream for Requests<Q> {
         let received = ready!(self.messages.poll_next_unpin(cx)?);
         Poll::Ready(received.map(|received| {
             self.call.hold(received.0.len())?;
+            if traces::is_enabled()
+                && let Some(trace) = self.call.trace()
+            {
+                spans::mark(&trace, &self.call.method.path, &received.0);
+            }
             decode(received.0)
         }))
     }

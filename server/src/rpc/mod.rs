@@ -2,8 +2,8 @@
 //! client port or from the JSON gateway.
 //!
 //! The transport handles HTTP/2. tonic's generated servers route, frame and compress messages. This
-//! module wraps them with admission, authentication, deadlines, memory limits, metrics and the audit
-//! log (ADR 0026).
+//! module wraps them with admission, authentication, deadlines, memory limits, metrics, traces and
+//! the audit log (ADR 0026).
 //!
 //! Example: a client calls `/etcdserverpb.KV/Put`.
 //!
@@ -34,6 +34,7 @@ mod request_body;
 mod response_body;
 mod router;
 mod slow;
+mod spans;
 
 pub use codec::{Codec, Received, Reply, decode};
 pub use frames::{PREFIX_LEN, prefix};
@@ -69,6 +70,7 @@ use std::{
 use sternpost_auth::Credentials;
 use sternpost_inspect::Usage;
 use sternpost_metrics::{Method, Metrics};
+use sternpost_telemetry::traces::{self, CallTrace};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
@@ -164,7 +166,13 @@ impl RpcServer {
         request.extensions_mut().insert(context);
         let limited =
             |body| RequestBody::new(axum::body::Body::new(body), call.clone(), self.receive_max);
-        Box::pin(respond(service(request.map(limited)), call, limits))
+        let mut response = service(request.map(limited));
+        if traces::is_enabled()
+            && let Some(trace) = call.trace()
+        {
+            response = Box::pin(trace.scope(response));
+        }
+        Box::pin(respond(response, call, limits))
     }
 
     /// Admits or rejects a client call. Every call passes through here, and no other function
@@ -177,6 +185,9 @@ impl RpcServer {
     ) -> Result<(RequestContext, CallLimits), Status> {
         let headers = request.headers();
         let mut recorder = CallRecorder::new(method.clone(), self.slow);
+        if traces::is_enabled() {
+            recorder.trace = CallTrace::begin(&method.path, headers);
+        }
         let deadline = headers::timeout(headers).map(|time| Instant::now() + time);
         let by_gateway = request.extensions().get::<ByGateway>().is_some();
         let credentials =

@@ -1,12 +1,16 @@
-//! Records a call in the metrics, the audit log and the log of slow calls.
+//! Records a call in the metrics, its trace, the audit log and the log of slow calls.
 
-use super::slow::{MESSAGE_BYTES_MAX, SlowCallLog};
+use super::{
+    slow::{MESSAGE_BYTES_MAX, SlowCallLog},
+    spans,
+};
 use crate::audit::{AuditContext, describe_request};
 use bytes::Bytes;
 use serde_json::Value;
 use std::{sync::Arc, time::Instant};
 use sternpost_inspect::ClientMeter;
 use sternpost_metrics::Method;
+use sternpost_telemetry::traces::CallTrace;
 use tonic::Code;
 
 /// A running call. Exactly one result is recorded per call: a call that is dropped without a
@@ -24,6 +28,8 @@ pub struct CallRecorder {
     audit_entry: Option<Box<AuditEntry>>,
     /// Records the call in the per-client usage statistics, if enabled.
     pub meter: Option<Arc<ClientMeter>>,
+    /// The spans of the call, if it is sampled.
+    pub trace: Option<Arc<CallTrace>>,
 }
 
 /// The audit log entry, which is written when the call ends.
@@ -47,6 +53,7 @@ impl CallRecorder {
             finished: false,
             audit_entry: None,
             meter: None,
+            trace: None,
         }
     }
 
@@ -68,6 +75,9 @@ impl CallRecorder {
         }
         if let Some(meter) = &self.meter {
             meter.received(message.len());
+        }
+        if let Some(trace) = &self.trace {
+            spans::open(trace, &self.method.path, message);
         }
         if message.len() <= MESSAGE_BYTES_MAX {
             self.message = message.clone();
@@ -97,6 +107,9 @@ impl CallRecorder {
             && !matches!(code, Code::Ok | Code::Cancelled)
         {
             meter.failed();
+        }
+        if let Some(trace) = &self.trace {
+            trace.finish(code);
         }
         let took = self.started.elapsed();
         if let Some(audit_entry) = self.audit_entry.take() {

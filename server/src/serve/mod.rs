@@ -39,6 +39,7 @@ use sternpost_metrics::Metrics;
 use sternpost_process::descriptors::{self, ListenerClass};
 use sternpost_process::logging::{self, notify};
 use sternpost_process::priority::Background;
+use sternpost_telemetry::traces;
 use sternpost_tls::Tls;
 use tokio::signal::unix::SignalKind;
 
@@ -190,6 +191,7 @@ fn serve(mut config: Config) -> Result<ExitReason, String> {
     tracing::info!(bytes = config.memory().limit, "memory limit");
     allocator::fit_into(config.memory().limit);
     start_engine_threads();
+    start_telemetry(&config);
     let role = Arc::new(MemberRole::default());
     let observer = NodeObserver::new(&config, &metrics, &role);
     let node = match join.as_mut().and_then(|join| join.bootstrap.take()) {
@@ -204,6 +206,7 @@ fn serve(mut config: Config) -> Result<ExitReason, String> {
         run_member(services, sockets, audit, supervisor, root_password).await
     });
     drop(dir);
+    traces::stop();
     ended.map_err(|error| error.to_string())
 }
 
@@ -213,6 +216,27 @@ fn runtime() -> Result<tokio::runtime::Runtime, String> {
         .thread_name("member")
         .build();
     runtime.map_err(|error| error.to_string())
+}
+
+/// As in etcd, a collector address that can't be used doesn't keep the member from serving.
+fn start_telemetry(config: &Config) {
+    if config.enable_pprof {
+        tracing::info!(path = "/debug/pprof", "pprof is enabled");
+    }
+    if !config.enable_distributed_tracing {
+        return;
+    }
+    let options = traces::Options {
+        address: &config.distributed_tracing_address,
+        service_name: &config.distributed_tracing_service_name,
+        service_version: &sternpost_config::version::build(),
+        instance_id: &config.distributed_tracing_instance_id,
+        samples_per_million: config.distributed_tracing_sampling_rate,
+    };
+    match traces::start(&options) {
+        Ok(()) => tracing::info!("distributed tracing setup enabled"),
+        Err(error) => tracing::warn!(error, "tracing: no spans will be exported"),
+    }
 }
 
 fn open_audit_log(config: &Config) -> Result<Option<Arc<Audit>>, String> {

@@ -14,6 +14,7 @@ use sternpost_metrics::RequestKind;
 use sternpost_proto::internal::{Command, CommandHeader, command::Verb};
 use sternpost_raft::{Prepared, ProposeError, RaftNode};
 use sternpost_storage::{Applied, Response};
+use sternpost_telemetry::traces;
 use tokio::{
     sync::{Semaphore, SemaphorePermit},
     time::{Instant, timeout, timeout_at},
@@ -158,6 +159,7 @@ impl Proposer {
         let permit = match self.response_permits.try_acquire() {
             Ok(permit) => permit,
             Err(_) => {
+                let _span = traces::enter("queue");
                 let started = Instant::now();
                 let permit = timeout(
                     self.member.config.request_timeout(),
@@ -219,6 +221,7 @@ impl Proposer {
         P: Fn(&RaftNode, C) -> F,
         F: Future<Output = Result<Applied, ProposeError>>,
     {
+        let span = traces::enter("propose");
         // A command that is rejected before this point doesn't count as a proposal.
         let proposed = command.map(|(kind, command)| {
             let pending = Pending::new(&self.member, kind);
@@ -230,6 +233,7 @@ impl Proposer {
             (pending, proposal)
         });
         async move {
+            let _span = span;
             let (mut pending, proposal) = proposed?;
             let deadline = pending.started + self.member.config.request_timeout();
             let proposal = match proposal {
@@ -254,6 +258,7 @@ impl Proposer {
                 Err(_elapsed) => return Err(self.timeout_cause(pending.started)),
             };
             pending.applied = true;
+            traces::entry_applied(applied.mark.index);
             Ok(Outcome {
                 index: applied.mark.index,
                 revision: applied.revision,
