@@ -18,6 +18,7 @@
 //! * [`client`] and [`http`]: gRPC and HTTP clients;
 //! * [`command`]: command line tools;
 //! * [`http2`]: a raw HTTP/2 client that can violate the protocol;
+//! * [`collector`]: a receiver of OpenTelemetry spans;
 //! * [`tls`]: certificates for tests, and connections that use them;
 //! * [`chart`]: the pods of the Helm chart as local processes;
 //! * [`compose`]: the members of `docker-compose.yml` as local processes.
@@ -55,6 +56,7 @@ pub mod backup_tool;
 pub mod chart;
 pub mod client;
 pub mod cluster;
+pub mod collector;
 pub mod command;
 pub mod compose;
 pub mod differential;

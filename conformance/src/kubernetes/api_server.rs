@@ -1,6 +1,7 @@
 //! Runs the real `kube-apiserver` with Sternpost or etcd as its store.
 
 use crate::binaries;
+use crate::http::Request;
 use crate::port::ReservedPort;
 use crate::process::Process;
 use crate::tls::authority::{Key, Subject};
@@ -84,6 +85,31 @@ impl ApiServer {
     pub fn get(&self, path: &str) -> Option<String> {
         let answer = self.credentials.get(&self.endpoint, path).ok()?;
         (answer.status == 200).then_some(answer.body)
+    }
+
+    /// Creates an object from its JSON.
+    ///
+    /// # Panics
+    /// When the API server refuses.
+    pub fn create(&self, path: &str, body: &str) {
+        let bearer = format!("Bearer {TOKEN}");
+        let headers = &[
+            ("Authorization", bearer.as_str()),
+            ("Content-Type", "application/json"),
+        ];
+        let request = Request {
+            host: &self.endpoint,
+            method: "POST",
+            path,
+            headers,
+            body,
+        };
+        let answer = self
+            .credentials
+            .open(&self.endpoint)
+            .and_then(|stream| request.send(stream));
+        let answer = answer.expect("the API server responds");
+        assert_eq!(answer.status, 201, "{}", answer.body);
     }
 
     /// The process ID.

@@ -16,6 +16,8 @@ mod http;
 mod logins;
 mod nospace;
 mod peer_sockets;
+mod pprof;
 mod protocol;
 mod starts;
 mod tls_matrix;
+mod traces;

@@ -5,10 +5,11 @@
 //! `STERNPOST_KUBERNETES_OBJECTS` (default 5000) is the number of objects to create.
 
 use std::process::Command;
+use sternpost_conformance::collector::Collector;
 use sternpost_conformance::kubernetes::api_server::ApiServer;
 use sternpost_conformance::kubernetes::pod::{self, Pod};
 use sternpost_conformance::network::{self, Network};
-use sternpost_conformance::target::{Kind, Target};
+use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::{binaries, usage};
 
 #[test]
@@ -75,6 +76,62 @@ fn users_of_kubernetes_see_no_difference() {
                 "{} received no streaming list request",
                 kind.name()
             );
+        }
+    }
+}
+
+#[test]
+fn a_request_to_the_api_server_is_one_trace_with_the_stores_spans() {
+    let collector = Collector::start();
+    let plan = Plan::new(Kind::Sternpost);
+    let store = collector
+        .flags(0)
+        .iter()
+        .fold(plan, |plan, flag| plan.flag(flag))
+        .start();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let config = serde_json::json!({
+            "apiVersion": "apiserver.config.k8s.io/v1",
+            "kind": "TracingConfiguration",
+            "endpoint": collector.endpoint(),
+            "samplingRatePerMillion": 1_000_000,
+    });
+    std::fs::write(&file, config.to_string()).unwrap();
+    let server = ApiServer::start(&[
+        format!("--etcd-servers=http://{}", store.endpoint()),
+        format!("--tracing-config-file={}", file.path().display()),
+    ]);
+    server.create("/api/v1/namespaces", r#"{"metadata":{"name":"traced"}}"#);
+    server.get("/api/v1/namespaces/traced").unwrap();
+
+    for (method, attribute, stages) in [
+        (
+            "POST",
+            "success_first_key",
+            &["queue", "log_sync", "commit", "apply"][..],
+        ),
+        ("GET", "range_begin", &["read_index", "read"]),
+    ] {
+        let request = collector.wait_for(attribute, |span| {
+            span.attributes
+                .get(attribute)
+                .is_some_and(|key| key == "/registry/namespaces/traced")
+        });
+        for stage in stages {
+            let mut span = collector.wait_for(stage, |span| {
+                span.trace == request.trace && span.name == *stage
+            });
+            assert_eq!(span.resource["service.name"], "etcd");
+            let mut path = span.name.clone();
+            while !span.parent.is_empty() {
+                span = collector.wait_for("the parent", |parent| {
+                    parent.trace == span.trace && parent.id == span.parent
+                });
+                path = format!("{} > {path}", span.name);
+            }
+            println!("{path}");
+            assert_eq!(span.resource["service.name"], "apiserver");
+            assert!(path.contains(&format!("{method} /api/v1/namespaces")));
         }
     }
 }

@@ -5,3 +5,4 @@ mod azurite;
 mod chart_accepted;
 mod clients;
 mod kubernetes;
+mod pprof;
