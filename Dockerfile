@@ -1,33 +1,44 @@
 # A small image without a shell. Its user, working directory, paths, links and ports are the same as
 # in etcd's official image, so the same command lines and volumes work.
+# It builds for x86-64 and arm64.
 
+FROM golang:1.26-bookworm AS go
+
+# The same build as for the archive and the package. Go compiles the load generator for the profile.
 FROM rust:1.95-bookworm AS build
+COPY --from=go /usr/local/go /usr/local/go
+ENV PATH=$PATH:/usr/local/go/bin
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends g++ clang libclang-dev \
+    && apt-get install -y --no-install-recommends g++ clang libclang-dev python3 \
     && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .
-ENV CARGO_TARGET_DIR=/src/target STERNPOST_LIBRARIES=/src/libraries
-RUN scripts/libraries.sh && cargo build --release --locked -p sternpost-server
-# The files of the image, including links and empty data directories.
-RUN mkdir -p /image/usr/local/bin /image/var/lib/etcd /image/var/etcd \
-    && cp target/release/sternpost /image/usr/local/bin/sternpost \
-    && strip /image/usr/local/bin/sternpost \
-    && ln -s sternpost /image/usr/local/bin/etcd \
-    && ln -s sternpost /image/usr/local/bin/etcdutl \
-    && chmod 0700 /image/var/lib/etcd /image/var/etcd
+# Without this argument, the commit comes from .git or from the source archive.
+ARG STERNPOST_GIT_SHA
+ARG PGO=1
+RUN --mount=type=cache,target=/root/.cache/sternpost/libraries,sharing=locked make dist
 
-# The original etcdctl, for backups and probes that run it inside the container.
-FROM golang:1.26-bookworm AS client
+# `make image ARCHIVE=...` replaces this stage, so that the one above is skipped.
+FROM scratch AS archive
+COPY --from=build /src/sternpost-*.tar.gz /
+
+# The files of the image, including links and empty data directories.
+FROM --platform=$BUILDPLATFORM golang:1.26-bookworm AS files
 WORKDIR /src
 COPY conformance/reference .
-RUN CGO_ENABLED=0 go build -trimpath -ldflags='-s -w' -o /etcdctl go.etcd.io/etcd/etcdctl/v3
+# The original etcdctl, for backups and probes that run it inside the container.
+ARG TARGETARCH
+COPY scripts/etcdctl.sh /
+RUN GOARCH=$TARGETARCH /etcdctl.sh /image/usr/local
+COPY --from=archive /sternpost-*.tar.gz /archive/
+RUN tar -xzf /archive/*.tar.gz -C /image/usr/local --strip-components=1 \
+        --wildcards '*/bin' '*/copyright' '*/THIRD-PARTY-NOTICES' \
+    && install -d -m 0700 /image/var/lib/etcd /image/var/etcd
 
 FROM gcr.io/distroless/cc-debian12
 # The data directories belong to `nonroot` (65532), so that `--user nonroot` works too.
-COPY --from=build --chown=nonroot:nonroot /image/var /var
-COPY --from=build /image/usr/local/bin /usr/local/bin
-COPY --from=client /etcdctl /usr/local/bin/etcdctl
+COPY --from=files --chown=nonroot:nonroot /image/var /var
+COPY --from=files /image/usr/local /usr/local
 ENV PATH=/usr/local/bin:/usr/bin:/bin
 EXPOSE 2379 2380
 USER 0

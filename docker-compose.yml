@@ -13,7 +13,8 @@ x-member: &member
 services:
   m1:
     <<: *member
-    build: .
+    # A trial needs no profile-guided optimisation, which doubles the time of the build.
+    build: { context: ., args: { PGO: "0" } }
     command:
       - etcd
       - --name=m1

@@ -6,7 +6,7 @@
 services:
   etcd:
     image: sternpost:local
-    build: ..
+    build: { context: .., args: { PGO: "0" } }
     restart: unless-stopped
     stop_grace_period: 45s
     deploy:

@@ -8,27 +8,24 @@
 set -euo pipefail
 binary=$(realpath "${1:?usage: scripts/deb.sh BINARY DIRECTORY}") target=$(realpath "${2:?usage: scripts/deb.sh BINARY DIRECTORY}")
 cd "$(dirname "$0")/.."
+# shellcheck source=scripts/packing.sh
+. scripts/packing.sh
+use_binary "$binary"
 
-version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
-etcd_version=$("$binary" --version | sed -n 's/^etcd Version: //p')
-architecture=$(dpkg --print-architecture)
+version=$(scripts/version.sh debian) etcd_version=$(scripts/version.sh etcd)
+architecture=$(reported 'Go OS.Arch' | cut -d/ -f2) glibc=$(newest_needed GLIBC)
 
 root=$(mktemp -d)
 trap 'rm -rf "$root"' EXIT
 chmod 0755 "$root"
-install -D -m 0755 "$binary" "$root/usr/bin/sternpost"
-strip "$root/usr/bin/sternpost"
-ln -s sternpost "$root/usr/bin/etcd"
-ln -s sternpost "$root/usr/bin/etcdutl"
+install_files "$root/usr"
 # Not a configuration file in /etc, because dpkg would ask about existing settings.
 install -D -m 0644 deploy/debian/etcd.default "$root/usr/share/sternpost/etcd.default"
 install -D -m 0644 deploy/debian/etcd.service "$root/lib/systemd/system/etcd.service"
-install -D -m 0644 LICENSE "$root/usr/share/doc/sternpost/copyright"
-install -D -m 0644 docs/operating.md "$root/usr/share/doc/sternpost/operating.md"
 size=$(du -sk "$root" | cut -f1)
 
 mkdir "$root/DEBIAN"
 sed -e "s/@VERSION@/$version/; s/@ETCD_VERSION@/$etcd_version/; s/@ARCHITECTURE@/$architecture/; s/@SIZE@/$size/" \
-    deploy/debian/control >"$root/DEBIAN/control"
+    -e "s/@GLIBC@/$glibc/" deploy/debian/control >"$root/DEBIAN/control"
 install -m 0755 deploy/debian/{postinst,prerm,postrm} "$root/DEBIAN"
 dpkg-deb --root-owner-group --build "$root" "$target"

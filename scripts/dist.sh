@@ -3,31 +3,29 @@
 #
 # The archive is for Ubuntu 22.04, Debian 12 and everything newer. A binary needs at least the
 # versions of the system libraries that it was built with, so build it on a machine with an old
-# system.
+# system. With PORTABLE=0, the script accepts a binary that needs newer libraries.
 set -euo pipefail
 binary=$(realpath "${1:?usage: scripts/dist.sh BINARY DIRECTORY}") target=$(realpath "${2:?usage: scripts/dist.sh BINARY DIRECTORY}")
 cd "$(dirname "$0")/.."
+# shellcheck source=scripts/packing.sh
+. scripts/packing.sh
+use_binary "$binary"
 
 # The newest versions in Ubuntu 22.04, whose libraries are older than Debian's.
 readonly NEWEST=(GLIBC_2.35 GLIBCXX_3.4.30 CXXABI_1.3.13 GCC_12.0.0)
-needed=$(readelf --wide --version-info "$binary" | grep -oE '\b(GLIBC|GLIBCXX|CXXABI|GCC)_[0-9.]+' | sort -u)
 for newest in "${NEWEST[@]}"; do
-    found=$(grep "^${newest%%_*}_" <<<"$needed" | sort -V | tail -n 1)
-    if [ "$(printf '%s\n' "$newest" "$found" | sort -V | tail -n 1)" != "$newest" ]; then
-        echo "$binary needs $found, but Ubuntu 22.04 has $newest: build it there or on Debian 12" >&2
+    found=${newest%_*}_$(newest_needed "${newest%_*}")
+    if [ "${PORTABLE:-}" != 0 ] && [ "$(printf '%s\n' "$newest" "$found" | sort -V | tail -n 1)" != "$newest" ]; then
+        echo "$binary needs $found, but Ubuntu 22.04 has $newest: build it there or on Debian 12, or set PORTABLE=0" >&2
         exit 1
     fi
 done
 
-version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
-name=sternpost-$version-linux-$(uname -m)
+name=sternpost-$(scripts/version.sh)-linux-$arch
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 root=$work/$name
-install -D -m 0755 "$binary" "$root/bin/sternpost"
-strip "$root/bin/sternpost"
-ln -s sternpost "$root/bin/etcd"
-ln -s sternpost "$root/bin/etcdutl"
+install_files "$root"
 install -m 0644 LICENSE "$root/LICENSE"
 # As in the Debian package, except for the program's directory.
 install -m 0644 deploy/debian/etcd.default "$root/etcd.default"

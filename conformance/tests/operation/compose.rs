@@ -106,8 +106,8 @@ fn mounted_files_and_image_paths_exist() {
     }
     let image = read("Dockerfile");
     for part in [
-        "ln -s sternpost /image/usr/local/bin/etcd ",
-        "ln -s sternpost /image/usr/local/bin/etcdutl ",
+        "make dist\n",
+        "-C /image/usr/local ",
         "/image/var/lib/etcd",
         "EXPOSE 2379 2380",
         "USER 0\n",

@@ -1,5 +1,5 @@
-//! Tests the packages that we ship. The Debian package has the same files as the `etcd-server`
-//! package, and its systemd unit starts a server. The binaries in the archive run on older systems.
+//! Tests what we ship: the Debian package, which replaces `etcd-server`, the archive, and their
+//! versions.
 
 use std::fs;
 use std::path::Path;
@@ -35,6 +35,14 @@ fn the_debian_package_takes_the_place_of_etcd_server() {
         let link = fs::read_link(tree.join(path)).expect("it is a link");
         assert_eq!(link, Path::new(target));
     }
+    let version = stdout(
+        Command::new("dpkg-deb")
+            .arg("--field")
+            .arg(package.path())
+            .arg("Version"),
+    );
+    assert_identifies_the_build(&version.replace('~', "-"));
+    assert_has_manuals_and_notices(&tree.join("usr/share"));
     assert!(tree.join("usr/share/sternpost/etcd.default").is_file());
     let unit = fs::read_to_string(tree.join("lib/systemd/system/etcd.service"));
     let unit = unit.expect("there is a unit");
@@ -52,26 +60,15 @@ fn the_debian_package_takes_the_place_of_etcd_server() {
     assert!(text.contains("/var/lib/etcd/default"), "{text}");
 }
 
-/// The newest glibc version that the build machine may have for `make dist`. Binaries built with a
-/// newer glibc don't run on older systems.
-const LIBRARY_MAX: (u32, u32) = (2, 36);
-
 #[test]
 fn the_archive_matches_its_checksum_and_unit_file() {
-    let library = run(Command::new("getconf").arg("GNU_LIBC_VERSION"));
-    let library = String::from_utf8_lossy(&library.stdout).into_owned();
-    let numbers = library.trim().trim_start_matches("glibc ").split_once('.');
-    let numbers =
-        numbers.and_then(|(major, minor)| Some((major.parse().ok()?, minor.parse().ok()?)));
-    if numbers.is_none_or(|found| found > LIBRARY_MAX) {
-        sternpost_conformance::skip(&format!(
-            "binaries built with {library} do not run on older systems"
-        ));
-        return;
-    }
     let dir = tempfile::tempdir().expect("the temporary directory is writable");
     let script = binaries::root().join("scripts/dist.sh");
-    run(Command::new("bash").args([&script, &binaries::sternpost(), &dir.path().to_owned()]));
+    run(Command::new("bash").env("PORTABLE", "0").args([
+        &script,
+        &binaries::sternpost(),
+        &dir.path().to_owned(),
+    ]));
     let names = fs::read_dir(dir.path()).expect("it is ours").flatten();
     let names = names.map(|entry| entry.file_name().to_string_lossy().into_owned());
     let mut names: Vec<String> = names.collect();
@@ -88,6 +85,8 @@ fn the_archive_matches_its_checksum_and_unit_file() {
     run(inside("sha256sum").args(["--check", checksum]));
     run(inside("tar").args(["--extract", "--file", archive]));
     let root = dir.path().join(archive.trim_end_matches(".tar.gz"));
+    assert_identifies_the_build(archive);
+    assert_has_manuals_and_notices(&root.join("share"));
     let unit = fs::read_to_string(root.join("etcd.service")).expect("there is a unit");
     assert!(unit.contains("\nExecStart=/usr/local/bin/etcd "), "{unit}");
     for (words, says) in [
@@ -98,6 +97,74 @@ fn the_archive_matches_its_checksum_and_unit_file() {
         let text = String::from_utf8_lossy(&output.stdout);
         assert!(text.contains(says), "{text}");
     }
+}
+
+#[test]
+fn the_chart_and_the_changelog_agree_with_the_version() {
+    let read =
+        |path| fs::read_to_string(binaries::root().join(path)).expect("it is in the sources");
+    let (version, etcd) = (reported("Sternpost Version"), reported("etcd Version"));
+    let lines = format!("\nversion: {version}\nappVersion: {etcd}-sternpost.{version}\n");
+    assert!(
+        read("deploy/chart/Chart.yaml").contains(&lines),
+        "run `scripts/version.sh set {version}`"
+    );
+    let changelog = read("CHANGELOG.md");
+    let newest = changelog
+        .lines()
+        .find_map(|line| line.strip_prefix("## ")?.split(' ').next());
+    let expected = if version.ends_with("-dev") {
+        "Unreleased"
+    } else {
+        &version
+    };
+    assert_eq!(newest, Some(expected));
+}
+
+/// Between releases, only the commit tells two builds apart.
+fn assert_identifies_the_build(name: &str) {
+    let (version, commit) = (reported("Sternpost Version"), reported("Git SHA"));
+    assert!(name.contains(&version), "{name} lacks {version}");
+    // A plain copy of the files has no commit.
+    if version.ends_with("-dev") && binaries::root().join(".git").exists() {
+        assert!(
+            name.contains(&format!(".g{}", commit.replace('-', "."))),
+            "{name} lacks {commit}"
+        );
+    }
+}
+
+fn assert_has_manuals_and_notices(share: &Path) {
+    for (page, says) in [
+        ("etcd", "--listen-client-urls"),
+        (
+            "sternpost-snapshot-restore",
+            "  sternpost snapshot restore ",
+        ),
+    ] {
+        let text = stdout(Command::new("zcat").arg(share.join(format!("man/man1/{page}.1.gz"))));
+        assert!(text.replace("\\-", "-").contains(says), "{text}");
+        assert!(!text.contains("{bin}"), "{text}");
+    }
+    let notices = fs::read_to_string(share.join("doc/sternpost/THIRD-PARTY-NOTICES"));
+    let notices = notices.expect("there are notices");
+    for part in ["\nopenraft ", "Tokio Contributors", "The LevelDB Authors"] {
+        assert!(notices.contains(part), "the notices lack {part}");
+    }
+    assert!(!notices.contains("\nproptest "), "only tests link proptest");
+}
+
+/// A line of the server's `--version`.
+fn reported(name: &str) -> String {
+    let text = stdout(Command::new(binaries::sternpost()).arg("--version"));
+    let value = text
+        .lines()
+        .find_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
+    value.expect("--version has that line").to_owned()
+}
+
+fn stdout(command: &mut Command) -> String {
+    String::from_utf8_lossy(&run(command).stdout).into_owned()
 }
 
 fn run(command: &mut Command) -> Output {
