@@ -5,8 +5,8 @@
 # results are. On unsupported systems, or with unknown versions, the script removes that file, and
 # cargo compiles both libraries.
 #
-# `scripts/libraries.sh DIRECTORY FLAG...` compiles only RocksDB, with further flags for the compiler,
-# and leaves cargo's settings alone.
+# With CROSS_ARCH=aarch64, the script cross-compiles both libraries without optimisation, prints
+# their directory, and leaves cargo's settings alone.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 : "${STERNPOST_LIBRARIES:?run this with: make deps}"
@@ -25,9 +25,8 @@ LEFT_OUT+='|utilities/(persistent_cache|secondary_index|simulator_cache|sorted_r
 LEFT_OUT+='|utilities/(cache_dump_load.*|env_mirror|fault_injection.*|types_util)'
 LEFT_OUT+='|utilities/transactions/(lock|optimistic|pessimistic|transaction|write)_?.*'
 
-variant=${1:-}
 ordinary_way() {
-    [ -z "$variant" ] || { echo "RocksDB can't be compiled with further flags: $1" >&2 && exit 1; }
+    [ -z "${CROSS_ARCH:-}" ] || { echo "RocksDB and jemalloc can't be cross-compiled: $1" >&2 && exit 1; }
     rm -f "$SETTINGS"
     echo "RocksDB and jemalloc are compiled by cargo, which takes about 15 minutes on two cores: $1"
     exit 0
@@ -38,18 +37,30 @@ sources() {
     sed -n "s|.*\"manifest_path\":\"\([^\"]*/$1-[0-9][^\"]*\)/Cargo.toml\".*|\1|p" <<<"$metadata" | head -n 1
 }
 
-[ "$(uname -sm)" = 'Linux x86_64' ] || ordinary_way "the fast build supports only Linux on x86-64"
-metadata=$(cargo metadata --format-version 1 --locked --filter-platform x86_64-unknown-linux-gnu | tr ',' '\n')
+arch=${CROSS_ARCH:-$(uname -m)}
+case "$(uname -s) $arch" in
+'Linux x86_64')
+    processor=("-march=$(sed -n 's/^rustflags = .*-Ctarget-cpu=\([^"]*\)".*/\1/p' .cargo/config.toml)")
+    configure=()
+    ;;
+'Linux aarch64')
+    # RocksDB checks at run time whether the processor has these extensions.
+    processor=(-march=armv8-a+crc+crypto)
+    # jemalloc fails on a kernel with larger pages than it was built for. The largest are 64 KiB.
+    configure=(--with-lg-page=16)
+    ;;
+*) ordinary_way "the fast build supports only Linux on x86-64 and arm64" ;;
+esac
+metadata=$(cargo metadata --format-version 1 --locked --filter-platform "$arch-unknown-linux-gnu" | tr ',' '\n')
 rocksdb=$(sources librocksdb-sys)
 jemalloc=$(sources tikv-jemalloc-sys)
 for found in "$rocksdb:$ROCKSDB" "$jemalloc:$JEMALLOC"; do
     [ "$(basename "${found%:*}")" = "${found#*:}" ] || ordinary_way "scripts/libraries.sh supports only ${found#*:}"
 done
-cpu=$(sed -n 's/^rustflags = .*-Ctarget-cpu=\([^"]*\)".*/\1/p' .cargo/config.toml)
 
 # The same flags as in the crates' build scripts.
-common=(-ffunction-sections -fdata-sections -fPIC -m64 -w)
-flags=(-O2 "${common[@]}" "-march=$cpu" -msse2 -msse4.1 -msse4.2 -std=c++20 -include cstdint
+common=(-ffunction-sections -fdata-sections -fPIC -w)
+flags=(-O2 "${common[@]}" "${processor[@]}" -std=c++20 -include cstdint
     -DNDEBUG=1 -DLZ4=1 -DZSTD=1 -DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION -DOS_LINUX -DROCKSDB_PLATFORM_POSIX -DROCKSDB_LIB_IO_POSIX
     -DROCKSDB_SCHED_GETCPU_PRESENT -DROCKSDB_AUXV_GETAUXVAL_PRESENT -DROCKSDB_FALLOCATE_PRESENT -DROCKSDB_RANGESYNC_PRESENT)
 # Clang takes half as long as GCC.
@@ -57,8 +68,12 @@ compiler=${CXX:-$(command -v clang++ || echo c++)}
 # On two cores, two parts save another quarter of the time, because less code is compiled twice.
 # Each needs 1.2 GB of memory.
 [[ $compiler == *clang* && $(nproc) -le 2 ]] && PARTS=2
-key=$(cat "$0" <("$compiler" --version) <("${CC:-cc}" --version) <(echo "$cpu") | cksum | cut -d' ' -f1)
-libraries=$STERNPOST_LIBRARIES/$key
+c_flags=(-O3 "${common[@]}")
+if [ -n "${CROSS_ARCH:-}" ]; then
+    export CC=$arch-linux-gnu-gcc
+    configure+=("--host=$arch-linux-gnu") flags+=(-O0) c_flags+=(-O0)
+    if [[ $compiler == *clang* ]]; then flags+=("--target=$arch-linux-gnu"); else compiler=$arch-linux-gnu-g++; fi
+fi
 
 # Combines the sources into parts of about the same size, and prints the names of their files.
 write_parts() {
@@ -87,11 +102,11 @@ compile_rocksdb() {
 compile_jemalloc() {
     local build=$work/jemalloc configured
     cp -r "$jemalloc/jemalloc" "$build" && cp -r "$jemalloc/configure/." "$build/" && cd "$build" || return 1
-    sh ./configure "--with-version=${JEMALLOC#*+}" --disable-cxx --enable-doc=no --enable-shared=no --disable-stats \
+    sh ./configure "${configure[@]}" "--with-version=${JEMALLOC#*+}" --disable-cxx --enable-doc=no --enable-shared=no --disable-stats \
         --with-malloc-conf=background_thread:true --with-private-namespace=_rjem_ >configure.out 2>&1 || { tail configure.out; return 1; }
     read -ra configured < <(sed -n 's/^CONFIGURE_CFLAGS := //p' Makefile | sed 's/ -g3//')
     find src -name '*.c' ! -name zone.c | sort | sed 's/.*/#include "&"/' >all.c
-    "${CC:-cc}" "${configured[@]}" -O3 "${common[@]}" -DPIC -D_GNU_SOURCE -D_REENTRANT -DJEMALLOC_NO_PRIVATE_NAMESPACE -Iinclude -I. -c all.c -o all.o || return 1
+    "${CC:-cc}" "${configured[@]}" "${c_flags[@]}" -DPIC -D_GNU_SOURCE -D_REENTRANT -DJEMALLOC_NO_PRIVATE_NAMESPACE -Iinclude -I. -c all.c -o all.o || return 1
     ar crs "$work/libjemalloc.a" all.o
 }
 
@@ -109,14 +124,19 @@ compile() {
     mv "$work" "$libraries"
 }
 
-if [ -n "$variant" ]; then
-    work=$variant flags+=("${@:2}")
-    rm -rf "$work" && mkdir -p "$work"
-    compile_rocksdb
-    rm "$work"/*.o "$work"/*.cc
+# Everything that determines the result.
+recipe() {
+    echo "$ROCKSDB $JEMALLOC $LEFT_OUT ${flags[*]} ${c_flags[*]} ${configure[*]}"
+    declare -f write_parts compile_rocksdb compile_jemalloc
+    "$compiler" --version
+    "${CC:-cc}" --version
+}
+
+libraries=$STERNPOST_LIBRARIES/$arch-$(recipe | cksum | cut -d' ' -f1)
+[ -d "$libraries" ] || compile >&2 || ordinary_way "the fast build failed, see above"
+if [ -n "${CROSS_ARCH:-}" ]; then
+    echo "$libraries"
     exit 0
 fi
-
-[ -d "$libraries" ] || compile || ordinary_way "the fast build failed, see above"
 wanted=$(printf '# Written by scripts/libraries.sh.\n[env]\nROCKSDB_LIB_DIR = "%s"\nROCKSDB_STATIC = "1"\nJEMALLOC_OVERRIDE = "%s"' "$libraries" "$libraries/libjemalloc.a")
 [ "$(cat "$SETTINGS" 2>/dev/null)" = "$wanted" ] || echo "$wanted" >"$SETTINGS"
