@@ -16,7 +16,7 @@ COPY . .
 # Without this argument, the commit comes from .git or from the source archive.
 ARG STERNPOST_GIT_SHA
 ARG PGO=1
-RUN --mount=type=cache,target=/root/.cache/sternpost/libraries,sharing=locked make dist
+RUN --mount=type=cache,target=/libraries,sharing=locked STERNPOST_LIBRARIES=/libraries make dist
 
 # `make image ARCHIVE=...` replaces this stage, so that the one above is skipped.
 FROM scratch AS archive

@@ -9,7 +9,9 @@ export STERNPOST_LIBRARIES ?= $(CACHE)/libraries
 export TESTING := --features sternpost-server/testing
 BIN := $(CARGO_TARGET_DIR)/debug/sternpost
 RELEASE := $(CARGO_TARGET_DIR)/release/sternpost
+SHIPPED := $(CARGO_TARGET_DIR)/shipped
 REFERENCE := conformance/reference
+TOOLS := PATH="$(CURDIR)/$(REFERENCE)/bin:$$PATH"
 DATA ?= default.etcd
 FLAGS ?=
 BENCH ?=
@@ -18,6 +20,7 @@ TESTS ?=
 SEED ?= 1
 
 .PHONY: help run cluster test check lint fix build deps release dist deb image reference conformance browser mutants planted sim fuzz bench instructions
+.PHONY: chart smoke shipped arm64 deny advisories workflows
 
 help:
 	@echo 'make run          build, then run a server on 127.0.0.1:2379 with data in ./$(DATA) (FLAGS="--name a ..." adds flags)'
@@ -26,7 +29,14 @@ help:
 	@echo 'make release      build the release binary, optimised by a profile (PGO=0 is quicker): $(RELEASE)'
 	@echo 'make dist         pack the release binary for Linux, with a checksum'
 	@echo 'make deb          make a Debian package that replaces etcd-server'
-	@echo 'make image        build a container image with etcd, etcdutl and the original etcdctl'
+	@echo 'make image        build a container image with etcd, etcdutl and the original etcdctl (ARCHIVE=FILE takes its binary)'
+	@echo 'make chart        pack the Helm chart, with the version and image tag of this commit'
+	@echo 'make smoke        run the commands of the README against the development build'
+	@echo 'make shipped      pack the release binary, and run these commands against the packed one'
+	@echo 'make arm64        cross-compile for arm64, and test it under qemu-user'
+	@echo 'make deny         check the licences and sources of the dependencies'
+	@echo 'make advisories   check the dependencies for known vulnerabilities (needs the internet)'
+	@echo 'make workflows    lint the GitHub workflows'
 	@echo 'make check        check format, lints and docs, and run unit and golden tests'
 	@echo 'make fix          format the code and apply automatic fixes of lints'
 	@echo 'make conformance  run the black-box suites at full length (takes hours)'
@@ -62,11 +72,35 @@ dist: release
 deb: release
 	scripts/deb.sh $(RELEASE) .
 
-# Operators that manage etcd read its version from the image tag: etcd's API version, then a
-# revision.
 IMAGE ?= sternpost
 image:
-	docker build -t $(IMAGE):3.7.4-0 -t $(IMAGE):v3.7.4 -t $(IMAGE):local .
+	scripts/image.sh $(IMAGE) $(ARCHIVE)
+
+chart:
+	@scripts/conda.sh kubernetes-helm=4.2 helm
+	$(TOOLS) helm package deploy/chart --version "$$(scripts/version.sh)" --app-version "$$(scripts/version.sh image)"
+
+smoke: reference
+	$(serve)
+	scripts/smoke.sh $(BIN)
+
+shipped: reference release
+	scripts/shipped.sh $(RELEASE) $(SHIPPED)
+	scripts/smoke.sh $(SHIPPED)/bin/sternpost
+
+arm64: reference
+	$(serve)
+	scripts/arm64.sh $(BIN)
+
+deny: CHECKS := licenses bans sources
+advisories: CHECKS := advisories
+deny advisories:
+	@scripts/conda.sh cargo-deny=0.19 cargo-deny
+	$(TOOLS) cargo deny --locked check $(CHECKS)
+
+workflows:
+	@scripts/conda.sh actionlint=1.7.12 actionlint
+	$(TOOLS) actionlint .github/workflows/*.yml
 
 cluster: deps
 	$(serve)
@@ -105,9 +139,9 @@ browser: reference
 	scripts/deps.sh browser
 	cd conformance/clients/browser && npm ci --silent && STERNPOST_BIN=$(BIN) SCREENSHOTS=$(abspath $(SCREENSHOTS)) npm test
 
-conformance: build release reference browser
+conformance: build shipped browser
 	STERNPOST_BIN=$(RELEASE) STERNPOST_NO_SKIPS=1 cargo test --locked --workspace $(TESTING) --test limits instructions:: -- --nocapture
-	scripts/conformance.sh
+	SHIPPED=$(SHIPPED)/bin/sternpost scripts/conformance.sh
 
 mutants: deps
 	scripts/mutants.sh

@@ -1,0 +1,30 @@
+name: Scheduled
+
+on:
+  schedule:
+    - cron: "17 2 * * 1"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  make:
+    strategy:
+      fail-fast: false
+      matrix:
+        target: [advisories, arm64, conformance, fuzz]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 360
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # The upgrade tests build the previous release.
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+      - if: matrix.target == 'arm64'
+        run: |
+          sudo apt-get install -y g++-aarch64-linux-gnu qemu-user
+          rustup target add aarch64-unknown-linux-gnu
+      - run: sudo --preserve-env env "PATH=$PATH" make ${{ matrix.target }}
