@@ -2,7 +2,6 @@
 
 use super::{build::Builder, families::families};
 use std::time::SystemTime;
-use sternpost_backup::Backup as Saved;
 
 families! {
     /// `sternpost_backup_*`. Most are 0 on members that don't take the cluster's backups.
@@ -30,10 +29,10 @@ families! {
 
 impl Backup {
     /// Sets the gauges of the newest full backup, which another member may have saved.
-    pub fn set_newest(&self, backup: &Saved) {
-        self.last_saved.set(backup.name.unix_secs());
+    pub fn set_newest(&self, unix_secs: i64, bytes: u64) {
+        self.last_saved.set(unix_secs);
         self.last_bytes
-            .set(i64::try_from(backup.bytes).unwrap_or(i64::MAX));
+            .set(i64::try_from(bytes).unwrap_or(i64::MAX));
     }
 
     /// Sets the time at which the backup tasks started to fail; `None` if none is failing.

@@ -9,13 +9,12 @@ use super::{
     suites::Suites,
     thread::HandshakeThreads,
 };
-use futures_util::future::BoxFuture;
 use rustls::pki_types::ServerName;
 use std::{future::Future, io, net::IpAddr, path::PathBuf, sync::Arc};
 use sternpost_config::Config;
-use sternpost_raft::peer::{Connection, Dial};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client::TlsStream};
+use tokio_util::either::Either;
 
 /// A TLS connection to a member.
 pub type TlsConnection = TlsStream<MovableSocket<TcpStream>>;
@@ -122,24 +121,18 @@ impl TlsDialer {
         stream.get_mut().0.move_here()?;
         Ok(stream)
     }
-}
 
-impl Dial for TlsDialer {
     /// Uses TLS for `https://` URLs and plain TCP for `http://` URLs.
-    fn dial<'a>(&'a self, url: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {
-        Box::pin(async move {
-            let authority = |scheme| Some(url.strip_prefix(scheme)?.trim_end_matches('/'));
-            let connection: Box<dyn Connection> =
-                match (authority("https://"), authority("http://")) {
-                    (Some(authority), _) => Box::new(self.call(authority).await?),
-                    (None, Some(authority)) => Box::new(connect_tcp(authority, self.from).await?),
-                    (None, None) => {
-                        let why = format!("{url}: the scheme must be http:// or https://");
-                        return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
-                    }
-                };
-            Ok(connection)
-        })
+    pub async fn dial(&self, url: &str) -> io::Result<Either<TlsConnection, TcpStream>> {
+        let authority = |scheme| Some(url.strip_prefix(scheme)?.trim_end_matches('/'));
+        match (authority("https://"), authority("http://")) {
+            (Some(authority), _) => self.call(authority).await.map(Either::Left),
+            (None, Some(authority)) => connect_tcp(authority, self.from).await.map(Either::Right),
+            (None, None) => {
+                let why = format!("{url}: the scheme must be http:// or https://");
+                Err(io::Error::new(io::ErrorKind::InvalidInput, why))
+            }
+        }
     }
 }
 

@@ -30,7 +30,7 @@ pub async fn run(session: &Session<'_>, repository: &Repository, found: Timeline
             .member
             .metrics
             .backup
-            .set_newest(&newest.backup);
+            .set_newest(newest.backup.name.unix_secs(), newest.backup.bytes);
     }
     let time = |backup: &Backup| DateTime::from_timestamp_millis(backup.name.unix_millis);
     let is_past = |time: &DateTime<Utc>| *time <= Utc::now() + CLOCK_SKEW_MAX;
@@ -148,7 +148,10 @@ async fn take(
     }
     session.saved_full(name.point());
     tracing::info!(backup = %backup, bytes, revision = name.revision, "saved a backup");
-    member.metrics.backup.set_newest(&backup);
+    member
+        .metrics
+        .backup
+        .set_newest(backup.name.unix_secs(), backup.bytes);
     member.metrics.backup.uploaded_bytes.inc_by(bytes);
     Ok(backup)
 }

@@ -64,11 +64,11 @@ impl Dial for CountedDial {
                         "http"
                     };
                     let endpoint = format!("{scheme}://{}", parsed.authority);
-                    self.tls.dial(&endpoint).await?
+                    Box::new(self.tls.dial(&endpoint).await?)
                 }
                 // The member list may contain a URL that was accepted by an older version and would
                 // be rejected today.
-                Err(_) => self.tls.dial(url).await?,
+                Err(_) => Box::new(self.tls.dial(url).await?),
             };
             let bytes = self.traffic.of(RemoteEnd::Outgoing(url.to_owned()));
             Ok(Box::new(Counted {

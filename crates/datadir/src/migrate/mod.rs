@@ -21,6 +21,7 @@
 //! Nothing is served during the migration, and no server starts on an incomplete directory.
 
 mod compare;
+mod dial;
 mod errors;
 mod fetch;
 mod follow;

@@ -3,6 +3,7 @@
 //! After a transient error, a request is retried for a while, each time on the next endpoint.
 //! Examples of such errors are a stopped member, a member without a leader, and an expired token.
 
+use super::dial::SourceDial;
 use super::errors::{self, MigrateError};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -79,7 +80,7 @@ struct ActiveEndpoint {
 impl SourceCluster {
     /// A client for these URLs. It must be created in the runtime that will use it.
     pub fn new(tls: TlsDialer, urls: Vec<String>, login: Option<Login>) -> Self {
-        let transport = GrpcTransport::new(Arc::new(tls), KEEPALIVE_TIMEOUT);
+        let transport = GrpcTransport::new(Arc::new(SourceDial(tls)), KEEPALIVE_TIMEOUT);
         let active = ActiveEndpoint {
             channel: transport.connection(&urls),
             token: None,

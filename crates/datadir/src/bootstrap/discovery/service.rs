@@ -14,7 +14,6 @@ use sternpost_proto::etcdserverpb::{
     WatchResponse, auth_client::AuthClient, kv_client::KvClient, watch_client::WatchClient,
     watch_request::RequestUnion,
 };
-use sternpost_raft::peer::Dial as _;
 use sternpost_tls::TlsDialer;
 use tonic::{
     Request, Status, Streaming,
