@@ -1,7 +1,7 @@
 //! Looks after the entries that are not archived yet: records their times, drops those that another
 //! member has archived, and limits how long they hold back compacted rows.
 
-use super::Context;
+use super::context::Context;
 use chrono::Utc;
 use std::time::Duration;
 use sternpost_storage::StatePoint;

@@ -1,6 +1,6 @@
 //! Reports errors of the backup tasks, and delays their retries.
 
-use super::Context;
+use super::context::Context;
 use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,

@@ -3,8 +3,8 @@
 //! `cluster::backup_duty` selects the one member that does this. The work runs on a dedicated
 //! low-priority thread.
 //!
-//! - `session` opens the backup location and runs the tasks below for as long as this member is
-//!   selected. `failures` reports the tasks' errors and delays their retries.
+//! - `tasks` opens the backup location and runs the tasks below for as long as this member is
+//!   selected. They share a `session`. `failures` reports their errors and delays their retries.
 //! - `snapshots` takes full backups. `archive` uploads increments (files with consecutive log
 //!   entries), which `increments` builds from the store's journal and the MVCC history.
 //! - `audit` checks that the files in the location still restore the newest state.
@@ -13,49 +13,31 @@
 mod archive;
 mod audit;
 mod backlog;
+mod context;
 mod failures;
 mod increments;
 mod restorable;
 mod session;
 mod snapshots;
+mod tasks;
 
 pub use restorable::restorable;
 pub use sternpost_backup::BackupPlan;
 
 use crate::{cluster::Prober, read::Reader, write::propose::Proposer};
+use context::Context;
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
-use session::Session;
-use std::{
-    panic::AssertUnwindSafe,
-    sync::Arc,
-    time::{Duration, SystemTime},
-};
-use sternpost_backup::Times;
+use std::{panic::AssertUnwindSafe, sync::Arc, time::SystemTime};
 use sternpost_process::priority::Background;
 use tokio::time::sleep;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-
-/// How often the tasks look for work. The times in the archive are only this precise.
-const POLL_INTERVAL_MAX: Duration = Duration::from_millis(200);
-const POLL_INTERVAL_MIN: Duration = Duration::from_millis(10);
 
 /// The backup thread of a member.
 #[derive(Default)]
 pub struct Backups {
     node_stopped: CancellationToken,
     thread: TaskTracker,
-}
-
-/// The parts of the member that the backup thread uses.
-pub struct Context {
-    plan: BackupPlan,
-    reader: Arc<Reader>,
-    proposer: Arc<Proposer>,
-    prober: Arc<Prober>,
-    times: Mutex<Times>,
-    /// Cancelled once the member has applied its last entry.
-    node_stopped: CancellationToken,
 }
 
 impl Backups {
@@ -125,7 +107,7 @@ impl Context {
         let stopping = &self.reader.member.stopping;
         while !stopping.is_cancelled() {
             if self.prober.backup_duty.is_ours() {
-                Session::run(self).await;
+                tasks::run(self).await;
             }
             stopping
                 .run_until_cancelled(sleep(self.poll_interval()))
@@ -147,13 +129,6 @@ impl Context {
         metrics.ended();
         metrics.failures.inc();
         metrics.set_failing(Some(SystemTime::now()));
-    }
-
-    fn poll_interval(&self) -> Duration {
-        let interval = self.plan.archive_every.map(|every| every / 5);
-        interval.map_or(POLL_INTERVAL_MAX, |it| {
-            it.clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)
-        })
     }
 }
 

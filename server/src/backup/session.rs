@@ -1,22 +1,11 @@
 //! A session: one continuous period in which this member takes the backups of one timeline.
 
-use super::{Context, archive, audit, backlog, failures::Failures, snapshots};
+use super::{backlog, context::Context, failures::Failures};
 use std::{cell::Cell, time::Duration};
-use sternpost_backup::{
-    Keys, Repository, Scope, Timeline,
-    lineage::{self, Branch},
-};
+use sternpost_backup::lineage::{self, Branch};
 use sternpost_storage::StatePoint;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
-
-/// How long the tasks may take to finish or abort their uploads when the session ends.
-const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a stopping member may take to stop its raft node.
-const NODE_STOP_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The name under which errors of `open` are reported.
-const OPENING: &str = "opening the backup location";
 
 /// The state shared by the backup tasks.
 pub struct Session<'a> {
@@ -38,11 +27,11 @@ pub struct Session<'a> {
 }
 
 impl<'a> Session<'a> {
-    /// Takes backups until the session ends.
-    pub async fn run(context: &'a Context) {
+    /// Begins a session on the current timeline.
+    pub fn new(context: &'a Context) -> Self {
         let member = &context.reader.member;
         let ended = member.stopping.child_token();
-        let session = Self {
+        Self {
             context,
             cluster: format!("{:016x}", member.identity.cluster_id),
             lineage: current_lineage(context),
@@ -51,72 +40,7 @@ impl<'a> Session<'a> {
             archived: Cell::default(),
             needs_full_from: Cell::default(),
             free_at: Cell::new(Instant::now()),
-        };
-        tokio::select! {
-            () = session.work() => {}
-            () = session.deadline() => tracing::warn!("the backup location is slow: the last uploads are abandoned"),
         }
-        context.prober.backup_duty.set_uploading(false);
-        member.metrics.backup.ended();
-    }
-
-    async fn work(&self) {
-        let Some((repository, timeline)) =
-            self.ended.run_until_cancelled(self.open()).await.flatten()
-        else {
-            return;
-        };
-        tracing::info!(
-            cluster = self.cluster,
-            timeline = self.timeline(),
-            backups = timeline.fulls.len(),
-            "this member takes the cluster's backups"
-        );
-        self.context.reader.member.metrics.backup.active.set(1);
-        archive::resume(self, &timeline);
-        tokio::join!(
-            snapshots::run(self, &repository, timeline),
-            archive::run(self, &repository)
-        );
-    }
-
-    /// Ends the session when it is time, and returns when the tasks must have finished.
-    async fn deadline(&self) {
-        while !self.has_ended()
-            && self.context.prober.backup_duty.is_ours()
-            && self.is_on_timeline()
-        {
-            self.pause().await;
-        }
-        self.ended.cancel();
-        if self.context.reader.member.stopping.is_cancelled() {
-            let _ = timeout(NODE_STOP_TIMEOUT, self.context.node_stopped.cancelled()).await;
-        }
-        sleep(CLEANUP_TIMEOUT).await;
-    }
-
-    /// Opens the location. Returns `None` if the session ends first.
-    async fn open(&self) -> Option<(Repository, Timeline)> {
-        let plan = &self.context.plan;
-        while !self.has_ended() {
-            let opened = async {
-                let (location, _) = Scope::split(&plan.location).await?;
-                let repository = Repository::create(&location)?.with_keys(Keys {
-                    recipients: plan.recipients.clone(),
-                    identities: None,
-                });
-                let timeline = audit::own_timeline(self, &repository).await?;
-                Ok::<_, String>((repository, timeline))
-            };
-            match opened.await {
-                Ok(opened) => {
-                    self.failures.end(OPENING);
-                    return Some(opened);
-                }
-                Err(error) => self.failures.report(OPENING, &error).await,
-            }
-        }
-        None
     }
 
     /// The ID of the timeline.

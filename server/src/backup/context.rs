@@ -1,0 +1,32 @@
+//! What all backup tasks need from the member.
+
+use crate::{cluster::Prober, read::Reader, write::propose::Proposer};
+use parking_lot::Mutex;
+use std::{sync::Arc, time::Duration};
+use sternpost_backup::{BackupPlan, Times};
+use tokio_util::sync::CancellationToken;
+
+/// How often the tasks look for work. The times in the archive are only this precise.
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(200);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(10);
+
+/// The parts of the member that the backup thread uses.
+pub struct Context {
+    pub plan: BackupPlan,
+    pub reader: Arc<Reader>,
+    pub proposer: Arc<Proposer>,
+    pub prober: Arc<Prober>,
+    pub times: Mutex<Times>,
+    /// Cancelled once the member has applied its last entry.
+    pub node_stopped: CancellationToken,
+}
+
+impl Context {
+    /// How often the tasks look for work.
+    pub fn poll_interval(&self) -> Duration {
+        let interval = self.plan.archive_every.map(|every| every / 5);
+        interval.map_or(POLL_INTERVAL_MAX, |it| {
+            it.clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)
+        })
+    }
+}

@@ -1,0 +1,87 @@
+//! Runs the backup tasks for the length of a session.
+
+use super::{archive, audit, context::Context, session::Session, snapshots};
+use std::time::Duration;
+use sternpost_backup::{Keys, Repository, Scope, Timeline};
+use tokio::time::{sleep, timeout};
+
+/// How long the tasks may take to finish or abort their uploads when the session ends.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a stopping member may take to stop its raft node.
+const NODE_STOP_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The name under which errors of `open` are reported.
+const OPENING: &str = "opening the backup location";
+
+/// Takes backups until the session ends.
+pub async fn run(context: &Context) {
+    let session = Session::new(context);
+    tokio::select! {
+        () = work(&session) => {}
+        () = deadline(&session) => tracing::warn!("the backup location is slow: the last uploads are abandoned"),
+    }
+    context.prober.backup_duty.set_uploading(false);
+    context.reader.member.metrics.backup.ended();
+}
+
+async fn work(session: &Session<'_>) {
+    let Some((repository, timeline)) = session
+        .ended
+        .run_until_cancelled(open(session))
+        .await
+        .flatten()
+    else {
+        return;
+    };
+    tracing::info!(
+        cluster = session.cluster,
+        timeline = session.timeline(),
+        backups = timeline.fulls.len(),
+        "this member takes the cluster's backups"
+    );
+    session.context.reader.member.metrics.backup.active.set(1);
+    archive::resume(session, &timeline);
+    tokio::join!(
+        snapshots::run(session, &repository, timeline),
+        archive::run(session, &repository)
+    );
+}
+
+/// Ends the session when it is time, and returns when the tasks must have finished.
+async fn deadline(session: &Session<'_>) {
+    while !session.has_ended()
+        && session.context.prober.backup_duty.is_ours()
+        && session.is_on_timeline()
+    {
+        session.pause().await;
+    }
+    session.ended.cancel();
+    if session.context.reader.member.stopping.is_cancelled() {
+        let _ = timeout(NODE_STOP_TIMEOUT, session.context.node_stopped.cancelled()).await;
+    }
+    sleep(CLEANUP_TIMEOUT).await;
+}
+
+/// Opens the location. Returns `None` if the session ends first.
+async fn open(session: &Session<'_>) -> Option<(Repository, Timeline)> {
+    let plan = &session.context.plan;
+    while !session.has_ended() {
+        let opened = async {
+            let (location, _) = Scope::split(&plan.location).await?;
+            let repository = Repository::create(&location)?.with_keys(Keys {
+                recipients: plan.recipients.clone(),
+                identities: None,
+            });
+            let timeline = audit::own_timeline(session, &repository).await?;
+            Ok::<_, String>((repository, timeline))
+        };
+        match opened.await {
+            Ok(opened) => {
+                session.failures.end(OPENING);
+                return Some(opened);
+            }
+            Err(error) => session.failures.report(OPENING, &error).await,
+        }
+    }
+    None
+}
