@@ -154,7 +154,7 @@ fn data_of_another_owner_is_used_as_it_is() {
         let mut target = plan.start();
         let log = target.log_text();
         target.stop();
-        log.contains("other users may read the data")
+        log.contains("can't make the data files private")
     };
     assert!(!warns(&[]));
     if !change("chown", "nobody") {

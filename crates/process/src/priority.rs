@@ -1,7 +1,7 @@
 //! Scheduling priority of background threads, so that short requests don't wait for long work when
 //! all cores are busy.
 
-use std::process;
+use rustix::process::{getpid, getpriority_process};
 
 /// The time slice of a background thread: how long it may run before a newly woken thread preempts
 /// it. A put passes through five threads. With the default time slice, each of them could wait
@@ -25,9 +25,8 @@ pub enum Background {
 impl Background {
     /// Lowers the priority of the calling thread.
     pub fn apply_to_this_thread(self) {
-        // SAFETY: the call only takes and returns integers. The process ID identifies the main
-        // thread, whose nice value the operator sets.
-        let own = unsafe { libc::getpriority(libc::PRIO_PROCESS, process::id()) };
+        // The process ID identifies the main thread, whose nice value the operator sets.
+        let own = getpriority_process(Some(getpid())).unwrap_or(0);
         // SAFETY: `sched_attr` consists of integers, for which all zeros are valid.
         let mut wanted: libc::sched_attr = unsafe { std::mem::zeroed() };
         wanted.size = size_of::<libc::sched_attr>() as u32;

@@ -6,9 +6,6 @@
 
 use super::counters::NodeCounters;
 use std::{
-    ffi::CString,
-    mem::MaybeUninit,
-    os::unix::ffi::OsStrExt as _,
     path::{Path, PathBuf},
     sync::Arc,
     time::{Duration, Instant},
@@ -78,15 +75,7 @@ impl FullDisk {
 
 /// The free space of the file system that holds `dir`.
 pub(crate) fn free_bytes(dir: &Path) -> Option<u64> {
-    let path = CString::new(dir.as_os_str().as_bytes()).ok()?;
-    let mut stat = MaybeUninit::<libc::statvfs>::uninit();
-    // SAFETY: the path is NUL-terminated, and `statvfs` initializes `stat` when it returns 0.
-    let stat = unsafe {
-        if libc::statvfs(path.as_ptr(), stat.as_mut_ptr()) != 0 {
-            return None;
-        }
-        stat.assume_init()
-    };
+    let stat = rustix::fs::statvfs(dir).ok()?;
     Some(stat.f_bavail * stat.f_frsize)
 }
 

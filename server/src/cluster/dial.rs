@@ -55,7 +55,7 @@ impl Dial for CountedDial {
                 routes,
             });
             let target = route.as_ref().and_then(|route| route.target.as_deref());
-            let inner = match Url::parse(target.unwrap_or(url)) {
+            let inner: Box<dyn Connection> = match Url::parse(target.unwrap_or(url)) {
                 Ok(parsed) if parsed.scheme.is_file() => self.dial_file(&parsed).await?,
                 Ok(parsed) => {
                     let scheme = if parsed.scheme.is_tls() {

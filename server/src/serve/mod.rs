@@ -158,15 +158,13 @@ fn check_config(loaded: Loaded) -> i32 {
 /// Locks the process's memory if `--memory-mlock` is set, so that it is not swapped out. Pages that
 /// are reserved but unused are not faulted in.
 fn lock_memory(config: &Config) -> Result<(), String> {
-    let how = libc::MCL_CURRENT | libc::MCL_FUTURE | libc::MCL_ONFAULT;
-    // SAFETY: the call doesn't modify any memory.
-    if !config.memory_mlock || unsafe { libc::mlockall(how) } == 0 {
+    use rustix::mm::{MlockAllFlags as Flags, mlockall};
+    if !config.memory_mlock {
         return Ok(());
     }
-    Err(format!(
-        "--memory-mlock: {}: raise the locked memory limit (ulimit -l, LimitMEMLOCK=), or omit the flag",
-        io::Error::last_os_error()
-    ))
+    mlockall(Flags::CURRENT | Flags::FUTURE | Flags::ONFAULT).map_err(|error| {
+        format!("--memory-mlock: {error}: raise the locked memory limit (ulimit -l, LimitMEMLOCK=), or omit the flag")
+    })
 }
 
 /// Runs the server until it ends, and returns the reason.

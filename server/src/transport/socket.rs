@@ -1,9 +1,9 @@
 //! TCP and Unix sockets behind common types: [`Listener`] and [`Stream`].
 
-use socket2::{Domain, Protocol, SockAddr, SockRef, Socket, TcpKeepalive, Type};
+use rustix::net::{RecvFlags, recv};
+use socket2::{Domain, Protocol, SockAddr, Socket, TcpKeepalive, Type};
 use std::{
     io::{self, IoSlice},
-    mem::MaybeUninit,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _, UdpSocket},
     os::unix::fs::FileTypeExt as _,
     path::PathBuf,
@@ -250,24 +250,23 @@ impl Stream {
     /// stream.
     pub async fn first_byte(&self) -> io::Result<Option<u8>> {
         loop {
-            let mut byte = [MaybeUninit::new(0)];
+            let mut byte = [0_u8];
             let peeked = match self {
                 Self::Tcp(stream) => {
                     stream.readable().await?;
-                    let peek = || SockRef::from(stream).peek(&mut byte);
+                    let peek = || Ok(recv(stream, &mut byte[..], RecvFlags::PEEK)?.0);
                     stream.try_io(Interest::READABLE, peek)
                 }
                 Self::Unix(stream) => {
                     stream.readable().await?;
-                    let peek = || SockRef::from(stream).peek(&mut byte);
+                    let peek = || Ok(recv(stream, &mut byte[..], RecvFlags::PEEK)?.0);
                     stream.try_io(Interest::READABLE, peek)
                 }
                 Self::Tls(_) => return Err(io::ErrorKind::Unsupported.into()),
             };
             match peeked {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                // SAFETY: the byte was initialised with 0 above.
-                read => return Ok((read? > 0).then(|| unsafe { byte[0].assume_init() })),
+                read => return Ok((read? > 0).then_some(byte[0])),
             }
         }
     }

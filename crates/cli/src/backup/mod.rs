@@ -117,8 +117,7 @@ fn save(
     source: &migrate::SourceOptions,
 ) -> Result<Saved, String> {
     // A backup contains all values, so only its owner may read it.
-    // SAFETY: the call changes no memory, and the process has no other thread yet.
-    unsafe { libc::umask(0o077) };
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
     let runtime = runtime()?;
     // Open the repository first, so that a wrong location fails before the snapshot is downloaded.
     let (location, _) = runtime.block_on(Scope::split(location))?;

@@ -54,7 +54,7 @@ pub(super) fn make_dir(dir: &Path) -> Result<(), String> {
         tracing::warn!(
             dir = %dir.display(),
             %error,
-            "other users may read the data: the modes of its files can't be changed"
+            "can't make the data files private, so they may be exposed to other users: make this user their owner"
         );
     }
     Ok(())
@@ -113,9 +113,8 @@ fn is_etcd_file(name: &str) -> bool {
 /// The umask is necessary because RocksDB has no option for file modes. Socket files and the files
 /// of `--log-outputs` are created before this call, so they follow the operator's umask.
 pub(super) fn lock(member: &Path) -> Result<File, String> {
-    // SAFETY: the call changes no memory. All threads share the umask, and the threads that are
-    // already running create only files that other users can't access.
-    unsafe { libc::umask(SHARED) };
+    // All threads share the umask. Those that already run create only private files.
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(SHARED));
     let path = member.join(LOCK);
     let file = File::options()
         .create(true)

@@ -1,7 +1,7 @@
 //! Checks of this member's disks, file descriptors, certificates and backups.
 
 use super::{Facts, critical, warning};
-use std::{ffi::CString, mem::MaybeUninit, os::unix::ffi::OsStrExt as _, path::Path};
+use std::path::Path;
 use sternpost_proto::sternpostpb::Finding;
 
 /// The limit for the mean fsync latency. Good disks take a few milliseconds at most.
@@ -133,12 +133,7 @@ fn disks(facts: &Facts<'_>) -> Vec<Finding> {
 
 /// A finding if the file system of a directory is nearly full.
 pub fn disk_space(subject: &str, dir: &Path) -> Option<Finding> {
-    let path = CString::new(dir.as_os_str().as_bytes()).ok()?;
-    let mut status = MaybeUninit::uninit();
-    // SAFETY: the path ends with a zero byte, and a successful call has filled the structure.
-    let status = unsafe {
-        (libc::statvfs(path.as_ptr(), status.as_mut_ptr()) == 0).then(|| status.assume_init())?
-    };
+    let status = rustix::fs::statvfs(dir).ok()?;
     let free = status.f_bavail.saturating_mul(status.f_frsize);
     let problem = format!("Only {} MiB are free in {}.", free >> 20, dir.display());
     (free < FREE_BYTES_MIN).then(|| {

@@ -5,13 +5,19 @@
 //! in-memory file, and the file descriptor is sent. If journald can't be reached, the line goes to
 //! stderr.
 
-use socket2::{Domain, MsgHdr, SockAddr, Socket, Type};
+use rustix::{
+    fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create},
+    net::{
+        SendAncillaryBuffer, SendAncillaryMessage, SendFlags, SocketAddrUnix, sendmsg_addr, sendto,
+    },
+};
 use std::{
     env,
     ffi::OsStr,
     fs::File,
-    io::{self, IoSlice, Write as _},
-    os::fd::{AsRawFd as _, FromRawFd as _},
+    io::{self, Write as _},
+    mem::MaybeUninit,
+    os::{fd::AsFd as _, unix::net::UnixDatagram},
     path::Path,
 };
 
@@ -19,8 +25,8 @@ const SOCKET: &str = "/run/systemd/journal/socket";
 
 /// A client of journald.
 pub struct Journal {
-    address: SockAddr,
-    socket: Socket,
+    address: SocketAddrUnix,
+    socket: UnixDatagram,
     /// The program's name, which `journalctl -t` filters by.
     identifier: String,
 }
@@ -37,8 +43,8 @@ impl Journal {
             .file_name()
             .unwrap_or(OsStr::new("etcd"));
         Ok(Self {
-            address: SockAddr::unix(path)?,
-            socket: Socket::new(Domain::UNIX, Type::DGRAM, None)?,
+            address: SocketAddrUnix::new(path)?,
+            socket: UnixDatagram::unbound()?,
             identifier: name.to_string_lossy().into_owned(),
         })
     }
@@ -52,7 +58,8 @@ impl Journal {
         put(&mut entry, "MESSAGE", line.trim_end_matches('\n'));
         put(&mut entry, "PACKAGE", package.unwrap_or("."));
         put(&mut entry, "SYSLOG_IDENTIFIER", &self.identifier);
-        match self.socket.send_to(&entry, &self.address) {
+        let sent = sendto(&self.socket, &entry, SendFlags::empty(), &self.address);
+        match sent.map_err(io::Error::from) {
             Ok(_) => Ok(()),
             Err(error) if is_too_long(&error) => self.send_file(&entry),
             Err(error) => Err(error),
@@ -61,13 +68,18 @@ impl Journal {
 
     fn send_file(&self, entry: &[u8]) -> io::Result<()> {
         let file = sealed(entry)?;
-        let control = rights(&file);
-        let nothing = [IoSlice::new(&[])];
-        let message = MsgHdr::new()
-            .with_addr(&self.address)
-            .with_buffers(&nothing)
-            .with_control(&control);
-        self.socket.sendmsg(&message, 0).map(|_sent| ())
+        let files = [file.as_fd()];
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+        let mut control = SendAncillaryBuffer::new(&mut space);
+        control.push(SendAncillaryMessage::ScmRights(&files));
+        sendmsg_addr(
+            &self.socket,
+            &self.address,
+            &[],
+            &mut control,
+            SendFlags::empty(),
+        )?;
+        Ok(())
     }
 }
 
@@ -102,71 +114,33 @@ fn is_too_long(error: &io::Error) -> bool {
 /// Creates an in-memory file with the given content and seals it against changes: journald accepts
 /// only sealed files from unprivileged users.
 fn sealed(bytes: &[u8]) -> io::Result<File> {
-    let flags = libc::MFD_CLOEXEC | libc::MFD_ALLOW_SEALING;
-    // SAFETY: the name is NUL-terminated.
-    let descriptor = unsafe { libc::memfd_create(c"log".as_ptr(), flags) };
-    if descriptor < 0 {
-        return Err(io::Error::last_os_error());
-    }
-    // SAFETY: the descriptor was just opened and has no other owner.
-    let mut file = unsafe { File::from_raw_fd(descriptor) };
+    let flags = MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING;
+    let mut file = File::from(memfd_create(c"log", flags)?);
     file.write_all(bytes)?;
-    let seals = libc::F_SEAL_SHRINK | libc::F_SEAL_GROW | libc::F_SEAL_WRITE | libc::F_SEAL_SEAL;
-    // SAFETY: the descriptor is open, and the call touches no memory.
-    match unsafe { libc::fcntl(file.as_raw_fd(), libc::F_ADD_SEALS, seals) } {
-        0 => Ok(file),
-        _ => Err(io::Error::last_os_error()),
-    }
-}
-
-/// The control message that passes a file descriptor: its header, the descriptor, and padding to a
-/// whole word.
-fn rights(file: &File) -> Vec<u8> {
-    let head = size_of::<libc::cmsghdr>();
-    let length = head + size_of::<libc::c_int>();
-    let mut control = Vec::with_capacity(length.next_multiple_of(size_of::<usize>()));
-    control.extend_from_slice(&length.to_ne_bytes());
-    control.extend_from_slice(&libc::SOL_SOCKET.to_ne_bytes());
-    control.extend_from_slice(&libc::SCM_RIGHTS.to_ne_bytes());
-    control.extend_from_slice(&file.as_raw_fd().to_ne_bytes());
-    control.resize(length.next_multiple_of(size_of::<usize>()), 0);
-    control
+    let seals = SealFlags::SHRINK | SealFlags::GROW | SealFlags::WRITE | SealFlags::SEAL;
+    fcntl_add_seals(&file, seals)?;
+    Ok(file)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use socket2::{MaybeUninitSlice, MsgHdrMut};
-    use std::{
-        io::{Read as _, Seek as _, SeekFrom},
-        os::unix::net::UnixDatagram,
-    };
+    use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
+    use std::io::{IoSliceMut, Read as _, Seek as _, SeekFrom};
 
     /// Receives an entry as journald does.
     fn receive(socket: &UnixDatagram) -> Vec<u8> {
-        let socket = Socket::from(socket.try_clone().unwrap());
-        let (mut data, mut control) = (Vec::with_capacity(1 << 20), [0; 64]);
-        let (read, controls) = {
-            let mut buffers = [MaybeUninitSlice::new(data.spare_capacity_mut())];
-            let mut message = MsgHdrMut::new()
-                .with_buffers(&mut buffers)
-                .with_control(unsafe {
-                    // SAFETY: initialised bytes may be treated as possibly uninitialised.
-                    &mut *(std::ptr::from_mut::<[u8]>(&mut control)
-                        as *mut [std::mem::MaybeUninit<u8>])
-                });
-            let read = socket.recvmsg(&mut message, 0).unwrap();
-            (read, message.control_len())
-        };
-        // SAFETY: the call has initialised `read` bytes.
-        unsafe { data.set_len(read) };
-        if controls == 0 {
+        let mut data = vec![0; 1 << 20];
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+        let mut control = RecvAncillaryBuffer::new(&mut space);
+        let buffers = &mut [IoSliceMut::new(&mut data)];
+        let read = recvmsg(socket, buffers, &mut control, RecvFlags::empty());
+        data.truncate(read.unwrap().bytes);
+        let Some(RecvAncillaryMessage::ScmRights(mut files)) = control.drain().next() else {
             return data;
-        }
-        assert_eq!(read, 0);
-        let descriptor = control[size_of::<libc::cmsghdr>()..].first_chunk().unwrap();
-        // SAFETY: the kernel has just opened the descriptor for this process.
-        let mut file = unsafe { File::from_raw_fd(i32::from_ne_bytes(*descriptor)) };
+        };
+        assert!(data.is_empty());
+        let mut file = File::from(files.next().unwrap());
         assert!(file.write_all(b"more").is_err(), "the file must be sealed");
         file.seek(SeekFrom::Start(0)).unwrap();
         file.read_to_end(&mut data).unwrap();
