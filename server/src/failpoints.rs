@@ -32,6 +32,9 @@ const ARMED: &str = "GOFAIL_FAILPOINTS";
 /// Variable with the address for HTTP control.
 const ADDRESS: &str = "GOFAIL_HTTP";
 
+/// If this variable is set, the member supports one more feature level, like a future version.
+const NEXT_VERSION: &str = "GOFAIL_NEXT_VERSION";
+
 /// Size limit for the failpoint terms in a request body. Real terms are far shorter.
 const TERMS_BYTES_MAX: usize = 4096;
 
@@ -54,6 +57,9 @@ pub fn start(variables: &[(String, String)]) -> Result<(), String> {
             .map(|(_, value)| value.trim())
             .filter(|value| !value.is_empty())
     };
+    if value(NEXT_VERSION).is_some() {
+        sternpost_storage::feature_level::play_next_version();
+    }
     if let Some(all) = value(ARMED) {
         arm_all(all)?;
     }

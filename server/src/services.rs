@@ -124,6 +124,10 @@ impl Services {
         self.spawn(scrub::run(self.reader.clone()));
         self.spawn(cluster::compare(self.consistency.clone()));
         self.spawn(cluster::promote(self.membership.clone()));
+        self.spawn(cluster::raise_feature_level(
+            self.prober.clone(),
+            self.proposer.clone(),
+        ));
         self.spawn(lease::run(self.leases.clone()));
         self.spawn(compactor::run(self.proposer.clone()));
         let publish = cluster::publish(

@@ -6,6 +6,7 @@ use crate::{
     auth::AuthStore,
     backend::{Read, get_owned, prefix_end},
     error::Fault,
+    feature_level,
     ids::MemberId,
     schema::{
         Family, corrupt,
@@ -35,6 +36,8 @@ pub(crate) struct ClusterState {
     /// Removed members, whose IDs must never be reused.
     pub removed: Arc<BTreeSet<MemberId>>,
     pub version: Option<Arc<str>>,
+    /// The feature level, if it was ever raised.
+    pub raised_level: Option<u32>,
     /// The target version of a downgrade in progress.
     pub downgrade: Option<Arc<str>>,
     /// The membership as received in the log: an encoded `internal::StoredMembership`.
@@ -55,6 +58,7 @@ impl ClusterState {
     /// Loads the state from the column family `meta`.
     pub(crate) fn load(read: &dyn Read) -> Result<Self, Fault> {
         let mut state = Self {
+            raised_level: feature_level::load(read)?,
             alarms: Arc::new(load_alarms(read)?),
             attributes: Arc::new(load_attributes(read)?),
             removed: Arc::new(load_removed(read)?),
@@ -76,6 +80,11 @@ impl ClusterState {
             state.members = Arc::new(members(&stored, &state.attributes));
         }
         Ok(state)
+    }
+
+    /// The version of the rules by which commands are applied.
+    pub(crate) fn feature_level(&self) -> u32 {
+        self.raised_level.unwrap_or(feature_level::FIRST)
     }
 
     /// Whether any member has raised this alarm.

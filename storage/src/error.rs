@@ -114,6 +114,16 @@ pub enum Fault {
         /// The newest format that this version supports.
         supported: u32,
     },
+    /// The cluster uses commands of a later version.
+    #[error(
+        "the cluster has feature level {found}, but this version supports up to {supported}: run a newer version"
+    )]
+    FeatureLevel {
+        /// The cluster's level.
+        found: u32,
+        /// The newest level that this version supports.
+        supported: u32,
+    },
     /// This version can't apply a log entry.
     #[error("log entry {index}: {detail}")]
     Entry {

@@ -22,6 +22,7 @@ mod cluster;
 pub mod error;
 pub mod event;
 pub mod failpoints;
+pub mod feature_level;
 #[cfg(test)]
 mod fixture;
 pub mod ids;

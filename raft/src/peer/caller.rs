@@ -10,8 +10,6 @@ use tonic::{
 pub const PROTOCOL_MIN: u32 = 1;
 /// The newest version of the peer protocol that this version supports.
 pub const PROTOCOL_MAX: u32 = 1;
-/// The newest feature level (version of the set of log commands) that this version can apply.
-const FEATURE_LEVEL: u32 = 1;
 
 const CLUSTER_ID: &str = "sternpost-cluster-id";
 const FROM: &str = "sternpost-from";
@@ -52,7 +50,7 @@ impl Caller {
             from,
             to,
             protocol: PROTOCOL_MAX,
-            feature_level: FEATURE_LEVEL,
+            feature_level: sternpost_storage::feature_level::supported(),
         }
     }
 

@@ -150,6 +150,13 @@ impl Endpoint {
         if is_removed(&self.parts.reads, caller.from) {
             return Err(PeerError::Removed);
         }
+        let level = self.parts.reads.view().feature_level();
+        if caller.feature_level < level {
+            return refused(format!(
+                "the cluster has feature level {level}, but the caller supports up to {}: run a newer version there",
+                caller.feature_level
+            ));
+        }
         Ok(())
     }
 

@@ -8,12 +8,14 @@
 //! - `backup_duty` decides which member takes the cluster's backups.
 //! - `publish` writes this member's name and client URLs to the member list. `version` sets the
 //!   cluster version. `timeline` prepares the timelines that `publish` proposes.
+//! - `feature_level` turns on new log commands once all members support them.
 //! - `follow` reacts to changes of the member list and of authentication.
 
 mod backup_duty;
 mod change;
 mod consistency;
 mod dial;
+mod feature_level;
 mod follow;
 mod leader;
 mod probe;
@@ -26,6 +28,7 @@ mod version;
 pub use change::{Change, Membership};
 pub use consistency::{ConsistencyChecker, run as compare};
 pub use dial::transport;
+pub use feature_level::run as raise_feature_level;
 pub use follow::run as follow;
 pub use leader::{CurrentLeader, LeaderLink};
 pub use probe::{Prober, run as probe};

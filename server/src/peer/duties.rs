@@ -67,6 +67,7 @@ impl Duties for DutiesService {
             can_take_backups,
             takes_backups,
             backed_up_index: duty.backed_up(),
+            feature_level: sternpost_storage::feature_level::supported(),
             backups_fail: duty.is_failing(),
             version: sternpost_config::version::build(),
             unix_millis: sternpost_inspect::unix_millis(),

@@ -8,7 +8,7 @@ use crate::{actor::Actor, error::ApiError, member::Member};
 use prost::{Message as _, encoding::encoded_len_varint};
 use std::sync::{
     Arc,
-    atomic::{AtomicU64, Ordering::Relaxed},
+    atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
 };
 use sternpost_metrics::RequestKind;
 use sternpost_proto::internal::{Command, CommandHeader, command::Verb};
@@ -19,10 +19,6 @@ use tokio::{
     sync::{Semaphore, SemaphorePermit},
     time::{Instant, timeout, timeout_at},
 };
-
-/// Every command that this server proposes carries this number. It is the version of the rules by
-/// which members must apply the command.
-const FEATURE_LEVEL: u32 = 1;
 
 /// Bounds on the number of concurrent writes whose responses may contain values. Between them, the
 /// number is as many values of maximum size as fit into the memory for connections.
@@ -132,6 +128,8 @@ pub struct Proposer {
     /// State that all parts of the server share.
     pub member: Arc<Member>,
     request_ids: RequestIds,
+    /// The feature level that new commands carry. `cluster::feature_level` keeps it up to date.
+    pub feature_level: AtomicU32,
     /// Permits for writes whose responses contain values.
     response_permits: Semaphore,
 }
@@ -142,7 +140,9 @@ impl Proposer {
         let permits =
             member.config.memory().connections as usize / member.config.grpc_receive_max();
         let permits = permits.clamp(RESPONSE_PERMITS_MIN, RESPONSE_PERMITS_MAX);
+        let level = member.node.reads().view().feature_level();
         Self {
+            feature_level: AtomicU32::new(level),
             request_ids: RequestIds::new(member.identity.member_id),
             member,
             response_permits: Semaphore::new(permits),
@@ -284,7 +284,7 @@ impl Proposer {
             user,
             auth_revision,
             member_id: self.member.identity.member_id,
-            feature_level: FEATURE_LEVEL,
+            feature_level: self.feature_level.load(Relaxed),
             proposed_in_term,
         };
         let kind = RequestKind::of(&verb);

@@ -118,3 +118,17 @@ pub(super) fn downgrade(txn: &mut WriteTxn<'_>, request: &Downgrade) -> Response
     txn.changed(StateChange::Members);
     Response::Empty
 }
+
+/// Raises the cluster's feature level to `level`, unless it is that high already.
+pub(super) fn raise_feature_level(txn: &mut WriteTxn<'_>, level: u32) {
+    let writer = txn.writer();
+    if level <= writer.cluster.feature_level() {
+        return;
+    }
+    writer
+        .overlay
+        .put_meta(meta::FEATURE_LEVEL, &level.to_be_bytes());
+    writer.cluster.raised_level = Some(level);
+    txn.digest(DigestRecord::FeatureLevel(level));
+    txn.changed(StateChange::Members);
+}

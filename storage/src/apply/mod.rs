@@ -22,14 +22,11 @@ pub use entry::{Applied, Entry, EntryPayload, Response};
 
 use crate::{
     error::{Fault, ReadError, Rejection},
+    feature_level,
     mvcc::{write_txn::WriteTxn, writer::Writer},
 };
 use std::sync::Arc;
 use sternpost_proto::internal::{Command, command::Verb};
-
-/// The newest feature level that this version supports. A command's feature level is the version of
-/// the rules by which it must be applied.
-const FEATURE_LEVEL_MAX: u32 = 1;
 
 /// Applies one entry. A rejected command changes nothing.
 pub(crate) fn entry(writer: &mut Writer, entry: &Entry) -> Result<Applied, Fault> {
@@ -68,16 +65,16 @@ fn payload(txn: &mut WriteTxn<'_>, entry: &Entry) -> Result<Response, ReadError>
             }
             let header = command.header.as_ref();
             let level = header.map_or(0, |header| header.feature_level);
-            if level > FEATURE_LEVEL_MAX {
-                return Err(unknown(
-                    entry,
-                    format!(
-                        "feature level {level} exceeds the supported maximum {FEATURE_LEVEL_MAX}"
-                    ),
-                )
-                .into());
+            let supported = feature_level::supported();
+            if level > supported {
+                let detail = format!(
+                    "feature level {level} exceeds the supported maximum {supported}: run a newer version"
+                );
+                return Err(unknown(entry, detail).into());
             }
-            verb(txn, entry, command)
+            let response = verb(txn, entry, command)?;
+            cluster::raise_feature_level(txn, level);
+            Ok(response)
         }
     }
 }

@@ -33,6 +33,7 @@ pub(crate) enum DigestRecord<'a> {
         record: &'a [u8],
     },
     ClusterVersion(&'a str),
+    FeatureLevel(u32),
     /// The target version; empty if the downgrade has ended.
     Downgrade(&'a str),
     /// Resets the digest, regardless of its previous value.
@@ -97,6 +98,10 @@ pub(crate) fn record(digest: u32, record: DigestRecord<'_>) -> u32 {
         DigestRecord::ClusterVersion(version) => {
             out.push(b'v');
             out.extend_from_slice(version.as_bytes());
+        }
+        DigestRecord::FeatureLevel(level) => {
+            out.push(b'f');
+            numbers(&mut out, [i64::from(level)]);
         }
         DigestRecord::Downgrade(target) => {
             out.push(b'w');

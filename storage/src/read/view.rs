@@ -425,6 +425,11 @@ impl ReadView {
         self.cluster.version.as_deref()
     }
 
+    /// The cluster's [feature level](crate::feature_level).
+    pub fn feature_level(&self) -> u32 {
+        self.cluster.feature_level()
+    }
+
     /// The target version of a downgrade in progress.
     pub fn downgrade_target(&self) -> Option<&str> {
         self.cluster.downgrade.as_deref()

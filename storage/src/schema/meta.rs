@@ -14,6 +14,8 @@ pub(crate) const STATE: &[u8] = b"S";
 pub(crate) const MEMBERSHIP: &[u8] = b"M";
 /// The cluster version as text.
 pub(crate) const CLUSTER_VERSION: &[u8] = b"V";
+/// The feature level, in four big-endian bytes. Exists only above the first level.
+pub(crate) const FEATURE_LEVEL: &[u8] = b"L";
 /// The target version of a downgrade, as text.
 pub(crate) const DOWNGRADE: &[u8] = b"W";
 

@@ -4,6 +4,7 @@
 mod build;
 mod cluster;
 mod corruption;
+mod feature_level;
 mod single_member;
 
 /// A delay that is too short to trigger client timeouts or elections.

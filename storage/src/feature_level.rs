@@ -1,0 +1,50 @@
+//! The cluster's feature level: the version of the rules by which all members apply commands.
+//!
+//! It is the highest level in the header of any command that has taken effect, so it rises at the
+//! same log entry on all members, and never falls (docs/adr/0032).
+
+use crate::{
+    backend::{Read, get_owned},
+    error::Fault,
+    schema::{Family, corrupt, meta},
+};
+#[cfg(feature = "testing")]
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+/// The level of a new cluster. Every version supports it, and it is not stored.
+pub const FIRST: u32 = 1;
+
+/// The newest level that this version implements.
+const NEWEST: u32 = 1;
+
+#[cfg(feature = "testing")]
+static PLAYS_NEXT: AtomicBool = AtomicBool::new(false);
+
+/// Makes this process act as a future version that supports one more level.
+#[cfg(feature = "testing")]
+pub fn play_next_version() {
+    PLAYS_NEXT.store(true, Relaxed);
+}
+
+/// The newest level whose commands this process can apply.
+pub fn supported() -> u32 {
+    #[cfg(feature = "testing")]
+    if PLAYS_NEXT.load(Relaxed) {
+        return NEWEST + 1;
+    }
+    NEWEST
+}
+
+/// Reads the level, if it was ever raised. Fails if this version doesn't support it.
+pub(crate) fn load(read: &dyn Read) -> Result<Option<u32>, Fault> {
+    let Some(row) = get_owned(read, Family::Meta, meta::FEATURE_LEVEL)? else {
+        return Ok(None);
+    };
+    let bytes = <[u8; 4]>::try_from(&row[..])
+        .map_err(|_| corrupt(Family::Meta, meta::FEATURE_LEVEL, "not four bytes"))?;
+    let (found, supported) = (u32::from_be_bytes(bytes), supported());
+    if found > supported {
+        return Err(Fault::FeatureLevel { found, supported });
+    }
+    Ok(Some(found))
+}
