@@ -2,6 +2,8 @@
 //! connections, and connections that send garbage. One password hash or signature costs as much CPU
 //! as many requests, and unauthenticated clients can make the server compute both.
 
+#![expect(unsafe_code, reason = "test code calls libc directly")]
+
 use crate::noisy_neighbours::{Table, kinds, measure_pairs, stop_on_drop};
 use crate::options::Options;
 use crate::report::Section;

@@ -1,6 +1,8 @@
 //! Latency of puts during maintenance operations: defragmentation, compaction, hashes, and long
 //! ranges of other clients.
 
+#![expect(unsafe_code, reason = "test code calls libc directly")]
+
 mod results;
 
 use crate::load;

@@ -1,5 +1,7 @@
 //! Bulk loading of large values, and its effect on small puts and gets.
 
+#![expect(unsafe_code, reason = "test code calls libc directly")]
+
 mod loading;
 
 use crate::budget::{Check, Limit, number};

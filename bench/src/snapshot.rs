@@ -1,5 +1,7 @@
 //! A snapshot of a large store during puts: its rate, and its effect on the puts and on memory.
 
+#![expect(unsafe_code, reason = "test code calls libc directly")]
+
 use crate::budget::{Check, Limit};
 use crate::load;
 use crate::open_loop::{Calls, OpenLoopLoad, quiet_window};

@@ -1,5 +1,7 @@
 //! A real object store for tests: SeaweedFS, which speaks S3.
 
+#![expect(unsafe_code, reason = "test code calls libc directly")]
+
 use crate::binaries;
 use crate::cluster::Addresses;
 use crate::{http, wait};

@@ -5,6 +5,8 @@
 //! server can use the default ports. The umask is 0, so that the server has to set the permissions
 //! of its files explicitly.
 
+#![expect(unsafe_code, reason = "test code calls libc directly")]
+
 use crate::modes::readable_by_others;
 use crate::network;
 use crate::target::Kind;

@@ -1,6 +1,8 @@
 //! Both the Rust code and RocksDB's C++ code allocate through jemalloc, which limits fragmentation
 //! and returns freed memory to the system.
 
+#![expect(unsafe_code, reason = "jemalloc has only a C interface")]
+
 use std::ptr::null_mut;
 
 #[global_allocator]

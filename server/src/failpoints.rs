@@ -70,6 +70,7 @@ pub fn start(variables: &[(String, String)]) -> Result<(), String> {
 }
 
 /// A panic at a failpoint ends the process without cleanup, like a crash.
+#[expect(unsafe_code, reason = "only libc exits without clean-up")]
 fn end(point: &str) -> ! {
     tracing::error!(target: FATAL, point, "a failpoint ends this process");
     // SAFETY: `_exit` ends the process and touches no memory.

@@ -1,5 +1,7 @@
 //! Clients that load large values, at a fixed rate or as fast as the server responds.
 
+#![expect(unsafe_code, reason = "test code calls libc directly")]
+
 use crate::open_loop::due;
 use bytes::Bytes;
 use std::sync::Arc;

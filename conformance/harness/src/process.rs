@@ -1,5 +1,7 @@
 //! Starts a server process, follows its log, and kills the process when it is dropped.
 
+#![expect(unsafe_code, reason = "test code calls libc directly")]
+
 use crate::modes;
 use std::collections::VecDeque;
 use std::fs::File;

@@ -1,5 +1,7 @@
 //! CPU, memory and disk usage of a process, as the kernel reports them.
 
+#![expect(unsafe_code, reason = "test code calls libc directly")]
+
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;

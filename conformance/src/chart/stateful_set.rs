@@ -1,6 +1,8 @@
 //! Simulates the StatefulSet controller with the pod management policy `Parallel`, and the DNS
 //! records of its headless service.
 
+#![expect(unsafe_code, reason = "test code calls libc directly")]
+
 use super::manifests::{DOMAIN, Manifests, NAME, helm, text};
 use super::{kubelet::Kubelet, scale_api};
 use crate::network::{CLIENTS, Network, Protocol, links::Rule};

@@ -1,6 +1,8 @@
 //! Tests a server that runs out of file descriptors. Either there are more idle connections than
 //! descriptors, or the limit is lowered while the server runs.
 
+#![expect(unsafe_code, reason = "test code calls libc directly")]
+
 use std::net::TcpStream;
 use std::time::Duration;
 use sternpost_conformance::client::Client;

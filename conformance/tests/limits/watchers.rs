@@ -2,6 +2,8 @@
 //! must arrive once and in order, and unread events must not stay in memory. Speed is measured by
 //! the benchmark, not here.
 
+#![expect(unsafe_code, reason = "test code calls libc directly")]
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -1,6 +1,8 @@
 //! Tests live migration with `sternpost migrate`. The copy must be complete, and writes may only be
 //! interrupted during the switch to the copy. The source is etcd or another Sternpost.
 
+#![expect(unsafe_code, reason = "test code calls libc directly")]
+
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};

@@ -87,6 +87,7 @@ impl WriteLoad {
 }
 
 /// The policy of a thread, or with 0 of the calling thread.
+#[expect(unsafe_code, reason = "rustix has no scheduling policies")]
 fn policy(thread: libc::pid_t) -> libc::c_int {
     // SAFETY: the call only takes and returns integers.
     unsafe { libc::sched_getscheduler(thread) }
@@ -94,6 +95,7 @@ fn policy(thread: libc::pid_t) -> libc::c_int {
 
 /// Changes the calling thread's policy if it is `from`. Does nothing if the operator has chosen a
 /// policy, which the main thread then has.
+#[expect(unsafe_code, reason = "rustix has no scheduling policies")]
 fn change_policy(from: libc::c_int, to: libc::c_int) {
     let main_thread = std::process::id().cast_signed();
     if policy(main_thread) != libc::SCHED_OTHER || policy(0) != from {

@@ -14,6 +14,8 @@
 //! connections. Without retries, a RocksDB flush during that second would fail and make the process
 //! exit.
 
+#![expect(unsafe_code, reason = "replaces libc's open")]
+
 use rlimit::Resource;
 use std::{
     ffi::{c_char, c_int},

@@ -24,6 +24,7 @@ pub enum Background {
 
 impl Background {
     /// Lowers the priority of the calling thread.
+    #[expect(unsafe_code, reason = "rustix has no sched_setattr")]
     pub fn apply_to_this_thread(self) {
         // The process ID identifies the main thread, whose nice value the operator sets.
         let own = getpriority_process(Some(getpid())).unwrap_or(0);

@@ -53,6 +53,7 @@ fn resolves_to(hosts: &[String], caller: IpAddr) -> bool {
 }
 
 /// Reverse lookup of an address.
+#[expect(unsafe_code, reason = "only libc has the system's resolver")]
 fn reverse_lookup(address: IpAddr) -> Option<String> {
     let address = SockAddr::from(SocketAddr::new(address, 0));
     let mut name = [0_u8; NAME_MAX];

@@ -70,6 +70,7 @@ struct Unsynced {
 
 impl Unsynced {
     /// Starts the writeback without waiting for it.
+    #[expect(unsafe_code, reason = "rustix has no sync_file_range")]
     fn start(file: File, path: PathBuf) -> Self {
         // The result is ignored, because `sync` reports a failed writeback.
         // SAFETY: the descriptor is open, and the call touches no memory of ours.

@@ -206,6 +206,7 @@ impl File for RealFile {
 
 /// Reserves disk space and sets the length. Writes to the reserved space can't fail for lack of
 /// space, and don't change the length.
+#[expect(unsafe_code, reason = "the fault tests intercept libc's fallocate")]
 fn reserve(file: &fs::File, bytes: u64) -> io::Result<()> {
     let length = i64::try_from(bytes).map_err(io::Error::other)?;
     loop {

@@ -5,6 +5,8 @@
 //! numbers for hash maps, for tokio's choice among ready branches, and for openraft's election
 //! timeouts.
 
+#![expect(unsafe_code, reason = "replaces functions of libc")]
+
 use std::{
     cell::Cell,
     ffi::{c_int, c_uint, c_void},

@@ -4,6 +4,8 @@
 //! This executable replaces `fsync` and `fdatasync` to record which data is durable. This works
 //! because a symbol in the executable takes precedence over the same symbol in the C library.
 
+#![expect(unsafe_code, reason = "replaces functions of libc")]
+
 use crate::{
     hostile::{begin, outcome},
     nodes::runtime,

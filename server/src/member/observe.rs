@@ -157,6 +157,7 @@ impl Observer for NodeObserver {
         self.role.set_removed();
     }
 
+    #[expect(unsafe_code, reason = "only libc exits without clean-up")]
     fn fatal(&self, text: &str) {
         self.replace_older_copy();
         tracing::error!(target: logging::FATAL, error = text, "fatal error; exiting");

@@ -47,6 +47,7 @@ const INIT: u32 = 1;
 /// Re-raises the signal with its default action, so that the parent sees why the process exited.
 /// Returns an exit code if the signal is blocked. Returns 0 if the process is PID 1, because the
 /// kernel delivers no fatal signal to PID 1, and a requested shutdown is not an error.
+#[expect(unsafe_code, reason = "rustix can't reset a signal's handler")]
 pub fn exit_by_signal(signal: SignalKind) -> i32 {
     if std::process::id() == INIT {
         return 0;

@@ -1,6 +1,8 @@
 //! Runs libFuzzer inside the test binary. `scripts/fuzz.sh` builds the tests with coverage
 //! instrumentation and starts this test.
 
+#![expect(unsafe_code, reason = "libFuzzer has only a C interface")]
+
 use super::TARGETS;
 use std::{
     env,

@@ -9,6 +9,8 @@
 //! RocksDB's auto-tuned limiter isn't used: it starts at a twentieth of the maximum and grows every
 //! ten seconds, which would stall a burst of puts.
 
+#![expect(unsafe_code, reason = "the rocksdb crate lacks a safe interface")]
+
 use librocksdb_sys as ffi;
 use rocksdb::{AsRawPtr as _, Options};
 

@@ -4,6 +4,8 @@
 //! after a crash. A crash rolls all column families back to the same point, the
 //! last flush.
 
+#![expect(unsafe_code, reason = "the rocksdb crate lacks a safe interface")]
+
 mod defragment;
 mod history_size;
 

@@ -1,6 +1,8 @@
 //! Configures RocksDB. Memory use doesn't depend on the number of keys, the write-ahead log is
 //! disabled, and all column families are flushed atomically.
 
+#![expect(unsafe_code, reason = "the rocksdb crate lacks a safe interface")]
+
 use super::disk_rate::DiskRate;
 use crate::{
     options::StorageOptions,

@@ -1,5 +1,7 @@
 //! A host of the test network: a network namespace with a TUN device.
 
+#![expect(unsafe_code, reason = "test code calls libc directly")]
+
 use std::ffi::c_int;
 use std::fs::File;
 use std::io::{self, Read, Write};

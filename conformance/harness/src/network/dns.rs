@@ -1,5 +1,7 @@
 //! A DNS server with a fixed table, for the processes on one host.
 
+#![expect(unsafe_code, reason = "test code calls libc directly")]
+
 use std::ffi::CString;
 use std::net::{Ipv4Addr, UdpSocket};
 use std::os::unix::ffi::OsStrExt;

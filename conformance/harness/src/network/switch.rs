@@ -1,5 +1,7 @@
 //! Forwards packets between the hosts according to the rules of the links.
 
+#![expect(unsafe_code, reason = "test code calls libc directly")]
+
 use super::device::{Device, PACKET_MAX, receiver};
 use super::links::Links;
 use rand::rngs::StdRng;

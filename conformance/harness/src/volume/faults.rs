@@ -4,6 +4,8 @@
 //! calls. The test and the server share a page of memory, the control page. It contains the rule
 //! that describes the active fault, and a count of the affected calls.
 
+#![expect(unsafe_code, reason = "test code calls libc directly")]
+
 use crate::{preload, wait};
 use std::ffi::c_int;
 use std::fs::File;

@@ -6,6 +6,8 @@
 //! journal's commit interval is longer than any test run, so that nothing becomes durable without
 //! an explicit sync.
 
+#![expect(unsafe_code, reason = "test code calls libc directly")]
+
 use std::fs::{self, File};
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,7 @@
 //! Memory of an idle and of a busy server, and the priority of its background threads.
 
+#![expect(unsafe_code, reason = "test code calls libc directly")]
+
 mod limit;
 
 use std::fs;

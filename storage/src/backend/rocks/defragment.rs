@@ -7,6 +7,8 @@
 //! (the current version of each key), doesn't count towards the quota, and is rewritten only if
 //! much of it is garbage.
 
+#![expect(unsafe_code, reason = "the rocksdb crate lacks a safe interface")]
+
 use super::{Database, fault};
 use crate::{error::Fault, schema::Family};
 use librocksdb_sys as ffi;

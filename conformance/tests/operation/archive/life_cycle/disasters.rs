@@ -1,5 +1,7 @@
 //! Failures of the cluster, of its clock and of the location, and the operator's recoveries.
 
+#![expect(unsafe_code, reason = "test code calls libc directly")]
+
 use super::model::State;
 use super::world::{World, plan, poll};
 use crate::archive::status::cluster_status;

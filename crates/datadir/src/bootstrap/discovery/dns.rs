@@ -4,6 +4,8 @@
 //! A resolver crate would cost more than it saves: `hickory-resolver` 0.26 adds 42 crates to the
 //! server, even without TLS and DNSSEC.
 
+#![expect(unsafe_code, reason = "only libc has the system's resolver")]
+
 use std::{ffi::CString, io};
 
 /// The target of an SRV record.
