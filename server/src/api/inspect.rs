@@ -128,9 +128,12 @@ async fn count(services: &Services) -> Result<pb::UsageResponse, ApiError> {
 
 async fn report(
     services: Arc<Services>,
-    _: Actor,
+    actor: Actor,
     request: pb::ReportRequest,
 ) -> Result<pb::ReportResponse, Status> {
+    if request.details && actor.is_view_only() {
+        return Err(ApiError::PermissionDenied.into());
+    }
     let mut diagnosis = None;
     if request.diagnose {
         let usage = counts(&services, request.recount).await?;
@@ -242,7 +245,8 @@ async fn session(
     Ok(pb::SessionResponse {
         user: actor.proposal_identity(|| member.node.reads().view())?.0,
         is_admin: member.check_permission(&actor, |it| it.admin()).is_ok(),
-        console_writes: member.config.sternpost_console == ConsoleMode::Write,
+        console_writes: member.config.sternpost_console == ConsoleMode::Write
+            && !actor.is_view_only(),
     })
 }
 
