@@ -1,5 +1,6 @@
 //! Formats errors from object stores: one line with the cause and the remedy, without secrets.
 
+use crate::secrets;
 use std::error::Error as _;
 
 /// The most characters kept of an error. A proxy may answer with a whole web page.
@@ -42,7 +43,7 @@ pub fn text(error: object_store::Error) -> String {
     {
         text = format!("{text}: {cause}");
     }
-    explain(&text)
+    explain(&secrets::hide(text))
 }
 
 fn explain(text: &str) -> String {

@@ -49,6 +49,7 @@ mod repository;
 mod retention;
 mod s3;
 mod schedule;
+mod secrets;
 mod target;
 mod timeline;
 mod times;

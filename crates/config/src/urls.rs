@@ -41,7 +41,7 @@ impl Scheme {
 }
 
 /// A URL of a listen or advertise flag. It is printed as it was given, with a lowercase scheme.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Url {
     /// The scheme.
     pub scheme: Scheme,
@@ -183,6 +183,17 @@ impl fmt::Display for Url {
             write!(f, "{user}@")?;
         }
         write!(f, "{}{}", authority::encode(&self.authority), self.path)
+    }
+}
+
+/// Omits the user and the password.
+impl fmt::Debug for Url {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let shown = Self {
+            user: None,
+            ..self.clone()
+        };
+        write!(f, "{:?}", shown.to_string())
     }
 }
 

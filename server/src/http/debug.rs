@@ -7,6 +7,7 @@ use http::{HeaderValue, Method, Response, StatusCode};
 use rlimit::Resource;
 use serde_json::{Value, json};
 use std::sync::Arc;
+use sternpost_process::logging;
 
 /// Answers with one variable per line, like Go's `expvar`.
 pub async fn vars(State(services): State<Arc<Services>>, method: Method) -> Response<Body> {
@@ -16,6 +17,7 @@ pub async fn vars(State(services): State<Arc<Services>>, method: Method) -> Resp
     let command_line: Vec<String> = std::env::args_os()
         .map(|word| word.to_string_lossy().into_owned())
         .collect();
+    let command_line = logging::arguments(command_line.iter().map(String::as_str));
     let files = Resource::NOFILE.get().map_or(0, |(soft, _)| soft);
     let vars = [
         ("cmdline", json!(command_line)),

@@ -57,6 +57,7 @@ pub fn run(program: &str, arguments: &[String]) -> i32 {
             return 0;
         }
         Err(EarlyExit::Usage(text)) => {
+            let text = logging::redact_text(&text);
             eprintln!("{text}\n`{program} --help` lists all flags.");
             return 2;
         }
@@ -145,7 +146,7 @@ fn check_config(loaded: Loaded) -> i32 {
     report::notices(&loaded.notices);
     match with_host(config).and_then(check::run) {
         Ok(found) => {
-            print!("{found}");
+            print!("{}", logging::redact_text(&found));
             0
         }
         Err(error) => {

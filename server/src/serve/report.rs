@@ -90,7 +90,6 @@ pub fn starting(config: &Config, dir: &DataDir) {
         "listen-metrics-urls" = ?texts(&config.listen_metrics_urls),
         "initial-cluster" = cluster.join(","),
         "initial-cluster-state" = config.initial_cluster_state.text(),
-        "initial-cluster-token" = config.initial_cluster_token,
         "quota-backend-bytes" = config.effective_quota_bytes().map_or(-1, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX)),
         "max-request-bytes" = config.max_request_bytes,
         "auto-compaction-mode" = config.auto_compaction_mode.text(),

@@ -15,7 +15,7 @@ pub use peers::PeerStates;
 pub use samples::Samples;
 
 use sternpost_config::Config;
-use sternpost_process::logging;
+use sternpost_process::logging::{redact_address, redact_text};
 use sternpost_proto::sternpostpb::{Finding, ReportResponse, UsageResponse};
 use sternpost_storage::{Fault, ReadView};
 
@@ -82,9 +82,16 @@ pub fn configuration(config: &Config) -> String {
         discovery_token: String::new(),
         discovery_user: String::new(),
         discovery_password: String::new(),
+        discovery_endpoints: config
+            .discovery_endpoints
+            .iter()
+            .map(|it| redact_address(it))
+            .collect(),
+        distributed_tracing_address: redact_address(&config.distributed_tracing_address),
+        sternpost_backup_s3_endpoint: redact_address(&config.sternpost_backup_s3_endpoint),
         ..config.clone()
     };
-    let lines = logging::arguments(format!("{shown:#?}").lines()).join("\n");
+    let lines = redact_text(&format!("{shown:#?}")).into_owned();
     format!(
         "The actual values of auth_token, the other tokens and the discovery login are not shown.\n{lines}\n"
     )

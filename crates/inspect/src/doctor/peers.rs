@@ -3,6 +3,7 @@
 use crate::unix_millis;
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, time::Duration};
+use sternpost_process::logging::redact_address;
 use sternpost_proto::{
     internal::ProbeResponse,
     sternpostpb::{MemberState, ReportResponse},
@@ -49,7 +50,11 @@ impl PeerStates {
             report.members.push(MemberState {
                 id: id.0,
                 name: record.name.clone(),
-                client_urls: record.client_urls.clone(),
+                client_urls: record
+                    .client_urls
+                    .iter()
+                    .map(|url| redact_address(url))
+                    .collect(),
                 is_learner: record.is_learner,
                 ..state
             });

@@ -22,7 +22,7 @@ use chrono::{DateTime, SecondsFormat, Utc};
 use journal::Journal;
 use parking_lot::Mutex;
 pub use recent::recent_lines;
-pub use redact::arguments;
+pub use redact::{arguments, redact_address, redact_text};
 use rotate::Rotated;
 use serde_json::Value;
 use std::{

@@ -11,7 +11,9 @@ const HIDDEN: &str = "(hidden)";
 /// The separator between the scheme of a URL and the rest.
 const SCHEME_END: &str = "://";
 /// Name suffixes of the flags whose values are secret.
-const SECRET_NAMES: [&str; 3] = ["password=", "discovery-token=", "discovery-user="];
+const SECRET_NAMES: [&str; 3] = ["password=", "-token=", "discovery-user="];
+/// Name suffixes of the flags that take addresses, in which the scheme is optional.
+const ADDRESS_NAMES: [&str; 3] = ["endpoint=", "endpoints=", "address="];
 
 /// Removes secrets from a string.
 pub fn redact_text(text: &str) -> Cow<'_, str> {
@@ -19,7 +21,7 @@ pub fn redact_text(text: &str) -> Cow<'_, str> {
     match text.split_once('=') {
         // An `ETCD_` variable that Sternpost doesn't recognize may still contain a secret.
         Some((name, _)) if is_secret_variable(name) => format!("{name}={HIDDEN}").into(),
-        _ if text.contains(SCHEME_END) && text.contains('@') => redact_urls(&text).into(),
+        _ if text.contains(SCHEME_END) && text.contains(['@', '?']) => redact_urls(&text).into(),
         _ => text,
     }
 }
@@ -36,8 +38,9 @@ fn without_token(text: &str) -> Option<String> {
 }
 
 fn is_secret_variable(name: &str) -> bool {
-    let secrets = ["PASSWORD", "TOKEN", "SECRET"];
-    name.starts_with("ETCD") && secrets.iter().any(|secret| name.contains(secret))
+    let secrets = ["PASS", "TOKEN", "SECRET", "CREDENTIAL", "USER", "ENDPOINT"];
+    name.starts_with("ETCD")
+        && (name.ends_with("KEY") || secrets.iter().any(|secret| name.contains(secret)))
 }
 
 /// Removes secrets from a field's value, which may be a list.
@@ -52,43 +55,70 @@ pub fn redact_value(value: Value) -> Value {
     }
 }
 
-/// Hides passwords in URLs. A password may contain commas and slashes, so it is taken to end at the
-/// last `@` before the next space, quote or URL. The password is replaced with `xxxxx`, as in Go.
+/// Hides the credentials of all URLs in a text. A password may contain commas and slashes, so a URL
+/// is taken to end at the next space, double quote or URL.
 fn redact_urls(text: &str) -> String {
     let mut parts = text.split(SCHEME_END);
     let mut shown = parts.next().unwrap_or_default().to_owned();
     for part in parts {
-        shown.push_str(SCHEME_END);
-        let end = part.find(|c: char| c.is_whitespace() || ['"', '\'', '\\'].contains(&c));
-        let user_end = part[..end.unwrap_or(part.len())].rfind('@');
-        let (user, rest) = part.split_at(user_end.unwrap_or(0));
-        match user.split_once(':') {
-            Some((name, _)) => shown.extend([name, ":xxxxx"]),
-            None => shown.push_str(user),
-        }
-        shown.push_str(rest);
+        let end = part.find(|c: char| c.is_whitespace() || ['"', '\\'].contains(&c));
+        let (address, rest) = part.split_at(end.unwrap_or(part.len()));
+        shown.extend([SCHEME_END, redact_address(address).as_str(), rest]);
     }
     shown
 }
 
-/// Removes secrets from a command line.
-pub fn arguments<'a>(words: impl IntoIterator<Item = &'a str>) -> Vec<Cow<'a, str>> {
-    let mut is_secret = false;
-    let words = words.into_iter().map(|word| {
-        let follows = std::mem::take(&mut is_secret);
-        let name = word.split_inclusive('=').next().unwrap_or_default();
-        let is_flag = name.starts_with('-');
-        let names_secret = |name: &str| SECRET_NAMES.iter().any(|end| name.ends_with(end));
-        match is_flag {
-            true if names_secret(name) => format!("{name}{HIDDEN}").into(),
-            false if follows => HIDDEN.into(),
-            _ => {
-                is_secret = is_flag && names_secret(&format!("{name}="));
-                redact_text(word)
-            }
+/// Hides the credentials in addresses with or without a scheme: the password, a user without a
+/// password (which may be a token), and the query. They are replaced with `xxxxx`, as in Go.
+pub fn redact_address(address: &str) -> String {
+    let parts = address.split(SCHEME_END).map(|part| {
+        let (user, rest) = part.split_at(part.rfind('@').unwrap_or(0));
+        let user = match user.split_once(':') {
+            Some((name, _)) if !name.contains(['@', '?']) => format!("{name}:xxxxx"),
+            _ if user.is_empty() => String::new(),
+            _ => "xxxxx".to_owned(),
+        };
+        match rest.split_once('?') {
+            Some((path, _)) => format!("{user}{path}?xxxxx"),
+            None => user + rest,
         }
     });
+    parts.collect::<Vec<_>>().join(SCHEME_END)
+}
+
+/// Removes secrets from a command line.
+pub fn arguments<'a>(words: impl IntoIterator<Item = &'a str>) -> Vec<Cow<'a, str>> {
+    // The previous word with `=` appended, if it was a flag without a value.
+    let mut open_flag = String::new();
+    let words = words.into_iter().map(|word| {
+        let flag = std::mem::take(&mut open_flag);
+        // A secret may begin with a dash.
+        if !word.starts_with('-') || ends_with_any(&flag, &SECRET_NAMES) {
+            return flag_value(&flag, word);
+        }
+        let Some(equals) = word.find('=') else {
+            open_flag = format!("{word}=");
+            return word.into();
+        };
+        let (flag, value) = word.split_at(equals + 1);
+        format!("{flag}{}", flag_value(flag, value)).into()
+    });
     words.collect()
+}
+
+fn flag_value<'a>(flag: &str, value: &'a str) -> Cow<'a, str> {
+    if ends_with_any(flag, &SECRET_NAMES) {
+        HIDDEN.into()
+    } else if ends_with_any(flag, &ADDRESS_NAMES) || value.contains(SCHEME_END) {
+        redact_address(value).into()
+    } else {
+        redact_text(value)
+    }
+}
+
+fn ends_with_any(flag: &str, names: &[&str]) -> bool {
+    // This flag is a boolean, so the word after it is the next flag.
+    !flag.ends_with("reset-root-password=") && names.iter().any(|name| flag.ends_with(name))
 }
 
 #[cfg(test)]
@@ -114,6 +144,8 @@ mod tests {
                 "\"http://u:xxxxx@a\" and ops@example",
             ),
             ("ETCD_ROOT_PASSWORD=p", "ETCD_ROOT_PASSWORD=(hidden)"),
+            ("https://token@a/b?sig=s c?", "https://xxxxx@a/b?xxxxx c?"),
+            ("http://u:p'?w@a:1", "http://u:xxxxx@a:1"),
             ("ETCD_NAME=n", "ETCD_NAME=n"),
             ("ETCD_A_TOKEN=https://t@a", "ETCD_A_TOKEN=(hidden)"),
             (
@@ -144,5 +176,9 @@ mod tests {
         let expected = "sternpost --discovery-password=(hidden) --discovery-user (hidden) \
                         -discovery-token (hidden) --name d --listen-client-urls http://e:xxxxx@g:1";
         assert_eq!(shown, expected);
+        let line = "--sternpost-reset-root-password --initial-cluster-token -secret \
+                    --discovery-endpoints secret@a:1,u:secret@b:2 --auth-token=jwt,key=secret";
+        let shown = arguments(line.split_whitespace()).join(" ");
+        assert!(!shown.contains("secret"), "{shown}");
     }
 }

@@ -140,7 +140,8 @@ impl<'a> Registry<'a> {
         })
         .await;
         tracing::info!(
-            "memberKey" = self.own,
+            // The prefix contains the token.
+            "memberKey" = self.own.strip_prefix(&self.prefix),
             "memberInfo" = value,
             "register member itself successfully"
         );
