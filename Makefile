@@ -140,7 +140,6 @@ browser: reference
 	cd conformance/clients/browser && npm ci --silent && STERNPOST_BIN=$(BIN) SCREENSHOTS=$(abspath $(SCREENSHOTS)) npm test
 
 conformance: build shipped browser
-	STERNPOST_BIN=$(RELEASE) STERNPOST_NO_SKIPS=1 cargo test --locked --workspace $(TESTING) --test limits instructions:: -- --nocapture
 	SHIPPED=$(SHIPPED)/bin/sternpost scripts/conformance.sh
 
 mutants: deps

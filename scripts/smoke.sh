@@ -12,6 +12,7 @@ host=127.$((RANDOM % 200 + 10)).$((RANDOM % 250)).$((RANDOM % 250 + 1))
 work=$(mktemp -d)
 trap 'stop KILL; rm -rf "$work"' EXIT
 cd "$work"
+touch log
 # Long enough for an unoptimised server in an emulator.
 readonly WAIT_SECS=180
 

@@ -288,7 +288,9 @@ fn path() -> PathBuf {
 /// The build under test (`debug` or `release`), derived from the directory of the binary.
 fn build() -> String {
     let binary = binaries::sternpost();
-    let is_release = binary.parent().is_some_and(|dir| dir.ends_with("release"));
+    let is_release = binary
+        .parent()
+        .is_some_and(|dir| dir.ends_with("release") || dir.ends_with("shipped/bin"));
     if is_release { "release" } else { "debug" }.to_owned()
 }
 
