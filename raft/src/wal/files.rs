@@ -209,19 +209,17 @@ impl File for RealFile {
 #[expect(unsafe_code, reason = "the fault tests intercept libc's fallocate")]
 fn reserve(file: &fs::File, bytes: u64) -> io::Result<()> {
     let length = i64::try_from(bytes).map_err(io::Error::other)?;
-    loop {
-        // SAFETY: the descriptor is open for as long as `file` is borrowed,
-        // and the call touches no memory of ours.
-        if unsafe { libc::fallocate(file.as_raw_fd(), 0, 0, length) } == 0 {
-            return Ok(());
-        }
-        let error = io::Error::last_os_error();
-        match error.raw_os_error() {
-            Some(libc::EINTR) => {}
-            // This file system can't reserve space: write zeros instead.
-            Some(libc::EOPNOTSUPP | libc::ENOSYS) => return fill(file, 0..bytes),
-            _ => return Err(error),
-        }
+    // SAFETY: the descriptor is open for as long as `file` is borrowed,
+    // and the call touches no memory of ours.
+    if unsafe { libc::fallocate(file.as_raw_fd(), 0, 0, length) } == 0 {
+        return Ok(());
+    }
+    let error = io::Error::last_os_error();
+    match error.raw_os_error() {
+        // Write zeros if the file system can't reserve space. Do so after a signal, too: tmpfs
+        // undoes an interrupted call, so under a profiler no retry might ever finish.
+        Some(libc::EOPNOTSUPP | libc::ENOSYS | libc::EINTR) => fill(file, 0..bytes),
+        _ => Err(error),
     }
 }
 
