@@ -328,6 +328,11 @@ impl Cluster {
         self.kind = kind;
     }
 
+    /// Makes members run this program when they are next started.
+    pub fn set_program(&mut self, program: PathBuf) {
+        self.program = program;
+    }
+
     /// Replaces the environment variables that a member gets. This takes effect when the member is
     /// next started.
     pub fn set_environment(&mut self, nth: usize, variables: Vec<(String, PathBuf)>) {

@@ -1,6 +1,8 @@
-//! Data moves between etcd and Sternpost without loss.
+//! Data moves between etcd and Sternpost, and between versions of Sternpost, without loss.
 
 mod migrate;
+mod releases;
+mod rolling_upgrade;
 mod snapshots;
 mod switchover;
 mod takeover;

@@ -1,0 +1,73 @@
+//! Opens the data directories, snapshots and backups that earlier releases wrote.
+//! `testdata/releases/make.sh` creates them.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+use sternpost_conformance::{
+    backup_tool::BackupTool,
+    binaries, command,
+    target::{Kind, Plan, Target},
+};
+use tempfile::TempDir;
+
+fn testdata(name: &str) -> PathBuf {
+    binaries::conformance_dir()
+        .join("testdata/releases")
+        .join(name)
+}
+
+fn run(program: &Path, words: &[&str]) -> String {
+    let output = command::run(program, words);
+    assert_eq!(output.code, 0, "{words:?}: {}", output.errors);
+    output.answer
+}
+
+/// The server must return what the release returned, and continue with the next revision.
+fn assert_continues(target: &Target, expected: &str, what: &str) {
+    let (etcdctl, endpoint) = (binaries::etcdctl(), target.endpoint());
+    let found = run(
+        &testdata("describe.sh"),
+        &[&etcdctl.display().to_string(), endpoint],
+    );
+    assert_eq!(found, expected, "{what}");
+    let put = "put new 1 -w fields --user root:secret --dial-timeout 60s --command-timeout 60s";
+    let words: Vec<&str> = put.split(' ').chain(["--endpoints", endpoint]).collect();
+    let answer = run(&etcdctl, &words);
+    assert!(answer.contains("\"Revision\" : 10\n"), "{what}: {answer}");
+}
+
+/// Starts a server on the release's data directory, and one on each of its restored `backups`.
+fn assert_opens(commit: &str, backups: &[&str]) {
+    let dir = TempDir::new().expect("the temporary directory is writable");
+    let into = dir.path().display().to_string();
+    let archive = testdata(&format!("{commit}.tar.gz")).display().to_string();
+    run(
+        Path::new("tar"),
+        &["-xzf", &archive, "--no-same-owner", "-C", &into],
+    );
+    let expected = fs::read_to_string(testdata(&format!("{commit}.txt"))).expect("it is in git");
+    let data = dir.path().join("data");
+    let target = Plan::new(Kind::Sternpost).data_dir(&data).start();
+    assert_continues(&target, &expected, "the data directory");
+    for name in backups {
+        let restored = BackupTool::default().restore(&format!("{into}/{name}"), &[]);
+        assert_continues(&restored.target, &expected, name);
+    }
+}
+
+#[test]
+fn data_of_0385b55_opens_whole() {
+    assert_opens("0385b55", &[]);
+}
+
+#[test]
+fn data_and_snapshot_of_0d3ba78_open_whole() {
+    assert_opens("0d3ba78", &["snapshot.db"]);
+}
+
+#[test]
+fn data_snapshot_and_backups_of_56154e20_open_whole() {
+    assert_opens("56154e20", &["snapshot.db", "backups"]);
+}

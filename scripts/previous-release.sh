@@ -1,0 +1,30 @@
+#!/usr/bin/env bash
+# Builds the previous release from git, once, and prints the path of its binary. The tests of
+# upgrades read that path from STERNPOST_PREVIOUS_BIN. An argument selects another commit.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+commit=${1:-56154e20}
+cache=${XDG_CACHE_HOME:-$HOME/.cache}/sternpost/releases
+binary=$cache/$commit/sternpost
+
+native_versions() { grep -A1 -E '^name = "(librocksdb-sys|tikv-jemalloc-sys)"' "$1"; }
+
+if [ ! -x "$binary" ]; then
+    if ! git cat-file -e "$commit^{commit}"; then
+        echo "commit $commit is missing: run 'git fetch --unshallow', or set STERNPOST_PREVIOUS_BIN" >&2
+        exit 1
+    fi
+    work=$cache/$commit/source
+    mkdir -p "$work"
+    git archive "$commit" | tar -x -C "$work"
+    # Link the libraries that are compiled already, if the release uses the same versions.
+    settings=()
+    if [ -f .cargo/libraries.toml ] && [ "$(native_versions Cargo.lock)" = "$(native_versions "$work/Cargo.lock")" ]; then
+        settings=(--config "$PWD/.cargo/libraries.toml")
+    fi
+    (cd "$work" && CARGO_INCREMENTAL=0 cargo build "${settings[@]}" --locked --target-dir target -p sternpost-server --bin sternpost >&2)
+    mv "$work/target/debug/sternpost" "$binary"
+    rm -rf "$work"
+fi
+echo "$binary"
