@@ -21,7 +21,7 @@ use std::{
 };
 use sternpost_proto::{
     etcdserverpb as pb,
-    internal::{MemberRecord, StoredMembership, Timeline},
+    internal::{Lineage, MemberRecord, StoredMembership, Timeline},
 };
 
 /// The replicated state other than keys and leases. Cheap to clone.
@@ -65,7 +65,7 @@ impl ClusterState {
             membership: get_owned(read, Family::Meta, meta::MEMBERSHIP)?.map(Bytes::from),
             auth: Arc::new(AuthStore::load(read)?),
             digest_is_local: get_owned(read, Family::Meta, meta::LOCAL_DIGEST)?.is_some(),
-            lineage: crate::lineage::load(read)?.into(),
+            lineage: load_lineage(read)?.into(),
             ..Self::default()
         };
         let takeover_terms = get_owned(read, Family::Meta, meta::TAKEOVER_TERMS)?;
@@ -91,6 +91,14 @@ impl ClusterState {
     pub(crate) fn has_alarm(&self, kind: pb::AlarmType) -> bool {
         self.alarms.iter().any(|alarm| alarm.alarm == kind as i32)
     }
+}
+
+fn load_lineage(read: &dyn Read) -> Result<Vec<Timeline>, Fault> {
+    let row = get_owned(read, Family::Meta, meta::LINEAGE)?.unwrap_or_default();
+    let lineage = Lineage::decode(&row[..]);
+    let lineage =
+        lineage.map_err(|error| corrupt(Family::Meta, meta::LINEAGE, &error.to_string()))?;
+    Ok(lineage.timelines)
 }
 
 /// Returns the members of a membership. Attributes that a member has published

@@ -3,24 +3,9 @@
 //! The lineage travels in `MemberAttributes`. Earlier versions ignore that field, so the lineage is
 //! not part of the state digest, and no other state may depend on it.
 
-use crate::{
-    ReadView, StatePoint,
-    backend::{Read, get_owned},
-    cluster::ClusterState,
-    error::Fault,
-    mvcc::writer::Writer,
-    schema::{Family, corrupt, meta},
-};
+use crate::{ReadView, StatePoint, cluster::ClusterState, mvcc::writer::Writer, schema::meta};
 use prost::Message as _;
 use sternpost_proto::internal::{Lineage, StoredMembership, Timeline, timeline::Cause};
-
-pub(crate) fn load(read: &dyn Read) -> Result<Vec<Timeline>, Fault> {
-    let row = get_owned(read, Family::Meta, meta::LINEAGE)?.unwrap_or_default();
-    let lineage = Lineage::decode(&row[..]);
-    let lineage =
-        lineage.map_err(|error| corrupt(Family::Meta, meta::LINEAGE, &error.to_string()))?;
-    Ok(lineage.timelines)
-}
 
 /// Stores a proposed lineage. All members of a new cluster propose one, and the first one wins.
 pub(crate) fn propose(writer: &mut Writer, timelines: &[Timeline]) {

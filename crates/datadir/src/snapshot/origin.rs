@@ -1,12 +1,12 @@
 //! The row by which a snapshot names its timeline and its place in that timeline.
 
-use super::{File, schema::META};
+use super::{
+    File,
+    schema::{META, ORIGIN},
+};
 use prost::Message as _;
 use sternpost_proto::internal::{SnapshotOrigin, Timeline};
-use sternpost_storage::{ReadView, StatePoint};
-
-/// The key of the row in the bucket `meta`.
-pub const ORIGIN: &str = "sternpostOrigin";
+use sternpost_storage::StatePoint;
 
 /// Where a snapshot comes from.
 pub struct Origin {
@@ -14,19 +14,6 @@ pub struct Origin {
     pub lineage: Vec<Timeline>,
     /// The state in the file.
     pub point: StatePoint,
-}
-
-/// The value of the row for a snapshot of `view`.
-pub fn row(view: &ReadView) -> Vec<u8> {
-    let applied = view.applied().unwrap_or_default();
-    let origin = SnapshotOrigin {
-        lineage: view.lineage().to_vec(),
-        term: applied.term,
-        index: applied.index,
-        revision: view.revision(),
-        digest: view.state_digest(),
-    };
-    origin.encode_to_vec()
 }
 
 /// Reads the origin of a snapshot; `None` if etcd or an earlier version wrote the file.

@@ -1,12 +1,11 @@
 //! etcd's database schema: the names of the buckets, and the rows of the small buckets.
 
-use super::origin;
 use prost::Message;
 use serde_json::json;
 use sternpost_config::version::CLUSTER_VERSION;
 use sternpost_proto::{
     authpb,
-    internal::{RoleRecord, UserRecord},
+    internal::{RoleRecord, SnapshotOrigin, UserRecord},
 };
 use sternpost_storage::{LeaseId, LeaseInfo, MemberId, ReadView};
 
@@ -191,9 +190,25 @@ fn meta(view: &ReadView) -> Vec<Row> {
         Some(named(("consistent_index", index))),
         compaction(FINISHED_COMPACTION, view.finished_compaction()),
         compaction(SCHEDULED_COMPACTION, view.compact_revision()),
-        Some(named((origin::ORIGIN, origin::row(view)))),
+        Some(named((ORIGIN, origin_row(view)))),
         Some(named((STORAGE_VERSION, CLUSTER_VERSION.into()))),
         Some(named(("term", applied.term.to_be_bytes().to_vec()))),
     ];
     rows.into_iter().flatten().collect()
+}
+
+/// The key of the row in the bucket `meta` that names the timeline.
+pub const ORIGIN: &str = "sternpostOrigin";
+
+/// The value of that row for a snapshot of `view`.
+fn origin_row(view: &ReadView) -> Vec<u8> {
+    let applied = view.applied().unwrap_or_default();
+    let origin = SnapshotOrigin {
+        lineage: view.lineage().to_vec(),
+        term: applied.term,
+        index: applied.index,
+        revision: view.revision(),
+        digest: view.state_digest(),
+    };
+    origin.encode_to_vec()
 }
