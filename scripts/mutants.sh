@@ -45,7 +45,7 @@ part() {
     unexplained <"$CARGO_TARGET_DIR/$name/mutants.out/missed.txt" || outcome=1
 }
 part storage storage/src --lib --test=golden --test=model
-part log raft/src/wal --lib --test=wal --test=log_store
+part log raft/src/wal --lib --test=wal
 part auth crates/auth/src --lib
 part bolt crates/bolt/src --lib
 exit $outcome

@@ -8,3 +8,4 @@ mod crash;
 mod damage;
 mod faults;
 mod lifecycle;
+mod log_store;

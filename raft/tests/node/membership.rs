@@ -1,10 +1,7 @@
 //! Membership changes on a single running member. The other members are in the membership, but they
 //! do not run.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
 
-mod nodes;
-
-use nodes::{Faults, leading, options, put, until, value_of};
+use crate::nodes::{self, Faults, leading, options, put, until, value_of};
 use std::{
     net::TcpListener,
     path::Path,

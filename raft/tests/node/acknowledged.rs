@@ -1,11 +1,8 @@
 //! Tests of members whose data is older than what they have acknowledged. Each cluster has two
 //! members: member 1 is real, and the test acts as member 2.
-#![allow(clippy::unwrap_used)]
 
-mod nodes;
-
+use crate::nodes::{Faults, identity, leading, member, options, put};
 use futures_util::{StreamExt as _, stream::BoxStream};
-use nodes::{Faults, identity, leading, member, options, put};
 use parking_lot::Mutex;
 use std::{
     path::Path,

@@ -1,6 +1,5 @@
 //! Runs three real members in one process. They use RocksDB and logs on disk, and communicate by
 //! gRPC over loopback connections that tests can cut.
-#![allow(dead_code)] // No test uses all of it.
 
 use futures_util::future::BoxFuture;
 use parking_lot::{Condvar, Mutex};

@@ -1,10 +1,7 @@
 //! Tests a cluster of real members: elections, replication, forwarded commands, linearizable reads
 //! on every member, and partitions.
-#![allow(clippy::unwrap_used)]
 
-mod harness;
-
-use harness::{Cluster, ELECTION, command, put, value_of};
+use crate::harness::{self, Cluster, ELECTION, command, put, value_of};
 use parking_lot::Mutex;
 use std::{
     sync::Arc,

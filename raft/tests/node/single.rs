@@ -1,10 +1,7 @@
 //! Tests a real node, which runs openraft with the log on disk and RocksDB.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
 
-mod nodes;
-
-use nodes::{
-    Faults, compact, delete, join, leading, member, options, put, put_random, revisions_of,
+use crate::nodes::{
+    self, Faults, compact, delete, join, leading, member, options, put, put_random, revisions_of,
     value_of,
 };
 use parking_lot::Mutex;
@@ -567,7 +564,7 @@ fn run_and_kill(dir: &Path, revision: i64) -> i64 {
     let mut child = Process::new(std::env::current_exe().unwrap())
         .args([
             "--exact",
-            "child_that_puts_until_it_is_killed",
+            "single::child_that_puts_until_it_is_killed",
             "--nocapture",
         ])
         .env(CHILD_DIR, dir)

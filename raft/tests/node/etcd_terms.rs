@@ -1,11 +1,8 @@
 //! Tests of members whose data was taken over from different runs of etcd. Member 1 is real, and the
 //! test acts as its leader, member 2.
-#![allow(clippy::unwrap_used)]
 
-mod nodes;
-
+use crate::nodes::{self, Faults, command, identity, member, options, until};
 use futures_util::{StreamExt as _, stream};
-use nodes::{Faults, command, identity, member, options, until};
 use prost::Message as _;
 use std::{path::Path, sync::Arc};
 use sternpost_proto::internal::{self as pb, command::Verb, log_entry::Payload};

@@ -1,11 +1,7 @@
 //! Tests how long a leader's decisions (such as lease expiries) and promises (such as lease
 //! renewals) stay valid.
-#![allow(clippy::unwrap_used)]
 
-#[path = "cluster/harness.rs"]
-mod harness;
-
-use harness::{Cluster, ELECTION, grant, put, value_of};
+use crate::harness::{Cluster, ELECTION, grant, put, value_of};
 use std::time::Duration;
 use sternpost_raft::{MembershipChange, ProposeError};
 use sternpost_storage::Rejection;

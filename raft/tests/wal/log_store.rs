@@ -1,10 +1,7 @@
 //! openraft's test suite for log storages, and one test for each additional requirement that
 //! openraft documents.
 
-#![allow(clippy::unwrap_used)]
-
-mod support;
-
+use crate::support::{content, entry, forgetful::FaultyFiles, open, open_in, options, run};
 use futures_util::{Stream, StreamExt as _};
 use openraft::{
     OptionalSend, RaftLogReader as _, RaftSnapshotBuilder, StorageError,
@@ -20,7 +17,6 @@ use sternpost_raft::{
     LogStore, Observer,
     types::{EntryPayload, LogId, StoredMembership, TypeConfig, Vote, log_id},
 };
-use support::{content, entry, forgetful::FaultyFiles, open, open_in, options, run};
 
 /// A minimal state machine. It stores only the applied log positions and the memberships, which
 /// openraft's suite checks.

@@ -1,0 +1,12 @@
+//! Tests real nodes: alone, with a scripted peer, and as a cluster over gRPC.
+#![allow(clippy::unwrap_used)]
+
+mod acknowledged;
+mod cluster;
+mod etcd_terms;
+mod harness;
+mod leaders;
+mod membership;
+#[path = "../nodes/mod.rs"]
+mod nodes;
+mod single;
