@@ -39,6 +39,8 @@ struct PeerState {
     /// The last acknowledgement that member 2 has received from member 1. Member 2 reports it in
     /// the `Members` RPC. If it is `None`, that RPC fails.
     last_ack: Mutex<Option<pb::Acknowledged>>,
+    /// The vote that member 2 reports in the `Members` RPC.
+    vote: Mutex<Option<pb::Vote>>,
 }
 
 impl Transport for FakePeer {
@@ -135,6 +137,7 @@ impl PeerChannel for FakePeer {
         ready(Ok(pb::MembersResponse {
             cluster_id: identity().cluster_id,
             caller_acknowledged: Some(acknowledged),
+            vote: *self.0.vote.lock(),
             ..Default::default()
         }))
     }
@@ -279,4 +282,39 @@ async fn a_voter_on_an_older_copy_of_its_data_gives_no_vote() {
     assert!(request_vote(&node).await.is_ok());
     end(node).await;
     assert_eq!(faults.texts().len(), 1);
+}
+
+/// The member may have voted in that term before it lost data. openraft's lease for the last
+/// leader, which begins anew at a start, must not keep it from recording the vote.
+#[tokio::test]
+async fn a_restarted_follower_adopts_the_newest_vote_of_the_others() {
+    let (dir, other) = (tempfile::tempdir().unwrap(), FakePeer::default());
+    let options = || NodeOptions {
+        election_timeout: TIMEOUT,
+        ..two(dir.path(), &other, &Arc::default())
+    };
+    *other.0.last_ack.lock() = Some(pb::Acknowledged::default());
+    let node = RaftNode::open(options()).unwrap();
+    request_vote(&node).await.unwrap();
+    let vote = |term, node_id, committed| {
+        Some(pb::Vote {
+            term,
+            node_id,
+            committed,
+        })
+    };
+    let heartbeat = pb::AppendRequest {
+        vote: vote(9, 2, true),
+        ..Default::default()
+    };
+    let leader = Caller::new(identity().cluster_id, 2, 1);
+    node.endpoint()
+        .append_one(&leader, heartbeat)
+        .await
+        .unwrap();
+    end(node).await;
+    *other.0.vote.lock() = vote(12, 3, false);
+    let node = RaftNode::open(options()).unwrap();
+    assert_eq!(request_vote(&node).await.unwrap().vote, vote(12, 3, false));
+    end(node).await;
 }
