@@ -1,40 +1,97 @@
 // Calls to the server. Messages have the JSON form of etcd's gateway: bytes in Base64, large numbers
 // as strings, and no fields with default values.
 
-const TOKEN = "sternpost-token";
+// A reverse proxy may serve several clusters at one origin, which must not get each other's tokens.
+const TOKEN = `sternpost-token ${location.pathname}`;
 
+/** @type {() => Promise<void>} */
+let askToSignIn;
+/** @type {Promise<void> | undefined} */
+let signingIn;
+
+/** Sets how to replace an expired token. @param {() => Promise<void>} ask */
+export const onExpiry = (ask) => (askToSignIn = ask);
 export const hasToken = () => sessionStorage.getItem(TOKEN) !== null;
 export const signOut = () => sessionStorage.removeItem(TOKEN);
-export const needsSignIn = (error) => /user name is empty|invalid auth token|revision of auth store is old/.test(error.message);
+/** @param {unknown} error */
+export const messageOf = (error) => (error instanceof Error ? error.message : String(error));
+/** @param {unknown} error */
+export const needsSignIn = (error) => /user name is empty|invalid auth token|revision of auth store is old/.test(messageOf(error));
+/** @param {unknown} error */
+export const isDenied = (error) => messageOf(error).includes("permission denied");
 
-async function post(method, request, signal) {
-  const headers = { "sternpost-console": "1" };
-  if (hasToken()) headers.authorization = sessionStorage.getItem(TOKEN);
+/** @typedef {(method: string, request: object, signal?: AbortSignal) => Promise<Response>} Post */
+
+/** @type {Post} */
+async function postOnce(method, request, signal) {
+  const token = method !== "Authenticate" && sessionStorage.getItem(TOKEN);
+  const headers = { "sternpost-console": "1", ...(token && { authorization: token }) };
   const response = await fetch(`api/${method}`, { method: "POST", headers, body: JSON.stringify(request), signal });
   if (response.ok) return response;
+  if (response.status === 413) throw new Error("The request is too large for the reverse proxy: raise its limit for request bodies.");
   const failure = await response.json().catch(() => ({}));
   throw new Error((failure.error?.message ?? failure.message) || `HTTP status ${response.status}`);
 }
 
-export const call = async (method, request = {}, signal = undefined) => (await post(method, request, signal)).json();
-
-export async function signIn(name, password) {
-  sessionStorage.setItem(TOKEN, (await call("Authenticate", { name, password })).token);
+/** A request with an expired token has no effect, so it is repeated after the sign-in. @type {Post} */
+async function post(method, request, signal) {
+  try {
+    return await postOnce(method, request, signal);
+  } catch (error) {
+    if (!needsSignIn(error)) throw error;
+    await (signingIn ??= askToSignIn().finally(() => (signingIn = undefined)));
+    return postOnce(method, request, signal);
+  }
 }
 
-/** Yields the events of each watch response until `signal` aborts. The first list is empty. */
-export async function* watch(request, signal) {
-  const response = await post("Watch", { create_request: request }, signal);
-  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+/** @type {<M extends string>(method: M, request?: object, signal?: AbortSignal) => Promise<Responses[M]>} */
+export const call = async (method, request = {}, signal) => (await post(method, request, signal)).json();
+
+/** The caller's identity. Fails if the user must sign in. @type {(signal: AbortSignal) => Promise<Session>} */
+export const currentSession = async (signal) => (await postOnce("Session", {}, signal)).json();
+
+/** @param {string} name @param {string} password */
+export async function signIn(name, password) {
+  const { token } = await (await postOnce("Authenticate", { name, password })).json();
+  sessionStorage.setItem(TOKEN, token);
+}
+
+/**
+ * Yields the responses of a streaming method.
+ * @template {string} M
+ * @param {M} method @param {object} request @param {AbortSignal} [signal]
+ * @returns {AsyncGenerator<Responses[M]>}
+ */
+export async function* stream(method, request, signal) {
+  const { body } = await post(method, request, signal);
+  if (!body) return;
+  const reader = body.pipeThrough(new TextDecoderStream()).getReader();
   let rest = "";
   for (let part = await reader.read(); !part.done; part = await reader.read()) {
-    const lines = (rest + part.value).split("\n");
-    rest = lines.pop();
+    const lines = part.value.split("\n");
+    lines[0] = rest + lines[0];
+    rest = lines.pop() ?? "";
     for (const line of lines) {
       const { result, error } = JSON.parse(line);
-      if (error || result.canceled) throw new Error(error?.message ?? result.cancel_reason ?? "A compaction has cancelled the watch.");
-      yield result.events ?? [];
+      if (error) throw new Error(error.message);
+      yield result;
     }
+  }
+}
+
+/**
+ * Yields the events of each watch response until `signal` aborts. The first list is empty.
+ * @param {object} request @param {AbortSignal} signal
+ */
+export async function* watch(request, signal) {
+  // A watch reports an expired token only inside its stream.
+  await call("Session", {}, signal);
+  for await (const result of stream("Watch", { create_request: request }, signal)) {
+    if (result.canceled) throw new Error(result.cancel_reason ?? "A compaction has cancelled the watch.");
+    yield result.events ?? [];
   }
   throw new Error("The server has ended the watch.");
 }
+
+/** A comparison that holds while a key has this revision, or is absent. @param {Base64} key */
+export const unchanged = (key, mod_revision = "0") => ({ key, target: "MOD", result: "EQUAL", mod_revision });

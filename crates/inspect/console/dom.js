@@ -1,13 +1,22 @@
 // Builds elements. Strings always become text nodes, never markup.
+// @ts-nocheck
 
-import { needsSignIn } from "./api.js";
 import { encode, escaped, visible } from "./text.js";
+
+const PAGE_ROWS = 50;
+const TOAST_MS = 5000;
+
+/** Confirms an action for a few seconds. */
+export function toast(text) {
+  const message = h("p", {}, text);
+  fill(document.getElementById("toast"), message);
+  setTimeout(() => message.remove(), TOAST_MS);
+}
 
 /** Shows an error above the page, or clears it. */
 export function report(error) {
   if (error?.name === "AbortError") return;
-  const advice = error && needsSignIn(error) ? " Reload the page to sign in again." : "";
-  document.getElementById("notice").textContent = error ? visible(error.message) + advice : "";
+  document.getElementById("notice").textContent = error ? visible(error.message) : "";
 }
 
 /** An element. Functions among the attributes are event handlers, whose errors are reported. */
@@ -29,14 +38,17 @@ async function handle(event, handler) {
 
 /** Replaces the children. Lists are flattened, and `false` and `undefined` are left out. */
 export function fill(element, ...children) {
-  element.replaceChildren(...children.flat(Infinity).filter((child) => child !== false && child !== undefined));
+  // A call with too many arguments overflows the stack.
+  const fragment = new DocumentFragment();
+  for (const child of children.flat(Infinity)) if (child !== false && child !== undefined) fragment.append(child);
+  element.replaceChildren(fragment);
   return element;
 }
 
 export const card = (title, ...children) => h("section", {}, h("h2", {}, title), children);
 export const note = (...children) => h("p", { class: "muted" }, children);
 export const row = (...children) => h("div", { class: "row" }, children);
-export const button = (label, click) => h("button", { type: "button", click }, label);
+export const button = (label, click, kind = "") => h("button", { type: "button", class: kind || undefined, click }, label);
 export const submit = (label) => h("button", { type: "submit" }, label);
 export const block = (...children) => h("pre", { tabindex: 0 }, children);
 export const tableRow = (cells) => h("tr", {}, cells.map((cell) => h("td", {}, cell)));
@@ -76,18 +88,16 @@ export async function paged(parent, load) {
   return more;
 }
 
-/** Asks a question. The safe answer has the focus. */
-export function confirmed(question, action) {
-  return new Promise((resolve) => {
-    const answers = row(button("Cancel", () => dialog.close()), button(action, () => dialog.close("yes")));
-    const dialog = h("dialog", { "aria-label": action }, h("p", {}, question), answers);
-    dialog.addEventListener("close", () => {
-      dialog.remove();
-      resolve(dialog.returnValue === "yes");
-    });
-    document.body.append(dialog);
-    dialog.showModal();
+/** A table that loads the cells of its items page by page. */
+export async function pagedTable(headings, items, cells) {
+  const view = table(headings, []);
+  let shown = 0;
+  const more = await paged(view.querySelector("tbody"), async () => {
+    const rows = await Promise.all(items.slice(shown, shown + PAGE_ROWS).map(cells));
+    shown += rows.length;
+    return [rows.map(tableRow), shown < items.length];
   });
+  return items.length ? [view, more] : note("None.");
 }
 
 export function download(file, content) {

@@ -1,14 +1,12 @@
-// A value as text, JSON, YAML and hex, and the difference between two texts.
+// A value as text, JSON, YAML and hex.
+// @ts-nocheck
 
 import { kubernetes } from "./kubernetes.js";
-import { decode, hex, visible } from "./text.js";
+import { asText, decode, hex, visible } from "./text.js";
 
 const TOKEN = /"(?:[^"\\]+|\\.)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s{}[\],:"]+/g;
 // Indentation makes the text grow with the square of the depth.
 const DEPTH_MAX = 64;
-// Larger changes are shown as one block.
-const DIFFERENCE_CELLS_MAX = 4_000_000;
-const CONTEXT_LINES = 3;
 
 /** A number as it was written. JavaScript would round large ones. */
 class Literal extends String {}
@@ -48,46 +46,28 @@ function dump(bytes) {
   return (bytes.match(/.{1,16}/gs) ?? []).map(line).join("\n");
 }
 
-async function structured(bytes, text) {
+async function structured(bytes) {
   if (bytes.startsWith("k8s\0")) {
     const object = await kubernetes(bytes.slice(4));
-    return [["Kubernetes", () => yaml(object)], ["JSON", () => json(object)]];
+    return [["Kubernetes", () => yaml(object), "YAML"], ["JSON", () => json(object), "JSON"]];
   }
+  if (!/^\s*[{[]/.test(bytes)) return [];
+  const text = decode(bytes);
   JSON.parse(text);
   const tree = parse(text.match(TOKEN).reverse());
-  return isTree(tree) ? [["JSON", () => json(tree)], ["YAML", () => yaml(tree)]] : [];
+  return isTree(tree) ? [["JSON", () => json(tree), "JSON"], ["YAML", () => yaml(tree), "YAML"]] : [];
 }
 
-/** The formats that fit a value, the best first: pairs of a name and a function that returns the text. */
+/**
+ * `print` may stop once it has `wanted` characters. Only structured formats have a syntax.
+ * @typedef {{ name: string, print: (wanted?: number) => string, syntax?: Syntax }} Format
+ */
+
+/** The formats that fit a value, the best first. @param {Bytes} bytes @returns {Promise<Format[]>} */
 export async function formats(bytes) {
-  const text = decode(bytes);
-  const all = [...(await structured(bytes, text).catch(() => [])), ["Text", () => text], ["Hex", () => dump(bytes)]];
-  return all.map(([name, print]) => [name, () => visible(print())]);
-}
-
-/** The lines of `after` and `before` by their longest common subsequence. */
-function align(before, after) {
-  const isSmall = before.length * after.length <= DIFFERENCE_CELLS_MAX;
-  const common = isSmall ? [...before, ""].map(() => new Uint16Array(after.length + 1)) : [];
-  for (let i = common.length - 2; i >= 0; i--) {
-    for (let j = after.length - 1; j >= 0; j--) {
-      common[i][j] = before[i] === after[j] ? common[i + 1][j + 1] + 1 : Math.max(common[i + 1][j], common[i][j + 1]);
-    }
-  }
-  const lines = [];
-  for (let i = 0, j = 0; i < before.length || j < after.length; ) {
-    if (before[i] === after[j]) {
-      lines.push([" ", before[i++]]);
-      j++;
-    } else if (i < before.length && (!isSmall || j === after.length || common[i + 1][j] >= common[i][j + 1])) lines.push(["-", before[i++]]);
-    else lines.push(["+", after[j++]]);
-  }
-  return lines;
-}
-
-/** Pairs of a sign and a line: the changed lines with some context. */
-export function difference(...texts) {
-  const lines = align(...texts.map((text) => (text ? text.split("\n") : [])));
-  const isShown = (at) => lines.slice(Math.max(0, at - CONTEXT_LINES), at + CONTEXT_LINES + 1).some(([sign]) => sign !== " ");
-  return lines.flatMap((line, at) => (isShown(at) ? [line] : at === 0 || isShown(at - 1) ? [[" ", "…"]] : []));
+  // A character takes up to three bytes, and a byte takes more than four characters in a dump.
+  const text = ["Text", (wanted) => decode(bytes.slice(0, wanted * 3)).replaceAll("\r\n", "\n")];
+  const raw = ["Hex", (wanted) => dump(bytes.slice(0, wanted / 4))];
+  const all = [...(await structured(bytes).catch(() => [])), ...(asText(bytes) === undefined ? [raw, text] : [text, raw])];
+  return all.map(([name, print, syntax]) => ({ name, syntax, print: (wanted = Infinity) => visible(print(wanted)) }));
 }

@@ -1,25 +1,30 @@
-// The tree of keys, one level and one page at a time, and their live changes.
+// The page of a prefix: its keys and folders, one page at a time, and their live changes.
+// @ts-nocheck
 
-import { ownPermissions } from "./access.js";
-import { call, watch } from "./api.js";
-import { address, button, card, confirmed, crumbs, data, download, fill, h, link, note, paged, reload, row, submit, table, tableRow } from "./dom.js";
+import { call, isDenied, watch } from "./api.js";
+import { ask, fileButton } from "./dialog.js";
+import { address, button, card, crumbs, data, download, fill, h, link, note, paged, reload, row, submit, table, tableRow } from "./dom.js";
 import { count, csv, escaped, number, rangeOf, unescaped } from "./text.js";
+import { exportPrefix, importFile } from "./transfer.js";
+import { sizeOf } from "./tree.js";
+import { ownPermissions } from "./users.js";
 
 const EVENTS_SHOWN = 50;
 const PREVIEW_BYTES = 80;
 
-function search(prefix, session) {
-  const input = h("input", { type: "search", value: escaped(prefix), autocapitalize: "none", spellcheck: false });
+function addressBar(prefix, session) {
+  const input = h("input", { "aria-label": "Prefix", placeholder: "A prefix or a key", value: escaped(prefix), autocapitalize: "none", spellcheck: false });
   const open = (page) => () => (location.hash = address(page, unescaped(input.value)));
   const exact = button(session.console_writes ? "Open or create key" : "Open key", open("key"));
-  return h("form", { class: "row", role: "search", submit: open("keys") }, h("label", {}, "Prefix", input), submit("Search"), exact);
+  return h("form", { class: "row", submit: open("keys") }, input, submit("List"), exact);
 }
 
 /** Deletes the keys with a prefix, unless one was written since they were counted for the question. */
 async function deleteAll(prefix) {
   const found = await call("Browse", { prefix: btoa(prefix) });
   const keys = count(found.count, "key");
-  if (!(await confirmed([`Delete ${keys} with the prefix `, data(prefix), "?"], `Delete ${keys}`))) return;
+  const question = note(`Delete ${keys} with the prefix `, data(prefix), "?");
+  if (!(await ask({ title: "Delete all keys", action: `Delete ${keys}`, isDangerous: true }, question))) return;
   const unchanged = { ...rangeOf(prefix), target: "MOD", result: "LESS", mod_revision: String(BigInt(found.revision) + 1n) };
   const { succeeded } = await call("Txn", { compare: [unchanged], success: [{ request_delete_range: rangeOf(prefix) }] });
   if (!succeeded) throw new Error("Nothing was deleted: keys with this prefix have changed in the meantime.");
@@ -27,20 +32,20 @@ async function deleteAll(prefix) {
 }
 
 async function list(prefix, session, signal) {
-  const view = table(["Name", "Keys", "Revision"], []);
+  const view = table(["Name", "Keys", "Size", "Revision"], []);
   const shown = [["key", "keys", "revision"]];
   let page = {};
   const entryRow = (entry) => {
     const key = atob(entry.key);
     shown.push([escaped(key), entry.count ?? 1, entry.mod_revision ?? ""]);
     const label = data(key.slice(prefix.lastIndexOf("/") + 1) || key);
-    return tableRow([link(entry.count ? "keys" : "key", key, label), entry.count && number(entry.count), entry.mod_revision]);
+    return tableRow([link(entry.count ? "keys" : "key", key, label), entry.count && number(entry.count), sizeOf(entry), entry.mod_revision]);
   };
   const more = await paged(view.querySelector("tbody"), async () => {
     page = await call("Browse", { prefix: btoa(prefix), from: page.next }, signal);
     return [(page.entries ?? []).map(entryRow), page.next];
   });
-  const remove = session.console_writes && prefix !== "" && button("Delete all…", () => deleteAll(prefix));
+  const remove = session.console_writes && prefix !== "" && button("Delete all…", () => deleteAll(prefix), "danger");
   const actions = row(more, button("Download these rows", () => download("keys.csv", csv(shown))), remove);
   return card(count(page.count, "key"), page.count && [view, actions]);
 }
@@ -77,11 +82,12 @@ export function liveChanges(range, signal) {
 }
 
 export async function keys(prefix, session, signal) {
-  const top = [h("h1", {}, "Keys"), search(prefix, session), crumbs("keys", prefix)];
+  const transfer = row(button("Export", () => exportPrefix(prefix)), session.console_writes && fileButton("Import…", importFile));
+  const top = [crumbs("keys", prefix), h("div", { class: "title" }, h("h1", {}, prefix ? data(prefix) : "Keys"), transfer), addressBar(prefix, session)];
   try {
     return [top, await list(prefix, session, signal), liveChanges(rangeOf(prefix), signal)];
   } catch (error) {
-    if (!error.message.includes("permission denied")) throw error;
+    if (!isDenied(error)) throw error;
     return [top, card("Your permissions", note("You may not read all keys with this prefix."), await ownPermissions(session))];
   }
 }

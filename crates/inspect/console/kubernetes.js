@@ -1,5 +1,6 @@
 // Decodes the protobuf encoding of Kubernetes objects. Fields that kubernetes.txt lacks are shown by
 // number.
+// @ts-nocheck
 
 import { decode, isPlain } from "./text.js";
 

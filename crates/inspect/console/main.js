@@ -2,19 +2,25 @@
 //
 // A page is an async function that returns its elements. It gets its argument, the session, and a
 // signal that aborts when the user leaves it.
+// @ts-nocheck
 
-import { lease, leases, users } from "./access.js";
-import { call, hasToken, needsSignIn, signIn, signOut } from "./api.js";
-import { address, button, fill, h, name, reload, report, submit } from "./dom.js";
+import { currentSession, hasToken, needsSignIn, onExpiry, signOut } from "./api.js";
+import { ask } from "./dialog.js";
+import { address, button, data, fill, h, name, note, reload, report } from "./dom.js";
+import { drafts } from "./editor.js";
 import { key } from "./key.js";
 import { keys } from "./keys.js";
+import { lease, leases } from "./leases.js";
 import { overview } from "./overview.js";
+import { signInAgain, signInPage } from "./sign-in.js";
 import { unescaped } from "./text.js";
+import { Tree } from "./tree.js";
 import { usage } from "./usage.js";
+import { users } from "./users.js";
 
 const PAGES = new Map(Object.entries({ overview, keys, key, usage, leases, lease, users }));
 const main = document.querySelector("main");
-let current;
+let current, tree, user;
 
 function header(session, page) {
   const titles = !session ? [] : session.is_admin ? ["Overview", "Keys", "Usage", "Leases", "Users"] : ["Keys", "Users"];
@@ -23,29 +29,42 @@ function header(session, page) {
     return h("a", { href: address(own), "aria-current": own.startsWith(page) ? "page" : undefined }, title);
   });
   fill(document.querySelector("header nav"), links);
-  const leave = () => {
+  const leave = async () => {
+    const unsaved = [...drafts.keys()].map((key) => note(data(key)));
+    if (unsaved.length && !(await ask({ title: "Discard your unsaved changes?", action: "Discard", isDangerous: true }, unsaved))) return;
+    drafts.clear();
     signOut();
     reload();
   };
-  const mode = session && !session.console_writes && h("span", {}, "read-only");
+  const mode = session && !session.console_writes && h("span", { class: "badge" }, "read-only");
   fill(document.getElementById("session"), mode, session?.user && name(session.user), hasToken() && button("Sign out", leave));
 }
 
-function signInForm() {
-  const user = h("input", { autocomplete: "username", autocapitalize: "none", required: "" });
-  const password = h("input", { type: "password", autocomplete: "current-password" });
-  const send = () => signIn(user.value, password.value).then(reload);
-  const form = h("form", { submit: send }, h("label", {}, "User", user), h("label", {}, "Password", password), submit("Sign in"));
-  return [h("h1", {}, "Sign in"), h("section", { class: "narrow" }, form)];
+/** Shows the tree beside the pages of keys, and hides it elsewhere. */
+function sidebar(session, page, argument) {
+  if (!session || tree?.session.user !== session.user) {
+    tree?.element.remove();
+    tree = undefined;
+  }
+  if (page !== "key" && page !== "keys") return tree?.element.remove();
+  tree ??= new Tree(session);
+  if (!tree.element.isConnected) {
+    tree.invalidate();
+    main.before(tree.element);
+  }
+  tree.reveal(argument, page === "keys").catch(report);
 }
 
 async function content(signal) {
   try {
-    const session = await call("Session", {}, signal);
+    const session = await currentSession(signal);
+    user = session.user;
     const [, wanted, argument = ""] = location.hash.match(/^#(\w+)\/?(.*)$/) ?? [];
     const page = PAGES.has(wanted) ? wanted : session.is_admin ? "overview" : "keys";
     header(session, page);
-    return await PAGES.get(page)(unescaped(decodeURIComponent(argument)), session, signal);
+    const bytes = unescaped(decodeURIComponent(argument));
+    sidebar(session, page, bytes);
+    return await PAGES.get(page)(bytes, session, signal);
   } catch (error) {
     if (!needsSignIn(error)) {
       report(error);
@@ -53,11 +72,15 @@ async function content(signal) {
     }
     signOut();
     header();
-    return signInForm();
+    sidebar();
+    return signInPage();
   }
 }
 
-async function show() {
+async function show(event) {
+  // Only `reload` sends an event that isn't the browser's own.
+  if (!event?.isTrusted) tree?.invalidate();
+  for (const dialog of document.querySelectorAll("dialog")) dialog.close();
   current?.abort();
   const { signal } = (current = new AbortController());
   report();
@@ -68,5 +91,6 @@ async function show() {
   document.title = `${main.querySelector("h1").textContent} · Sternpost`;
 }
 
+onExpiry(() => signInAgain(user));
 addEventListener("hashchange", show);
 show();

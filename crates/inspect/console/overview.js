@@ -1,4 +1,5 @@
 // The overview: size, rates, members and the doctor's findings, as this member sees them.
+// @ts-nocheck
 
 import { call } from "./api.js";
 import { card, fill, h, name, note, table, tableRow } from "./dom.js";
@@ -6,6 +7,7 @@ import { id, number, size, visible } from "./text.js";
 
 const REPORT_EVERY_MS = 2000;
 const DIAGNOSE_EVERY_MS = 30_000;
+const LIST_BACKUPS_EVERY_MS = 120_000;
 const REPORTS_KEPT = 90;
 
 const byName = (one, other) => (one.name ?? "").localeCompare(other.name ?? "");
@@ -50,20 +52,32 @@ function memberRow(member, state) {
 }
 
 const finding = (it) =>
-  h("p", {}, h("strong", { class: it.severity }, `${it.severity}: ${it.check}`), ` (${it.subject}) `, visible(it.problem), h("br"), it.advice);
+  h("p", { class: `banner ${it.severity}` }, h("strong", {}, `${it.severity}: ${it.check}`), visible(` (${it.subject}) ${it.problem}`), h("br"), it.advice);
 
-/** Repeats a report until the page is left. While it fails, `status` says that the page is out of date. */
-async function poll(request, pause, signal, status, show) {
+function worstFirst({ findings }) {
+  if (!findings) return h("p", { class: "banner good" }, h("strong", {}, "No findings."), " This member has passed all of the doctor's checks.");
+  return findings.sort((one, other) => (other.severity === "critical") - (one.severity === "critical")).map(finding);
+}
+
+function restorable({ is_configured, ranges }) {
+  if (!ranges) return note(is_configured ? "No backup is complete yet." : "This member takes no backups. Set --sternpost-backup-url to enable them.");
+  const time = (millis) => new Date(Number(millis)).toISOString().replace(/\.\d+/, "");
+  const rows = ranges.reverse().map((it) => [time(it.first_unix_millis), time(it.last_unix_millis), `${number(it.first_revision)} to ${number(it.last_revision)}`]);
+  return [table(["From", "To", "Revisions"], rows), rows.length > 1 && note("The states between these ranges can't be restored.")];
+}
+
+/** Repeats a call until the page is left. While it fails, `status` says that the page is out of date. */
+async function poll([method, request], pause, signal, status, show) {
   while (!signal.aborted) {
     const failed = (error) => fill(status, h("p", { class: "critical" }, `Out of date: ${visible(error.message)}`));
-    await call("Report", request, signal).then(show, failed);
+    await call(method, request, signal).then(show, failed);
     await new Promise((resolve) => setTimeout(resolve, pause));
   }
 }
 
 export async function overview(_, __, signal) {
   const [figures, rates] = [0, 1].map(() => h("div", { class: "cards" }));
-  const [status, findings] = [h("div", { role: "status" }), h("div", {}, note("Checking…"))];
+  const [status, findings] = [h("div", { role: "status" }), h("div", {}, h("p", { class: "banner" }, "Checking…"))];
   const members = table(["Name", "Role", "Entries behind", "Round trip", "Version", "ID"], []);
   let reports = [];
   const show = (state) => {
@@ -73,11 +87,13 @@ export async function overview(_, __, signal) {
     fill(members.querySelector("tbody"), state.members.sort(byName).map((member) => memberRow(member, state)));
   };
   show(await call("Report", {}, signal));
-  poll({}, REPORT_EVERY_MS, signal, status, (state) => {
+  poll(["Report"], REPORT_EVERY_MS, signal, status, (state) => {
     // Behind a load balancer, another member may answer.
     reports = [...reports.filter((it) => it.member_id === state.member_id).slice(-REPORTS_KEPT), state];
     show(state);
   });
-  poll({ diagnose: true }, DIAGNOSE_EVERY_MS, signal, findings, (state) => fill(findings, state.findings?.map(finding) ?? note("No findings.")));
-  return [h("h1", {}, "Overview"), status, figures, rates, card("Members", members), card("Doctor", findings)];
+  poll(["Report", { diagnose: true }], DIAGNOSE_EVERY_MS, signal, findings, (state) => fill(findings, worstFirst(state)));
+  const backups = h("div", {}, note("Listing the backups…"));
+  poll(["Backups"], LIST_BACKUPS_EVERY_MS, signal, backups, (listed) => fill(backups, restorable(listed)));
+  return [h("h1", {}, "Overview"), status, findings, figures, rates, card("Members", members), card("Restorable from backups", backups)];
 }

@@ -1,19 +1,42 @@
 // Keys and values are bytes, held here as strings with one character for each byte (as `atob`
 // returns them). These functions turn them into text that is safe to show, copy and download.
+// @ts-nocheck
 
 // One valid UTF-8 sequence, or else one byte above ASCII.
 const SEQUENCE = /[\xc2-\xdf][\x80-\xbf]|(?:\xe0[\xa0-\xbf]|[\xe1-\xec\xee\xef][\x80-\xbf]|\xed[\x80-\x9f])[\x80-\xbf]|(?:\xf0[\x90-\xbf]|[\xf1-\xf3][\x80-\xbf]|\xf4[\x80-\x8f])[\x80-\xbf]{2}|[\x80-\xff]/g;
 // Control characters, direction marks and other invisible ones.
 const HIDDEN = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu;
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
+const strictDecoder = new TextDecoder("utf-8", { ignoreBOM: true, fatal: true });
+// Characters that a text area would drop, change, or use to reorder the text.
+const UNEDITABLE = /[^\P{Cc}\r\n\t]|\r(?!\n)|[\u2028-\u202e\u2066-\u2069]/u;
 
-export const toArray = (bytes) => Uint8Array.from(bytes, (byte) => byte.charCodeAt(0));
-export const encode = (text) => Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join("");
+export function toArray(bytes) {
+  const array = new Uint8Array(bytes.length);
+  for (let at = 0; at < bytes.length; at++) array[at] = bytes.charCodeAt(at);
+  return array;
+}
+
+/** The text that the bytes encode, unless they need escapes in the editor. @param {Bytes} bytes */
+export function asText(bytes) {
+  try {
+    const text = strictDecoder.decode(toArray(bytes));
+    return UNEDITABLE.test(text) ? undefined : text;
+  } catch {
+    return undefined;
+  }
+}
+
+/** @param {KeyValue} [change] */
+export const valueOf = (change) => atob(change?.value ?? "");
+/** @param {Uint8Array} array */
+export const fromArray = (array) => Array.from(array, (byte) => String.fromCharCode(byte)).join("");
+export const encode = (text) => fromArray(new TextEncoder().encode(text));
 export const hex = (byte) => byte.charCodeAt(0).toString(16).padStart(2, "0");
 const escapeAll = (bytes) => bytes.replace(/./gs, (byte) => `\\x${hex(byte)}`);
 
 /** Decodes UTF-8. Invalid bytes become escapes. */
-export const decode = (bytes) => bytes.replace(SEQUENCE, (one) => (one.length > 1 ? decoder.decode(toArray(one)) : escapeAll(one)));
+export const decode = (bytes) => bytes.replace(SEQUENCE, (one) => (one.length > 1 ? decoder.decode(toArray(one)) : `\\x${hex(one)}`));
 
 /** Escapes invisible characters, except for those in `kept`. */
 export const visible = (text, kept = "\n\t") => text.replace(HIDDEN, (one) => (kept.includes(one) ? one : escapeAll(encode(one))));

@@ -1,4 +1,5 @@
 // Space and traffic by prefix as a treemap and a table, the largest keys, and the clients.
+// @ts-nocheck
 
 import { call } from "./api.js";
 import { button, card, crumbs, data, download, fill, h, link, note, reload, row, table } from "./dom.js";
@@ -6,6 +7,7 @@ import { csv, escaped, number, size } from "./text.js";
 
 const TILES_MAX = 30;
 const ROWS_MAX = 100;
+const TRUNK_SHARE = 0.95;
 // The treemap is about this much wider than high.
 const aspect = () => Math.min(innerWidth, 1100) / 320;
 const weight = (items) => items.reduce((sum, item) => sum + Number(item.held_bytes ?? 0), 0);
@@ -40,16 +42,25 @@ function treemap(root, children, open) {
 }
 
 function prefixes(wanted, counted) {
-  const all = counted.prefixes.map((it) => ({ ...it, prefix: atob(it.prefix ?? "") }));
-  const childrenOf = ({ prefix }) => all.filter((it) => it.prefix.startsWith(prefix) && /^[^/]*\/$/.test(it.prefix.slice(prefix.length)));
+  const named = (it) => ({ ...it, prefix: atob(it.prefix ?? "") });
+  const all = counted.prefixes.map(named);
+  // A heavy key appears under the longest of its prefixes that was counted.
+  const parentOf = (key) => all.reduce((longest, { prefix }) => (key.startsWith(prefix) && prefix.length > longest.length ? prefix : longest), "");
+  const heavy = (counted.heavy_keys ?? []).map(named).map((it) => ({ ...it, isKey: true, parent: parentOf(it.prefix) }));
+  const childrenOf = ({ prefix }) => {
+    const folders = all.filter((it) => it.prefix.startsWith(prefix) && /^[^/]*\/$/.test(it.prefix.slice(prefix.length)));
+    return [...folders, ...heavy.filter((it) => it.parent === prefix)].sort((one, other) => weight([other]) - weight([one]));
+  };
   let root = all.find((it) => it.prefix === wanted) ?? all[0];
-  // A level with one prefix shows nothing.
-  while (childrenOf(root).length === 1 && weight(childrenOf(root)) === weight([root])) [root] = childrenOf(root);
-  const open = (item, label) => link(childrenOf(item).length ? "usage" : "keys", item.prefix, label);
+  // A level with one prefix shows nothing, even beside a tiny key such as Kubernetes' compact_rev_key.
+  const isTrunk = (children) => children.length === 1 && !children[0].isKey && weight(children) >= TRUNK_SHARE * weight([root]);
+  while (isTrunk(childrenOf(root))) [root] = childrenOf(root);
+  const open = (item, label) => link(item.isKey ? "key" : childrenOf(item).length ? "usage" : "keys", item.prefix, label);
   const rate = (count = 0) => number((count * 1000) / (counted.window_millis ?? 1));
   const rows = childrenOf(root).slice(0, ROWS_MAX).map((it) => {
     const resource = it.resource && !it.prefix.includes(it.resource) && ` ${it.resource}`;
-    return [[open(it, data(it.prefix.slice(root.prefix.length))), resource], size(it.held_bytes), number(it.revisions), size(it.bytes), number(it.keys), rate(it.writes), rate(it.reads)];
+    const rates = it.isKey ? ["", ""] : [rate(it.writes), rate(it.reads)];
+    return [[open(it, data(it.prefix.slice(root.prefix.length) || it.prefix)), resource], size(it.held_bytes), number(it.revisions), size(it.bytes), number(it.keys), ...rates];
   });
   const columns = ["held_bytes", "revisions", "bytes", "keys"];
   const save = () => download("usage.csv", csv([["prefix", ...columns], ...all.map((it) => [escaped(it.prefix), ...columns.map((name) => it[name] ?? 0)])]));
@@ -59,7 +70,7 @@ function prefixes(wanted, counted) {
     reload();
   });
   const age = `Counted at revision ${number(counted.revision)}, ${new Date(Number(counted.counted_unix_millis)).toLocaleTimeString()}.`;
-  const figures = table(["Prefix", "Held", "Revisions", "Size", "Keys", "Writes/s", "Reads/s"], rows);
+  const figures = table(["Prefix or key", "Held", "Revisions", "Size", "Keys", "Writes/s", "Reads/s"], rows);
   const footer = row(recount, button("Download CSV", save), note(age, counted.truncated && " Small prefixes are not listed."));
   return [crumbs("usage", root.prefix), card(`${size(root.held_bytes)} with old revisions`, treemap(root, childrenOf(root), open), figures, footer)];
 }

@@ -51,34 +51,32 @@ pub fn routes(mode: ConsoleMode) -> Vec<(&'static str, &'static str)> {
     }
 }
 
+/// Pairs of a name and the content of that file.
+macro_rules! files {
+    ($($name:literal)+) => {
+        &[$(($name, include_str!(concat!("../console/", $name))),)+]
+    };
+}
+
+const FILES: &[(&str, &str)] = files! {
+    "index.html" "style.css" "icon.svg" "kubernetes.txt"
+    "api.js" "dialog.js" "difference.js" "dom.js" "editor.js" "formats.js" "key.js" "keys.js"
+    "kubernetes.js" "leases.js" "main.js" "overview.js" "permissions.js" "search.js" "sign-in.js"
+    "syntax.js" "text.js" "transfer.js" "tree.js" "usage.js" "users.js" "value.js" "writes.js"
+    "vendor/LICENSES.txt" "vendor/diff.min.js" "vendor/js-yaml.umd.min.js"
+    "vendor/prism-core.min.js" "vendor/prism-json.min.js" "vendor/prism-yaml.min.js"
+};
+
 /// The content type and the content of a file below `/console/`.
 pub fn file(name: &str) -> Option<(&'static str, &'static str)> {
-    const SCRIPT: &str = "text/javascript; charset=utf-8";
-    Some(match name {
-        "" => (
-            "text/html; charset=utf-8",
-            include_str!("../console/index.html"),
-        ),
-        "style.css" => (
-            "text/css; charset=utf-8",
-            include_str!("../console/style.css"),
-        ),
-        "icon.svg" => ("image/svg+xml", include_str!("../console/icon.svg")),
-        "kubernetes.txt" => (
-            "text/plain; charset=utf-8",
-            include_str!("../console/kubernetes.txt"),
-        ),
-        "main.js" => (SCRIPT, include_str!("../console/main.js")),
-        "api.js" => (SCRIPT, include_str!("../console/api.js")),
-        "dom.js" => (SCRIPT, include_str!("../console/dom.js")),
-        "text.js" => (SCRIPT, include_str!("../console/text.js")),
-        "formats.js" => (SCRIPT, include_str!("../console/formats.js")),
-        "kubernetes.js" => (SCRIPT, include_str!("../console/kubernetes.js")),
-        "overview.js" => (SCRIPT, include_str!("../console/overview.js")),
-        "keys.js" => (SCRIPT, include_str!("../console/keys.js")),
-        "key.js" => (SCRIPT, include_str!("../console/key.js")),
-        "usage.js" => (SCRIPT, include_str!("../console/usage.js")),
-        "access.js" => (SCRIPT, include_str!("../console/access.js")),
-        _ => return None,
-    })
+    let name = if name.is_empty() { "index.html" } else { name };
+    let (_, content) = FILES.iter().find(|file| file.0 == name)?;
+    let kind = match name.rsplit_once('.')?.1 {
+        "html" => "text/html; charset=utf-8",
+        "css" => "text/css; charset=utf-8",
+        "js" => "text/javascript; charset=utf-8",
+        "svg" => "image/svg+xml",
+        _ => "text/plain; charset=utf-8",
+    };
+    Some((kind, *content))
 }
