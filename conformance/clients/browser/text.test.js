@@ -1,7 +1,6 @@
 // Keys and values made of markup, control characters, invalid UTF-8, direction marks and formulas stay text.
 
 import assert from "node:assert/strict";
-import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { base64, openConsole, startCluster } from "./support.js";
 
@@ -21,17 +20,12 @@ function bytesOf(text) {
 }
 
 async function assertText(page) {
-  assert.equal(await page.locator("main :is(script, img, b, i)").count(), 0);
+  assert.equal(await page.locator("#panes :is(script, img, b, i)").count(), 0);
   assert.doesNotMatch(await page.locator("body").textContent(), /[^\P{Cc}\n\t]|\p{Cf}|\ufffd/u);
 }
 
-async function downloaded(page, button) {
-  const [download] = await Promise.all([page.waitForEvent("download"), page.push(button)]);
-  return readFileSync(await download.path());
-}
-
 async function assertNoFormulas(page, button) {
-  const rows = (await downloaded(page, button)).toString().trim().split("\r\n");
+  const rows = (await page.downloaded(button)).toString().trim().split("\r\n");
   assert.ok(rows.length > samples.length);
   for (const row of rows) assert.match(row, /^("(?!\s*[=+\-@])([^"\p{Cc}]|"")*",?)+$/u);
 }
@@ -60,7 +54,8 @@ test("200 odd keys and values stay text in pages, commands and downloads", async
   const links = await page.locator("td a").evaluateAll((all) => all.map((link) => link.hash.slice(1)));
   for (const [at, sample] of samples.entries()) {
     await page.go(links[at]);
-    await page.push("Save");
+    await page.push("Edit");
+    await page.save();
     await page.shows("version 2");
     assert.equal((await cluster.get(sample)).value, base64(sample));
     await page.getByText("version 1").click();
@@ -69,7 +64,7 @@ test("200 odd keys and values stay text in pages, commands and downloads", async
     await assertText(page);
     if (sample.includes(0)) {
       await page.shows("zero byte");
-      assert.deepEqual(await downloaded(page, "Download"), sample);
+      assert.deepEqual(await page.downloaded("Download"), sample);
       continue;
     }
     cluster.shell(await page.evaluate("navigator.clipboard.readText()"));
@@ -83,4 +78,25 @@ test("200 odd keys and values stay text in pages, commands and downloads", async
   await page.shows(`Counted at revision ${(await cluster.call("maintenance/status", {})).header.revision},`);
   await assertText(page);
   await assertNoFormulas(page, "Download CSV");
+});
+
+test("an export and an import return the 200 odd keys byte for byte", async (t) => {
+  const all = { key: base64("\0"), range_end: base64("\0") };
+  await cluster.call("kv/deleterange", all);
+  for (const sample of samples) await cluster.put(sample, sample);
+  const page = await openConsole(t, cluster.urls[0]);
+  await page.go("keys");
+  const file = await page.downloaded("Export");
+  await cluster.call("kv/deleterange", all);
+  await page.choose("Import…", file);
+  await page.push("Review");
+  await page.shows("200 new");
+  await assertText(page);
+  await page.confirm("Import");
+  const { kvs } = await cluster.call("kv/range", all);
+  assert.deepEqual(kvs.map(({ key, value }) => [key, value]), samples.map((sample) => [base64(sample), base64(sample)]));
+  await page.getByLabel("Search key names").fill("\\xff");
+  await page.keyboard.press("Enter");
+  await page.shows("Found:");
+  assert.deepEqual((await page.locator(".results a").allTextContents()).map(bytesOf), samples.filter((sample) => sample.includes(0xff)));
 });
