@@ -37,6 +37,7 @@ fi
 if [ "${1:-}" = browser ]; then
   command -v npm >/dev/null || missing+=(npm)
   command -v chromium >/dev/null || missing+=(chromium)
+  PATH=$PATH:/usr/sbin command -v nginx >/dev/null || missing+=(nginx)
 fi
 
 # bindgen loads libclang at build time, and needs clang's headers as well.

@@ -23,6 +23,7 @@ BUNDLED = {
 }
 # For crates that name a licence but don't contain its text.
 STANDARD = {"Apache-2.0": ROOT / "LICENSE", "MIT": ROOT / "deploy/licenses/MIT.txt"}
+CONSOLE = ROOT / "crates/inspect/console/vendor/LICENSES.txt"
 HEADING = """Sternpost contains Rust's standard library (MIT OR Apache-2.0) and the crates below.
 The unmodified source code of each crate is at https://crates.io/crates/NAME/VERSION.
 """
@@ -66,6 +67,7 @@ def main(target: str) -> None:
         lines.extend(f"    by {author}" for author in package["authors"])
         for file in licence_files(package):
             users[file.read_text(encoding="utf-8", errors="replace").strip("\n")].add(name)
+    users[CONSOLE.read_text(encoding="utf-8").strip("\n")].add("JavaScript of the web console")
     for text, names in users.items():
         lines.extend(["", "=" * 80, *sorted(names), "-" * 80, text])
     sys.stdout.buffer.write("\n".join([*lines, ""]).encode())
