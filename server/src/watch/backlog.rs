@@ -61,11 +61,6 @@ impl Backlog {
         Some(item)
     }
 
-    /// The number of events.
-    pub fn event_count(&self) -> usize {
-        self.events
-    }
-
     /// The revisions of the events that have a previous value and a key that is `wanted`, in
     /// ascending order.
     pub fn previous_wanted(&self, wanted: impl Fn(&[u8]) -> bool) -> Vec<Revision> {
@@ -86,7 +81,7 @@ impl Backlog {
     }
 
     /// Each event, with the state after its item.
-    fn events(&self) -> impl Iterator<Item = (&ReadView, &Event)> {
+    pub fn events(&self) -> impl Iterator<Item = (&ReadView, &Event)> {
         let published = self.items.iter().filter_map(|item| match item {
             FeedItem::Next(published) => Some(published),
             FeedItem::Lagged(_) => None,

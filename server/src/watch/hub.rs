@@ -28,7 +28,7 @@ use sternpost_raft::{FeedItem, FeedReader, Leadership, RaftNode};
 use sternpost_storage::{ReadError, ReadView};
 use tokio::{
     runtime::{Handle, Id as RuntimeId},
-    sync::{Notify, watch::Receiver},
+    sync::{Notify, Semaphore, watch::Receiver},
     task::yield_now,
     time::{Instant, sleep, sleep_until},
 };
@@ -46,15 +46,11 @@ const PREVIOUS_LIMITS: PreviousLimits = PreviousLimits {
     threads: 4,
 };
 
-/// A read of fewer than this many revisions or previous values runs on the hub's thread.
-const INLINE_READS_MAX: usize = 64;
+/// New events wait during a turn of fewer than this many revisions. Otherwise a watcher might never
+/// catch up while there are writes.
+const LAST_TURN_REVISIONS: i64 = 64;
 
-/// The previous values of new events are read ahead if at least this many are needed. Fewer are read
-/// at delivery, on the hub's thread.
-const READ_AHEAD_MIN: usize = 16;
-
-/// While the feed has more items, the hub lets the connections of its thread run after this time. An
-/// item can take long if its previous values are read from disk.
+/// While the feed has more items, the hub lets the connections of its thread run after this time.
 const TIME_SLICE: Duration = Duration::from_millis(1);
 
 /// The interval between two rounds of the throttle, and between two checks whether there is memory for
@@ -128,6 +124,8 @@ pub struct Hub {
     options: HubOptions,
     state: Arc<Mutex<State>>,
     history_wanted: Notify,
+    /// Has one permit, which a short turn holds; see [`LAST_TURN_REVISIONS`].
+    last_turn: Semaphore,
     throttling: Notify,
     events_queued: Notify,
 }
@@ -149,6 +147,7 @@ impl Hub {
             options,
             state: Arc::new(Mutex::new(state)),
             history_wanted: Notify::new(),
+            last_turn: Semaphore::new(1),
             throttling: Notify::new(),
             events_queued: Notify::new(),
         }
@@ -238,10 +237,9 @@ impl Hub {
             backlog.push(item);
             let mut begun = Instant::now();
             while backlog.fill(|| feed.try_next()) {
-                if backlog.event_count() >= READ_AHEAD_MIN {
-                    backlog = self.read_ahead(backlog, &mut reader).await;
-                }
+                backlog = self.read_ahead(backlog, &mut reader).await;
                 while let Some(item) = backlog.pop() {
+                    drop(self.last_turn.acquire().await);
                     self.deliver(item, &mut backlog.read_ahead);
                     if begun.elapsed() > TIME_SLICE {
                         yield_now().await;
@@ -254,7 +252,7 @@ impl Hub {
 
     async fn read_ahead(&self, mut backlog: Backlog, reader: &mut ReadThread) -> Backlog {
         let wanted = self.with(|delivery| delivery.read_ahead_wanted(&backlog));
-        if wanted.len() < READ_AHEAD_MIN {
+        if wanted.is_empty() {
             return backlog;
         }
         let read = move || {
@@ -301,6 +299,7 @@ impl Hub {
     }
 
     async fn take_turn(&self, reader: &mut ReadThread) -> Result<(), ReadError> {
+        let permit = self.last_turn.acquire().await;
         let view = self.node.reads().view();
         let Some(from) = self.with(|delivery| {
             delivery.cancel_compacted(view.compact_revision());
@@ -308,15 +307,17 @@ impl Hub {
         }) else {
             return Ok(());
         };
-        let revisions = usize::try_from(view.revision() - from).unwrap_or(0);
+        let _permit = (view.revision() - from < LAST_TURN_REVISIONS).then_some(permit);
         let read = move || Turn::read(view, from, TURN_LIMITS);
-        let mut turn = run_read(reader, revisions, read).await?;
+        let mut turn = reader.run(read).await?;
         let wanted = self.with(|delivery| delivery.previous_wanted(&turn));
-        let turn = run_read(reader, wanted.len(), move || {
-            turn.read_previous(&wanted);
-            turn
-        })
-        .await;
+        if !wanted.is_empty() {
+            let read = move || {
+                turn.read_previous(&wanted);
+                turn
+            };
+            turn = reader.run(read).await;
+        }
         // Permissions may have changed, and revisions may have been compacted, during the reads.
         let compacted = self.node.reads().view().compact_revision();
         self.with(|delivery| {
@@ -348,18 +349,6 @@ impl Hub {
         leaderless
             .then(|| Instant::now() + self.options.election_timeout * LEADERLESS_ELECTIONS_MAX)
     }
-}
-
-/// Runs a read of `count` revisions or values: directly if it is short, otherwise on `reader`.
-async fn run_read<T: Send + 'static>(
-    reader: &mut ReadThread,
-    count: usize,
-    read: impl FnOnce() -> T + Send + 'static,
-) -> T {
-    if count < INLINE_READS_MAX {
-        return read();
-    }
-    reader.run(read).await
 }
 
 /// Waits for a leadership change. Never returns once the node has stopped.

@@ -67,7 +67,7 @@ fn reading_ahead_is_limited_in_bytes_and_in_events() {
         world.write("put a 1");
     }
     world.read_ahead();
-    assert_eq!(world.backlog.event_count(), 256);
+    assert_eq!(world.backlog.events().count(), 256);
 }
 
 #[test]
@@ -77,5 +77,5 @@ fn a_backlog_is_limited_in_bytes() {
         world.write(&format!("put a {}", "v".repeat(512 << 10)));
     }
     world.read_ahead();
-    assert_eq!(world.backlog.event_count(), 4);
+    assert_eq!(world.backlog.events().count(), 4);
 }
