@@ -305,12 +305,11 @@ impl Importer {
     pub fn view(&mut self, compactions: (i64, i64)) -> Result<Arc<ReadView>, Fault> {
         self.set_compaction(compactions);
         self.writer.write_out()?;
-        Ok(Arc::new(ReadView::new(
-            self.writer.backend.snapshot(),
-            self.writer.state,
-            self.writer.counts.table().clone(),
-            self.writer.cluster.clone(),
-            Arc::new(AtomicU64::new(0)),
+        // The import may go on in the middle of a revision, which outdates its counts.
+        self.writer.bookmarks = Arc::default();
+        Ok(Arc::new(ReadView::of(
+            &self.writer,
+            &Arc::new(AtomicU64::new(0)),
         )))
     }
 

@@ -2,6 +2,9 @@
 
 use std::path::PathBuf;
 
+/// A larger cache only holds more blocks. Larger memtables would make a restart slower.
+const WRITE_BUFFER_BYTES_MAX: usize = 16 << 20;
+
 /// The options for opening a store. They must not affect the result of any command.
 #[derive(Clone, Debug)]
 pub struct StorageOptions {
@@ -12,6 +15,9 @@ pub struct StorageOptions {
     /// The memtable size of each of the column families `cur` (current key versions) and `log` (the
     /// history).
     pub write_buffer_bytes: usize,
+    /// The limit for `dbSize`, if there is one. The history is compressed harder as it gets closer.
+    /// The default of 0 is for commands that don't know the quota.
+    pub quota_bytes: Option<u64>,
     /// The maximum number of open table files, each of which takes a file descriptor.
     pub open_files_max: i32,
     /// Whether a flush is synced to the disk.
@@ -46,7 +52,8 @@ impl StorageOptions {
         Self {
             path: path.into(),
             block_cache_bytes: cache_bytes,
-            write_buffer_bytes: cache_bytes / 6,
+            write_buffer_bytes: (cache_bytes / 6).min(WRITE_BUFFER_BYTES_MAX),
+            quota_bytes: Some(0),
             open_files_max: 1000,
             durability: Durability::Synced,
             keeps_journal: false,

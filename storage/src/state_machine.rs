@@ -86,7 +86,7 @@ impl StateMachine {
     pub(crate) fn on(backend: Arc<dyn Backend>) -> Result<Self, Fault> {
         let writer = Writer::open(backend.clone())?;
         let live_views = Arc::new(AtomicU64::new(0));
-        let view = Arc::new(view_of(&writer, &live_views));
+        let view = Arc::new(ReadView::of(&writer, &live_views));
         let shared = Arc::new(PublishedState::new(backend, view, live_views));
         let machine = Self {
             writer,
@@ -314,7 +314,7 @@ impl StateMachine {
     /// Publishes the current state. Called after every write, because the previous view holds an
     /// engine snapshot that keeps obsolete rows alive.
     fn publish(&mut self) -> Arc<ReadView> {
-        let view = Arc::new(view_of(&self.writer, self.shared.live_views()));
+        let view = Arc::new(ReadView::of(&self.writer, self.shared.live_views()));
         if self.keeps_journal && view.compact_revision() > self.shared.view().compact_revision() {
             self.shared.journal.hold(&view);
         }
@@ -325,16 +325,6 @@ impl StateMachine {
         }
         view
     }
-}
-
-fn view_of(writer: &Writer, live_views: &Arc<AtomicU64>) -> ReadView {
-    ReadView::new(
-        writer.backend.snapshot(),
-        writer.state,
-        writer.counts.table().clone(),
-        writer.cluster.clone(),
-        live_views.clone(),
-    )
 }
 
 /// Flushes and compacts the files while the writer continues. Used by the housekeeping thread.

@@ -17,7 +17,7 @@ pub struct MemoryShares {
     /// The whole limit.
     pub limit: u64,
     /// The store's block cache. The memtables, the log's cache and the queue of events are fractions
-    /// of it.
+    /// of its first 96 MiB.
     pub cache: u64,
     /// Responses to reads, until they are sent.
     pub reads: u64,
@@ -38,7 +38,7 @@ impl MemoryShares {
         let response_max = limit.saturating_sub(BESIDE_RESPONSE);
         Self {
             limit,
-            cache: (limit / 32 * 3).min(96 * MIB),
+            cache: (limit / 32 * 3).min(512 * MIB),
             reads: (limit / 4).min(768 * MIB),
             short_reads: (limit / 32).min(64 * MIB),
             streams: (limit / 16).min(512 * MIB),

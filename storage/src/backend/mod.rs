@@ -77,6 +77,11 @@ pub(crate) trait Read: Send + Sync {
         self.scan(family, from, until)
     }
 
+    /// Whether reads have stopped early at a limit, so that their results must not be kept.
+    fn has_skipped_rows(&self) -> bool {
+        false
+    }
+
     /// Verifies the checksums of all files except blob files, which hold the
     /// large values. A large value is verified when it is read.
     fn verify_files(&self) -> Result<(), Fault> {

@@ -50,6 +50,9 @@ struct Database {
     unflushed_bytes: AtomicU64,
     /// Whether `log` has the options for a small history.
     is_history_small: AtomicBool,
+    /// Whether the last level of `log` is compressed with zstd.
+    is_history_dense: AtomicBool,
+    quota_bytes: Option<u64>,
 }
 
 impl Rocks {
@@ -94,6 +97,8 @@ impl Rocks {
             read_options: ReadOptions::default(),
             unflushed_bytes: AtomicU64::new(0),
             is_history_small: AtomicBool::new(false),
+            is_history_dense: AtomicBool::new(true),
+            quota_bytes: options.quota_bytes,
         };
         Ok(Self {
             database: Arc::new(database),
@@ -235,8 +240,19 @@ impl Read for Rocks {
         from: &[u8],
         until: Option<&[u8]>,
     ) -> Result<Box<dyn Scan + 'a>, Fault> {
-        self.database
-            .scan(ReadOptions::default(), family, from, until)
+        self.scan_limited(family, from, until, 0)
+    }
+
+    fn scan_limited<'a>(
+        &'a self,
+        family: Family,
+        from: &[u8],
+        until: Option<&[u8]>,
+        deleted_max: u64,
+    ) -> Result<Box<dyn Scan + 'a>, Fault> {
+        let mut options = ReadOptions::default();
+        options.set_max_skippable_internal_keys(deleted_max);
+        self.database.scan(options, family, from, until)
     }
 
     fn verify_files(&self) -> Result<(), Fault> {

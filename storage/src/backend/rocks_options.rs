@@ -29,14 +29,13 @@ const ARENA_BLOCK_BYTES: usize = 4 << 10;
 /// The family `cur` (the current version of each key) isn't part of dbSize, so its memtable may
 /// grow in larger steps.
 const CUR_ARENA_BLOCK_BYTES: usize = 64 << 10;
-/// The family `log` holds the history of events. Larger blocks compress slightly better, but each
-/// lookup of a value decompresses a whole block.
-const LOG_BLOCK_BYTES: usize = 16 << 10;
-/// The other families are mostly read by point lookups.
+/// Larger blocks compress better, but each lookup decompresses a whole block.
 const BLOCK_BYTES: usize = 4 << 10;
 const METADATA_BLOCK_BYTES: usize = 4 << 10;
-/// The level of zstd, which compresses the older history. It is the fastest regular level.
+/// The level of zstd, which compresses a dense history. It is the fastest regular level.
 const ZSTD_LEVEL: i32 = 1;
+/// A sample of each file serves as its dictionary, which makes up for the small blocks.
+const DICTIONARY_BYTES: i32 = 16 << 10;
 /// RocksDB's default, which zstd ignores.
 const WINDOW_BITS: i32 = -14;
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
@@ -67,7 +66,10 @@ const DELETED_BYTES_PER_SEC: i64 = 64 << 20;
 /// The maximum size of the files awaiting deletion, relative to the size of the store. The ratio is
 /// high because a defragmentation can replace every file.
 const TRASH_RATIO_MAX: f64 = 2.0;
-const LEVEL_BASE_BYTES: u64 = 128 << 20;
+/// The size of the level that flushed files are merged into. Flushes of keys without their values are
+/// small, and each merge rewrites this whole level.
+const LEVEL_BASE_BYTES: u64 = 16 << 20;
+const LOG_LEVEL_BASE_BYTES: u64 = 128 << 20;
 const BYTES_PER_SYNC: u64 = 1 << 20;
 const INFO_LOG_BYTES_MAX: usize = 1 << 20;
 const INFO_LOGS_KEPT: usize = 2;
@@ -195,8 +197,15 @@ fn one_family(family: Family, options: &StorageOptions, cache: &Cache) -> Option
     );
     match family {
         Family::Log => {
+            family_options.set_max_bytes_for_level_base(LOG_LEVEL_BASE_BYTES);
             family_options.set_bottommost_compression_type(DBCompressionType::Zstd);
-            family_options.set_bottommost_compression_options(WINDOW_BITS, ZSTD_LEVEL, 0, 0, true);
+            family_options.set_bottommost_compression_options(
+                WINDOW_BITS,
+                ZSTD_LEVEL,
+                0,
+                DICTIONARY_BYTES,
+                true,
+            );
             // Large values are written once, during the flush. Compactions only
             // move the rows that refer to them.
             family_options.set_enable_blob_files(true);
@@ -217,11 +226,7 @@ fn one_family(family: Family, options: &StorageOptions, cache: &Cache) -> Option
 fn table(family: Family, cache: &Cache) -> BlockBasedOptions {
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(cache);
-    table.set_block_size(if family == Family::Log {
-        LOG_BLOCK_BYTES
-    } else {
-        BLOCK_BYTES
-    });
+    table.set_block_size(BLOCK_BYTES);
     table.set_format_version(6);
     // Index and filter are partitioned and kept in the block cache, so that
     // memory use doesn't grow with the data.

@@ -1,7 +1,7 @@
 //! Exact counts of live keys, without reading the keys.
 //!
-//! The key space is divided into blocks of a few hundred keys, or fewer if the
-//! rows are large. The count table holds the number of live keys in each block. To count a range,
+//! The key space is divided into blocks of a few hundred keys.
+//! The count table holds the number of live keys in each block. To count a range,
 //! the table adds up the blocks that the range fully covers, and scans only the blocks at the two
 //! ends of the range. Counting 100,000 keys thus reads a few hundred rows.
 //!
@@ -9,12 +9,13 @@
 //! the writer, which copies a part of the table before changing it. The blocks are stored with the
 //! data, so the table is never rebuilt.
 //!
-//! Scans skip empty blocks, because RocksDB can be slow to iterate over deleted keys.
+//! Scans skip empty blocks and gaps, because RocksDB can be slow to iterate over deleted keys.
 //!
 //! The boundaries of the blocks depend on how entries were batched. They may
 //! differ between members, so no hash or digest covers them.
 
 mod changes;
+mod gaps;
 mod walk;
 
 pub(crate) use changes::Counts;
@@ -26,6 +27,7 @@ use crate::{
     schema::{Family, corrupt, meta, varint},
 };
 use bytes::Bytes;
+use gaps::Gaps;
 use std::sync::Arc;
 use walk::Walk;
 
@@ -36,14 +38,6 @@ const BLOCK_KEYS_TARGET: u64 = 256;
 /// A block with fewer keys than this is merged with a neighbour, unless the result would be too
 /// large.
 const BLOCK_KEYS_MIN: u64 = 64;
-/// A block with more bytes than this is split, because a count may have to read the whole block.
-const BLOCK_BYTES_MAX: u64 = 1 << 20;
-/// The target number of bytes per block after a split, and the maximum after a merge.
-const BLOCK_BYTES_TARGET: u64 = 512 << 10;
-/// Overwriting a key increases the tracked size of its block only if the new
-/// row is at least this large. For smaller rows, it isn't worth copying the
-/// block on each put.
-const LARGE_ROW_BYTES: u64 = 16 << 10;
 /// Two blocks are not merged if the result would have live keys and more than this many deleted
 /// keys. A scan takes about a millisecond to skip this many.
 const BLOCK_DELETED_MAX: u64 = 2048;
@@ -60,6 +54,7 @@ pub(crate) struct CountTable {
     /// Never empty. The first block of the first run starts at the empty key.
     runs: Arc<Vec<Arc<Run>>>,
     total: u64,
+    gaps: Gaps,
 }
 
 #[derive(Clone, Debug)]
@@ -74,43 +69,26 @@ struct Block {
     /// The first key. The block ends where the next one starts.
     first: Bytes,
     keys: u64,
-    scan_cost: ScanCost,
-}
-
-/// Two figures that affect the cost of scanning a block, apart from its number of live keys. They
-/// are kept only in memory, so they reflect only the changes since the table was loaded. A wrong
-/// value can slow down a read, but never causes a wrong count.
-#[derive(Clone, Copy, Debug, Default)]
-struct ScanCost {
-    /// The approximate size of the block's rows.
-    bytes: u64,
-    /// The number of deleted keys, which scans must skip until RocksDB has compacted them.
+    /// The number of keys deleted since the table was loaded. Scans must skip them until RocksDB has
+    /// compacted them. A wrong value can slow down a read, but never causes a wrong count.
     deleted: u64,
 }
 
 impl Block {
     fn new(first: Bytes, keys: u64) -> Self {
-        let scan_cost = ScanCost::default();
         Self {
             first,
             keys,
-            scan_cost,
+            deleted: 0,
         }
     }
 
     /// Whether the block may be merged with its neighbour `other`. A block without live keys but
     /// with many deleted ones stays separate, so that scans can skip it.
     fn can_merge_with(&self, other: &Self) -> bool {
-        let deleted = self.scan_cost.deleted + other.scan_cost.deleted;
+        let deleted = self.deleted + other.deleted;
         let keys = self.keys + other.keys;
-        keys == 0
-            || (keys <= BLOCK_KEYS_TARGET
-                && deleted <= BLOCK_DELETED_MAX
-                && self.scan_cost.bytes + other.scan_cost.bytes <= BLOCK_BYTES_TARGET)
-    }
-
-    fn is_too_large(&self) -> bool {
-        self.keys > BLOCK_KEYS_MAX || (self.keys > 1 && self.scan_cost.bytes > BLOCK_BYTES_MAX)
+        keys == 0 || (keys <= BLOCK_KEYS_TARGET && deleted <= BLOCK_DELETED_MAX)
     }
 }
 
@@ -149,6 +127,7 @@ impl CountTable {
         Self {
             runs: Arc::new(runs),
             total,
+            gaps: Gaps::default(),
         }
     }
 
@@ -230,8 +209,23 @@ impl CountTable {
     }
 
     /// Returns the next part of `[from, until)` that may contain keys. The part ends at the next
-    /// empty block.
+    /// empty block or gap.
     pub(crate) fn next_nonempty<'a>(
+        &'a self,
+        mut from: &'a [u8],
+        until: Option<&'a [u8]>,
+    ) -> Option<(&'a [u8], Option<&'a [u8]>)> {
+        loop {
+            let (begin, end) = self.next_nonempty_blocks(from, until)?;
+            match self.gaps.first_in(begin, end) {
+                None => return Some((begin, end)),
+                Some(gap) if gap.from > begin => return Some((begin, Some(&gap.from))),
+                Some(gap) => from = &gap.until,
+            }
+        }
+    }
+
+    fn next_nonempty_blocks<'a>(
         &'a self,
         from: &'a [u8],
         until: Option<&'a [u8]>,
@@ -284,9 +278,10 @@ impl CountTable {
         if block.keys == 0 || (from == first && until.is_none()) {
             return Ok(block.keys);
         }
-        let mut inside = Walk::new(read, [Some((from, until.or(end))), None]);
+        let mut inside = Walk::new(read, &self.gaps, [Some((from, until.or(end))), None]);
         let above = until.map(|until| (until, end));
-        let mut outside = Walk::new(read, [Some((first, Some(from))), above]).with_opening_cost();
+        let mut outside =
+            Walk::new(read, &self.gaps, [Some((first, Some(from))), above]).with_opening_cost();
         loop {
             if inside.cost() <= outside.cost() {
                 if !inside.step()? {

@@ -4,6 +4,7 @@
 //! [`crate::backend::Read`]. Readers pass a snapshot. While the writer applies an entry, it passes
 //! the [`overlay`], which combines the pending changes with the engine's data.
 
+pub(crate) mod bookmarks;
 pub(crate) mod compaction;
 pub(crate) mod compare;
 pub(crate) mod count;

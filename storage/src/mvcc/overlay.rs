@@ -47,20 +47,18 @@ pub(crate) struct Overlay {
 }
 
 impl Overlay {
-    /// Puts a `cur` row, whose value starts with `header`. Returns the size of its value.
+    /// Puts a `cur` row, whose value starts with `header`.
     pub(crate) fn put_current(
         &mut self,
         key: &Bytes,
         header: &Header,
         value: impl FnOnce(&mut Vec<u8>),
-    ) -> usize {
+    ) {
         let position = self
             .batch
             .put_with(Family::Cur, |out| out.extend_from_slice(key), value);
         self.headers.insert(key, *header);
-        let bytes = position.len();
         self.index_current(key, Some(position));
-        bytes
     }
 
     /// Deletes a `cur` row.

@@ -1,18 +1,20 @@
 //! Answers range requests: selects the keys at a revision, then filters, sorts and limits them.
 
+mod counting;
+
 use super::{
+    bookmarks::Bookmarks,
     count::CountTable,
-    current, history, versions,
+    current, versions,
     visit::{Values, Version, Visit, key_value},
 };
 use crate::{
     backend::Read,
     error::{Fault, ReadError, Rejection},
-    ids::Revision,
-    schema::rows::LogChange,
     span::KeySpan,
 };
 use bytes::{BufMut as _, Bytes, BytesMut};
+use counting::PartialCount;
 use std::ops::ControlFlow;
 use sternpost_proto::{
     etcdserverpb::{
@@ -21,12 +23,6 @@ use sternpost_proto::{
     },
     mvccpb,
 };
-
-/// A count at an old revision reads events from the history, and falls back to iterating over the
-/// keys if there are too many events. The limit on events is the span's current number of keys, but
-/// at least this constant. Reading this many events costs about as much as opening the two
-/// iterators for the fallback.
-const GROWTH_EVENTS_MIN: i64 = 64;
 
 /// The state that a request is answered from.
 #[derive(Clone, Copy)]
@@ -38,6 +34,8 @@ pub(crate) struct Source<'a> {
     /// The count table, which has the number of live keys in each block (a range of consecutive
     /// keys). If `None`, keys are counted one by one.
     pub counts: Option<&'a CountTable>,
+    /// The counts of earlier pages. `None` unless all readable revisions are complete.
+    pub bookmarks: Option<&'a Bookmarks>,
 }
 
 impl Source<'_> {
@@ -70,59 +68,6 @@ impl Source<'_> {
         } else {
             versions::walk(self.read, span, revision, values, visit)
         }
-    }
-
-    /// Counts the keys of a span at `revision`.
-    pub(crate) fn count(&self, span: KeySpan<'_>, revision: i64) -> Result<i64, Fault> {
-        if let Some(counts) = self.counts {
-            let now = counts.count(self.read, span)? as i64;
-            if let Some(since) = self.growth_since(span, revision, now)? {
-                return Ok(now - since);
-            }
-        }
-        let mut count = 0;
-        self.walk(span, revision, Values::Skip, &mut |_| {
-            count += 1;
-            Ok(ControlFlow::Continue(()))
-        })?;
-        Ok(count)
-    }
-
-    /// Returns how many keys a span has gained since `revision`; `now` is its
-    /// current number of keys.
-    ///
-    /// The difference is computed from the history. This speeds up paginated lists, which read
-    /// every page at the revision of the first page. Returns `None` if there are so many events
-    /// that iterating over the keys is cheaper.
-    fn growth_since(
-        &self,
-        span: KeySpan<'_>,
-        revision: i64,
-        now: i64,
-    ) -> Result<Option<i64>, Fault> {
-        if revision >= self.revision {
-            return Ok(Some(0));
-        }
-        let mut left = now.max(GROWTH_EVENTS_MIN);
-        if self.revision - revision > left {
-            return Ok(None);
-        }
-        let mut growth = 0;
-        let from = Revision::new(revision + 1, 0);
-        history::walk(self.read, from, self.revision, &mut |_, event| {
-            left -= 1;
-            growth += match event.change {
-                LogChange::Put { version: 1, .. } => i64::from(span.contains(event.key)),
-                LogChange::Put { .. } | LogChange::Bump => 0,
-                LogChange::Delete => -i64::from(span.contains(event.key)),
-            };
-            Ok(if left > 0 {
-                ControlFlow::Continue(())
-            } else {
-                ControlFlow::Break(())
-            })
-        })?;
-        Ok((left > 0).then_some(growth))
     }
 
     /// Answers a range request. The caller adds the header.
@@ -179,6 +124,8 @@ impl Source<'_> {
     ) -> Result<RangeTail, Fault> {
         let mut counted = PartialCount::new(self, span, revision);
         let (mut kept, mut exhausted) = (0, true);
+        // The last key of a full page, and the number of keys before it.
+        let mut last = None;
         self.walk(span, revision, plan.values, &mut |version| {
             if plan.kept_max.is_some_and(|max| kept >= max) {
                 exhausted = false;
@@ -187,6 +134,9 @@ impl Source<'_> {
             counted.record(version.key);
             if plan.filter.matches(&version) {
                 kept += 1;
+                if plan.limit == Some(kept) {
+                    last = Some((version.key.to_vec(), counted.all - 1));
+                }
                 // The first key beyond the limit isn't returned; it is read only to set `more`.
                 if plan.limit.is_none_or(|limit| kept <= limit) {
                     sink.push(plan.project(version));
@@ -198,7 +148,11 @@ impl Source<'_> {
             counted.all
         } else {
             let (counted, rest) = counted.rest(span);
-            counted + self.count(rest, revision)?
+            let count = counted + self.count(rest, revision)?;
+            if let Some((key, before)) = last {
+                self.bookmark(span, revision, key, count - before);
+            }
+            count
         };
         let more = plan.limit.is_some_and(|limit| kept > limit);
         Ok(RangeTail { more, count })
@@ -277,55 +231,6 @@ pub(crate) fn revision_header(revision: i64) -> pb::ResponseHeader {
     pb::ResponseHeader {
         revision,
         ..Default::default()
-    }
-}
-
-/// Counts the keys that a scan has read, starting at the beginning of its span. If the scan gets
-/// past the end of the first block of the count table, the response's `count` can reuse the scan's
-/// count for that block instead of reading those keys again. The count table supplies the count for
-/// the rest of the span.
-struct PartialCount<'s> {
-    boundary: Option<&'s [u8]>,
-    all: i64,
-    inside: i64,
-}
-
-impl<'s> PartialCount<'s> {
-    fn new(source: &'s Source<'_>, span: KeySpan<'_>, revision: i64) -> Self {
-        let boundary = match (source.counts, span) {
-            (Some(counts), KeySpan::Range { from, .. }) if revision >= source.revision => {
-                counts.boundary_after(from)
-            }
-            _ => None,
-        };
-        Self {
-            boundary,
-            all: 0,
-            inside: 0,
-        }
-    }
-
-    fn record(&mut self, key: &[u8]) {
-        // Keys arrive in order, so once one key is past the boundary, later keys needn't be
-        // compared with it.
-        if self.inside == self.all && self.boundary.is_some_and(|boundary| key < boundary) {
-            self.inside += 1;
-        }
-        self.all += 1;
-    }
-
-    /// Returns the number of keys that needn't be counted again, and the span that remains to be
-    /// counted.
-    fn rest<'k>(&self, span: KeySpan<'k>) -> (i64, KeySpan<'k>)
-    where
-        's: 'k,
-    {
-        match (span, self.boundary) {
-            (KeySpan::Range { until, .. }, Some(from)) if self.all > self.inside => {
-                (self.inside, KeySpan::Range { from, until })
-            }
-            _ => (0, span),
-        }
     }
 }
 
@@ -516,5 +421,7 @@ impl Copier {
     }
 }
 
+#[cfg(test)]
+mod paging_tests;
 #[cfg(test)]
 mod tests;

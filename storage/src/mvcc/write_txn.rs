@@ -145,6 +145,7 @@ impl<'w> WriteTxn<'w> {
             revision: self.revision(),
             compact_revision: self.writer.state.compact_revision,
             counts: Some(self.counts()),
+            bookmarks: None,
         }
     }
 
@@ -197,8 +198,8 @@ impl<'w> WriteTxn<'w> {
         header: &Header,
         old: Option<Header>,
     ) {
-        let current = CurrentValue::of(value, self.counts().total());
-        let row_bytes = self.writer.overlay.put_current(key, header, |out| {
+        let current = CurrentValue::of(value);
+        self.writer.overlay.put_current(key, header, |out| {
             rows::encode_current(out, header, current);
         });
         let change = LogChange::Put {
@@ -220,11 +221,8 @@ impl<'w> WriteTxn<'w> {
             self.writer.overlay.index_log(&log_key, position);
         }
         match old {
-            Some(old) => {
-                self.supersede(key, &old);
-                self.writer.counts.rewritten(key, row_bytes);
-            }
-            None => self.writer.counts.created(key, row_bytes),
+            Some(old) => self.supersede(key, &old),
+            None => self.writer.counts.created(key),
         }
     }
 
@@ -258,18 +256,17 @@ impl<'w> WriteTxn<'w> {
                 change: LogChange::Delete,
             },
         );
-        if let Some(old) = old {
-            self.supersede(key, old);
-        }
         self.writer.overlay.batch().put_with(
             Family::Ver,
             |out| rows::put_ver_key(out, key, revision),
             |out| rows::encode_ver(out, VerRow::Tombstone),
         );
-        match old {
-            Some(_) => self.writer.counts.deleted(key),
-            None => Ok(()),
-        }
+        let Some(old) = old else {
+            return Ok(());
+        };
+        // After the tombstone, so that the rows of a deleted range are already in key order.
+        self.supersede(key, old);
+        self.writer.counts.deleted(key)
     }
 
     fn next_revision(&self) -> Revision {
@@ -373,27 +370,19 @@ mod tests {
     };
 
     #[test]
-    fn a_store_with_many_keys_keeps_medium_values_once_and_still_reads_them() {
+    fn a_medium_value_is_stored_once_and_can_be_read_at_once() {
         let mut writer = Writer::open(Arc::new(Memory::default())).unwrap();
-        let value = Bytes::from(vec![7; 16_000]);
+        let value = Bytes::from(vec![7; 600]);
         let mut txn = WriteTxn::begin(&mut writer);
-        txn.put(&bytes("early"), &value, 0, None);
-        for number in 0..70_000 {
-            txn.put(&format!("k{number:05}").into(), &Bytes::new(), 0, None);
-        }
-        txn.put(&bytes("late"), &value, 0, None);
+        txn.put(&bytes("k"), &value, 0, None);
         txn.finish();
         // First from the pending changes, then from the engine.
         for _ in 0..2 {
             let read = writer.pending();
-            for (key, has_copy) in [("early", true), ("late", false)] {
-                let row = get_owned(&read, Family::Cur, key.as_bytes()).unwrap();
-                assert_eq!(row.unwrap().len() > value.len(), has_copy, "{key}");
-                let found = current::get(&read, key.as_bytes(), Values::Load, |version| {
-                    version.value == value
-                });
-                assert_eq!(found.unwrap(), Some(true), "{key}");
-            }
+            let row = get_owned(&read, Family::Cur, b"k").unwrap();
+            assert!(row.unwrap().len() < value.len());
+            let found = current::get(&read, b"k", Values::Load, |version| version.value == value);
+            assert_eq!(found.unwrap(), Some(true));
             writer.write_out().unwrap();
         }
     }

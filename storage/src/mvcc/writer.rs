@@ -2,6 +2,7 @@
 //! batch. All changes reach the engine through this module.
 
 use super::{
+    bookmarks::Bookmarks,
     count::{CountTable, Counts},
     overlay::{Overlay, Pending},
     range::Source,
@@ -23,6 +24,8 @@ pub(crate) struct Writer {
     pub backend: Arc<dyn Backend>,
     pub overlay: Overlay,
     pub counts: Counts,
+    /// Only views use them. An entry reads a revision that it may still change.
+    pub bookmarks: Arc<Bookmarks>,
     pub state: StateRow,
     pub cluster: ClusterState,
     /// The format version of the stored rows.
@@ -60,6 +63,7 @@ impl Writer {
             backend,
             overlay: Overlay::default(),
             counts,
+            bookmarks: Arc::default(),
             state,
             cluster,
             format: format.max(schema::FORMAT_WITHOUT_AUTH),
@@ -81,6 +85,7 @@ impl Writer {
             revision: self.state.revision,
             compact_revision: self.state.compact_revision,
             counts: None,
+            bookmarks: None,
         }
     }
 
@@ -135,7 +140,7 @@ impl Writer {
     fn clear_pending(&mut self) -> Result<(), Fault> {
         failpoint!("afterCommit");
         self.overlay.clear();
-        Ok(())
+        self.counts.search_gaps(&*self.backend)
     }
 }
 

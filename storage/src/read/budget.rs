@@ -114,6 +114,10 @@ struct BoundedRead {
 }
 
 impl Read for BoundedRead {
+    fn has_skipped_rows(&self) -> bool {
+        self.remaining.is_exceeded()
+    }
+
     fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, Fault> {
         // Once the budget is exceeded, only lookups in the column family `cur` (current key
         // versions) are skipped. A row in another family must still be found, because a row that

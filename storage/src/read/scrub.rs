@@ -62,7 +62,7 @@ mod tests {
             };
             let (steps, bytes) = round(10_000);
             assert!(
-                steps > 15 && bytes > 200_000,
+                steps > 15 && bytes > 150_000,
                 "{steps} steps, {bytes} bytes"
             );
             assert_eq!(round(u64::MAX), (Family::ALL.len(), bytes));

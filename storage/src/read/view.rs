@@ -10,11 +10,13 @@ use crate::{
     ids::{LeaseId, LogMark, MemberId},
     lease::{self, LeaseInfo},
     mvcc::{
+        bookmarks::Bookmarks,
         compaction::{self, CompactionPlan},
         compare::{self, TxnPath},
         count::CountTable,
         history,
         range::{Source, revision_header},
+        writer::Writer,
     },
     schema::{
         Family,
@@ -39,6 +41,7 @@ pub struct ReadView {
     snapshot: Arc<dyn Read>,
     state: StateRow,
     counts: CountTable,
+    bookmarks: Arc<Bookmarks>,
     cluster: ClusterState,
     live_views: Arc<AtomicU64>,
 }
@@ -50,34 +53,31 @@ impl Drop for ReadView {
 }
 
 impl ReadView {
-    /// Creates the view of a snapshot, and increases `live_views`.
-    pub(crate) fn new(
-        snapshot: Arc<dyn Read>,
-        state: StateRow,
-        counts: CountTable,
-        cluster: ClusterState,
-        live_views: Arc<AtomicU64>,
-    ) -> Self {
+    /// Creates the view of everything that `writer` has written, and increases `live_views`.
+    pub(crate) fn of(writer: &Writer, live_views: &Arc<AtomicU64>) -> Self {
         live_views.fetch_add(1, Ordering::Relaxed);
         Self {
-            snapshot,
-            state,
-            counts,
-            cluster,
-            live_views,
+            snapshot: writer.backend.snapshot(),
+            state: writer.state,
+            counts: writer.counts.table().clone(),
+            bookmarks: writer.bookmarks.clone(),
+            cluster: writer.cluster.clone(),
+            live_views: live_views.clone(),
         }
     }
 
     /// Returns a view of the same state that reads through `wrap(snapshot)`, for example to charge
     /// reads to a budget.
     pub(super) fn wrap_snapshot(&self, wrap: impl FnOnce(Arc<dyn Read>) -> Arc<dyn Read>) -> Self {
-        Self::new(
-            wrap(self.snapshot.clone()),
-            self.state,
-            self.counts.clone(),
-            self.cluster.clone(),
-            self.live_views.clone(),
-        )
+        self.live_views.fetch_add(1, Ordering::Relaxed);
+        Self {
+            snapshot: wrap(self.snapshot.clone()),
+            state: self.state,
+            counts: self.counts.clone(),
+            bookmarks: self.bookmarks.clone(),
+            cluster: self.cluster.clone(),
+            live_views: self.live_views.clone(),
+        }
     }
 
     /// The state for range requests.
@@ -87,6 +87,7 @@ impl ReadView {
             revision: self.state.revision,
             compact_revision: self.state.compact_revision,
             counts: Some(&self.counts),
+            bookmarks: Some(&self.bookmarks),
         }
     }
 

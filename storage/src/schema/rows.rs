@@ -13,21 +13,11 @@ pub(crate) struct Header {
     pub lease: i64,
 }
 
-/// Values of at least this size are stored only in `log`. Also writing them to `cur` would cost
-/// more than the additional lookup in `log` that a read needs. Smaller values are also stored in
-/// `cur`, next to their keys, where a range scan reads them sequentially.
+/// Values of at least this size are stored only in `log`. In `cur`, every scan of keys and every
+/// compaction would carry them along. For smaller values, that costs less than a second lookup.
+const LOG_ONLY_BYTES: usize = 512;
+/// Rows of `log` with at least this size are in blob files, which compactions don't rewrite.
 pub(crate) const LARGE_VALUE_BYTES: usize = 16 << 10;
-/// The more keys a store has, the more often RocksDB rewrites each row of `cur`. So a smaller value
-/// is also stored only in `log` if its size times the number of keys reaches this limit.
-const COPIES_BYTES_MAX: u64 = 1 << 30;
-/// Values below this size are always stored in `cur`.
-const SMALL_VALUE_BYTES: usize = 512;
-
-/// The size from which a new value is stored only in `log`, in a store with this many live keys.
-pub(crate) fn log_only_bytes(keys: u64) -> usize {
-    let bytes = (COPIES_BYTES_MAX / keys.max(1)) as usize;
-    bytes.clamp(SMALL_VALUE_BYTES, LARGE_VALUE_BYTES)
-}
 
 /// The value in a `cur` row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,9 +29,9 @@ pub(crate) enum CurrentValue<'a> {
 }
 
 impl<'a> CurrentValue<'a> {
-    /// Decides where a new value is stored, in a store with this many live keys.
-    pub(crate) fn of(value: &'a [u8], keys: u64) -> Self {
-        match value.len() < log_only_bytes(keys) {
+    /// Decides where a new value is stored.
+    pub(crate) fn of(value: &'a [u8]) -> Self {
+        match value.len() < LOG_ONLY_BYTES {
             true => Self::Inline(value),
             false => Self::InLog,
         }
@@ -416,18 +406,9 @@ mod tests {
 
     #[test]
     fn large_values_are_stored_only_in_the_history() {
-        for (keys, bytes) in [
-            (0, LARGE_VALUE_BYTES),
-            (1 << 16, LARGE_VALUE_BYTES),
-            (1 << 17, 8192),
-            (1 << 20, 1024),
-            (u64::MAX, 512),
-        ] {
-            let value = vec![7; bytes];
-            let small = &value[1..];
-            assert_eq!(CurrentValue::of(small, keys), CurrentValue::Inline(small));
-            assert_eq!(CurrentValue::of(&value, keys), CurrentValue::InLog);
-        }
+        let small = &[7; 511];
+        assert_eq!(CurrentValue::of(small), CurrentValue::Inline(small));
+        assert_eq!(CurrentValue::of(&[7; 512]), CurrentValue::InLog);
     }
 
     #[test]

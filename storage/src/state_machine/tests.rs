@@ -546,16 +546,16 @@ fn db_size_is_measured_after_a_few_kilobytes_have_been_written() {
     let empty = reads.db_bytes();
     // If a batch can't be written at once, its bytes are counted only once, when it is finally
     // written.
-    let put = put_of(&mut store, 1300);
+    let put = put_of(&mut store, 2600);
     engine.set_busy(true);
     assert!(store.machine.try_apply_batch(&put).unwrap().is_none());
     engine.set_busy(false);
     store.machine.apply_batch(&put).unwrap();
     assert_eq!(reads.db_bytes(), empty);
-    let put = put_of(&mut store, 1300);
+    let put = put_of(&mut store, 2600);
     assert!(store.machine.try_apply_batch(&put).unwrap().is_some());
     let measured = reads.db_bytes();
-    assert!(measured > empty + 2600);
+    assert!(measured > empty + 5200);
     let put = put_of(&mut store, 4096);
     assert!(store.machine.try_apply_batch(&put).unwrap().is_some());
     assert!(reads.db_bytes() > measured + 4096);
@@ -570,7 +570,7 @@ fn a_large_store_is_measured_less_often() {
     assert!(measured > 8 << 20);
     store.put("a", &"x".repeat(4 << 10));
     assert_eq!(reads.db_bytes(), measured);
-    store.put("b", &"x".repeat(8 << 10));
+    store.put("b", &"x".repeat(16 << 10));
     assert!(reads.db_bytes() > measured);
 }
 

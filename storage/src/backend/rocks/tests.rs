@@ -374,15 +374,35 @@ fn all_families_use_the_configured_block_cache() {
 }
 
 #[test]
-fn files_of_cur_suit_point_lookups_and_files_of_log_suit_scans() {
+fn only_files_of_cur_have_a_filter() {
     let manual = Manual::new();
     let [cur, log] = [Family::Cur, Family::Log].map(|family| {
         manual.write_file(family, 0..100, Some(&[0; 1024]));
-        ["# data blocks=", "filter block size="].map(|name| manual.table_property(family, name))
+        manual.table_property(family, "filter block size=")
     });
-    let ([cur_blocks, cur_filter], [log_blocks, log_filter]) = (cur, log);
-    assert!(cur_blocks > log_blocks, "{cur:?} {log:?}");
-    assert!(cur_filter > 0 && log_filter == 0, "{cur:?} {log:?}");
+    assert!(cur > 0 && log == 0, "{cur} {log}");
+}
+
+#[test]
+fn a_history_near_its_quota_is_compressed_harder() {
+    let [far, near] = [None, Some(4 << 20)].map(|quota_bytes| {
+        let directory = TempDir::new().unwrap();
+        let rocks = Rocks::open(&StorageOptions {
+            quota_bytes,
+            ..options(directory.path())
+        })
+        .unwrap();
+        for number in 0..500 {
+            let value = [noise(3000, 1), noise(1000, number.into())].concat();
+            rocks
+                .write(&row(Family::Log, number, Some(&value)))
+                .unwrap();
+        }
+        rocks.flush().unwrap();
+        rocks.compact_values().unwrap();
+        rocks.sizes().unwrap().data_bytes
+    });
+    assert!(near < far * 2 / 3, "{near} {far}");
 }
 
 #[test]

@@ -2,8 +2,8 @@
 //! consecutive keys), when keys are created or deleted. Also splits and merges blocks.
 
 use super::{
-    BLOCK_BYTES_TARGET, BLOCK_KEYS_MIN, BLOCK_KEYS_TARGET, Block, BlockPosition, CountTable,
-    LARGE_ROW_BYTES,
+    BLOCK_KEYS_MAX, BLOCK_KEYS_MIN, BLOCK_KEYS_TARGET, Block, BlockPosition, CountTable,
+    gaps::DELETIONS_PER_SEARCH,
 };
 use crate::{
     backend::Read,
@@ -21,6 +21,8 @@ pub(crate) struct Counts {
     /// The first key of each changed block. The set is sorted, because the blocks are written in
     /// key order.
     changed: BTreeSet<Bytes>,
+    /// The first keys that were deleted since the last search for gaps.
+    deleted: Vec<Bytes>,
 }
 
 impl Counts {
@@ -28,7 +30,7 @@ impl Counts {
     pub(crate) fn new(table: CountTable) -> Self {
         Self {
             table,
-            changed: BTreeSet::new(),
+            ..Self::default()
         }
     }
 
@@ -37,23 +39,13 @@ impl Counts {
         &self.table
     }
 
-    /// Counts a new key; `bytes` is the size of its row.
-    pub(crate) fn created(&mut self, key: &[u8], bytes: usize) {
+    /// Counts a new key.
+    pub(crate) fn created(&mut self, key: &[u8]) {
+        self.table.gaps.exclude(key);
         let block = self.touch(key);
         block.0.keys += 1;
-        block.0.scan_cost.bytes += bytes as u64;
         *block.1 += 1;
         self.table.total += 1;
-    }
-
-    /// Records that a key was overwritten; `bytes` is the size of the new row.
-    pub(crate) fn rewritten(&mut self, key: &[u8], bytes: usize) {
-        let bytes = bytes as u64;
-        if bytes >= LARGE_ROW_BYTES {
-            // The old row's size isn't subtracted. The block's size is corrected when the block is
-            // split.
-            self.touch(key).0.scan_cost.bytes += bytes;
-        }
     }
 
     /// Subtracts a deleted key from its block's count. That count must include the key, because the
@@ -67,12 +59,22 @@ impl Counts {
                 "the block has more keys than its count says",
             ));
         };
-        let scan_cost = &mut block.0.scan_cost;
-        scan_cost.bytes -= scan_cost.bytes / block.0.keys;
-        scan_cost.deleted += 1;
+        block.0.deleted += 1;
         block.0.keys = keys;
         *block.1 = run;
         self.table.total -= 1;
+        if self.deleted.len() < DELETIONS_PER_SEARCH {
+            self.deleted.push(Bytes::copy_from_slice(key));
+        }
+        Ok(())
+    }
+
+    /// Looks for gaps if enough keys were deleted. All changes must have been written to `read`.
+    pub(crate) fn search_gaps(&mut self, read: &dyn Read) -> Result<(), Fault> {
+        if self.deleted.len() == DELETIONS_PER_SEARCH {
+            self.table.gaps.search(read, &mut self.deleted)?;
+            self.deleted.clear();
+        }
         Ok(())
     }
 
@@ -98,7 +100,7 @@ impl Counts {
                 // The block was merged into a neighbour.
                 continue;
             }
-            if self.table.block(at).is_too_large() {
+            if self.table.block(at).keys > BLOCK_KEYS_MAX {
                 self.split(at, &overlay.over(base))?;
             } else {
                 while self.table.block(at).keys < BLOCK_KEYS_MIN
@@ -127,7 +129,7 @@ impl Counts {
         Ok(())
     }
 
-    /// Splits a block into blocks near the target sizes.
+    /// Splits a block into blocks near the target size.
     fn split(&mut self, at: BlockPosition, read: &dyn Read) -> Result<(), Fault> {
         let block = self.table.block(at).clone();
         let end = self
@@ -139,24 +141,15 @@ impl Counts {
         let mut blocks: Vec<Block> = Vec::with_capacity(pieces as usize);
         let mut scan = read.scan(Family::Cur, &block.first, end.as_deref())?;
         let mut walked = 0;
-        while let Some((key, row)) = scan.item() {
-            let bytes = (key.len() + row.len()) as u64;
-            let has_room = |last: &&mut Block| {
-                last.keys < keys_max && last.scan_cost.bytes + bytes <= BLOCK_BYTES_TARGET
-            };
-            match blocks.last_mut().filter(has_room) {
-                Some(last) => {
-                    last.keys += 1;
-                    last.scan_cost.bytes += bytes;
-                }
+        while let Some((key, _)) = scan.item() {
+            match blocks.last_mut().filter(|last| last.keys < keys_max) {
+                Some(last) => last.keys += 1,
                 None => {
                     let first = match blocks.is_empty() {
                         true => block.first.clone(),
                         false => Bytes::copy_from_slice(key),
                     };
-                    let mut next = Block::new(first, 1);
-                    next.scan_cost.bytes = bytes;
-                    blocks.push(next);
+                    blocks.push(Block::new(first, 1));
                 }
             }
             walked += 1;
@@ -202,8 +195,7 @@ impl Counts {
         run.keys += removed.keys;
         let block = &mut run.blocks[kept.block];
         block.keys += removed.keys;
-        block.scan_cost.bytes += removed.scan_cost.bytes;
-        block.scan_cost.deleted += removed.scan_cost.deleted;
+        block.deleted += removed.deleted;
         self.changed.remove(&removed.first);
         self.changed.insert(block.first.clone());
         overlay

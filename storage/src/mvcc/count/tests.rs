@@ -29,8 +29,8 @@ impl Fixture {
     fn create(&mut self, key: &[u8]) {
         if self.keys.insert(key.to_vec()) {
             let key = &Bytes::copy_from_slice(key);
-            let bytes = self.overlay.put_current(key, &Default::default(), |_| {});
-            self.counts.created(key, bytes);
+            self.overlay.put_current(key, &Default::default(), |_| {});
+            self.counts.created(key);
         }
     }
 
@@ -45,6 +45,7 @@ impl Fixture {
         self.counts.store(&mut self.overlay, &self.backend).unwrap();
         self.backend.write(self.overlay.changes()).unwrap();
         self.overlay.clear();
+        self.counts.search_gaps(&self.backend).unwrap();
     }
 
     fn count(&self, from: &[u8], until: &[u8]) -> u64 {
@@ -182,10 +183,10 @@ impl Fixture {
     fn create_large(&mut self, key: &[u8], bytes: usize) {
         assert!(self.keys.insert(key.to_vec()));
         let key = Bytes::copy_from_slice(key);
-        let bytes = self.overlay.put_current(&key, &Default::default(), |row| {
+        self.overlay.put_current(&key, &Default::default(), |row| {
             row.resize(row.len() + bytes, 7)
         });
-        self.counts.created(&key, bytes);
+        self.counts.created(&key);
     }
 
     /// Returns the number of bytes that are read to count a span.
@@ -225,15 +226,6 @@ impl Fixture {
         live
     }
 
-    /// Overwrites a key with a row of `bytes` bytes.
-    fn rewrite(&mut self, key: &[u8], bytes: usize) {
-        let key = Bytes::copy_from_slice(key);
-        let bytes = self.overlay.put_current(&key, &Default::default(), |row| {
-            row.resize(row.len() + bytes, 7)
-        });
-        self.counts.rewritten(&key, bytes);
-    }
-
     /// Stores the changes and returns the number of keys in each block.
     fn stored_sizes(&mut self) -> Vec<u64> {
         self.store();
@@ -254,34 +246,9 @@ fn counting_small_rows_does_not_read_adjacent_large_ones() {
         live.create_large(format!("c{number:02}").as_bytes(), 100_000);
         live.create_large(format!("b{number:02}").as_bytes(), 100);
     }
-    // Before the split, all keys are in one block.
-    live.backend.write(live.overlay.changes()).unwrap();
-    assert!(live.read_to_count(b"b", b"c") < 10_000);
-    assert!(live.read_to_count(b"b10", b"b20") < 10_000);
     live.store();
     assert!(live.read_to_count(b"b", b"c") < 10_000);
-    live.check();
-    live.check_stored();
-}
-
-/// A count may read two blocks completely, so blocks are limited by their bytes and not only by
-/// their number of keys.
-#[test]
-fn blocks_with_large_rows_hold_few_keys() {
-    let mut live = Fixture::new();
-    for number in 0..200 {
-        live.create_large(format!("k{number:03}").as_bytes(), 300_000);
-        live.store();
-    }
-    // There are too many blocks to fit into two runs (groups of consecutive blocks).
-    assert!(blocks(live.counts.table()).len() > 2 * RUN_BLOCKS_MAX);
-    let read = live.read_to_count(b"k050", b"k150");
-    assert!(read <= 2 * (BLOCK_BYTES_MAX + 300_000), "{read}");
-    for number in 0..199 {
-        live.delete(format!("k{number:03}").as_bytes());
-        live.store();
-    }
-    assert!(blocks(live.counts.table()).len() < 3);
+    assert!(live.read_to_count(b"b10", b"b20") < 10_000);
     live.check();
     live.check_stored();
 }
@@ -384,77 +351,12 @@ fn a_full_block_is_split_evenly_by_the_next_key() {
 }
 
 #[test]
-fn a_block_of_more_than_a_mebibyte_is_split_by_size() {
-    let mut live = Fixture::new();
-    for number in 0..8 {
-        live.create_large(&key(number), 128 << 10);
-    }
-    assert_eq!(live.stored_sizes(), [8]);
-    live.create_large(&key(8), 128 << 10);
-    // Including the bytes of their keys, four rows would exceed the target size.
-    assert_eq!(live.stored_sizes(), [3, 3, 3]);
-}
-
-#[test]
-fn a_block_with_one_huge_row_is_not_scanned_for_a_split() {
-    let mut live = Fixture::new();
-    live.create_large(b"k", 2 << 20);
-    let metered = Metered::new(&live.backend);
-    live.counts.store(&mut live.overlay, &metered).unwrap();
-    assert_eq!(metered.reads(Family::Cur), Reads::default());
-}
-
-#[test]
-fn overwriting_keys_with_large_rows_splits_their_block() {
-    let mut live = Fixture::with_blocks(&[6]);
-    for number in 0..6 {
-        live.rewrite(&key(number), 200_000);
-    }
-    assert_eq!(live.stored_sizes(), [2, 2, 2]);
-}
-
-#[test]
-fn overwriting_a_key_with_a_small_row_stores_no_block() {
-    let mut live = Fixture::with_blocks(&[6]);
-    live.rewrite(&key(0), 1000);
-    live.counts.store(&mut live.overlay, &live.backend).unwrap();
-    let mut operations = live.overlay.changes().operations();
-    assert!(operations.all(|operation| operation.family == Family::Cur));
-}
-
-#[test]
-fn deleting_large_rows_makes_room_in_their_block() {
-    let mut live = Fixture::new();
-    for number in 0..10 {
-        live.create_large(&key(number), 100_000);
-    }
-    assert_eq!(live.stored_sizes(), [10]);
-    for number in 0..5 {
-        live.delete(&key(number));
-        live.create_large(&key(10 + number), 100_000);
-    }
-    assert_eq!(live.stored_sizes(), [10]);
-}
-
-#[test]
 fn a_block_is_merged_only_below_the_minimum_number_of_keys() {
     let mut live = Fixture::with_blocks(&[65, 100]);
     live.delete(&key(0));
     assert_eq!(live.stored_sizes(), [64, 100]);
     live.delete(&key(1));
     assert_eq!(live.stored_sizes(), [163]);
-}
-
-#[test]
-fn a_merged_block_has_the_bytes_of_both_blocks() {
-    let mut live = Fixture::with_blocks(&[1, 1]);
-    live.rewrite(&key(0), 200_000);
-    live.rewrite(&key(1), 200_000);
-    assert_eq!(live.stored_sizes(), [2]);
-    live.create_large(&key(2), 500_000);
-    assert_eq!(live.stored_sizes(), [3]);
-    live.create_large(&key(3), 200_000);
-    assert_eq!(live.stored_sizes(), [2, 1, 1]);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Counts the keys in parts of a block of the count table, by scanning them.
 
+use super::gaps::Gaps;
 use crate::{
     backend::{Read, Scan},
     error::Fault,
@@ -18,6 +19,7 @@ type KeyRange<'a> = (&'a [u8], Option<&'a [u8]>);
 /// Counts the keys in up to two ranges, one key per step, and tracks the cost.
 pub(super) struct Walk<'a> {
     read: &'a dyn Read,
+    gaps: &'a Gaps,
     scan: Option<Box<dyn Scan + 'a>>,
     parts: [Option<KeyRange<'a>>; 2],
     walked: u64,
@@ -26,9 +28,14 @@ pub(super) struct Walk<'a> {
 
 impl<'a> Walk<'a> {
     /// Creates a walk over these ranges. Reads nothing before the first step.
-    pub(super) fn new(read: &'a dyn Read, parts: [Option<KeyRange<'a>>; 2]) -> Self {
+    pub(super) fn new(
+        read: &'a dyn Read,
+        gaps: &'a Gaps,
+        parts: [Option<KeyRange<'a>>; 2],
+    ) -> Self {
         Self {
             read,
+            gaps,
             scan: None,
             parts,
             walked: 0,
@@ -64,9 +71,14 @@ impl<'a> Walk<'a> {
                 self.cost += ROW_COST + (key.len() + row.len()) as u64;
                 return Ok(true);
             }
-            let Some((from, until)) = self.parts.iter_mut().find_map(Option::take) else {
+            let Some((from, mut until)) = self.parts.iter_mut().find_map(Option::take) else {
                 return Ok(false);
             };
+            if let Some(gap) = self.gaps.first_in(from, until) {
+                // The first slot is free, since the parts are taken in order.
+                self.parts[0] = Some((&gap.until, until));
+                until = Some(&gap.from);
+            }
             if until.is_none_or(|until| from < until) {
                 self.scan = Some(self.read.scan(Family::Cur, from, until)?);
             }

@@ -513,7 +513,7 @@ fn a_count_stops_reading_the_history_in_a_revision_with_many_events() {
     store.txn(success(operations)).unwrap();
     let (answer, [_, _, log]) = metered(&store, &count_at(2));
     assert_eq!(answer.count, 10);
-    assert!(log.rows <= GROWTH_EVENTS_MIN as u64, "{log:?}");
+    assert!(log.rows <= counting::GROWTH_EVENTS_MIN as u64, "{log:?}");
 }
 
 #[test]
