@@ -64,6 +64,16 @@ common_loads() {
     load 5 20 watch --streams=20 --watch-per-stream=20 --watched-key-total=200 --key-space-size=200 --put-total=5000
 }
 
+# Objects of the size of pods, listed at the newest and at older revisions.
+lists() {
+    load 10 100 put --key-size=40 --key-space-size=10000 --total=15000 --val-size=4096
+    for revision in 0 70000 90000; do
+        ctl get '' --prefix "--rev=$revision" --limit=500
+        ctl get '' --prefix "--rev=$revision" --keys-only
+        ctl get '' --prefix "--rev=$revision"
+    done
+}
+
 housekeeping() {
     load 2 8 put --key-space-size=200 --total=600 --val-size=100000
     # A watch that catches up with the history, until it is stopped.
@@ -89,6 +99,7 @@ one_member() {
     "${curl[@]}" -d '{"key":"a2V5","value":"dmFsdWU="}' "$url/v3/kv/put?[1-1000]" >/dev/null
     "${curl[@]}" -d '{"key":"AA==","range_end":"AA==","limit":50}' "$url/v3/kv/range?[1-500]" >/dev/null
     "${curl[@]}" "$url/{metrics,readyz}?[1-20]" >/dev/null
+    lists
     housekeeping
     ctl user add root:training
     ctl auth enable 2>/dev/null

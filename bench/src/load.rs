@@ -1,6 +1,7 @@
 //! Loads a store with puts from many concurrent clients.
 
 use crate::stats::Latencies;
+use futures_util::{StreamExt as _, stream};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -205,6 +206,17 @@ impl SharedProgress {
         self.gap_micros
             .fetch_max(now.saturating_sub(last), Ordering::Relaxed);
     }
+}
+
+/// Makes the calls `0..count`, with `clients` of them in flight.
+pub async fn each<F: Future<Output = ()>>(
+    count: usize,
+    clients: usize,
+    call: impl FnMut(usize) -> F,
+) {
+    stream::iter(0..count)
+        .for_each_concurrent(clients, call)
+        .await;
 }
 
 /// Waits until the server is idle: no CPU time used, and no change in the size of its data.

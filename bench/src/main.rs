@@ -19,9 +19,11 @@ mod catch_up;
 mod cluster;
 mod connection_load;
 mod console;
+mod cost;
 mod housekeeping;
 mod large_cluster;
 mod large_values;
+mod lease_expiry;
 mod load;
 mod machine;
 mod many_watches;
@@ -31,6 +33,7 @@ mod object_writes;
 mod open_loop;
 mod options;
 mod quota;
+mod real_data;
 mod report;
 mod restore;
 mod short_ranges;
@@ -83,37 +86,44 @@ fn main() -> ExitCode {
         failed: Vec::new(),
     };
     run.print(&format!("# {}\n", run.description));
-    run.section("lines", || benchmark_tool::section(&options));
-    run.asynchronous("objects", || object_writes::section(&options));
-    run.asynchronous("api-server", || api_server::section(&options));
-    for store in &store::STORES {
-        run.asynchronous(store.name, || store.section(&options));
+    measure(&mut run, &options);
+    run.end()
+}
+
+/// Runs the selected sections.
+fn measure(run: &mut Run<'_>, options: &Options) {
+    for set in &real_data::DATA_SETS {
+        run.asynchronous(set.name, || set.section(options));
     }
-    run.asynchronous("quota", || quota::section(&options));
-    run.some("housekeeping", || housekeeping::section(&options));
-    run.asynchronous("defragment-small", || small_defragment::section(&options));
+    run.asynchronous("lease-expiry", || lease_expiry::section(options));
+    run.section("lines", || benchmark_tool::section(options));
+    run.asynchronous("objects", || object_writes::section(options));
+    run.asynchronous("api-server", || api_server::section(options));
+    for store in &store::STORES {
+        run.asynchronous(store.name, || store.section(options));
+    }
+    run.asynchronous("quota", || quota::section(options));
+    run.some("housekeeping", || housekeeping::section(options));
+    run.asynchronous("defragment-small", || small_defragment::section(options));
     for size in &large_values::SIZES {
         if options.wants(size.name) || options.wants(large_values::ALL) {
-            run.some(size.name, || async { Some(size.section(&options).await) });
+            run.some(size.name, || async { Some(size.section(options).await) });
         }
     }
-    run.asynchronous("small-lists", || short_ranges::section(&options));
-    run.asynchronous("neighbours", || noisy_neighbours::section(&options));
-    run.asynchronous("logins", || connection_load::logins(&options));
-    run.asynchronous("handshakes", || connection_load::handshakes(&options));
-    run.asynchronous("strangers", || {
-        connection_load::idle_and_malformed(&options)
-    });
-    run.asynchronous("slow-watcher", || slow_watcher::section(&options));
-    run.asynchronous("many-watches", || many_watches::section(&options));
-    run.asynchronous("snapshot", || snapshot::section(&options));
-    run.asynchronous("cluster", || cluster::section(&options));
-    run.asynchronous("catch-up", || catch_up::section(&options));
-    run.asynchronous("archive", || archive::section(&options));
-    run.asynchronous("restore", || restore::section(&options));
-    run.asynchronous("console", || console::section(&options));
-    run.asynchronous("large-cluster", || large_cluster::section(&options));
-    run.end()
+    run.asynchronous("small-lists", || short_ranges::section(options));
+    run.asynchronous("neighbours", || noisy_neighbours::section(options));
+    run.asynchronous("logins", || connection_load::logins(options));
+    run.asynchronous("handshakes", || connection_load::handshakes(options));
+    run.asynchronous("strangers", || connection_load::idle_and_malformed(options));
+    run.asynchronous("slow-watcher", || slow_watcher::section(options));
+    run.asynchronous("many-watches", || many_watches::section(options));
+    run.asynchronous("snapshot", || snapshot::section(options));
+    run.asynchronous("cluster", || cluster::section(options));
+    run.asynchronous("catch-up", || catch_up::section(options));
+    run.asynchronous("archive", || archive::section(options));
+    run.asynchronous("restore", || restore::section(options));
+    run.asynchronous("console", || console::section(options));
+    run.asynchronous("large-cluster", || large_cluster::section(options));
 }
 
 /// The results so far.

@@ -24,6 +24,19 @@ pub struct Section {
 }
 
 impl Section {
+    /// A section that has no details beyond its rows.
+    #[must_use]
+    pub fn of_rows(title: String, rows: Vec<Row>, checks: Vec<Check>) -> Self {
+        let lines: Vec<_> = rows.iter().map(Row::markdown).collect();
+        let text = format!("{HEAD}{}", lines.join("\n"));
+        Self {
+            title,
+            text,
+            rows,
+            checks,
+        }
+    }
+
     /// The details as Markdown.
     #[must_use]
     pub fn details(&self) -> String {
