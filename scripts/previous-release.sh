@@ -4,7 +4,14 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-commit=${1:-56154e20}
+previous=56154e20
+# `--chart DIR` only extracts the release's deploy/ into DIR.
+if [ "${1:-}" = --chart ]; then
+    git archive "$previous" deploy | tar -x -C "$2"
+    exit
+fi
+
+commit=${1:-$previous}
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/sternpost/releases
 binary=$cache/$commit/sternpost
 

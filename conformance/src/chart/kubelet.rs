@@ -118,9 +118,15 @@ impl Kubelet {
     }
 
     fn mounts<'a>(&self, spec: &'a Value, pod: &str, user: u32) -> Vec<(PathBuf, &'a str)> {
+        let server = match spec["containers"][0]["image"] == "sternpost:previous" {
+            true => std::env::var_os("STERNPOST_PREVIOUS_BIN")
+                .expect("STERNPOST_PREVIOUS_BIN is the output of scripts/previous-release.sh")
+                .into(),
+            false => binaries::sternpost(),
+        };
         let mut mounts = vec![
             (self.dir("etc"), "/etc"),
-            (binaries::sternpost(), "/usr/local/bin/sternpost"),
+            (server, "/usr/local/bin/sternpost"),
             (binaries::etcdctl(), "/usr/local/bin/etcdctl"),
             (binaries::etcd(), "/usr/local/bin/reference"),
         ];
@@ -133,10 +139,14 @@ impl Kubelet {
         for mount in items(&spec["containers"][0]["volumeMounts"]) {
             let name = text(&mount["name"]);
             let volume = items(&spec["volumes"]).find(|volume| volume["name"] == name);
+            let claim = volume.and_then(|it| it["persistentVolumeClaim"]["claimName"].as_str());
             let source = self.dir(
                 &match volume.map(|it| it["secret"]["secretName"].as_str()) {
                     Some(Some(secret)) => format!("secrets/{secret}"),
-                    Some(None) => format!("empty/{pod}/{name}"),
+                    Some(None) => claim.map_or_else(
+                        || format!("empty/{pod}/{name}"),
+                        |it| format!("claims/{it}"),
+                    ),
                     None => format!("claims/{name}-{pod}"),
                 },
             );

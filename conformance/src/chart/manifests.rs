@@ -31,9 +31,13 @@ pub struct Manifests(pub Vec<Value>);
 impl Manifests {
     /// Runs `helm template` with further arguments. On failure, returns Helm's error output.
     pub fn render(arguments: &[&str]) -> Result<Self, String> {
-        let chart = chart_dir();
+        Self::render_release("my", &chart_dir(), arguments)
+    }
+
+    /// Like [`Self::render`], for any release and chart.
+    pub fn render_release(release: &str, chart: &str, arguments: &[&str]) -> Result<Self, String> {
         let words = [
-            &["template", "my", &chart, "--namespace=default"],
+            &["template", release, chart, "--namespace=default"],
             arguments,
         ]
         .concat();

@@ -9,9 +9,10 @@ mod kubelet;
 mod ledger;
 mod manifests;
 mod scale_api;
+mod site;
 mod stateful_set;
 
 pub use kubelet::Kubelet;
 pub use ledger::Ledger;
 pub use manifests::{DOMAIN, Manifests, NAME, chart_dir, helm};
-pub use stateful_set::{LIMIT, StatefulSet};
+pub use stateful_set::{Fault, LIMIT, StatefulSet};

@@ -1,19 +1,20 @@
 //! A mock of the StatefulSet's `scale` subresource, the only part of the Kubernetes API that
 //! members read. The suite `chart_accepted` checks the same request against the real API server.
 
-use super::{kubelet::Kubelet, manifests::NAME};
+use super::kubelet::Kubelet;
 use crate::tls::{authority::Subject, credentials::certified, pki::Pki};
 use rustls::{ServerConfig, ServerConnection, StreamOwned, sign::SingleCertAndKey};
+use std::collections::BTreeMap;
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};
-use std::sync::{
-    Arc,
-    atomic::{AtomicUsize, Ordering::Relaxed},
-};
+use std::sync::{Arc, Mutex};
 
-/// Starts the mock API server on `host`. It reports the current value of `replicas` as the scale,
+/// The replicas of each StatefulSet. A request for any other name gets no response.
+pub type Scales = Arc<Mutex<BTreeMap<String, usize>>>;
+
+/// Starts the mock API server on `host`. It reports the current `scales`,
 /// and runs until the process ends. Returns a kubelet whose pods use this server.
-pub fn serve(host: &str, replicas: Arc<AtomicUsize>) -> Kubelet {
+pub fn serve(host: &str, scales: &Scales) -> Kubelet {
     let pki = Pki::new();
     let issued = pki.issue("api", &Subject::member("api", &[host.to_owned()]));
     let key = SingleCertAndKey::from(certified(&issued.certificate, &issued.key));
@@ -28,21 +29,31 @@ pub fn serve(host: &str, replicas: Arc<AtomicUsize>) -> Kubelet {
     );
     let listener = TcpListener::bind((host, 0)).expect("there is a free port");
     let address = listener.local_addr().expect("it is bound").to_string();
+    let scales = scales.clone();
     std::thread::spawn(move || {
         for socket in listener.incoming().flatten() {
-            let (config, replicas) = (config.clone(), replicas.load(Relaxed));
-            std::thread::spawn(move || answer(socket, config, replicas));
+            let (config, scales) = (
+                config.clone(),
+                scales.lock().expect("no holder panics").clone(),
+            );
+            std::thread::spawn(move || answer(socket, config, &scales));
         }
     });
     Kubelet::new(&address, pki.authority().certificate(), "token")
 }
 
-fn answer(socket: TcpStream, config: Arc<ServerConfig>, replicas: usize) -> io::Result<()> {
+fn answer(
+    socket: TcpStream,
+    config: Arc<ServerConfig>,
+    scales: &BTreeMap<String, usize>,
+) -> io::Result<()> {
     let connection = ServerConnection::new(config).map_err(io::Error::other)?;
     let mut stream = StreamOwned::new(connection, socket);
     let lines = BufReader::new(&mut stream).lines().map_while(Result::ok);
     let head: String = lines.take_while(|line| !line.is_empty()).collect();
-    if head.contains(&format!("/namespaces/default/statefulsets/{NAME}/scale ")) {
+    let is_asked =
+        |name: &str| head.contains(&format!("/namespaces/default/statefulsets/{name}/scale "));
+    if let Some((_, replicas)) = scales.iter().find(|(name, _)| is_asked(name)) {
         let scale = serde_json::json!({"kind": "Scale", "spec": {"replicas": replicas}});
         stream.write_all(format!("HTTP/1.0 200 OK\r\n\r\n{scale}").as_bytes())?;
     }

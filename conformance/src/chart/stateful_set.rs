@@ -4,24 +4,35 @@
 #![expect(unsafe_code, reason = "test code calls libc directly")]
 
 use super::manifests::{DOMAIN, Manifests, NAME, helm, text};
-use super::{kubelet::Kubelet, scale_api};
-use crate::network::{CLIENTS, Network, Protocol, links::Rule};
+use super::{kubelet::Kubelet, site::Site};
+use crate::network::{Network, Protocol, links::Rule};
 use crate::{http, process::Process, wait};
 use serde_json::Value;
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::{
-    Arc,
-    atomic::{AtomicUsize, Ordering::Relaxed},
-};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
-use std::{fs, path::PathBuf};
+use std::{fs, net::TcpStream, path::PathBuf};
 
 /// How long a test waits for a step such as a rollout. The steps take seconds on an idle machine,
 /// but much longer on a busy one.
 pub const LIMIT: Duration = Duration::from_secs(120);
-/// Number of pod addresses. A new pod gets the address that has been free the longest. With so few
-/// addresses, a pod often gets one that another pod had before.
-const HOSTS: u8 = 5;
+/// The largest release. It has no spare addresses, so a pod often gets one that another had before.
+const PODS: u8 = 5;
+/// The time limit of a readiness probe, which blocks while there is no quorum.
+const READINESS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A failure of Kubernetes that affects one release.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// The DNS records don't change.
+    StaleDns,
+    /// This pod has no DNS records.
+    PartialDns(usize),
+    /// The API server doesn't report the scale.
+    ApiServerDown,
+    /// The pods below this ordinal are cut off from the others.
+    Partition(usize),
+}
 
 struct Pod {
     host: u8,
@@ -35,11 +46,12 @@ struct Pod {
 pub struct StatefulSet {
     pods: BTreeMap<usize, Pod>,
     /// The files of the pods.
-    pub kubelet: Kubelet,
-    network: Arc<Network>,
+    pub kubelet: Arc<Kubelet>,
+    site: Arc<Site>,
+    name: String,
     manifests: Manifests,
-    replicas: Arc<AtomicUsize>,
-    free_hosts: VecDeque<u8>,
+    replicas: usize,
+    faults: Vec<Fault>,
     /// For each ordinal, the earliest time at which its pod is scheduled or its container restarts.
     delays: BTreeMap<usize, Instant>,
 }
@@ -47,20 +59,27 @@ pub struct StatefulSet {
 impl StatefulSet {
     /// Runs a scenario in a new network. The scenario starts with no pods.
     pub fn run(scenario: impl FnOnce(&mut Self) + Send) {
+        Self::run_all([NAME], |[mut set]| scenario(&mut set));
+    }
+
+    /// Runs a scenario with StatefulSets of these names, which share addresses and DNS.
+    pub fn run_all<const N: usize>(names: [&str; N], scenario: impl FnOnce([Self; N]) + Send) {
         if helm().is_none() {
             return;
         }
-        let ran = Network::run(Protocol::Ipv4, HOSTS, 1, |network| {
-            let replicas = Arc::<AtomicUsize>::default();
-            scenario(&mut Self {
+        let hosts = PODS * N as u8;
+        let ran = Network::run(Protocol::Ipv4, hosts, 1, |network| {
+            let site = Site::new(network, hosts);
+            scenario(names.map(|name| Self {
                 pods: BTreeMap::new(),
-                kubelet: scale_api::serve(&network.address(CLIENTS), replicas.clone()),
-                network: network.clone(),
+                kubelet: site.kubelet.clone(),
+                site: site.clone(),
+                name: name.to_owned(),
                 manifests: Manifests::default(),
-                replicas,
-                free_hosts: (1..=HOSTS).collect(),
+                replicas: 0,
+                faults: Vec::new(),
                 delays: BTreeMap::new(),
-            });
+            }));
         });
         ran.unwrap_or_else(|why| Network::missing(&why));
     }
@@ -79,7 +98,7 @@ impl StatefulSet {
     /// `kubectl apply`.
     pub fn apply(&mut self, manifests: Manifests) {
         let set = manifests.one("StatefulSet");
-        assert_eq!(set["metadata"]["name"], NAME);
+        assert_eq!(set["metadata"]["name"], self.name);
         assert_eq!(set["spec"]["podManagementPolicy"], "Parallel");
         self.scale(set["spec"]["replicas"].as_u64().expect("a number") as usize);
         self.kubelet.add_secrets(&manifests);
@@ -88,12 +107,13 @@ impl StatefulSet {
 
     /// `kubectl scale`.
     pub fn scale(&mut self, replicas: usize) {
-        self.replicas.store(replicas, Relaxed);
+        self.replicas = replicas;
+        self.publish();
     }
 
     /// The intended number of pods.
     pub fn replicas(&self) -> usize {
-        self.replicas.load(Relaxed)
+        self.replicas
     }
 
     /// Delays the creation of a pod, or the next start of its container.
@@ -119,11 +139,20 @@ impl StatefulSet {
 
     /// Deletes a pod without a grace period.
     pub fn delete(&mut self, ordinal: usize) {
-        self.free_hosts
-            .extend(self.pods.remove(&ordinal).map(|pod| pod.host));
-        let empty_dirs = self.kubelet.dir(&format!("empty/{NAME}-{ordinal}"));
+        if let Some(host) = self.pods.remove(&ordinal).map(|pod| pod.host) {
+            self.site.free_hosts().push_back(host);
+            for other in 1..=self.site.hosts {
+                self.site
+                    .network
+                    .links()
+                    .set_both(host, other, Rule::default());
+            }
+        }
+        let empty_dirs = self
+            .kubelet
+            .dir(&format!("empty/{}", self.pod_name(ordinal)));
         fs::remove_dir_all(empty_dirs).expect("they are ours");
-        self.publish_names();
+        self.publish();
     }
 
     /// Deletes a pod and its volume.
@@ -134,40 +163,44 @@ impl StatefulSet {
 
     /// The directory of a pod's volume.
     pub fn volume(&self, ordinal: usize) -> PathBuf {
-        self.kubelet.dir(&format!("claims/data-{NAME}-{ordinal}"))
+        self.kubelet
+            .dir(&format!("claims/data-{}", self.pod_name(ordinal)))
     }
 
     /// The combined log of all pods that have had this ordinal.
     pub fn log(&self, ordinal: usize) -> String {
-        self.kubelet.log(&format!("{NAME}-{ordinal}"))
+        self.kubelet.log(&self.pod_name(ordinal))
     }
 
     /// How often all pods together have logged a text.
     pub fn logged(&self, text: &str) -> usize {
-        (0..HOSTS.into())
+        (0..usize::from(PODS))
             .map(|ordinal| self.log(ordinal).matches(text).count())
             .sum()
     }
 
     /// The address of a pod.
     pub fn address(&self, ordinal: usize) -> String {
-        self.network.address(self.pods[&ordinal].host)
+        self.site.network.address(self.pods[&ordinal].host)
     }
 
     /// All addresses that pods can have.
     pub fn addresses(&self) -> Vec<String> {
-        (1..=HOSTS).map(|host| self.network.address(host)).collect()
+        (1..=self.site.hosts)
+            .map(|host| self.site.network.address(host))
+            .collect()
     }
 
     /// Cuts a pod off from the others for a time. Clients still reach it.
     pub fn isolate(&mut self, ordinal: usize, time: Duration) {
-        for host in 1..=HOSTS {
-            self.network
+        for host in 1..=self.site.hosts {
+            self.site
+                .network
                 .links()
                 .set_both(self.pods[&ordinal].host, host, Rule::CUT);
         }
         self.run_for(time);
-        self.network.links().heal();
+        self.site.network.links().heal();
     }
 
     /// Whether a pod passes its `readinessProbe` or `livenessProbe`.
@@ -175,8 +208,23 @@ impl StatefulSet {
         self.pods.get(&ordinal).is_some_and(|pod| {
             let get = &pod.template["spec"]["containers"][0][probe]["httpGet"];
             let endpoint = format!("{}:{}", self.address(ordinal), get["port"]);
+            let request = http::Request {
+                host: &endpoint,
+                method: "GET",
+                path: text(&get["path"]),
+                headers: &[],
+                body: "",
+            };
+            let send = |stream: TcpStream| {
+                if probe == "readinessProbe" {
+                    stream.set_read_timeout(Some(READINESS_TIMEOUT))?;
+                }
+                request.send(stream)
+            };
             !pod.is_terminating
-                && http::get(&endpoint, text(&get["path"])).is_ok_and(|page| page.status == 200)
+                && http::connect(&endpoint)
+                    .and_then(send)
+                    .is_ok_and(|page| page.status == 200)
         })
     }
 
@@ -198,11 +246,69 @@ impl StatefulSet {
     /// date and ready.
     pub fn roll_out(&mut self) {
         self.until("all pods are ready", |set| {
-            let is_done = |(ordinal, pod): (&usize, &Pod)| {
-                pod.template == *set.template() && set.passes(*ordinal, "readinessProbe")
-            };
-            set.pods.keys().copied().eq(0..set.replicas()) && set.pods.iter().all(is_done)
+            set.is_updated() && set.ordinals().all(|it| set.passes(it, "readinessProbe"))
         });
+    }
+
+    /// Whether exactly the intended pods exist, and all have the current template.
+    pub fn is_updated(&self) -> bool {
+        self.ordinals().eq(0..self.replicas)
+            && self
+                .pods
+                .values()
+                .all(|pod| !pod.is_terminating && pod.template == *self.template())
+    }
+
+    /// The ordinals of the pods that exist.
+    pub fn ordinals(&self) -> impl Iterator<Item = usize> {
+        self.pods.keys().copied()
+    }
+
+    /// The name of a pod.
+    pub fn pod_name(&self, ordinal: usize) -> String {
+        format!("{}-{ordinal}", self.name)
+    }
+
+    /// `kubectl rollout restart`.
+    pub fn restart(&mut self) {
+        let set = self
+            .manifests
+            .0
+            .iter_mut()
+            .find(|it| it["kind"] == "StatefulSet");
+        let template = &mut set.expect("it is installed")["spec"]["template"];
+        template["metadata"]["annotations"]["restartedAt"] = format!("{:?}", Instant::now()).into();
+    }
+
+    /// Replaces the current faults.
+    pub fn set_faults(&mut self, faults: Vec<Fault>) {
+        self.faults = faults;
+        self.publish();
+    }
+
+    /// Recreates a pod and the first pod of `other`, each at the address of the other, if both exist.
+    pub fn swap_addresses(&mut self, ordinal: usize, other: &mut Self) {
+        if self.pods.contains_key(&ordinal) && other.pods.contains_key(&0) {
+            self.delete(ordinal);
+            other.delete(0);
+            self.site.free_hosts().rotate_right(2);
+            other.start(0);
+            self.start(ordinal);
+        }
+    }
+
+    /// Calls `work` while a pod's container is suspended, so that its volume doesn't change.
+    pub fn while_frozen(&self, ordinal: usize, work: impl FnOnce()) {
+        let Some(process) = self.pods.get(&ordinal).and_then(|it| it.process.as_ref()) else {
+            return work();
+        };
+        process.pause();
+        wait::until("the container is suspended", LIMIT, || {
+            let stat = fs::read_to_string(format!("/proc/{}/stat", process.pid())).ok()?;
+            (stat.contains(") T ") || process.has_ended()).then_some(())
+        });
+        work();
+        process.resume();
     }
 
     /// `kubectl exec` in the first pod. Returns whether the command succeeded, and its standard error.
@@ -219,7 +325,7 @@ impl StatefulSet {
     }
 
     fn complete(&self, spec: &Value) -> (bool, String) {
-        let network = self.network.namespace(self.pods[&0].host);
+        let network = self.site.network.namespace(self.pods[&0].host);
         let before = self.kubelet.log("job").len();
         let status = self
             .kubelet
@@ -232,9 +338,10 @@ impl StatefulSet {
         &self.manifests.one("StatefulSet")["spec"]["template"]
     }
 
-    fn reconcile(&mut self) {
+    /// Runs the controller once.
+    pub fn reconcile(&mut self) {
         self.delays.retain(|_, until| Instant::now() < *until);
-        for ordinal in 0..HOSTS.into() {
+        for ordinal in 0..usize::from(PODS) {
             if let Some(pod) = self.pods.get(&ordinal)
                 && pod.process.as_ref().is_some_and(Process::has_ended)
             {
@@ -258,7 +365,11 @@ impl StatefulSet {
 
     fn start(&mut self, ordinal: usize) {
         if !self.pods.contains_key(&ordinal) {
-            let host = self.free_hosts.pop_front().expect("an address is free");
+            let host = self
+                .site
+                .free_hosts()
+                .pop_front()
+                .expect("an address is free");
             let template = self.template().clone();
             self.pods.insert(
                 ordinal,
@@ -269,11 +380,11 @@ impl StatefulSet {
                     is_terminating: false,
                 },
             );
-            self.publish_names();
+            self.publish();
         }
-        let (name, address) = (format!("{NAME}-{ordinal}"), self.address(ordinal));
+        let (name, address) = (self.pod_name(ordinal), self.address(ordinal));
         let pod = self.pods.get_mut(&ordinal).expect("it was just created");
-        let network = Some(self.network.namespace(pod.host));
+        let network = Some(self.site.network.namespace(pod.host));
         pod.process.get_or_insert_with(|| {
             self.kubelet
                 .start(&pod.template["spec"], &name, &address, network)
@@ -291,24 +402,46 @@ impl StatefulSet {
         let Some(process) = &pod.process else {
             return self.delete(ordinal);
         };
+        // PID 1 ignores the signal until the server has replaced the shell.
+        process.wait_first_line(LIMIT);
         pod.is_terminating = true;
         // SAFETY: the call takes only numbers, and the child has not been reaped.
         unsafe { libc::kill(process.pid().cast_signed(), libc::SIGTERM) };
     }
 
-    /// Writes the pods' DNS names to `hosts`. The file also has the alias `etcd`, because the
-    /// docker compose file uses that service name.
-    fn publish_names(&self) {
-        let line = |ordinal: &usize| {
-            format!(
-                "{} {NAME}-{ordinal}.{DOMAIN} {DOMAIN} etcd\n",
-                self.address(*ordinal)
-            )
-        };
-        self.kubelet.write(
-            "etc",
-            "hosts",
-            self.pods.keys().map(line).collect::<String>(),
+    /// Updates the scale, the links and the DNS records. The records include the alias `etcd`,
+    /// because the docker compose file uses that service name.
+    fn publish(&self) {
+        let has = |fault| self.faults.contains(&fault);
+        self.site.publish_scale(
+            &self.name,
+            (!has(Fault::ApiServerDown)).then_some(self.replicas),
         );
+        for (&low, one) in &self.pods {
+            for (&high, other) in self.pods.range(low + 1..) {
+                let cut = (low + 1..=high).any(|at| has(Fault::Partition(at)));
+                self.site.network.links().set_both(
+                    one.host,
+                    other.host,
+                    Rule {
+                        cut,
+                        ..Rule::default()
+                    },
+                );
+            }
+        }
+        if !has(Fault::StaleDns) {
+            let domain = DOMAIN.replace(NAME, &self.name);
+            let listed = self.ordinals().filter(|it| !has(Fault::PartialDns(*it)));
+            let line = |it| {
+                format!(
+                    "{} {}.{domain} {domain} etcd\n",
+                    self.address(it),
+                    self.pod_name(it)
+                )
+            };
+            self.site
+                .publish_records(&self.name, listed.map(line).collect());
+        }
     }
 }

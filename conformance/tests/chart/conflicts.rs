@@ -2,7 +2,8 @@
 
 use super::{healing::roll_back_volume, with_release};
 use std::time::Duration;
-use sternpost_conformance::chart::{LIMIT, Ledger, StatefulSet};
+use sternpost_conformance::chart::{Fault, LIMIT, Ledger, StatefulSet};
+use sternpost_conformance::{binaries, snapshots};
 
 const READY: &str = "readinessProbe";
 const CONFLICT: &str = "have the data of another cluster";
@@ -28,6 +29,14 @@ fn scale_through_one(set: &mut StatefulSet) {
     set.until("the metric counts both pods", |_| {
         sternpost_conformance::http::get(&metrics, "/metrics")
             .is_ok_and(|it| it.body.contains("sternpost_membership_conflicts 2"))
+    });
+    let doctor = ["doctor", "--endpoints", &format!("{}:2379", set.address(0))];
+    set.until("the doctor reports the conflict", |_| {
+        let output = snapshots::run(
+            &binaries::sternpost(),
+            &[&doctor[..], &["-w", "json"]].concat(),
+        );
+        output.code == 1 && output.answer.contains("two-clusters")
     });
     set.wipe(0);
     Ledger::start(set).check(set);
@@ -78,6 +87,22 @@ fn a_sole_voter_waits_for_pods_that_are_not_in_dns() {
         });
         assert!(set.passes(0, "livenessProbe") && !set.passes(0, READY));
         (1..3).for_each(|pod| set.delay(pod, Duration::ZERO));
+        ledger.check(set);
+    });
+}
+
+#[test]
+fn a_sole_voter_needs_the_api_server_only_in_a_new_pod() {
+    with_release("replicaCount=1", |set, ledger| {
+        set.set_faults(vec![Fault::ApiServerDown]);
+        set.kill(0);
+        ledger.check(set);
+        set.delete(0);
+        set.until("the pod says why it waits", |set| {
+            set.log(0).contains("the only voter waits")
+        });
+        assert!(!set.passes(0, READY));
+        set.set_faults(Vec::new());
         ledger.check(set);
     });
 }

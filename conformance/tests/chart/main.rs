@@ -6,6 +6,8 @@ mod conflicts;
 mod healing;
 mod lifecycle;
 mod rendering;
+mod restore;
+mod seeded;
 mod values;
 
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};

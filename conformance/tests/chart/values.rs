@@ -1,8 +1,12 @@
 //! The chart's values: TLS, authentication, and the move from Bitnami's chart.
 
-use sternpost_conformance::chart::{DOMAIN, Ledger, Manifests, NAME, StatefulSet, chart_dir, helm};
-use sternpost_conformance::snapshots;
+use std::io::{Read as _, Write as _};
+use std::time::Duration;
+use sternpost_conformance::chart::{
+    DOMAIN, LIMIT, Ledger, Manifests, NAME, StatefulSet, chart_dir, helm,
+};
 use sternpost_conformance::tls::{authority::Subject, pki::Pki};
+use sternpost_conformance::{http, snapshots};
 
 #[test]
 fn the_chart_is_clean_and_refuses_harmful_values() {
@@ -44,18 +48,7 @@ fn members_with_certificates_and_a_password_heal_and_recover() {
                   auth.peer.secureTransport=true,auth.client.secureTransport=true";
     StatefulSet::run(|set| {
         let manifests = Manifests::render(&["--set", values]).expect("the chart renders");
-        let pki = Pki::new();
-        for spec in manifests.all("Certificate").map(|it| &it["spec"]) {
-            let names: Vec<String> =
-                serde_json::from_value(spec["dnsNames"].clone()).expect("names");
-            let issued = pki.issue("tls", &Subject::member("", &names));
-            let secret = format!("secrets/{}", spec["secretName"].as_str().expect("a name"));
-            set.kubelet.write(&secret, "tls.crt", issued.certificate);
-            set.kubelet.write(&secret, "tls.key", issued.key);
-            set.kubelet
-                .write(&secret, "ca.crt", pki.authority().certificate());
-        }
-        set.apply(manifests);
+        apply_with_certificates(set, manifests);
         set.roll_out();
         set.helm_test();
         let (read, log) = set.exec("etcdctl --endpoints=https://127.0.0.1:2379 --insecure-skip-tls-verify --dial-timeout=20s get a");
@@ -68,6 +61,59 @@ fn members_with_certificates_and_a_password_heal_and_recover() {
         set.roll_out();
         set.helm_test();
     });
+}
+
+#[test]
+fn a_rolling_update_turns_on_peer_tls_and_then_ends_plaintext() {
+    let values = "--set=replicaCount=3,auth.rbac.create=false,certManager.issuerRef.name=ca,auth.peer.secureTransport=true";
+    let peer_port = |set: &StatefulSet, pod: usize| format!("{}:2380", set.address(pod));
+    super::with_release("", |set, ledger| {
+        set.delay(1, LIMIT);
+        apply_with_certificates(
+            set,
+            Manifests::render(&[values]).expect("the chart renders"),
+        );
+        set.until("the first pod warns, and is ready", |set| {
+            set.log(2).contains("unauthenticated plaintext") && set.passes(2, "readinessProbe")
+        });
+        let mut early = http::connect(&peer_port(set, 2)).expect("the port is open");
+        early
+            .write_all(b"GET /version HTTP/1.1\r\nHost: a\r\n\r\n")
+            .expect("it is open");
+        early
+            .read_exact(&mut [0; 12])
+            .expect("plaintext is answered");
+        set.delay(1, Duration::ZERO);
+        set.until("all require TLS", |set| set.logged("now requires TLS") == 3);
+        early
+            .read_to_end(&mut Vec::new())
+            .expect("the member closes the connection");
+        set.kill(0);
+        let members = ledger.check(set);
+        assert!(
+            members
+                .iter()
+                .all(|it| it.peer_ur_ls[0].starts_with("https:"))
+        );
+        for pod in 0..3 {
+            assert!(!http::get(&peer_port(set, pod), "/version").is_ok_and(|it| it.status == 200));
+        }
+    });
+}
+
+/// Applies manifests, and issues their certificates as cert-manager would.
+fn apply_with_certificates(set: &mut StatefulSet, manifests: Manifests) {
+    let pki = Pki::new();
+    for spec in manifests.all("Certificate").map(|it| &it["spec"]) {
+        let names: Vec<String> = serde_json::from_value(spec["dnsNames"].clone()).expect("names");
+        let issued = pki.issue("tls", &Subject::member("", &names));
+        let secret = format!("secrets/{}", spec["secretName"].as_str().expect("a name"));
+        set.kubelet.write(&secret, "tls.crt", issued.certificate);
+        set.kubelet.write(&secret, "tls.key", issued.key);
+        set.kubelet
+            .write(&secret, "ca.crt", pki.authority().certificate());
+    }
+    set.apply(manifests);
 }
 
 /// `STERNPOST_CHART_VALUES` names additional Helm values files, separated by commas.

@@ -3,6 +3,7 @@
 
 mod azurite;
 mod chart_accepted;
+mod chart_upgrade;
 mod clients;
 mod kubernetes;
 mod pprof;

@@ -1,0 +1,134 @@
+//! Two releases run side by side under load, while a seed draws operations and faults.
+//!
+//! After each step, all ready pods of a release must answer, belong to one cluster, and have every
+//! acknowledged write unless a majority of volumes was lost. Whenever no fault is active, a release
+//! must also become ready or log a remedy. After `Recover`, which follows the remedies, it must be
+//! ready.
+//!
+//! `STERNPOST_CHART_SEEDS` is `N` or `N-M`. `STERNPOST_CHART_JOBS` seeds run at once.
+
+mod load;
+mod operator;
+mod plan;
+mod release;
+mod volumes;
+
+use plan::{Action, Step};
+use release::Release;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+use std::{panic::catch_unwind, thread};
+use sternpost_conformance::chart::{Fault, LIMIT, Manifests, StatefulSet, chart_dir, helm};
+use sternpost_conformance::ledger::restarts::number;
+
+/// Names and client ports. The ports differ, so that no put reaches the wrong release.
+const RELEASES: [(&str, u16); 2] = [("my-etcd", 2379), ("your-etcd", 3379)];
+/// The pause between two runs of the controller.
+const TICK: Duration = Duration::from_millis(300);
+
+#[test]
+fn two_releases_keep_the_promise() {
+    let Some(_) = helm() else { return };
+    let manifests = RELEASES.map(|(name, port)| {
+        let values = format!("--set=auth.rbac.create=false,containerPorts.client={port}");
+        // Fewer heartbeats save most of the CPU time of an idle member.
+        let timer =
+            "--set-string=extraEnvVars[0].name=ETCD_HEARTBEAT_INTERVAL,extraEnvVars[0].value=200";
+        Manifests::render_release(name, &chart_dir(), &[&values, timer]).expect("the chart renders")
+    });
+    let seeds = std::env::var("STERNPOST_CHART_SEEDS").unwrap_or_else(|_| "1-2".to_owned());
+    let (first, last) = seeds.split_once('-').unwrap_or((&seeds, &seeds));
+    let [first, last] = [first, last].map(|it| it.parse::<u64>().expect("N or N-M"));
+    let next = AtomicU64::new(first);
+    let job = || -> Vec<u64> {
+        let seeds = std::iter::repeat_with(|| next.fetch_add(1, Relaxed));
+        seeds
+            .take_while(|seed| *seed <= last)
+            .filter(|seed| !passes(*seed, &manifests))
+            .collect()
+    };
+    let failed: Vec<u64> = thread::scope(|scope| {
+        let jobs: Vec<_> = (0..number("STERNPOST_CHART_JOBS", 8))
+            .map(|_| scope.spawn(job))
+            .collect();
+        jobs.into_iter()
+            .flat_map(|it| it.join().expect("jobs catch panics"))
+            .collect()
+    });
+    assert!(
+        failed.is_empty(),
+        "repeat with STERNPOST_CHART_SEEDS set to one of {failed:?}"
+    );
+}
+
+fn passes(seed: u64, manifests: &[Manifests; 2]) -> bool {
+    let begun = Instant::now();
+    let ran = catch_unwind(|| {
+        StatefulSet::run_all(RELEASES.map(|it| it.0), |[my, your]| {
+            println!("seed {seed}: logs in {}", my.kubelet.dir("logs").display());
+            let mut releases = [(0, my), (1, your)].map(|(nth, mut set)| {
+                set.apply(manifests[nth].clone());
+                Release::new(set, RELEASES[nth].1)
+            });
+            run_until(&mut releases, "the first start", Release::is_ready);
+            for step in plan::draw(seed) {
+                println!("seed {seed}: {:.1?}: {step:?}", begun.elapsed());
+                take(step, &mut releases);
+            }
+        });
+    });
+    let outcome = if ran.is_ok() { "passed" } else { "FAILED" };
+    println!("seed {seed}: {outcome} after {:.0?}", begun.elapsed());
+    ran.is_ok()
+}
+
+fn take(step: Step, releases: &mut [Release; 2]) {
+    let [release, other] = releases
+        .get_disjoint_mut([step.release, 1 - step.release])
+        .expect("there are two");
+    match step.action {
+        Action::Scale(replicas) => release.volumes.scale(&mut release.set, replicas),
+        Action::RollingUpdate => release.set.restart(),
+        Action::Kill(pod) => {
+            release.set.kill(pod);
+            release.volumes.copy(&release.set, pod);
+        }
+        Action::Wipe(pod) => release.volumes.wipe(&mut release.set, pod),
+        Action::RollBack(choice) => release.volumes.roll_back(&mut release.set, choice),
+        Action::Begin(fault) => release.begin(fault),
+        Action::ReuseAddress(pod) => {
+            release.begin(Fault::StaleDns);
+            release.set.swap_addresses(pod, &mut other.set);
+        }
+        Action::Recover => release.heal(),
+    }
+    release.operator.skip_logs(&release.set);
+    let begun = Instant::now();
+    run_until(releases, "the pause", |_| begun.elapsed() >= step.pause);
+    run_until(
+        releases,
+        "the ready pods answer as one cluster",
+        Release::keeps_promise,
+    );
+    run_until(
+        releases,
+        "each release is ready or names a remedy",
+        Release::has_settled,
+    );
+}
+
+/// Runs both controllers until a condition has held for each release.
+fn run_until(releases: &mut [Release; 2], what: &str, holds: impl Fn(&mut Release) -> bool) {
+    let (begun, mut done) = (Instant::now(), [false; 2]);
+    loop {
+        for (release, done) in releases.iter_mut().zip(&mut done) {
+            release.reconcile();
+            *done = *done || holds(release);
+        }
+        if done == [true; 2] {
+            return;
+        }
+        assert!(begun.elapsed() < 2 * LIMIT, "not in time: {what}: {done:?}");
+        thread::park_timeout(TICK);
+    }
+}

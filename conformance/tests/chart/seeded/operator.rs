@@ -1,0 +1,69 @@
+//! An operator who does only what the pods' logs advise.
+
+use super::volumes::Volumes;
+use sternpost_conformance::chart::StatefulSet;
+
+const SCALE_UP: &str = "scale up again";
+const RECOVER: &str = "sternpost cluster recover";
+const GIVE_UP: &str = "empty the volumes of the one to give up";
+const START_OVER: &str = "empty all volumes";
+
+#[derive(Default)]
+pub struct Operator {
+    /// The bytes of each pod's log that are out of date.
+    skipped: [usize; 5],
+}
+
+impl Operator {
+    pub fn skip_logs(&mut self, set: &StatefulSet) {
+        self.skipped = std::array::from_fn(|pod| set.log(pod).len());
+    }
+
+    /// For each intended pod, its last new log line with a remedy.
+    pub fn remedies(&self, set: &StatefulSet) -> Vec<(usize, String)> {
+        let is_remedy = |line: &&str| {
+            [SCALE_UP, RECOVER, GIVE_UP, START_OVER]
+                .iter()
+                .any(|it| line.contains(it))
+        };
+        let last = |pod: usize| {
+            let log = set.log(pod);
+            let line = log.get(self.skipped[pod]..)?.lines().rfind(is_remedy)?;
+            Some((pod, line.to_owned()))
+        };
+        (0..set.replicas()).filter_map(last).collect()
+    }
+
+    /// Follows the least destructive remedy. Never empties an intact volume, unless a majority is
+    /// lost already.
+    pub fn act(&mut self, set: &mut StatefulSet, volumes: &mut Volumes) {
+        let remedies = self.remedies(set);
+        if remedies.is_empty() || set.ordinals().next() != Some(0) {
+            return;
+        }
+        self.skip_logs(set);
+        let find = |text: &str| remedies.iter().find(|(_, line)| line.contains(text));
+        let (count, mut emptied) = (volumes.count, Vec::new());
+        if find(SCALE_UP).is_some() && set.replicas() < count {
+            volumes.scale(set, count);
+        } else if let Some((reporter, line)) = find(GIVE_UP) {
+            emptied.extend((0..count).filter(|pod| line.contains(&set.pod_name(*pod))));
+            if !emptied.iter().all(|pod| volumes.lost.contains(pod)) {
+                emptied = vec![*reporter];
+            }
+        } else if find(START_OVER).is_some()
+            || find(RECOVER).is_some()
+                && set
+                    .exec(&format!("{RECOVER} --yes"))
+                    .1
+                    .contains("restore a backup")
+        {
+            emptied.extend((0..count).filter(|_| volumes.majority_is_lost()));
+        }
+        emptied.retain(|pod| volumes.majority_is_lost() || volumes.lost.contains(pod));
+        for pod in emptied {
+            println!("the operator empties {}", set.volume(pod).display());
+            volumes.wipe(set, pod);
+        }
+    }
+}
