@@ -64,6 +64,7 @@ fn the_api_server_accepts_the_chart() {
         );
     }
 
+    upgrades_with_ignored_values(&helm, dir.path(), &variables);
     keeps_its_password(run, &helm, &kubectl);
     let manifests = Manifests::parse(&run(&helm, "get manifest my"));
     let ca = fs::read_to_string(ca).expect("the file exists");
@@ -105,4 +106,24 @@ fn keeps_its_password(run: impl Fn(&Path, &str) -> String, helm: &Path, kubectl:
         first,
         "the password lasts as long as the volumes"
     );
+}
+
+/// A value that the previous chart ignored doesn't stop an upgrade, but can't be added later.
+fn upgrades_with_ignored_values(helm: &Path, dir: &Path, variables: &[(&str, String)]) {
+    let (old, new) = (super::chart_upgrade::previous_chart(dir), chart_dir());
+    for (chart, is_set, code, text) in [
+        (&old, true, 0, "deployed"),
+        (&new, true, 0, "WARNING: a value has no effect"),
+        (&new, false, 0, "deployed"),
+        (&new, true, 1, "no shell"),
+    ] {
+        let value = format!("--set=diagnosticMode.enabled={is_set}");
+        let output = snapshots::run_with(
+            helm,
+            &["upgrade", "--install", "old", chart, &value],
+            variables,
+        );
+        let printed = format!("{}{}", output.answer, output.errors);
+        assert!(output.code == code && printed.contains(text), "{printed}");
+    }
 }

@@ -54,16 +54,31 @@ Here it gets its default back, unless the key is a switch or an optional setting
 {{- fail "statefulset.replicaCount is now replicaCount" -}}
 {{- else if and (hasKey .Values.auth.rbac "enabled") (ne .Values.auth.rbac.enabled .Values.auth.rbac.create) -}}
 {{- fail "auth.rbac.enabled is now auth.rbac.create" -}}
-{{- else if and (eq (toString .Values.auth.rbac.allowNoneAuthentication) "false") (not .Values.auth.rbac.create) (not .Values.auth.client.enableAuthentication) -}}
-{{- fail "auth.rbac.allowNoneAuthentication=false needs auth.rbac.create or auth.client.enableAuthentication" -}}
+{{- end -}}
+{{- with include "sternpost.unsupported" . -}}
+  {{- $installed := lookup "apps/v1" "StatefulSet" $.Release.Namespace (include "sternpost.name" $) -}}
+  {{- $isOurs := contains "ETCD_STERNPOST_JOIN" (toJson $installed.spec) -}}
+  {{- if or (not $isOurs) (dig "metadata" "annotations" "sternpost/values-checked" "" $installed) -}}
+    {{- fail . -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/*
+Describes an unsupported value that version 0.1.0 of this chart ignored. A release of that version
+upgrades with a warning. Once it has no such value, an annotation ends the exception.
+*/}}
+{{- define "sternpost.unsupported" -}}
+{{- if and (eq (toString .Values.auth.rbac.allowNoneAuthentication) "false") (not .Values.auth.rbac.create) (not .Values.auth.client.enableAuthentication) -}}
+auth.rbac.allowNoneAuthentication=false needs auth.rbac.create or auth.client.enableAuthentication
 {{- else if ne (default .Release.Namespace .Values.namespaceOverride) .Release.Namespace -}}
-{{- fail "namespaceOverride is not supported: remove it, and use --namespace with the namespace of the volumes" -}}
+namespaceOverride is not supported: remove it, and use --namespace with the namespace of the volumes
 {{- else if and .Values.service.port (ne (int .Values.service.port) (int .Values.service.ports.client)) -}}
-{{- fail "service.port is now service.ports.client" -}}
+service.port is now service.ports.client
 {{- else if eq (toString .Values.networkPolicy.allowExternalEgress) "false" | and .Values.networkPolicy.enabled -}}
-{{- fail "networkPolicy.allowExternalEgress=false is not supported: put a policy in extraDeploy that allows DNS, the members, the API server and the backup store" -}}
+networkPolicy.allowExternalEgress=false is not supported: put a policy in extraDeploy that allows DNS, the members, the API server and the backup store
 {{- else if or .Values.lifecycleHooks (.Values.diagnosticMode).enabled -}}
-{{- fail "lifecycleHooks and diagnosticMode are not supported, because the image has no shell: use sidecars or `kubectl debug`" -}}
+lifecycleHooks and diagnosticMode are not supported, because the image has no shell: use sidecars or `kubectl debug`
 {{- end -}}
 {{- end -}}
 

@@ -4,7 +4,8 @@
 {{- include "sternpost.check" . }}
 apiVersion: apps/v1
 kind: StatefulSet
-{{ include "sternpost.metadata" (list . "" dict) }}
+{{- $checked := ternary (dict "sternpost/values-checked" "true") dict (empty (include "sternpost.unsupported" .)) }}
+{{ include "sternpost.metadata" (list . "" dict $checked) }}
 spec:
   replicas: {{ .Values.replicaCount }}
   serviceName: {{ include "sternpost.name" . }}-headless
