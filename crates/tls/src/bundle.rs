@@ -75,6 +75,11 @@ impl Bundle {
         &self.subjects
     }
 
+    /// All trusted certificates.
+    pub fn certificates(&self) -> impl Iterator<Item = &CertificateDer<'static>> {
+        self.all.iter().map(|one| &one.certificate)
+    }
+
     /// The trusted certificates whose subject is one of `subjects`.
     pub fn named(&self, subjects: &[&[u8]]) -> Vec<Certificate<'_>> {
         let named = self.all.iter();

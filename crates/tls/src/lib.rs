@@ -20,6 +20,7 @@
 mod address;
 mod bundle;
 mod dial;
+mod expiry;
 #[cfg(any(test, feature = "testing"))]
 #[allow(clippy::unwrap_used, reason = "only tests use it")]
 pub mod fuzz;
@@ -49,6 +50,7 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 
+pub use expiry::ExpiryGauges;
 pub use incoming::TlsAcceptor;
 pub use movable::{MovableSocket, Socket};
 pub use outgoing::{ClientFiles, TlsDialer};

@@ -8,6 +8,7 @@ use super::{
     source::FlagFile,
     suites::Suites,
     thread::HandshakeThreads,
+    x509::Certificate,
 };
 use rustls::pki_types::ServerName;
 use std::{future::Future, io, net::IpAddr, path::PathBuf, sync::Arc};
@@ -101,6 +102,13 @@ impl TlsDialer {
         let (called, from) = (authority.to_owned(), self.from);
         let connecting = async move { connect_tcp(&called, from).await };
         self.secure(connecting, authority).await
+    }
+
+    /// When the certificate of the server at `host:port` expires, in seconds since 1970.
+    pub async fn server_expires(&self, authority: &str) -> Option<i64> {
+        let connection = self.call(authority).await.ok()?;
+        let certificate = connection.get_ref().1.peer_certificates()?.first()?;
+        Some(*Certificate::read(certificate).ok()?.validity.end())
     }
 
     /// Performs a handshake on the socket that `connecting` returns, then moves the socket to the

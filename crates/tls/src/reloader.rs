@@ -2,15 +2,14 @@
 //!
 //! A dedicated thread checks the files. If the file system doesn't respond, a handshake is
 //! therefore delayed only briefly, and no other work is blocked. The thread sleeps while there are
-//! no handshakes.
+//! no handshakes and no scrapes.
 
 use super::{
-    settings::{Settings, Side},
+    settings::Settings,
     state::{Files, HandshakeConfig},
     suites::Suites,
 };
 use parking_lot::Mutex;
-use prometheus::{IntGauge, Opts};
 use std::{
     sync::{
         Arc,
@@ -30,8 +29,6 @@ const WAITING_MAX: usize = 1024;
 /// The TLS files and configuration for clients or for members.
 pub struct TlsReloader {
     shared: Arc<ReloaderState>,
-    /// Gauge for the certificate's expiry time; `None` without a certificate.
-    pub expires: Option<IntGauge>,
     /// Requests for a check; `None` if no files are configured.
     requests: Option<SyncSender<oneshot::Sender<()>>>,
 }
@@ -53,10 +50,8 @@ impl ReloaderState {
 impl TlsReloader {
     /// Reads the files for the first time. Invalid files are an error.
     pub fn open(settings: Settings, suites: Suites) -> Result<Self, String> {
-        let side = settings.side;
         let files = Files::open(settings, suites)?;
         let state = files.state();
-        let expires = state.expires().map(|at| expiry_gauge(side, at));
         let shared = Arc::new(ReloaderState {
             newest: Mutex::new(Arc::new(state)),
             busy_since: Mutex::new(None),
@@ -64,18 +59,23 @@ impl TlsReloader {
         let mut requests = None;
         if files.has_any() {
             let (sender, receiver) = sync_channel(WAITING_MAX);
-            let (shared, expires) = (shared.clone(), expires.clone());
+            let shared = shared.clone();
             thread::Builder::new()
                 .name("certificates".to_owned())
-                .spawn(move || reload(files, &receiver, &shared, expires.as_ref()))
+                .spawn(move || reload(files, &receiver, &shared))
                 .map_err(|error| format!("can't start the TLS thread: {error}"))?;
             requests = Some(sender);
         }
-        Ok(Self {
-            shared,
-            expires,
-            requests,
-        })
+        Ok(Self { shared, requests })
+    }
+
+    /// Requests a check of the files, and returns the current configuration without waiting for it.
+    pub fn check_soon(&self) -> Arc<HandshakeConfig> {
+        if let Some(requests) = &self.requests {
+            // If the queue is full, a check is due anyway.
+            let _ = requests.try_send(oneshot::channel().0);
+        }
+        self.shared.newest.lock().clone()
     }
 
     /// Requests a new check of the files, waits for it, and returns the current configuration.
@@ -94,28 +94,8 @@ impl TlsReloader {
     }
 }
 
-/// Creates the gauge for the expiry time of the certificate in use. It changes when a renewed
-/// certificate is loaded.
-fn expiry_gauge(side: Side, at: i64) -> IntGauge {
-    let help = "When the certificate in use expires, in seconds since 1970.";
-    let side = match side {
-        Side::Clients => "client",
-        Side::Members => "peer",
-    };
-    let options = Opts::new("sternpost_tls_certificate_expiry_timestamp_seconds", help);
-    let gauge = IntGauge::with_opts(options.const_label("side", side));
-    let gauge = gauge.expect("its name and label are well-formed");
-    gauge.set(at);
-    gauge
-}
-
 /// Checks the files on request, until all senders are dropped.
-fn reload(
-    mut files: Files,
-    receiver: &Receiver<oneshot::Sender<()>>,
-    shared: &ReloaderState,
-    expires: Option<&IntGauge>,
-) {
+fn reload(mut files: Files, receiver: &Receiver<oneshot::Sender<()>>, shared: &ReloaderState) {
     // Generating the first random bytes in a process takes 100 ms. Generate them here, so that this
     // delay doesn't block the thread of the first handshake.
     let _ = aws_lc_rs::rand::fill(&mut [0]);
@@ -125,9 +105,6 @@ fn reload(
         let waiting: Vec<_> = std::iter::once(first).chain(others).collect();
         if files.reload() {
             let state = Arc::new(files.state());
-            if let (Some(gauge), Some(at)) = (expires, state.expires()) {
-                gauge.set(at);
-            }
             *shared.newest.lock() = state;
         }
         *shared.busy_since.lock() = None;

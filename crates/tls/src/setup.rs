@@ -1,10 +1,13 @@
 //! The TLS setup of the process, created once from the flags at startup.
 
 use super::{
-    incoming::TlsAcceptor, outgoing::TlsDialer, reloader::TlsReloader, settings::Settings,
+    expiry::ExpiryGauges,
+    incoming::TlsAcceptor,
+    outgoing::TlsDialer,
+    reloader::TlsReloader,
+    settings::{Settings, Side},
     suites::Suites,
 };
-use prometheus::IntGauge;
 use std::{path::Path, sync::Arc};
 use sternpost_config::{Config, Url};
 
@@ -19,7 +22,7 @@ pub struct Tls {
     /// For connections to other members.
     pub outgoing: Arc<TlsDialer>,
     /// Gauges for the certificates' expiry times.
-    pub expiries: Vec<IntGauge>,
+    pub expiries: Vec<ExpiryGauges>,
 }
 
 impl Tls {
@@ -40,10 +43,13 @@ impl Tls {
         let members = Arc::new(TlsReloader::open(settings, suites.clone())?);
         let incoming = || Arc::new(TlsAcceptor::of_members(members.clone(), checks_address));
         let clients = open_clients(config, suites)?;
-        let reloaders = clients.iter().chain([&members]);
+        let reloaders = clients
+            .iter()
+            .zip([Side::Clients])
+            .chain([(&members, Side::Members)]);
         Ok(Self {
             expiries: reloaders
-                .filter_map(|reloader| reloader.expires.clone())
+                .map(|(reloader, side)| ExpiryGauges::new(reloader.clone(), side))
                 .collect(),
             clients: clients
                 .clone()

@@ -13,6 +13,7 @@ use super::{
     source::FlagFile,
     suites::Suites,
     verifiers::{ClientVerifier, RestoreMessages, ServerVerifier, Trust},
+    x509::Certificate,
 };
 use rustls::{
     ClientConfig, ServerConfig,
@@ -173,6 +174,30 @@ impl HandshakeConfig {
             Some(own.validity().not_after.timestamp())
         });
         expiries.min()
+    }
+
+    /// When the first CA above this member's certificates expires, or the last trusted CA if that
+    /// is earlier. An old CA that is still in the bundle after a rotation doesn't count.
+    pub fn authority_expires(&self) -> Option<i64> {
+        let end = |certificate: &Certificate<'_>| *certificate.validity.end();
+        let trusted = self.authorities.iter().flat_map(|it| it.certificates());
+        let trusted: Vec<_> = trusted.flat_map(|it| Certificate::read(it)).collect();
+        let mut ends = Vec::from_iter(trusted.iter().map(end).max());
+        for own in self.server_cert.iter().chain(&self.client_cert) {
+            let chain: Vec<_> = own
+                .cert
+                .iter()
+                .flat_map(|it| Certificate::read(it))
+                .collect();
+            let path = std::iter::successors(chain.first(), |below| {
+                let known = chain.iter().chain(&trusted);
+                let issuers =
+                    known.filter(|it| it.subject == below.issuer && it.subject != below.subject);
+                issuers.max_by_key(|it| end(it))
+            });
+            ends.extend(path.skip(1).take(chain.len()).map(end));
+        }
+        ends.into_iter().min()
     }
 
     fn trust(&self, revoked: Option<Arc<Revoked>>) -> Trust {

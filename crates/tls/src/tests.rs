@@ -309,7 +309,7 @@ async fn reloaded_files_apply_to_the_next_handshake() {
     });
     assert!(call(&caller, &called).await.is_ok());
     // The expiry metric follows the new certificate.
-    assert_eq!(called.expiries[0].get(), 1_924_992_000);
+    assert_eq!(called.expiries[0].times()[0], Some(1_924_992_000));
     fs::write(&pki.bundle, next.pem()).unwrap();
     assert!(call(&caller, &called).await.is_ok());
     fs::write(&pki.bundle, pki.authority.pem()).unwrap();
