@@ -119,6 +119,8 @@ impl Services {
         self.spawn(async move { all.streams.follow_compactions().await });
         let all = self.clone();
         self.spawn(async move { all.quota.disarm_when_free().await });
+        let all = self.clone();
+        self.spawn(async move { all.member.record_history().await });
         self.spawn(cluster::follow(self.prober.clone()));
         self.spawn(cluster::probe(self.prober.clone()));
         self.spawn(scrub::run(self.reader.clone()));

@@ -18,7 +18,7 @@ use std::{
 };
 use sternpost_proto::{
     etcdserverpb::{TxnRequest, request_op::Request},
-    sternpostpb::UsageResponse,
+    sternpostpb::{ClientUsage, UsageResponse},
 };
 use sternpost_storage::{ReadError, ReadHandle, Revision};
 
@@ -75,6 +75,11 @@ impl Usage {
                 self.read(&range.key);
             }
         }
+    }
+
+    /// The totals of all clients.
+    pub fn clients(&self) -> Vec<ClientUsage> {
+        self.clients.list()
     }
 
     /// Starts metering a call.

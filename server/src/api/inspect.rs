@@ -13,7 +13,7 @@ use std::{sync::Arc, time::Duration};
 use sternpost_config::ConsoleMode;
 use sternpost_inspect::{
     self as inspect, UsageScan,
-    doctor::{self, Facts, Observation, Samples},
+    doctor::{self, Facts, Observation, Samples, StoredData},
 };
 use sternpost_proto::sternpostpb as pb;
 use sternpost_storage::{ReadError, ReadView};
@@ -146,15 +146,15 @@ async fn report(
         let (member, mut now) = (&services.member, observe(services));
         let (config, view) = (&member.config, &member.node.reads().view());
         if let Some((usage, before)) = &diagnosis {
-            let db_bytes_at_start = member.db_bytes_at_start;
             now.report.findings = doctor::diagnose(&Facts {
-                config,
-                view,
+                name: &config.name,
+                config: Some(config),
                 before,
                 now: &now,
-                db_bytes_at_start,
-                usage,
-            })?;
+                history: &member.history.counters(),
+                stored: &StoredData::read(view, usage)?,
+                clients: &member.history.recent(usage.clients.clone()),
+            });
         }
         if request.details {
             now.report.metrics = now.metrics.0;

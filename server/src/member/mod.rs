@@ -21,9 +21,12 @@ use http::HeaderMap;
 use std::{sync::Arc, time::Duration};
 use sternpost_auth::{Credentials, Tokens, extract_credential};
 use sternpost_config::{Config, ConsoleMode};
-use sternpost_inspect::Usage;
+use sternpost_inspect::{
+    Usage,
+    doctor::{Counters, History},
+};
 use sternpost_metrics::Metrics;
-use sternpost_proto::etcdserverpb as pb;
+use sternpost_proto::{etcdserverpb as pb, sternpostpb::Timed};
 use sternpost_raft::{Identity, RaftNode};
 use sternpost_storage::{MemberId, Rights};
 use tokio::time::Instant;
@@ -56,8 +59,8 @@ pub struct Member {
     pub usage: Option<Arc<Usage>>,
     /// When this member started.
     pub started: Instant,
-    /// The size of the store at startup.
-    pub db_bytes_at_start: u64,
+    /// The counters of the last hour, for the doctor's checks.
+    pub history: History,
 }
 
 impl Member {
@@ -78,7 +81,7 @@ impl Member {
         Self {
             usage: counts.then(Arc::default),
             started: Instant::now(),
-            db_bytes_at_start: node.reads().sizes().db_bytes,
+            history: History::default(),
             identity,
             memory: MemoryBudget::new(config.memory()),
             role: member_role,
@@ -124,6 +127,25 @@ impl Member {
     pub fn count_read(&self, request: &pb::RangeRequest) {
         if let Some(usage) = &self.usage {
             usage.read(&request.key);
+        }
+    }
+
+    /// Adds samples to [`Self::history`]. Never returns.
+    pub async fn record_history(&self) {
+        let syncs = &self.metrics.disk.wal_fsync;
+        loop {
+            let now = Counters {
+                uptime_millis: self.started.elapsed().as_millis() as u64,
+                elections: self.metrics.server.leader_changes_seen.get(),
+                log_syncs: Timed {
+                    count: syncs.get_sample_count(),
+                    micros: (syncs.get_sample_sum() * 1e6) as u64,
+                },
+                db_bytes: self.node.reads().sizes().db_bytes,
+            };
+            let clients = self.usage.as_deref().map(Usage::clients);
+            self.history.record(now, clients.unwrap_or_default());
+            tokio::time::sleep(History::INTERVAL).await;
         }
     }
 

@@ -1,6 +1,6 @@
 //! Checks of leadership, the member list and the other members.
 
-use super::{CLUSTER, Facts, critical, warning};
+use super::{CLUSTER, Facts, RECENT_MINUTES, critical, warning};
 use std::time::Duration;
 use sternpost_proto::sternpostpb::{Finding, MemberState};
 
@@ -9,16 +9,16 @@ const SKEW_MILLIS_MAX: u64 = 1000;
 const LAG_MAX: u64 = 1000;
 /// More elections per hour than this are reported. The limit is high enough that a rolling update
 /// doesn't exceed it.
-const ELECTIONS_PER_HOUR_MAX: f64 = 6.;
+const ELECTIONS_PER_HOUR_MAX: u64 = 6;
 
 pub fn check(facts: &Facts<'_>) -> Vec<Finding> {
-    let (before, now, name) = (&facts.before.report, &facts.now.report, &facts.config.name);
+    let (before, now, name) = (&facts.before.report, &facts.now.report, facts.name);
     let mut found = Vec::new();
     if before.leader == 0 && now.leader == 0 {
         found.push(critical("no-leader", name, "There is no leader, so writes and linearizable reads fail.", "Start the missing members, or repair the network between them. If a majority have lost their data, recover the cluster or restore a backup."));
     }
     let voters = now.members.iter().filter(|it| !it.is_learner).count();
-    if voters.is_multiple_of(2) {
+    if voters > 0 && voters.is_multiple_of(2) {
         found.push(warning(
             "even-members",
             CLUSTER,
@@ -26,22 +26,8 @@ pub fn check(facts: &Facts<'_>) -> Vec<Finding> {
             "Add or remove a member.",
         ));
     }
-    let elections = facts
-        .now
-        .metrics
-        .sum("etcd_server_leader_changes_seen_total");
-    if elections > ELECTIONS_PER_HOUR_MAX * (now.uptime_millis as f64 / 3.6e6).max(1.) {
-        found.push(warning(
-            "leader-changes",
-            CLUSTER,
-            &format!(
-                "The leader has changed {elections} times in {} minutes.",
-                now.uptime_millis.div_ceil(60_000)
-            ),
-            "Look for slow disks, packet loss and CPU limits, or raise --election-timeout.",
-        ));
-    }
-    if facts.view.downgrade_target().is_some() {
+    found.extend(elections(facts));
+    if facts.stored.is_downgrading {
         found.push(warning(
             "downgrade",
             CLUSTER,
@@ -49,16 +35,75 @@ pub fn check(facts: &Facts<'_>) -> Vec<Finding> {
             "Complete it, or run `etcdctl downgrade cancel`.",
         ));
     }
-    for member in &now.members {
-        let earlier = before.members.iter().find(|it| it.id == member.id);
-        found.extend(peer(
-            earlier.unwrap_or(member),
-            member,
-            facts.config.heartbeat_interval,
-        ));
-    }
+    found.extend(peers(facts));
     if facts.now.metrics.sum("sternpost_membership_conflicts") > 0. {
         found.push(critical("two-clusters", name, "Processes at the --sternpost-join addresses have the data of another cluster.", "The member's log names them. Save a snapshot of each cluster, then empty the volumes of the one to give up."));
+    }
+    found
+}
+
+/// The finding for members with different versions.
+pub fn version_mismatch() -> Finding {
+    warning(
+        "version-mismatch",
+        CLUSTER,
+        "The members run different versions.",
+        "Complete the rolling upgrade.",
+    )
+}
+
+fn elections(facts: &Facts<'_>) -> Option<Finding> {
+    let total = facts
+        .now
+        .metrics
+        .sum("etcd_server_leader_changes_seen_total") as u64;
+    let since = facts.last(60).first()?;
+    let count = total.saturating_sub(since.elections);
+    let has_settled = facts
+        .last(RECENT_MINUTES)
+        .first()
+        .is_some_and(|it| it.elections == total);
+    let minutes = facts
+        .now
+        .report
+        .uptime_millis
+        .saturating_sub(since.uptime_millis)
+        .div_ceil(60_000);
+    (count > ELECTIONS_PER_HOUR_MAX && !has_settled).then(|| {
+        warning(
+            "leader-changes",
+            CLUSTER,
+            &format!("The leader has changed {count} times in {minutes} minutes."),
+            "Look for slow disks, packet loss and CPU limits, or raise --election-timeout.",
+        )
+    })
+}
+
+fn peers(facts: &Facts<'_>) -> Vec<Finding> {
+    let (before, now) = (&facts.before.report, &facts.now.report);
+    let heartbeat = facts
+        .config
+        .map_or(Duration::MAX, |it| it.heartbeat_interval);
+    let others = now.members.iter().filter(|it| it.id != now.member_id);
+    let mut found = Vec::new();
+    for member in others.clone() {
+        let earlier = before.members.iter().find(|it| it.id == member.id);
+        found.extend(peer(earlier.unwrap_or(member), member, heartbeat));
+    }
+    let mut reachable = others.filter(|it| it.is_reachable);
+    // If this member disagrees with all others, the cause is here and they are healthy.
+    for check in ["clock-skew", "slow-network"] {
+        let count = found.iter().filter(|it| it.check == check).count();
+        if count > 1 && count == reachable.clone().count() {
+            let last = found.extract_if(.., |it| it.check == check).last();
+            let subject = crate::escape(facts.name.as_bytes());
+            found.extend(last.map(|it| Finding { subject, ..it }));
+        }
+    }
+    if facts.config.is_some()
+        && reachable.any(|it| it.version != sternpost_config::version::build())
+    {
+        found.push(version_mismatch());
     }
     found
 }
@@ -73,8 +118,10 @@ fn peer(before: &MemberState, now: &MemberState, heartbeat: Duration) -> Vec<Fin
             "Start it, or run `etcdctl member remove`.",
         )];
     }
-    if !now.is_reachable {
-        return vec![critical(
+    if !before.is_reachable && !now.is_reachable {
+        // The quorum doesn't depend on a learner.
+        let finding = if now.is_learner { warning } else { critical };
+        return vec![finding(
             "member-unreachable",
             name,
             "The member doesn't answer at its peer URLs.",
@@ -82,14 +129,6 @@ fn peer(before: &MemberState, now: &MemberState, heartbeat: Duration) -> Vec<Fin
         )];
     }
     let mut found = Vec::new();
-    if now.version != sternpost_config::version::build() {
-        found.push(warning(
-            "version-mismatch",
-            CLUSTER,
-            "The members run different versions.",
-            "Complete the rolling upgrade.",
-        ));
-    }
     if now.clock_skew_millis > SKEW_MILLIS_MAX {
         found.push(warning("clock-skew", name, &format!("The member's clock differs from another member's by {:.1} s. Certificates, JWTs and backup times need accurate clocks.", now.clock_skew_millis as f64 / 1000.), "Synchronize all hosts with NTP."));
     }
@@ -109,28 +148,4 @@ fn peer(before: &MemberState, now: &MemberState, heartbeat: Duration) -> Vec<Fin
         ));
     }
     found
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_version_mismatch_is_reported_but_one_slow_probe_is_not() {
-        let old = MemberState {
-            name: "a".to_owned(),
-            is_reachable: true,
-            ..MemberState::default()
-        };
-        let slow = MemberState {
-            round_trip_micros: 900_000,
-            lag: 9000,
-            ..old.clone()
-        };
-        let found = peer(&old, &slow, Duration::from_millis(100));
-        assert_eq!(
-            found.iter().map(|it| &it.check).collect::<Vec<_>>(),
-            ["version-mismatch"]
-        );
-    }
 }

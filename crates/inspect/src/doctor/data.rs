@@ -1,9 +1,8 @@
 //! Checks of the stored data, and of the clients that use it.
 
-use super::{CLUSTER, Facts, critical, warning};
+use super::{CLUSTER, Counters, Facts, RECENT_MINUTES, critical, warning};
 use crate::{escape, unix_millis};
 use sternpost_proto::sternpostpb::Finding;
-use sternpost_storage::Fault;
 
 const QUOTA_PERCENT_MAX: u64 = 80;
 /// The store's growth trend is checked only once the store uses more than this share of the quota.
@@ -14,11 +13,11 @@ const OLD_REVISIONS_MAX: u64 = 100_000;
 /// Keys larger than this are reported. The value is two thirds of the default request size limit.
 const KEY_BYTES_MAX: u64 = 1 << 20;
 const LEASE_SECS_MAX: i64 = 365 * 86_400;
-const CLIENT_ERRORS_MIN: u64 = 100;
+const CLIENT_ERRORS_MIN: u64 = 50;
 const MAKE_SPACE: &str = "`sternpost usage` shows the largest prefixes. Delete keys, compact and defragment, or raise --quota-backend-bytes.";
 
-pub fn check(facts: &Facts<'_>) -> Result<Vec<Finding>, Fault> {
-    let name = &facts.config.name;
+pub fn check(facts: &Facts<'_>) -> Vec<Finding> {
+    let name = facts.name;
     let mut found = Vec::from_iter(quota(facts).into_iter().chain(compaction(facts)));
     let has_alarm = |name| facts.now.report.alarms.iter().any(|alarm| alarm == name);
     if has_alarm("NOSPACE") {
@@ -38,9 +37,9 @@ pub fn check(facts: &Facts<'_>) -> Result<Vec<Finding>, Fault> {
         ));
     }
     if let Some(key) = facts
-        .usage
-        .largest_keys
-        .first()
+        .stored
+        .largest_key
+        .as_ref()
         .filter(|it| it.bytes > KEY_BYTES_MAX)
     {
         found.push(warning(
@@ -54,37 +53,39 @@ pub fn check(facts: &Facts<'_>) -> Result<Vec<Finding>, Fault> {
             "Split the value, or keep it in an object store.",
         ));
     }
-    if let Some(lease) = facts
-        .view
-        .leases()?
-        .iter()
-        .find(|it| it.ttl_secs > LEASE_SECS_MAX)
+    if let Some((ttl_secs, id)) = facts
+        .stored
+        .longest_lease
+        .filter(|it| it.0 > LEASE_SECS_MAX)
     {
-        found.push(warning("endless-leases", CLUSTER, &format!("The lease {:x} has a TTL of {} days, so its keys outlive their owner.", lease.id.0, lease.ttl_secs / 86_400), "Check that the client gives the TTL in seconds. `etcdctl lease timetolive --keys` shows the keys."));
+        found.push(warning("endless-leases", CLUSTER, &format!("The lease {:x} has a TTL of {} days, so its keys outlive their owner.", id, ttl_secs / 86_400), "Check that the client gives the TTL in seconds. `etcdctl lease timetolive --keys` shows the keys."));
     }
     let [before, now] = [facts.before, facts.now]
         .map(|it| it.metrics.sum("etcd_debugging_mvcc_slow_watcher_total"));
     if before.min(now) > 0. {
         found.push(warning("slow-watchers", name, &format!("Watchers that don't keep up with their events: {now}. A compaction will cancel them."), "Restart clients that have stopped reading. With --sternpost-usage, `sternpost usage --clients` shows which clients have watches."));
     }
-    let mut clients = facts.usage.clients.iter();
+    let mut clients = facts.clients.iter();
     if let Some(it) = clients.find(|it| it.errors >= CLIENT_ERRORS_MIN.max(it.requests / 2)) {
         found.push(warning(
             "failing-client",
             name,
             &format!(
-                "{} of {} requests by {} have failed.",
+                "{} of the last {} requests by {} have failed.",
                 it.errors, it.requests, it.client
             ),
             "Check that client's log, credentials and permissions.",
         ));
     }
-    Ok(found)
+    found
 }
 
 fn quota(facts: &Facts<'_>) -> Option<Finding> {
-    let (report, name) = (&facts.now.report, &facts.config.name);
-    let percent = (report.db_bytes * 100).checked_div(report.quota_bytes)?;
+    let (report, name) = (&facts.now.report, facts.name);
+    let percent = report
+        .db_bytes
+        .saturating_mul(100)
+        .checked_div(report.quota_bytes)?;
     if percent >= QUOTA_PERCENT_MAX {
         return Some(critical(
             "quota-near",
@@ -93,11 +94,15 @@ fn quota(facts: &Facts<'_>) -> Option<Finding> {
             MAKE_SPACE,
         ));
     }
-    let grown = report.db_bytes.saturating_sub(facts.db_bytes_at_start) as f64;
+    let secs_left = |since: &Counters| {
+        let grown = report.db_bytes.saturating_sub(since.db_bytes) as f64;
+        let secs = report.uptime_millis.saturating_sub(since.uptime_millis) as f64 / 1000.;
+        report.quota_bytes.saturating_sub(report.db_bytes) as f64 / grown * secs
+    };
     let secs =
-        (report.quota_bytes - report.db_bytes) as f64 / grown * report.uptime_millis as f64 / 1000.;
+        secs_left(facts.last(60).first()?).max(secs_left(facts.last(RECENT_MINUTES).first()?));
     let problem = format!(
-        "The store uses {percent} % of its quota. At its growth rate since startup, it will be full in {:.1} hours.",
+        "The store uses {percent} % of its quota. At its current growth rate, it will be full in {:.1} hours.",
         secs / 3600.
     );
     (percent >= TREND_FROM_PERCENT && secs < 7. * DAY_SECS)
@@ -105,8 +110,7 @@ fn quota(facts: &Facts<'_>) -> Option<Finding> {
 }
 
 fn compaction(facts: &Facts<'_>) -> Option<Finding> {
-    let all = facts.usage.prefixes.first()?;
-    let old = all.revisions.saturating_sub(all.keys);
+    let old = facts.stored.old_revisions;
     // Even without auto-compaction, a client such as Kubernetes may compact. The member knows the
     // time of a compaction only if it happened after the member started, so an earlier compaction
     // is treated as if it had happened at startup.
@@ -116,8 +120,16 @@ fn compaction(facts: &Facts<'_>) -> Option<Finding> {
             .metrics
             .sum("etcd_debugging_mvcc_db_compaction_last");
     let is_recent = since_last.min(facts.now.report.uptime_millis as f64 / 1000.) < DAY_SECS;
-    let is_compacted =
-        facts.config.auto_compaction().is_some() || facts.view.compact_revision() > 0 && is_recent;
+    let has_compacted = facts
+        .now
+        .metrics
+        .sum("etcd_debugging_mvcc_compact_revision")
+        > 0.;
+    let is_compacted = match facts.config {
+        Some(config) => config.auto_compaction().is_some() || has_compacted && is_recent,
+        // The first automatic compaction may still be due.
+        None => is_recent,
+    };
     let problem = format!("The store holds {old} old revisions, and nothing compacts them.");
     (old > OLD_REVISIONS_MAX && !is_compacted).then(|| {
         warning(

@@ -1,14 +1,16 @@
 //! Checks of this member's disks, file descriptors, certificates and backups.
 
-use super::{Facts, critical, warning};
+use super::{Facts, RECENT_MINUTES, critical, warning};
 use std::path::Path;
-use sternpost_proto::sternpostpb::Finding;
+use sternpost_proto::sternpostpb::{Finding, Timed};
 
 /// The limit for the mean fsync latency. Good disks take a few milliseconds at most.
 const SYNC_MICROS_MAX: u64 = 50_000;
-/// The mean sync time since startup is computed as if there had been at least this many syncs. That
-/// way, a few slow syncs don't trigger a finding.
+/// A member with few writes is judged by about this many of its last syncs, so that a few slow
+/// syncs don't trigger a finding.
 const SYNCS_MIN: u64 = 100;
+/// With this many syncs during the observation, earlier syncs are ignored.
+const OBSERVED_SYNCS_MIN: u64 = 3;
 /// Free disk space below this limit is reported. The limit leaves enough space for a few log
 /// segments and flushes.
 const FREE_BYTES_MIN: u64 = 512 << 20;
@@ -18,7 +20,7 @@ const DESCRIPTORS_SHARE_MAX: f64 = 0.7;
 const CERTIFICATE_DAYS_MIN: f64 = 14.;
 
 pub fn check(facts: &Facts<'_>) -> Vec<Finding> {
-    let (metrics, name) = (&facts.now.metrics, &facts.config.name);
+    let (metrics, name) = (&facts.now.metrics, facts.name);
     let mut found = disks(facts);
     let (open, limit) = (
         metrics.sum("process_open_fds"),
@@ -34,28 +36,16 @@ pub fn check(facts: &Facts<'_>) -> Vec<Finding> {
             "Raise the limit (LimitNOFILE=), or find the client that leaks connections.",
         ));
     }
-    for (labels, ends) in metrics.series("sternpost_tls_certificate_expiry_timestamp_seconds") {
-        let flag = if labels.contains("peer") {
-            "--peer-cert-file"
-        } else {
-            "--cert-file"
-        };
-        let days = (ends - crate::unix_millis() as f64 / 1000.) / 86_400.;
-        let advice = "Replace the files; no restart is needed.";
-        if days < 0. {
-            found.push(critical(
-                "certificate-expired",
-                name,
-                &format!("The certificate in {flag} has expired."),
-                advice,
-            ));
-        } else if days < CERTIFICATE_DAYS_MIN {
-            found.push(warning(
-                "certificate-expires",
-                name,
-                &format!("The certificate in {flag} expires in {days:.1} days."),
-                advice,
-            ));
+    for kind in ["certificate", "ca"] {
+        for (labels, ends) in
+            metrics.series(&format!("sternpost_tls_{kind}_expiry_timestamp_seconds"))
+        {
+            let side = if labels.contains("peer") { "peer-" } else { "" };
+            let what = match kind {
+                "ca" => format!("A CA in --{side}trusted-ca-file or --{side}cert-file"),
+                _ => format!("The certificate in --{side}cert-file"),
+            };
+            found.extend(certificate(name, &what, ends));
         }
     }
     if metrics.sum("sternpost_backup_failing_since_timestamp_seconds") > 0. {
@@ -67,13 +57,10 @@ pub fn check(facts: &Facts<'_>) -> Vec<Finding> {
         ));
     }
     let lag = metrics.sum("sternpost_backup_archive_lag_seconds");
-    if lag
-        > 3. * facts
-            .config
-            .sternpost_backup_archive_interval
-            .as_secs_f64()
-            .max(1.)
-    {
+    let interval = facts
+        .config
+        .map(|it| it.sternpost_backup_archive_interval.as_secs_f64());
+    if interval.is_some_and(|secs| lag > 3. * secs.max(1.)) {
         found.push(warning(
             "archive-behind",
             name,
@@ -84,14 +71,51 @@ pub fn check(facts: &Facts<'_>) -> Vec<Finding> {
     found
 }
 
-fn disks(facts: &Facts<'_>) -> Vec<Finding> {
-    let (config, metrics) = (facts.config, &facts.now.metrics);
-    let name = &config.name;
-    let mut found = Vec::new();
+/// A finding if a certificate expires soon. `ends` is in seconds since 1970.
+pub fn certificate(subject: &str, what: &str, ends: f64) -> Option<Finding> {
+    let days = (ends - crate::unix_millis() as f64 / 1000.) / 86_400.;
+    let advice = "Replace the files; no restart is needed.";
+    if days < 0. {
+        let problem = format!("{what} has expired.");
+        return Some(critical("certificate-expired", subject, &problem, advice));
+    }
+    let problem = format!("{what} expires in {days:.1} days.");
+    (days < CERTIFICATE_DAYS_MIN).then(|| warning("certificate-expires", subject, &problem, advice))
+}
+
+/// The finding for `--unsafe-no-fsync`.
+pub fn no_fsync(subject: &str) -> Finding {
+    warning(
+        "no-fsync",
+        subject,
+        "A power loss can destroy acknowledged writes.",
+        "Remove --unsafe-no-fsync.",
+    )
+}
+
+/// The mean duration of the latest syncs of the log, in microseconds.
+fn sync_micros(facts: &Facts<'_>) -> u64 {
     let [before, now] = [facts.before, facts.now].map(|it| it.report.log_syncs.unwrap_or_default());
-    let recent =
-        now.micros.saturating_sub(before.micros) / now.count.saturating_sub(before.count).max(3);
-    let mean = recent.max(now.micros / now.count.max(SYNCS_MIN));
+    let count = |since: Timed| now.count.saturating_sub(since.count);
+    let mean = |since: Timed, least: u64| {
+        now.micros.saturating_sub(since.micros) / count(since).max(least)
+    };
+    let observed = mean(before, OBSERVED_SYNCS_MIN);
+    if count(before) >= OBSERVED_SYNCS_MIN {
+        return observed;
+    }
+    let recent = facts.last(RECENT_MINUTES);
+    let since = recent
+        .iter()
+        .rfind(|it| count(it.log_syncs) >= SYNCS_MIN)
+        .or(recent.first());
+    observed.max(since.map_or(0, |it| mean(it.log_syncs, SYNCS_MIN)))
+}
+
+fn disks(facts: &Facts<'_>) -> Vec<Finding> {
+    let (name, metrics) = (facts.name, &facts.now.metrics);
+    let mut found = Vec::new();
+    let mean = sync_micros(facts);
     if mean > SYNC_MICROS_MAX {
         found.push(warning(
             "slow-disk",
@@ -119,15 +143,12 @@ fn disks(facts: &Facts<'_>) -> Vec<Finding> {
             "Replace the member, with an empty data directory on another disk.",
         ));
     }
-    if config.unsafe_no_fsync {
-        found.push(warning(
-            "no-fsync",
-            name,
-            "A power loss can destroy acknowledged writes.",
-            "Remove --unsafe-no-fsync.",
-        ));
+    if let Some(config) = facts.config {
+        found.extend(config.unsafe_no_fsync.then(|| no_fsync(name)));
+        found.extend(
+            disk_space(name, &config.data_dir).or_else(|| disk_space(name, &config.wal_dir)),
+        );
     }
-    found.extend(disk_space(name, &config.data_dir).or_else(|| disk_space(name, &config.wal_dir)));
     found
 }
 

@@ -3,24 +3,36 @@
 //! A healthy cluster should have no findings, so the thresholds are far from normal values. The
 //! member's state is sampled twice, at the start and the end of an observation period. A problem
 //! that may be transient is reported only if both samples show it.
+//!
+//! A member runs the checks on itself. For etcd, and for a member at which no login is possible, the
+//! command `doctor` runs them on the facts that it can collect from outside.
 
 mod cluster;
 mod data;
+mod history;
 mod host;
 mod peers;
 mod samples;
+mod stored;
+#[cfg(test)]
+mod tests;
 
-pub use host::disk_space;
+pub use cluster::version_mismatch;
+pub use history::{Counters, History};
+pub use host::{certificate, disk_space, no_fsync};
 pub use peers::PeerStates;
 pub use samples::Samples;
+pub use stored::StoredData;
 
 use sternpost_config::Config;
 use sternpost_process::logging::{redact_address, redact_text};
-use sternpost_proto::sternpostpb::{Finding, ReportResponse, UsageResponse};
-use sternpost_storage::{Fault, ReadView};
+use sternpost_proto::sternpostpb::{ClientUsage, Finding, ReportResponse};
 
 /// The subject of findings that are the same on all members.
 pub const CLUSTER: &str = "cluster";
+
+/// A finding that rests on counters ends after this many minutes without a new occurrence.
+const RECENT_MINUTES: u64 = 10;
 
 /// The state of a member at one point in time.
 pub struct Observation {
@@ -32,27 +44,41 @@ pub struct Observation {
 
 /// Everything that the checks look at.
 pub struct Facts<'a> {
-    /// The member's flags.
-    pub config: &'a Config,
-    /// Its newest state.
-    pub view: &'a ReadView,
+    /// The member's name.
+    pub name: &'a str,
+    /// The member's flags, if the checks run in its process.
+    pub config: Option<&'a Config>,
     /// The beginning of the observation.
     pub before: &'a Observation,
     /// The end of the observation.
     pub now: &'a Observation,
-    /// The size of the store when the member started.
-    pub db_bytes_at_start: u64,
-    /// The usage statistics; empty if no census (count of keys and bytes by prefix) has been taken.
-    pub usage: &'a UsageResponse,
+    /// Earlier counters, the oldest first.
+    pub history: &'a [Counters],
+    /// The member's data.
+    pub stored: &'a StoredData,
+    /// The recent requests of each client, if they are counted.
+    pub clients: &'a [ClientUsage],
+}
+
+impl Facts<'_> {
+    /// The counters of the last `minutes`, the oldest first.
+    fn last(&self, minutes: u64) -> &[Counters] {
+        let from = self
+            .now
+            .report
+            .uptime_millis
+            .saturating_sub(minutes * 60_000);
+        &self.history[self.history.partition_point(|it| it.uptime_millis < from)..]
+    }
 }
 
 /// Runs all checks.
-pub fn diagnose(facts: &Facts<'_>) -> Result<Vec<Finding>, Fault> {
+pub fn diagnose(facts: &Facts<'_>) -> Vec<Finding> {
     let mut findings = cluster::check(facts);
     findings.extend(host::check(facts));
-    findings.extend(data::check(facts)?);
+    findings.extend(data::check(facts));
     findings.sort_by(|one, other| one.severity.cmp(&other.severity));
-    Ok(findings)
+    findings
 }
 
 /// A finding that needs attention soon.

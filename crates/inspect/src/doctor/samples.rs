@@ -1,4 +1,4 @@
-//! Reads values from the member's own `/metrics` output.
+//! Reads values from a member's `/metrics` output.
 
 use sternpost_proto::sternpostpb::Timed;
 
@@ -15,8 +15,18 @@ impl Samples {
     }
 
     /// The sum of all series of a metric.
-    pub(crate) fn sum(&self, name: &str) -> f64 {
+    pub fn sum(&self, name: &str) -> f64 {
         self.series(name).map(|(_, value)| value).sum()
+    }
+
+    /// The values of a label in the series of a metric that are above 0.
+    pub fn labels(&self, name: &str, label: &str) -> Vec<String> {
+        let start = format!("{label}=\"");
+        let set = self.series(name).filter(|(_, value)| *value > 0.);
+        let values = set.filter_map(|(labels, _)| labels.split_once(&start)?.1.split('"').next());
+        values
+            .map(|value| crate::escape(value.as_bytes()))
+            .collect()
     }
 
     /// The count and sum of a histogram that is measured in seconds.
