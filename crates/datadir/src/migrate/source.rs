@@ -9,6 +9,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use std::{
     future::Future,
+    mem::take,
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -367,11 +368,13 @@ impl SourceCluster {
         F: Future<Output = Result<Response<A>, Status>>,
     {
         let until = Instant::now() + self.retry_timeout;
+        let mut is_first_login = true;
         loop {
             let status = match self.send_once(limit, message.clone(), &call).await {
                 Ok(answer) => return Ok(answer),
                 Err(status) if self.login_helps(&status) => match self.log_in().await {
-                    Ok(()) if Instant::now() < until => continue,
+                    // However long the login took, its token is tried.
+                    Ok(()) if take(&mut is_first_login) || Instant::now() < until => continue,
                     Ok(()) => status,
                     Err(refused) => refused,
                 },
