@@ -21,6 +21,7 @@ mod owner;
 mod print;
 mod progress;
 mod refusal;
+mod remote;
 mod snapshot;
 mod source;
 mod unlock_etcd;

@@ -6,11 +6,24 @@
 //! flag wins.
 
 use super::{
-    backup::Backup, check::Check, cluster::Cluster, completion::Completion, defrag::Defrag,
-    doctor::Doctor, man::WriteManPages, migrate::Migrate, snapshot, unlock_etcd::UnlockEtcd,
-    usage::Usage, version::Version,
+    backup::Backup,
+    check::Check,
+    cluster::Cluster,
+    completion::Completion,
+    defrag::Defrag,
+    doctor::Doctor,
+    man::WriteManPages,
+    migrate::Migrate,
+    snapshot,
+    source::{boolean, given},
+    unlock_etcd::UnlockEtcd,
+    usage::Usage,
+    version::Version,
 };
-use clap::{Arg, ArgAction, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use clap::{
+    Arg, ArgAction, CommandFactory as _, FromArgMatches as _, Parser, Subcommand,
+    parser::ValueSource,
+};
 use std::ffi::OsString;
 
 /// The heading of flags that all commands take.
@@ -70,7 +83,14 @@ impl CommandLine {
     /// the help text as an error.
     pub fn parse(program: &'static str, arguments: Vec<OsString>) -> Result<Self, clap::Error> {
         let matches = definition(program).try_get_matches_from(arguments)?;
-        Self::from_arg_matches(&matches)
+        let mut line = Self::from_arg_matches(&matches)?;
+        if matches!(line.command, Some(Command::Usage(_) | Command::Doctor(_)))
+            && matches.value_source("write_out") == Some(ValueSource::DefaultValue)
+            && let Some(form) = given(&None, "ETCDCTL_WRITE_OUT")
+        {
+            line.write_out = form;
+        }
+        Ok(line)
     }
 }
 
@@ -131,15 +151,6 @@ fn with_go_flag_syntax(command: clap::Command) -> clap::Command {
         _ => arg,
     };
     command.mut_args(flag).mut_subcommands(with_go_flag_syntax)
-}
-
-/// Parses a boolean by Go's rules.
-fn boolean(text: &str) -> Result<bool, &'static str> {
-    match text {
-        "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
-        "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-        _ => Err("it must be true or false"),
-    }
 }
 
 #[cfg(test)]

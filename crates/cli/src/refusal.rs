@@ -2,7 +2,10 @@
 //!
 //! Messages name flags and commands, but never repeat a value, because it may be a password.
 
-use super::{failure::Failure, line::named};
+use super::{
+    failure::Failure,
+    line::{definition, named},
+};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use std::error::Error as _;
 
@@ -22,13 +25,27 @@ pub fn explain(program: &str, error: &clap::Error) -> Result<String, Failure> {
     let hint = format!("\nRun '{command} --help' for usage.");
     let command = command.split_once(' ').map_or("", |(_, below)| below);
     if is_positional_error(error) {
-        let text = format!("{command} requires exactly one argument{hint}");
+        let text = format!("{command} {}{hint}", expected_arguments(command));
         return Err(match CHECKED_LATE.contains(&command) {
             true => Failure::Arguments(text),
             false => Failure::Work(text),
         });
     }
     Err(Failure::Work(reason(program, error) + &hint))
+}
+
+fn expected_arguments(command: &str) -> &'static str {
+    let all = definition("");
+    let found = command
+        .split(' ')
+        .try_fold(&all, |above, name| above.find_subcommand(name));
+    match found.and_then(|it| it.get_positionals().next()) {
+        None => "takes only flags",
+        Some(argument) if argument.is_required_set() || CHECKED_LATE.contains(&command) => {
+            "requires exactly one argument"
+        }
+        Some(_) => "takes at most one argument",
+    }
 }
 
 /// Extracts the names of the program and the command from the usage text in clap's error.
@@ -137,6 +154,8 @@ mod tests {
             ),
             ("defrag", "required flag(s) \"data-dir\" not set"),
             ("hashkv", "hashkv requires exactly one argument"),
+            ("doctor a:1", "doctor takes only flags"),
+            ("usage a b", "usage takes at most one argument"),
             ("hashkv a b", "hashkv requires exactly one argument"),
             ("completion", "completion requires exactly one argument"),
             (

@@ -1,8 +1,9 @@
 //! Flags for connecting to a running cluster, with etcdctl's names and environment variables.
 
 use clap::Args;
-use std::{env, ffi::OsStr, path::PathBuf};
+use std::{env, ffi::OsStr, fmt::Display, path::PathBuf};
 use sternpost_datadir::migrate::{Login, SourceOptions};
+use sternpost_process::logging::redact_address;
 use sternpost_tls::ClientFiles;
 
 /// Credentials for a running cluster.
@@ -18,8 +19,9 @@ pub struct SourceFlags {
     #[arg(long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
     key: Option<PathBuf>,
     /// Don't verify the cluster's certificate: for tests only
-    #[arg(long)]
-    insecure_skip_tls_verify: bool,
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(value_name = "true|false", value_parser = boolean)]
+    insecure_skip_tls_verify: Option<bool>,
     /// User with the root role, as NAME or NAME:PASSWORD, if authentication is enabled
     #[arg(long)]
     user: Option<String>,
@@ -32,6 +34,16 @@ impl SourceFlags {
     /// Builds the connection options for the comma-separated `endpoints`. `flag` is the name of the
     /// flag that supplied them, for use in error messages.
     pub fn options(&self, flag: &str, endpoints: &str) -> Result<SourceOptions, String> {
+        let (tls, is_tls) = self.tls()?;
+        Ok(SourceOptions {
+            urls: urls(flag, endpoints, is_tls)?,
+            tls,
+            login: self.login()?,
+        })
+    }
+
+    /// The TLS options, and whether any of them is set.
+    pub fn tls(&self) -> Result<(ClientFiles, bool), String> {
         let tls = ClientFiles {
             authorities: given(&self.cacert, "ETCDCTL_CACERT"),
             client_cert: match (
@@ -42,38 +54,46 @@ impl SourceFlags {
                 (None, None) => None,
                 _ => return Err("--cert and --key must be used together".to_owned()),
             },
-            skip_verify: self.insecure_skip_tls_verify,
+            skip_verify: parsed(
+                self.insecure_skip_tls_verify,
+                "ETCDCTL_INSECURE_SKIP_TLS_VERIFY",
+                boolean,
+            )?
+            .unwrap_or(false),
         };
         let is_tls = tls.authorities.is_some() || tls.client_cert.is_some() || tls.skip_verify;
-        Ok(SourceOptions {
-            urls: urls(flag, endpoints, is_tls)?,
-            tls,
-            login: login(
-                given(&self.user, "ETCDCTL_USER"),
-                given(&self.password, "ETCDCTL_PASSWORD"),
-            )?,
-        })
+        Ok((tls, is_tls))
+    }
+
+    /// The user and the password, if a user is set.
+    pub fn login(&self) -> Result<Option<Login>, String> {
+        login(
+            given(&self.user, "ETCDCTL_USER"),
+            given(&self.password, "ETCDCTL_PASSWORD"),
+        )
     }
 }
 
-/// The endpoints of a running cluster, and the credentials for it.
-#[derive(Args, Debug)]
-pub struct ClusterFlags {
-    /// Client URLs, separated by commas [default: ETCDCTL_ENDPOINTS, or 127.0.0.1:2379]
-    #[arg(long, value_name = "URLS")]
-    endpoints: Option<String>,
-    #[command(flatten)]
-    credentials: SourceFlags,
+/// Like [`given`], for a value that has to be parsed.
+pub fn parsed<T, E: Display>(
+    flag: Option<T>,
+    variable: &str,
+    parse: fn(&str) -> Result<T, E>,
+) -> Result<Option<T>, String> {
+    match (flag, given::<String>(&None, variable)) {
+        (None, Some(text)) => parse(&text)
+            .map(Some)
+            .map_err(|why| format!("{variable}: {why}")),
+        (flag, _) => Ok(flag),
+    }
 }
 
-impl ClusterFlags {
-    /// The options for a connection.
-    pub fn options(&self) -> Result<SourceOptions, String> {
-        let endpoints = given(&self.endpoints, "ETCDCTL_ENDPOINTS");
-        self.credentials.options(
-            "--endpoints",
-            endpoints.as_deref().unwrap_or("127.0.0.1:2379"),
-        )
+/// Parses a boolean by Go's rules.
+pub fn boolean(text: &str) -> Result<bool, &'static str> {
+    match text {
+        "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
+        "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
+        _ => Err("it must be true or false"),
     }
 }
 
@@ -89,7 +109,7 @@ pub fn given<T: Clone + From<String> + AsRef<OsStr>>(
 }
 
 /// Parses endpoints with or without a scheme, as etcdctl does.
-fn urls(flag: &str, endpoints: &str, is_tls: bool) -> Result<Vec<String>, String> {
+pub fn urls(flag: &str, endpoints: &str, is_tls: bool) -> Result<Vec<String>, String> {
     let scheme = if is_tls { "https" } else { "http" };
     let urls = endpoints.split(',').map(str::trim).map(|endpoint| {
         let endpoint = without_user(endpoint);
@@ -104,7 +124,8 @@ fn urls(flag: &str, endpoints: &str, is_tls: bool) -> Result<Vec<String>, String
         match port {
             Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(url),
             _ => Err(format!(
-                "{flag}: {endpoint:?} is not an endpoint such as 10.0.0.1:2379"
+                "{flag}: {:?} is not an endpoint such as 10.0.0.1:2379",
+                redact_address(&endpoint)
             )),
         }
     });
@@ -112,7 +133,7 @@ fn urls(flag: &str, endpoints: &str, is_tls: bool) -> Result<Vec<String>, String
 }
 
 /// Removes the user name and password from an endpoint, because error messages quote endpoints.
-fn without_user(endpoint: &str) -> String {
+pub fn without_user(endpoint: &str) -> String {
     match endpoint.rsplit_once('@') {
         Some((before, host)) => match before.split_once("://") {
             Some((scheme, _)) => format!("{scheme}://{host}"),

@@ -16,12 +16,14 @@ pub mod doctor;
 mod frequent;
 mod gauges;
 mod prefix;
+mod tally;
 mod usage;
 
 pub use browse::{browse, history, search};
 pub use census::UsageScan;
 pub use clients::ClientMeter;
 pub use prefix::{escape, parent, range_of};
+pub use tally::KeyTally;
 pub use usage::Usage;
 
 /// The wall clock, in milliseconds since 1970.

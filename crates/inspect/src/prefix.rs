@@ -69,6 +69,7 @@ pub fn escape(bytes: &[u8]) -> String {
         for letter in chunk.valid().chars() {
             match letter {
                 '"' | '\'' => text.push(letter),
+                _ if continues_word(&text, letter) => text.push(letter),
                 _ => text.extend(letter.escape_debug()),
             }
         }
@@ -77,6 +78,15 @@ pub fn escape(bytes: &[u8]) -> String {
         }
     }
     text
+}
+
+/// Whether `letter` is visible after `text`. This includes the combining marks that scripts such as
+/// Devanagari and Thai need, which `char::escape_debug` would escape.
+fn continues_word(text: &str, letter: char) -> bool {
+    let is_invisible = matches!(letter, '\u{34f}' | '\u{17b4}' | '\u{17b5}' | '\u{180b}'..='\u{180f}' | '\u{fe00}'..='\u{fe0f}' | '\u{e0100}'..);
+    text.ends_with(|last: char| !last.is_ascii())
+        && !is_invisible
+        && format!("a{letter}").escape_debug().count() == 2
 }
 
 #[cfg(test)]
@@ -109,6 +119,15 @@ mod tests {
         assert_eq!(range_of(b""), (vec![0], vec![0]));
         assert_eq!(range_of(b"a\xff").1, b"b");
         assert_eq!(range_of(b"\xff").1, [0]);
+    }
+
+    #[test]
+    fn combining_marks_stay_inside_words() {
+        assert_eq!(escape("/हिन्दी/ที่".as_bytes()), "/हिन्दी/ที่");
+        assert_eq!(
+            escape("/\u{301}ä\u{fe0f}ä\u{200d}".as_bytes()),
+            r"/\u{301}ä\u{fe0f}ä\u{200d}"
+        );
     }
 
     #[test]

@@ -28,7 +28,7 @@ mod urls;
 mod vacant;
 
 pub use data_dir::DataDir;
-pub use discovery::discover;
+pub use discovery::{client_urls, discover};
 pub use etcd::unlock_etcd;
 pub use ids::added_member_id;
 pub use restore::restore;

@@ -25,7 +25,6 @@ mod dial;
 mod errors;
 mod fetch;
 mod follow;
-mod inspect;
 mod journal;
 mod options;
 mod put_back;
@@ -36,7 +35,7 @@ mod stop_signal;
 mod write_block;
 
 pub use compare::Equal;
-pub use inspect::Inspector;
+pub use errors::needs_login;
 pub use options::{MigrateOptions, SourceOptions};
 pub use put_back::{PutBack, put_back};
 pub use session::{MigrateProgress, Report};

@@ -37,7 +37,7 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(12);
 /// The timeout of short requests.
 const RPC_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout of requests that read the whole history, such as a hash.
-pub const SLOW_RPC_TIMEOUT: Duration = Duration::from_secs(1800);
+const SLOW_RPC_TIMEOUT: Duration = Duration::from_secs(1800);
 /// How long a failing request is repeated.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 /// The pause between two attempts.
@@ -61,8 +61,6 @@ pub struct Login {
 
 /// A client of the source cluster.
 pub struct SourceCluster {
-    /// How long a failing request is repeated.
-    pub retry_timeout: Duration,
     transport: GrpcTransport,
     urls: Vec<String>,
     login: Option<Login>,
@@ -93,7 +91,6 @@ impl SourceCluster {
             login,
             active: Mutex::new(active),
             cluster: OnceLock::new(),
-            retry_timeout: RETRY_TIMEOUT,
         }
     }
 
@@ -367,7 +364,7 @@ impl SourceCluster {
         Q: Clone,
         F: Future<Output = Result<Response<A>, Status>>,
     {
-        let until = Instant::now() + self.retry_timeout;
+        let until = Instant::now() + RETRY_TIMEOUT;
         let mut is_first_login = true;
         loop {
             let status = match self.send_once(limit, message.clone(), &call).await {

@@ -9,6 +9,8 @@ mod registry;
 mod service;
 mod srv;
 
+pub use srv::client_urls;
+
 use super::DataDir;
 use sternpost_config::{ClusterState, Config};
 

@@ -51,6 +51,28 @@ pub fn find_members(config: &Config) -> Result<Vec<InitialPeer>, String> {
     Ok(peers)
 }
 
+/// The client URLs in the SRV records of a domain, as etcdctl finds them.
+pub fn client_urls(domain: &str, suffix: &str) -> Result<Vec<String>, String> {
+    let (mut urls, mut failures) = (Vec::new(), Vec::new());
+    for (scheme, service) in [("https", "etcd-client-ssl"), ("http", "etcd-client")] {
+        match dns::lookup_srv(&record_name(service, suffix, domain)) {
+            Ok(targets) => urls.extend(
+                targets
+                    .iter()
+                    .map(|it| format!("{scheme}://{}:{}", it.host, it.port)),
+            ),
+            Err(error) => failures.push(error.to_string()),
+        }
+    }
+    match urls.is_empty() {
+        true => Err(format!(
+            "--discovery-srv={domain}: found no SRV records: {}",
+            failures.join("; ")
+        )),
+        false => Ok(urls),
+    }
+}
+
 fn record_name(service: &str, suffix: &str, domain: &str) -> String {
     let dash = if suffix.is_empty() { "" } else { "-" };
     format!("_{service}{dash}{suffix}._tcp.{domain}")

@@ -1,0 +1,129 @@
+//! `doctor`: collects the problems that running members report (findings), or checks the data of a
+//! stopped member.
+//!
+//! `survey` asks each member for its findings. etcd has none to give, and a member without a quorum
+//! accepts no login, so `outside` checks those by their API and metrics. `compare` merges the results.
+
+mod bundle;
+mod compare;
+mod diagnosis;
+mod outside;
+mod survey;
+mod switch;
+
+use crate::{
+    backup::runtime, check, failure::Failure, print, progress::waiting, remote::ClusterFlags,
+};
+use clap::Args;
+use diagnosis::Diagnosis;
+use std::path::{Path, PathBuf};
+use sternpost_datadir::bootstrap::StoppedMember;
+use sternpost_inspect::doctor::{critical, disk_space};
+use survey::Survey;
+
+/// Checks a Sternpost or etcd cluster, or the data of a stopped member, and says what to do about each problem
+///
+/// Changes nothing. Exit codes: 0 for no findings, 1 for findings, 2 if nothing could be checked.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  {bin} doctor --endpoints 10.0.0.1:2379 --cluster
+  {bin} doctor --cluster --bundle support.tar.gz
+  {bin} doctor --endpoints etcd.example.org:2379 --ready-to-switch
+  {bin} doctor --data-dir /var/lib/etcd -w json")]
+pub struct Doctor {
+    /// Also check the other members, at their advertised client URLs
+    #[arg(long)]
+    cluster: bool,
+    /// Check whether an etcd cluster can switch to Sternpost; implies --cluster, and makes each
+    /// member hash its data
+    #[arg(long, conflicts_with = "data_dir")]
+    ready_to_switch: bool,
+    /// Write state, metrics, flags and recent logs to this .tar.gz; it contains key names, but no
+    /// values, passwords or tokens
+    #[arg(long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
+    bundle: Option<PathBuf>,
+    /// Check the data directory of a stopped member instead of a running cluster
+    #[arg(long, value_name = "DIR", conflicts_with = "endpoints", value_hint = clap::ValueHint::DirPath)]
+    data_dir: Option<PathBuf>,
+    /// Raft log directory, if the stopped member uses --wal-dir
+    #[arg(long, value_name = "DIR", requires = "data_dir", value_hint = clap::ValueHint::DirPath)]
+    wal_dir: Option<PathBuf>,
+    #[command(flatten)]
+    connection: ClusterFlags,
+}
+
+impl Doctor {
+    pub fn run(&self, form: &str) -> Result<String, Failure> {
+        print::check(form)?;
+        let diagnosis = match &self.data_dir {
+            Some(dir) => self.stopped(dir),
+            None => runtime().and_then(|it| it.block_on(waiting("checking", self.running()))),
+        };
+        let mut diagnosis = diagnosis.map_err(Failure::Work)?;
+        diagnosis
+            .findings
+            .sort_by_key(|it| (it.severity.clone(), it.check.clone(), it.subject.clone()));
+        let text = if form == "json" {
+            diagnosis.json()
+        } else {
+            diagnosis.text()
+        };
+        if let Some(file) = &self.bundle {
+            let failed = |error| Failure::Work(format!("--bundle {}: {error}", file.display()));
+            bundle::write(&diagnosis, file).map_err(failed)?;
+        }
+        if diagnosis.checked.is_empty() {
+            let errors = diagnosis
+                .not_checked
+                .iter()
+                .map(|(url, why)| format!("{url}: {why}"));
+            return Err(Failure::Work(errors.collect::<Vec<_>>().join("; ")));
+        }
+        match diagnosis.findings.is_empty() {
+            true => Ok(text),
+            false => Err(Failure::Findings(text)),
+        }
+    }
+
+    async fn running(&self) -> Result<Diagnosis, String> {
+        let cluster = self.connection.open()?;
+        let mut survey = Survey::new(&cluster, self.bundle.is_some());
+        survey.ask_endpoints().await;
+        match self.cluster || self.ready_to_switch {
+            true => survey.ask_other_members().await,
+            false => survey.skip_other_members(),
+        }
+        let mut diagnosis = survey.finish();
+        compare::merge(&mut diagnosis);
+        if self.ready_to_switch && !diagnosis.members.is_empty() {
+            switch::check(&cluster, &mut diagnosis).await;
+        }
+        Ok(diagnosis)
+    }
+
+    fn stopped(&self, dir: &Path) -> Result<Diagnosis, String> {
+        let stopped = StoppedMember::open(dir, self.wal_dir.as_deref())?;
+        let name = dir.display().to_string();
+        let mut findings =
+            Vec::from_iter(disk_space(&name, dir).or_else(|| disk_space(&name, &stopped.wal)));
+        match check::read_all(&stopped) {
+            Err(error) if error.contains("--wal-dir") => return Err(error),
+            Err(error) => findings.push(critical("damaged-data", &name, &error, check::ADVICE)),
+            Ok(_) => {}
+        }
+        if sternpost_raft::is_older_copy(&dir.join("member")) {
+            findings.push(critical(
+                "older-copy",
+                &name,
+                "The data is a stale copy: it lacks writes that the member had acknowledged.",
+                check::ADVICE,
+            ));
+        }
+        Ok(Diagnosis {
+            checked: vec![name],
+            findings,
+            ..Diagnosis::default()
+        })
+    }
+}
