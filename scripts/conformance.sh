@@ -35,7 +35,8 @@ scripts/kubernetes.sh
 scripts/conda.sh kubernetes-client kubectl
 
 export NEXTEST_PROFILE=long NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-2}
-readonly BLACK_BOX='package(sternpost-conformance)' FAILPOINTS='test(/^failpoints::/)'
+readonly BLACK_BOX='package(sternpost-conformance)'
+readonly FAILPOINTS='test(/^failpoints::|::a_member_diverges$|^traces::a_delay_appears/)'
 outcome=0
 run() { scripts/nextest.sh --run-ignored all "$@" || outcome=1; }
 
