@@ -7,3 +7,4 @@ mod snapshots;
 mod switchover;
 mod takeover;
 mod users_taken_over;
+mod voters_taken_over;

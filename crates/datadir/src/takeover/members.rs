@@ -191,6 +191,12 @@ impl Members {
         self.removed.contains(&id)
     }
 
+    /// The IDs of all members except learners.
+    pub fn voters(&self) -> BTreeSet<u64> {
+        let voters = self.known.iter().filter(|(_, member)| !member.is_learner);
+        voters.map(|(id, _)| *id).collect()
+    }
+
     /// The IDs of all removed members.
     pub fn removed(&self) -> impl Iterator<Item = u64> {
         self.removed.iter().copied()
@@ -211,8 +217,7 @@ impl Members {
     /// The membership for an entry of our log. It leaves out names and client URLs, so that all
     /// members create the same entry, even if some have applied more entries than others.
     pub fn membership(&self) -> Membership {
-        let voters = self.known.iter().filter(|(_, member)| !member.is_learner);
-        let ids: Vec<u64> = voters.map(|(id, _)| *id).collect();
+        let ids: Vec<u64> = self.voters().into_iter().collect();
         let nodes = self.known.iter().map(|(id, member)| Node {
             id: *id,
             peer_urls: member.peer_urls.clone(),
@@ -263,7 +268,7 @@ fn parse_error(error: &serde_json::Error) -> String {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
 
     const STORE: &str = r#"{"Root":{"Children":{"0":{"Children":{
@@ -273,7 +278,7 @@ mod tests {
         "removed_members":{"Children":{"f":{"Value":"removed","Children":null}}}}},
         "1":{"Children":{}}}}}"#;
 
-    fn change(kind: ConfChangeType, node_id: u64, context: &str) -> Entry {
+    pub fn change(kind: ConfChangeType, node_id: u64, context: &str) -> Entry {
         let change = ConfChange {
             r#type: kind.into(),
             node_id,

@@ -13,6 +13,7 @@
 //! - `frames`, `positions` and `log` read etcd's raft log.
 //! - `database` reads etcd's database and its snapshot files.
 //! - `members` reconstructs the member list.
+//! - `voters` refuses a log that ends during a change of voters.
 //! - `request` translates etcd's requests into our commands.
 //! - `progress` reports the progress.
 //! - `source` locates etcd's files, and reads their sizes and modification times.
@@ -36,6 +37,7 @@ mod progress;
 mod request;
 mod source;
 mod trace;
+mod voters;
 
 use database::{Database, v2_store};
 use log::EtcdLog;
@@ -85,6 +87,7 @@ pub fn take_over(
 ) -> Result<EntryId, String> {
     let found = EtcdData::read(config, source)?;
     found.check()?;
+    found.check_voters(config)?;
     tracing::info!(
         member = format!("{:x}", found.log.identity.member_id),
         cluster = format!("{:x}", found.log.identity.cluster_id),
@@ -198,6 +201,18 @@ impl EtcdData {
             ));
         }
         Ok(())
+    }
+
+    /// Rejects a log that ends during a change of voters, unless this member is about to become the
+    /// only voter anyway.
+    fn check_voters(&self, config: &Config) -> Result<(), String> {
+        if config.force_new_cluster {
+            return Ok(());
+        }
+        let entries = self.log.member_entries.iter();
+        let unapplied = entries.filter(|entry| entry.index > self.applied.index);
+        let (members, committed) = (self.members.clone(), self.committed().index);
+        voters::check_settled(members, unapplied, committed, config.max_learners)
     }
 
     /// Writes our raft log. It holds the entries that the store lacks, and those that other members

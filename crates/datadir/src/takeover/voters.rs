@@ -1,0 +1,106 @@
+//! Refuses a log for which etcd and openraft may count different voters.
+//!
+//! etcd uses a membership change once it is applied, and openraft once it is in the log. Each rule
+//! is safe only for logs that were written under that rule. For example, in an etcd cluster ABCD,
+//! A's log can end with "remove D" and D's with "remove A", both uncommitted. Under openraft's
+//! rule, AB and CD would each elect a leader.
+//!
+//! The rules agree if every change of voters in the log is committed. An uncommitted change can't
+//! simply be dropped, because it may have been committed without this member's knowledge.
+
+use super::members::Members;
+use prost::Message as _;
+use sternpost_proto::etcdlog::{ConfChange, ConfChangeType, Entry};
+
+/// Checks the entries that etcd has not applied. `members` is the list before those entries, and
+/// `committed` is the last index that is known to be committed.
+pub fn check_settled<'a>(
+    mut members: Members,
+    unapplied: impl IntoIterator<Item = &'a Entry>,
+    committed: u64,
+    learners_max: u64,
+) -> Result<(), String> {
+    for entry in unapplied {
+        let before = members.voters();
+        members.apply(entry, learners_max)?;
+        if let Some(id) = before.symmetric_difference(&members.voters()).next()
+            && (entry.index > committed || is_update(entry))
+        {
+            return Err(format!(
+                "etcd was stopped during a membership change (member {id:x}, entry {}), so the members may disagree on who \
+                 votes: run etcd on all members until `etcdctl endpoint health` succeeds for this one, then switch again; if \
+                 Sternpost already serves clients, remove this member and add it again with an empty data directory",
+                entry.index
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Whether a membership change sets a member's peer URLs. It depends on etcd's version whether a
+/// learner is listed as a voter afterwards, so even a committed update has an unknown result.
+fn is_update(entry: &Entry) -> bool {
+    ConfChange::decode(&entry.data[..])
+        .is_ok_and(|change| change.r#type() == ConfChangeType::ConfChangeUpdateNode)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::takeover::members::tests::change;
+    use ConfChangeType::{
+        ConfChangeAddLearnerNode as Learner, ConfChangeAddNode as Add,
+        ConfChangeRemoveNode as Remove, ConfChangeUpdateNode as Update,
+    };
+
+    const LEARNER: &str = r#"{"isLearner":true}"#;
+
+    /// Checks a log that adds the voters 1 and 2 and the learner 3, and continues with `tail`. The
+    /// first `committed` entries of the tail are committed.
+    fn is_accepted(tail: &[&Entry], committed: u64) -> bool {
+        let mut log = vec![
+            change(Add, 1, "{}"),
+            change(Add, 2, "{}"),
+            change(Learner, 3, LEARNER),
+        ];
+        log.extend(tail.iter().copied().cloned());
+        for (entry, index) in log.iter_mut().zip(1..) {
+            entry.index = index;
+        }
+        check_settled(Members::default(), &log, 3 + committed, 2).is_ok()
+    }
+
+    #[test]
+    fn a_change_of_voters_must_be_committed() {
+        let promote = change(Add, 3, r#"{"isPromote":true}"#);
+        for entry in [change(Add, 4, "{}"), change(Remove, 2, ""), promote] {
+            assert!(!is_accepted(&[&entry], 0), "{entry:?}");
+            assert!(is_accepted(&[&entry], 1), "{entry:?}");
+        }
+    }
+
+    #[test]
+    fn a_change_that_is_undone_still_counts() {
+        let tail = [&change(Add, 4, "{}"), &change(Remove, 4, "")];
+        let accepted = [0, 1, 2].map(|committed| is_accepted(&tail, committed));
+        assert_eq!(accepted, [false, false, true]);
+    }
+
+    #[test]
+    fn changes_that_keep_the_voters_may_be_uncommitted() {
+        for entry in [
+            change(Learner, 4, LEARNER),
+            change(Remove, 3, ""),
+            change(Update, 1, "{}"),
+            change(Add, 1, "{}"),
+            change(Remove, 9, ""),
+        ] {
+            assert!(is_accepted(&[&entry], 0), "{entry:?}");
+        }
+    }
+
+    #[test]
+    fn an_update_of_a_learner_must_be_applied() {
+        assert!(!is_accepted(&[&change(Update, 3, "{}")], 1));
+    }
+}
