@@ -58,6 +58,15 @@ pub fn affects_members(entry: &Entry) -> bool {
         || request::published_attributes(&entry.data).is_some()
 }
 
+/// The member whose peer URLs an entry sets. If it is a learner, older patch releases of etcd list
+/// it as a voter afterwards, and newer ones don't. The log doesn't show which of them wrote it.
+pub fn updated_member(entry: &Entry) -> Option<u64> {
+    let change = ConfChange::decode(&entry.data[..]).ok()?;
+    let is_update = entry.r#type() == EntryType::EntryConfChange
+        && change.r#type() == ConfChangeType::ConfChangeUpdateNode;
+    is_update.then_some(change.node_id)
+}
+
 impl Members {
     /// The list from the database of etcd 3.6 or newer.
     pub fn of_database(file: &File) -> Result<Self, String> {
@@ -123,6 +132,28 @@ impl Members {
                 entry.index
             )),
         }
+    }
+
+    /// Applies an entry that etcd has applied too. `stored` reads the list in etcd's database, which
+    /// shows whether an updated learner has remained one.
+    pub fn replay(
+        &mut self,
+        entry: &Entry,
+        learners_max: u64,
+        stored: impl FnOnce() -> Result<Self, String>,
+    ) -> Result<(), String> {
+        let learner = updated_member(entry).filter(|id| self.is_learner(*id));
+        if self.apply(entry, learners_max)?
+            && let Some(id) = learner
+            && let Some(known) = self.known.get_mut(&id)
+        {
+            known.is_learner = stored()?.is_learner(id);
+        }
+        Ok(())
+    }
+
+    fn is_learner(&self, id: u64) -> bool {
+        self.known.get(&id).is_some_and(|known| known.is_learner)
     }
 
     fn change(&mut self, change: &ConfChange, learners_max: u64) -> Result<bool, String> {
@@ -327,6 +358,23 @@ pub(super) mod tests {
         let left = members.membership();
         assert_eq!(left.configs[0].ids, [11]);
         assert_eq!(left.nodes[0].peer_urls, ["http://d"]);
+    }
+
+    #[test]
+    fn an_updated_learner_has_the_role_that_etcd_stored() {
+        let with = |context| {
+            let mut members = Members::default();
+            let added = change(ConfChangeType::ConfChangeAddLearnerNode, 11, context);
+            members.apply(&added, 1).unwrap();
+            members
+        };
+        let learner = with(r#"{"isLearner":true}"#);
+        let update = change(ConfChangeType::ConfChangeUpdateNode, 11, "{}");
+        for stored in [learner.clone(), with("{}")] {
+            let mut members = learner.clone();
+            members.replay(&update, 1, || Ok(stored.clone())).unwrap();
+            assert_eq!(members, stored);
+        }
     }
 
     #[test]

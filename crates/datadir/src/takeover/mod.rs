@@ -153,7 +153,8 @@ impl EtcdData {
         };
         let changes = log.member_entries.iter();
         for entry in changes.filter(|entry| (since + 1..=applied.index).contains(&entry.index)) {
-            members.apply(entry, config.max_learners)?;
+            let stored = || Members::of_database(&database.file);
+            members.replay(entry, config.max_learners, stored)?;
         }
         Ok(Self {
             database,

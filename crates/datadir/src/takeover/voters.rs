@@ -8,9 +8,8 @@
 //! The rules agree if every change of voters in the log is committed. An uncommitted change can't
 //! simply be dropped, because it may have been committed without this member's knowledge.
 
-use super::members::Members;
-use prost::Message as _;
-use sternpost_proto::etcdlog::{ConfChange, ConfChangeType, Entry};
+use super::members::{Members, updated_member};
+use sternpost_proto::etcdlog::Entry;
 
 /// Checks the entries that etcd has not applied. `members` is the list before those entries, and
 /// `committed` is the last index that is known to be committed.
@@ -23,8 +22,9 @@ pub fn check_settled<'a>(
     for entry in unapplied {
         let before = members.voters();
         members.apply(entry, learners_max)?;
+        // The result of updating a learner is unknown even if the entry is committed.
         if let Some(id) = before.symmetric_difference(&members.voters()).next()
-            && (entry.index > committed || is_update(entry))
+            && (entry.index > committed || updated_member(entry).is_some())
         {
             return Err(format!(
                 "etcd was stopped during a membership change (member {id:x}, entry {}), so the members may disagree on who \
@@ -37,18 +37,11 @@ pub fn check_settled<'a>(
     Ok(())
 }
 
-/// Whether a membership change sets a member's peer URLs. It depends on etcd's version whether a
-/// learner is listed as a voter afterwards, so even a committed update has an unknown result.
-fn is_update(entry: &Entry) -> bool {
-    ConfChange::decode(&entry.data[..])
-        .is_ok_and(|change| change.r#type() == ConfChangeType::ConfChangeUpdateNode)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::takeover::members::tests::change;
-    use ConfChangeType::{
+    use sternpost_proto::etcdlog::ConfChangeType::{
         ConfChangeAddLearnerNode as Learner, ConfChangeAddNode as Add,
         ConfChangeRemoveNode as Remove, ConfChangeUpdateNode as Update,
     };
