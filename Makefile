@@ -52,12 +52,16 @@ help:
 
 deps:
 	@scripts/deps.sh
-	@scripts/libraries.sh
+	@$(huge_pages) scripts/libraries.sh
+
+# The compilers run faster with huge pages. The server reads the same variables, so they are not
+# exported.
+huge_pages := GLIBC_TUNABLES=glibc.malloc.hugetlb=1 MALLOC_CONF=thp:always
 
 build: deps
-	cargo build --locked --workspace --all-targets $(TESTING)
+	$(huge_pages) cargo build --locked --workspace --all-targets $(TESTING)
 
-serve := cargo build --locked -p sternpost-server $(TESTING)
+serve := $(huge_pages) cargo build --locked -p sternpost-server $(TESTING)
 
 run: deps
 	$(serve)

@@ -37,7 +37,8 @@ find_profdata() {
 # server RUSTFLAGS [FLAG...]: the rustflags are the items of a TOML array, and apply to all crates.
 # The further flags apply to the last crate only.
 server() {
-    cargo rustc --locked --release -p sternpost-server --bin sternpost \
+    # Huge pages make rustc faster.
+    MALLOC_CONF=thp:always cargo rustc --locked --release -p sternpost-server --bin sternpost \
         --target "$host" --config "target.$host.rustflags=[$1]" -- "${@:2}"
 }
 
