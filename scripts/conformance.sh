@@ -46,5 +46,6 @@ echo "PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED"
 SEEDS=${SEEDS:-1-2000} run -E "not $BLACK_BOX or $FAILPOINTS"
 [ -z "${SHIPPED:-}" ] || export STERNPOST_BIN=$SHIPPED
 run -E "$BLACK_BOX and not $FAILPOINTS"
+STERNPOST_DOCTOR_SECURED=1 run -E 'test(/^doctor_(member|cluster)::/)'
 run --test ecosystem --no-capture
 exit $outcome

@@ -1,15 +1,16 @@
 //! Injects problems into a cluster. `sternpost doctor` must report each problem, and must report
 //! nothing while the cluster is healthy.
 
-use super::{LIMIT, etcdctl, finds, put_all, server, sternpost};
+use super::access::{etcdctl, server, three_members, with_credentials};
+use super::{LIMIT, finds, finds_only, put_all, sternpost};
 use std::{fs, time::Duration};
-use sternpost_conformance::cluster::{Addresses, Cluster, Plan};
+use sternpost_conformance::cluster::{Addresses, Cluster};
 use sternpost_conformance::network::{Network, Protocol, links::Rule};
 use sternpost_conformance::volume::faults::{Fault, Faults};
-use sternpost_conformance::{failpoints::Failpoints, preload, target::Kind, wait};
+use sternpost_conformance::{failpoints::Failpoints, preload, wait};
 
 fn at(cluster: &Cluster) -> String {
-    format!("--cluster --endpoints {}", cluster.endpoint(0))
+    with_credentials(&format!("--cluster --endpoints {}", cluster.endpoint(0)))
 }
 
 fn restart_last(cluster: &mut Cluster, variables: Vec<(String, std::path::PathBuf)>) {
@@ -20,7 +21,7 @@ fn restart_last(cluster: &mut Cluster, variables: Vec<(String, std::path::PathBu
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_healthy_cluster_falls_apart() {
-    let mut cluster = Plan::new(Kind::Sternpost, 3)
+    let mut cluster = three_members()
         .flag("--strict-reconfig-check=false")
         .start();
     let at = at(&cluster);
@@ -33,7 +34,10 @@ async fn a_healthy_cluster_falls_apart() {
             .then_some(())
     });
     let other = server("").start();
-    finds("different-clusters", &format!("{at},{}", other.endpoint()));
+    finds(
+        "different-clusters",
+        &format!("{at} --endpoints {}", other.endpoint()),
+    );
 
     let dir = tempfile::tempdir().expect("the temporary directory is writable");
     fs::write(dir.path().join("shift"), "30").expect("the directory is new");
@@ -62,13 +66,13 @@ async fn a_healthy_cluster_falls_apart() {
     finds("even-members", &at);
     cluster.kill(2);
     for check in ["member-unreachable", "endpoint-unreachable", "no-leader"] {
-        finds(check, &at);
+        finds(check, &format!("{at} --endpoints {}", cluster.endpoint(2)));
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disk_hangs_and_its_member_lags() {
-    let mut cluster = Plan::new(Kind::Sternpost, 3).start();
+    let mut cluster = three_members().start();
     let faults = Faults::new();
     restart_last(&mut cluster, faults.environment());
     cluster.make_leader(0).await;
@@ -90,8 +94,28 @@ async fn a_disk_hangs_and_its_member_lags() {
 }
 
 #[test]
+fn members_behind_one_url_are_not_checked() {
+    let addresses = Addresses::loopback();
+    let url = three_members()
+        .on(&addresses)
+        .prepare()
+        .member(0)
+        .client_url();
+    let cluster = three_members()
+        .on(&addresses)
+        .flag(&format!("--advertise-client-urls={url}"))
+        .start();
+    let output = finds_only(&["member-not-checked"], &at(&cluster));
+    assert_eq!(output["notChecked"].as_array().map(Vec::len), Some(2));
+    finds_only(
+        &[],
+        &format!("{} --endpoints {}", at(&cluster), cluster.endpoints()),
+    );
+}
+
+#[test]
 fn a_member_diverges() {
-    let mut cluster = Plan::new(Kind::Sternpost, 3).start();
+    let mut cluster = three_members().start();
     let points = Failpoints::on_host(cluster.endpoint(2));
     restart_last(
         &mut cluster,
@@ -102,9 +126,9 @@ fn a_member_diverges() {
 }
 
 #[test]
-fn the_network_is_slow() {
+fn the_network_is_slow_and_then_cuts_a_member_off() {
     let ran = Network::run(Protocol::Ipv4, 3, 1, |network| {
-        let cluster = Plan::new(Kind::Sternpost, 3)
+        let cluster = three_members()
             .on(&Addresses::Network(network.clone()))
             .start();
         network.links().set_both(
@@ -116,6 +140,17 @@ fn the_network_is_slow() {
             },
         );
         finds("slow-network", &at(&cluster));
+        network.links().heal();
+        for other in [1, 2] {
+            network.links().set_both(other, 3, Rule::CUT);
+        }
+        wait::until("only the isolated member is blamed", LIMIT, || {
+            let text = sternpost(&format!("doctor {}", at(&cluster))).answer;
+            println!("{text}");
+            let blamed = [0, 1, 2]
+                .map(|nth| text.contains(&format!("unreachable ({})", cluster.member(nth).name())));
+            (text.contains("no-leader") && blamed == [false, false, true]).then_some(())
+        });
     });
     ran.unwrap_or_else(|why| Network::missing(&why));
 }

@@ -1,6 +1,7 @@
 //! Injects problems into a single member. `sternpost doctor` must report each problem.
 
-use super::{LIMIT, etcdctl, finds, put_all, server, sternpost};
+use super::access::{etcdctl, server, with_credentials};
+use super::{LIMIT, finds, finds_only, put_all, sternpost};
 use std::{fs, net::TcpStream, process::Command, sync::Arc, time::Duration};
 use sternpost_conformance::environment::security::Security;
 use sternpost_conformance::target::Target;
@@ -9,13 +10,13 @@ use sternpost_conformance::volume::{
     faults::{Fault, Faults},
     space::Space,
 };
+use sternpost_conformance::wait;
 use sternpost_conformance::work::watches::{Spread, Watches};
-use sternpost_conformance::{auth, wait};
 use sternpost_proto::etcdserverpb as pb;
 use tempfile::TempDir;
 
 fn at(target: &Target) -> String {
-    format!("--endpoints {}", target.endpoint())
+    with_credentials(&format!("--endpoints {}", target.endpoint()))
 }
 
 /// Asserts that the doctor reports the finding `check` after `cause` has run, but not before.
@@ -168,6 +169,24 @@ fn a_certificate_expires() {
 }
 
 #[test]
+fn a_ca_expires_and_is_renewed() {
+    let files = Pki::new();
+    let line =
+        "req -x509 -newkey ed25519 -nodes -subj /CN=old -days 1 -keyout old.key -out old.crt";
+    let made = Command::new("openssl")
+        .args(line.split(' '))
+        .current_dir(files.path(""))
+        .output();
+    assert!(made.expect("openssl is installed").status.success());
+    let target = server(&files.flag("peer-trusted-ca-file", "old.crt")).start();
+    finds("certificate-expires", &at(&target));
+    // No handshake follows, and the old CA stays in the file.
+    let old = fs::read_to_string(files.path("old.crt")).expect("it exists");
+    files.write("old.crt", old + files.authority().certificate());
+    finds_only(&[], &at(&target));
+}
+
+#[test]
 fn backups_fail() {
     let dir = TempDir::new().expect("the temporary directory is writable");
     let url = dir.path().join("backups");
@@ -206,47 +225,4 @@ fn a_stopped_member_and_exit_codes() {
         .find(|it| it.extension().is_some_and(|it| it == "sst"));
     fs::write(table.expect("the store was flushed"), "damaged").expect("the file is ours");
     finds("damaged-data", &dir);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bundle_has_no_secrets() {
-    let target = server(
-        "--log-level=debug --warning-unary-request-duration=1ns --discovery-password=hidden-flag",
-    )
-    .start();
-    let client = target.client().await;
-    etcdctl(target.endpoint(), "user add ann:hidden-password");
-    auth::set_up(&client).await.expect("users are added");
-    etcdctl(
-        target.endpoint(),
-        "--user=root:root put some-key hidden-value",
-    );
-    let token = auth::log_in(&client, "root", "root")
-        .await
-        .expect("a token");
-    put_all(&client.with_token(&token), [("k", 1)]).await;
-    let file = tempfile::NamedTempFile::new().expect("the temporary directory is writable");
-    let line = format!("doctor {} --bundle {}", at(&target), file.path().display());
-    assert_eq!(sternpost(&format!("{line} --user=reader:reader")).code, 2);
-    let output = sternpost(&format!("{line} --user=root:root"));
-    assert!(output.code < 2, "{}{}", output.answer, output.errors);
-    let content = Command::new("tar")
-        .arg("-xzOf")
-        .arg(file.path())
-        .output()
-        .expect("tar runs")
-        .stdout;
-    let content = String::from_utf8(content).expect("it is text");
-    for part in [
-        "findings",
-        "etcd_server_has_leader 1",
-        "max_txn_ops: 128",
-        "some-key",
-        "quota_bytes",
-    ] {
-        assert!(content.contains(part), "{part}");
-    }
-    for secret in ["hidden-", &token, "$2a$", "$2b$"] {
-        assert!(!content.contains(secret), "{secret}");
-    }
 }

@@ -1,14 +1,19 @@
 //! Tests `sternpost usage`, `sternpost doctor`, and the console's routes. `make browser` tests the
 //! console's pages.
 
+mod access;
+mod command_line;
 mod console;
 mod console_reads;
 mod doctor_cluster;
+mod doctor_etcd;
 mod doctor_member;
+mod doctor_outage;
+mod secrets;
 mod usage;
 
 use serde_json::Value;
-use std::time::Duration;
+use std::{collections::BTreeSet, path::Path, time::Duration};
 use sternpost_conformance::snapshots::{self, ToolOutput};
 use sternpost_conformance::target::{Kind, Plan};
 use sternpost_conformance::{binaries, client::Client, wait};
@@ -62,6 +67,33 @@ fn finds(check: &str, arguments: &str) {
         assert!(output.code == 1 && finding["advice"] != "" && finding["problem"] != "");
         Some(())
     });
+}
+
+/// Waits until the doctor reports exactly these checks, and returns its output. A busy machine can
+/// cause the findings about speed, so they are ignored.
+fn finds_only(checks: &[&str], arguments: &str) -> Value {
+    wait::until(&format!("only {checks:?}"), LIMIT, || {
+        let output = sternpost(&format!("doctor -w json {arguments}"));
+        println!("{checks:?}: {}{}", output.answer, output.errors);
+        let all = json(&output.answer);
+        let found = all["findings"]
+            .as_array()?
+            .iter()
+            .filter_map(|it| it["check"].as_str());
+        let found =
+            found.filter(|it| !["slow-disk", "slow-network", "leader-changes"].contains(it));
+        let is_equal = BTreeSet::from_iter(found) == BTreeSet::from_iter(checks.iter().copied());
+        is_equal.then_some(all)
+    })
+}
+
+/// The contents of the bundle that the doctor writes with these arguments.
+fn bundle(arguments: &str) -> String {
+    let file = tempfile::NamedTempFile::new().expect("the temporary directory is writable");
+    let path = file.path().display().to_string();
+    let output = sternpost(&format!("doctor {arguments} --bundle {path}"));
+    println!("{}{}", output.answer, output.errors);
+    snapshots::run(Path::new("tar"), &["-xzOf", &path]).answer
 }
 
 /// Puts each key with a value of the given length. Each transaction contains many puts.
