@@ -39,6 +39,7 @@ struct Comparison {
 }
 
 #[test]
+#[ignore = "tests only etcd: make conformance"]
 fn the_reference_does_not_differ_from_itself() {
     compare(&Comparison {
         kind: Kind::Etcd,

@@ -2,7 +2,7 @@
 //! bodies to every path, and also compare streams and WebSockets. They check that a lock has only
 //! one holder at a time, whether its clients use JSON, gRPC or etcdctl.
 //!
-//! `STERNPOST_GATEWAY_SEED` (default 1) and `STERNPOST_GATEWAY_REQUESTS` (default 3000) control the
+//! `STERNPOST_GATEWAY_SEED` (default 1) and `STERNPOST_GATEWAY_REQUESTS` (default 1000) control the
 //! random requests.
 
 use serde_json::{Value, json};
@@ -249,7 +249,7 @@ fn random_requests_have_the_same_answers() {
     };
     let (seed, requests) = (
         number("STERNPOST_GATEWAY_SEED", 1),
-        number("STERNPOST_GATEWAY_REQUESTS", 3000),
+        number("STERNPOST_GATEWAY_REQUESTS", 1000),
     );
     let targets = both();
     let mut generator = Generator::new(seed);

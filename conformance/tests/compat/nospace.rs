@@ -27,6 +27,7 @@ async fn sternpost_recovers_from_nospace() {
 }
 
 #[tokio::test]
+#[ignore = "tests only etcd: make conformance"]
 async fn the_reference_recovers_from_nospace() {
     recovers_from_nospace(Kind::Etcd).await;
 }

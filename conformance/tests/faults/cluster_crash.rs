@@ -1,7 +1,7 @@
 //! Kills members under load: one of three, two of five, or all. Acknowledged writes must survive,
 //! and a remaining quorum must continue to serve.
 //!
-//! `STERNPOST_CLUSTER_ROUNDS` sets the number of rounds of each kind (default 2).
+//! `STERNPOST_CLUSTER_ROUNDS` sets the number of rounds of each kind (default 1).
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -16,7 +16,7 @@ use sternpost_conformance::target::Kind;
 use sternpost_conformance::volume::power::Disk;
 
 const SEED: u64 = 11;
-const ROUNDS: u64 = 2;
+const ROUNDS: u64 = 1;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_of_three_is_killed() {

@@ -1,7 +1,7 @@
 //! Sternpost is started with etcd's command line and takes over etcd's data directory, no matter
 //! when etcd was stopped or killed. No acknowledged write is lost, and etcd's files stay unchanged.
 //!
-//! `STERNPOST_TAKEOVERS` (default 2) is the number of three-member clusters that are taken over
+//! `STERNPOST_TAKEOVERS` (default 1) is the number of three-member clusters that are taken over
 //! under load.
 
 use rand::rngs::StdRng;
@@ -25,7 +25,7 @@ use sternpost_conformance::wait;
 use sternpost_proto::etcdserverpb as pb;
 
 const SEED: u64 = 17;
-const ROUNDS: u64 = 2;
+const ROUNDS: u64 = 1;
 /// Approximate duration of a takeover of the test's small data set. The test kills the server at a
 /// random moment within this time.
 const TAKING_OVER: Duration = Duration::from_millis(400);

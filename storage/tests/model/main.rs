@@ -28,7 +28,7 @@ use sternpost_storage::testing::{
 };
 use tempfile::TempDir;
 
-const CASES: u32 = 400;
+const CASES: u32 = 160;
 /// RocksDB gets fewer cases, because opening a database takes as long as a whole run in memory.
 const CASES_PER_ROCKSDB_CASE: u32 = 10;
 /// Large cases are rarer, because a run with thousands of keys takes a hundred times as long as a

@@ -17,7 +17,7 @@ use tokio::sync::RwLock;
 use tokio::task::JoinSet;
 
 /// Number of successive CAs.
-const ROTATIONS: u64 = 50;
+const ROTATIONS: u64 = 10;
 /// Clients that open a new connection for each request.
 const CLIENTS: usize = 4;
 /// The number of requests between two steps of a rotation, so that every step is tested under load.

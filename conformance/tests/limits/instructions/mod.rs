@@ -42,11 +42,18 @@ async fn operations_cost_no_more_instructions_than_before() {
         sternpost_conformance::skip("valgrind is not installed");
         return;
     }
-    let counted = count_all().await;
     if mode == "write" {
-        write(counted);
+        write(count_all(REPEATS).await);
         return;
     }
+    // A count that is low enough needs no repetition.
+    if !regressions(count_all(1).await).is_empty() {
+        let wrong = regressions(count_all(REPEATS).await);
+        assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    }
+}
+
+fn regressions(counted: BTreeMap<String, f64>) -> Vec<String> {
     let mut wrong = Vec::new();
     let baseline = baseline();
     for (name, now) in counted {
@@ -60,7 +67,7 @@ async fn operations_cost_no_more_instructions_than_before() {
             }
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    wrong
 }
 
 #[test]
@@ -85,7 +92,7 @@ fn judge(now: f64, baseline: f64) -> Verdict {
     }
 }
 
-async fn count_all() -> BTreeMap<String, f64> {
+async fn count_all(repeats: usize) -> BTreeMap<String, f64> {
     let mut counter = Counter::start();
     let mut client = counter.target().client().await;
     // Create the keys for the ranges, and warm up the server's caches, pools and buffers.
@@ -97,27 +104,33 @@ async fn count_all() -> BTreeMap<String, f64> {
     };
     keep(
         "put",
-        least(&mut counter, 300, |n| puts(client.clone(), n)).await,
+        least(&mut counter, repeats, 300, |n| puts(client.clone(), n)).await,
     );
     keep(
         "get",
-        least(&mut counter, 300, |n| gets(client.clone(), n)).await,
+        least(&mut counter, repeats, 300, |n| gets(client.clone(), n)).await,
     );
     keep(
         "range-500",
-        least(&mut counter, 20, |n| ranges(client.clone(), n)).await,
+        least(&mut counter, repeats, 20, |n| ranges(client.clone(), n)).await,
     );
     let (_requests, events) = watch(&mut client).await;
     let events = tokio::sync::Mutex::new(events);
-    let fan_out = least(&mut counter, 40, |n| fan_out(client.clone(), &events, n)).await;
+    let fan_out = least(&mut counter, repeats, 40, |n| {
+        fan_out(client.clone(), &events, n)
+    })
+    .await;
     keep("put-to-50-watchers", fan_out);
     keep(
         "txn",
-        least(&mut counter, 200, |n| updates(client.clone(), n)).await,
+        least(&mut counter, repeats, 200, |n| updates(client.clone(), n)).await,
     );
     keep(
         "keep-alive",
-        least(&mut counter, 300, |n| keep_alives(client.clone(), n)).await,
+        least(&mut counter, repeats, 300, |n| {
+            keep_alives(client.clone(), n)
+        })
+        .await,
     );
     counted
 }
@@ -126,11 +139,12 @@ async fn count_all() -> BTreeMap<String, f64> {
 /// cheapest batch.
 async fn least<F: Future<Output = ()>>(
     counter: &mut Counter,
+    repeats: usize,
     n: u32,
     work: impl Fn(usize) -> F,
 ) -> f64 {
     let mut least = f64::INFINITY;
-    for _ in 0..REPEATS {
+    for _ in 0..repeats {
         let total = counter.count(work(n as usize)).await;
         least = least.min(total / f64::from(n));
     }
