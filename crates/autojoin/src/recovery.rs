@@ -106,6 +106,9 @@ fn choose(survey: &Survey, missing_are_lost: bool) -> Result<(&PeerStatus, Vec<&
     let newest = members
         .clone()
         .max_by_key(|it| it.last.map(|last| (last.term, last.index)));
+    if newest.is_none() && !survey.errors.is_empty() && !missing_are_lost {
+        return Err("no reachable member has usable data, but some addresses don't answer: start those members, then run the command again".to_owned());
+    }
     let source = newest.ok_or("no reachable member has usable data: restore a backup, or see \"Reuse retired data\" in docs/membership.md")?;
     if members.clone().any(|it| it.cluster_id != source.cluster_id) {
         return Err("members of different clusters answer: check --join".to_owned());
@@ -163,6 +166,15 @@ mod tests {
             };
         }
         choose(&survey, missing_are_lost).map(|(source, _)| source.member_id)
+    }
+
+    #[test]
+    fn silence_is_no_reason_to_restore() {
+        let survey = Survey {
+            errors: vec!["no answer in time".to_owned()],
+            ..Survey::default()
+        };
+        assert!(choose(&survey, false).unwrap_err().contains("start those"));
     }
 
     #[test]
