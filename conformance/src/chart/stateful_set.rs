@@ -18,8 +18,8 @@ use std::{fs, net::TcpStream, path::PathBuf};
 pub const LIMIT: Duration = Duration::from_secs(120);
 /// The largest release. It has no spare addresses, so a pod often gets one that another had before.
 const PODS: u8 = 5;
-/// The time limit of a readiness probe, which blocks while there is no quorum.
-const READINESS_TIMEOUT: Duration = Duration::from_secs(1);
+/// The pause between two checks of a condition. Failing probes cost the pods CPU time.
+const CHECK_PAUSE: Duration = Duration::from_millis(100);
 
 /// A failure of Kubernetes that affects one release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -206,7 +206,8 @@ impl StatefulSet {
     /// Whether a pod passes its `readinessProbe` or `livenessProbe`.
     pub fn passes(&self, ordinal: usize, probe: &str) -> bool {
         self.pods.get(&ordinal).is_some_and(|pod| {
-            let get = &pod.template["spec"]["containers"][0][probe]["httpGet"];
+            let probe = &pod.template["spec"]["containers"][0][probe];
+            let get = &probe["httpGet"];
             let endpoint = format!("{}:{}", self.address(ordinal), get["port"]);
             let request = http::Request {
                 host: &endpoint,
@@ -216,9 +217,8 @@ impl StatefulSet {
                 body: "",
             };
             let send = |stream: TcpStream| {
-                if probe == "readinessProbe" {
-                    stream.set_read_timeout(Some(READINESS_TIMEOUT))?;
-                }
+                let seconds = probe["timeoutSeconds"].as_u64().unwrap_or(5);
+                stream.set_read_timeout(Some(Duration::from_secs(seconds)))?;
                 request.send(stream)
             };
             !pod.is_terminating
@@ -232,6 +232,7 @@ impl StatefulSet {
     pub fn until(&mut self, what: &str, mut holds: impl FnMut(&Self) -> bool) {
         wait::until(what, LIMIT, || {
             self.reconcile();
+            std::thread::park_timeout(CHECK_PAUSE);
             holds(self).then_some(())
         });
     }

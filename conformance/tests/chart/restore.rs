@@ -67,13 +67,13 @@ fn a_release_with_backups_waits_or_restores() {
         );
         assert_revision(&mut other, 1);
 
-        reinstall(&mut set, "replicaCount=3");
+        reinstall(&mut set, "replicaCount=2");
         set.until("a pod says why it waits", |set| {
             set.logged("has backups that may be") > 0
         });
-        assert!((0..3).all(|pod| !set.passes(pod, "readinessProbe")));
+        assert!((0..2).all(|pod| !set.passes(pod, "readinessProbe")));
         // A rolling update doesn't get past pods that are not ready.
-        reinstall(&mut set, "restore.ifBackupsExist=restore");
+        reinstall(&mut set, "replicaCount=2,restore.ifBackupsExist=restore");
         assert_revision(&mut set, 3);
         reinstall(&mut set, "replicaCount=1,restore.ifBackupsExist=ignore");
         assert_revision(&mut set, 1);

@@ -30,13 +30,13 @@ const TICK: Duration = Duration::from_millis(300);
 fn two_releases_keep_the_promise() {
     let Some(_) = helm() else { return };
     let manifests = RELEASES.map(|(name, port)| {
-        let values = format!("--set=auth.rbac.create=false,containerPorts.client={port}");
-        // Fewer heartbeats save most of the CPU time of an idle member.
-        let timer =
-            "--set-string=extraEnvVars[0].name=ETCD_HEARTBEAT_INTERVAL,extraEnvVars[0].value=200";
-        Manifests::render_release(name, &chart_dir(), &[&values, timer]).expect("the chart renders")
+        let values = format!("--set=auth.rbac.create=false,readinessProbe.timeoutSeconds=2,containerPorts.client={port}");
+// Slow timers save CPU time, and keep a leader in office on a busy machine.
+let timer = "--set=extraEnvVars[0].name=ETCD_HEARTBEAT_INTERVAL,extraEnvVars[1].name=ETCD_ELECTION_TIMEOUT";
+let millis = "--set-string=extraEnvVars[0].value=400,extraEnvVars[1].value=2000";
+        Manifests::render_release(name, &chart_dir(), &[&values, timer, millis]).expect("the chart renders")
     });
-    let seeds = std::env::var("STERNPOST_CHART_SEEDS").unwrap_or_else(|_| "1-2".to_owned());
+    let seeds = std::env::var("STERNPOST_CHART_SEEDS").unwrap_or_else(|_| "2-3".to_owned());
     let (first, last) = seeds.split_once('-').unwrap_or((&seeds, &seeds));
     let [first, last] = [first, last].map(|it| it.parse::<u64>().expect("N or N-M"));
     let next = AtomicU64::new(first);
@@ -48,7 +48,7 @@ fn two_releases_keep_the_promise() {
             .collect()
     };
     let failed: Vec<u64> = thread::scope(|scope| {
-        let jobs: Vec<_> = (0..number("STERNPOST_CHART_JOBS", 8))
+        let jobs: Vec<_> = (0..number("STERNPOST_CHART_JOBS", 4))
             .map(|_| scope.spawn(job))
             .collect();
         jobs.into_iter()

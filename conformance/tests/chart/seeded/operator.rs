@@ -1,17 +1,21 @@
 //! An operator who does only what the pods' logs advise.
 
 use super::volumes::Volumes;
+use std::time::{Duration, Instant};
 use sternpost_conformance::chart::StatefulSet;
 
 const SCALE_UP: &str = "scale up again";
 const RECOVER: &str = "sternpost cluster recover";
 const GIVE_UP: &str = "empty the volumes of the one to give up";
 const START_OVER: &str = "empty all volumes";
+/// The time that pods get to react to a remedy, before their logs count again.
+const PATIENCE: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub struct Operator {
     /// The bytes of each pod's log that are out of date.
     skipped: [usize; 5],
+    acted: Option<Instant>,
 }
 
 impl Operator {
@@ -37,6 +41,9 @@ impl Operator {
     /// Follows the least destructive remedy. Never empties an intact volume, unless a majority is
     /// lost already.
     pub fn act(&mut self, set: &mut StatefulSet, volumes: &mut Volumes) {
+        if self.acted.is_some_and(|at| at.elapsed() < PATIENCE) {
+            return self.skip_logs(set);
+        }
         let remedies = self.remedies(set);
         if remedies.is_empty() || set.ordinals().next() != Some(0) {
             return;
@@ -60,6 +67,7 @@ impl Operator {
         {
             emptied.extend((0..count).filter(|_| volumes.majority_is_lost()));
         }
+        self.acted = Some(Instant::now());
         emptied.retain(|pod| volumes.majority_is_lost() || volumes.lost.contains(pod));
         for pod in emptied {
             println!("the operator empties {}", set.volume(pod).display());
