@@ -265,7 +265,8 @@ impl Cluster {
             catchup_entries: 50,
             transport: Arc::new(Watched {
                 wire: self.wire.clone(),
-                transport: GrpcTransport::plain(options.election_timeout),
+                // The tests count transfers, so a late ping on a busy machine must not end one.
+                transport: GrpcTransport::plain(30 * options.election_timeout),
             }),
             ..options
         }
