@@ -39,7 +39,7 @@ pub fn flags(
     addresses(config).map_err(invalid_config)?;
     bootstrap(config, &is_given).map_err(invalid_config)?;
     timeouts(config).map_err(invalid_config)?;
-    sampling_rate(config).map_err(invalid_config)?;
+    notices.extend(sampling_rate(config));
     tls_versions(config).map_err(invalid_config)?;
     let idle: Vec<&str> = config.feature_gates.without_effect().collect();
     if !idle.is_empty() {
@@ -68,16 +68,15 @@ pub fn flags(
     Ok(())
 }
 
-fn sampling_rate(config: &Config) -> Result<(), String> {
-    let rule = match config.distributed_tracing_sampling_rate {
-        _ if !config.enable_distributed_tracing => return Ok(()),
-        0..=1_000_000 => return Ok(()),
-        ..0 => "positive",
-        _ => "less than 1000000",
-    };
-    Err(format!(
-        "--distributed-tracing-sampling-rate: tracing sampling rate must be {rule}"
-    ))
+/// etcd refuses such a rate, but earlier releases have started with it.
+fn sampling_rate(config: &Config) -> Option<ConfigMessage> {
+    let rate = config.distributed_tracing_sampling_rate;
+    let used = rate.clamp(0, 1_000_000);
+    (config.enable_distributed_tracing && used != rate).then(|| {
+        ConfigMessage::new(format!(
+            "--distributed-tracing-sampling-rate must be from 0 to 1000000; using {used}"
+        ))
+    })
 }
 
 fn logging(config: &Config) -> Result<(), String> {
