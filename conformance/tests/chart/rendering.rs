@@ -81,6 +81,16 @@ fn empty_keys_have_their_defaults() {
     }
 }
 
+/// `helm upgrade --reuse-values` renders with the defaults of the installed chart.
+#[test]
+fn switches_that_an_older_release_lacks_stay_on() {
+    let Some(_) = helm() else { return };
+    let tls =
+        "--set=auth.rbac.create=false,auth.peer.secureTransport=true,auth.peer.useAutoTLS=true";
+    let lacking = "--set=service.enabled=null,auth.peerTLSRollout=null";
+    assert_eq!(rendered(&[tls, lacking]), rendered(&[tls]));
+}
+
 #[test]
 fn openshift_assigns_the_ids_that_are_not_chosen() {
     let Some(_) = helm() else { return };

@@ -8,16 +8,19 @@ this first. Templates can't read values.yaml, so defaults.yaml links to it.
 
 {{/*
 Takes a section of the values, its defaults and its path. Helm deletes the default of an empty key.
-Here it gets its default back, unless the key is a switch or an optional setting.
+Here it gets its default back, unless the key is a switch or an optional setting. Switches added
+after version 0.1.0 get it too, because `helm upgrade --reuse-values` leaves out all newer keys.
 */}}
 {{- define "sternpost.completeSection" -}}
 {{- $values := first . -}}
 {{- $defaults := index . 1 -}}
 {{- $path := last . -}}
 {{- $optional := list "resources" "podAntiAffinityPreset" "initialClusterToken" "terminationGracePeriodSeconds" -}}
+{{- $newerSwitches := list "service.enabled" "auth.peerTLSRollout" -}}
 {{- range $key, $default := $defaults -}}
   {{- if and (kindIs "invalid" (index $values $key)) (not (has $key $optional)) -}}
-    {{- $_ := set $values $key (ternary false $default (kindIs "bool" $default)) -}}
+    {{- $isOff := and (kindIs "bool" $default) (not (has (print $path $key) $newerSwitches)) -}}
+    {{- $_ := set $values $key (ternary false $default $isOff) -}}
   {{- end -}}
   {{- $isVerbatim := regexMatch "^resources$|Probe$|SecurityContext$|^updateStrategy$" $key -}}
   {{- if and $default (kindIs "map" $default) (kindIs "map" (index $values $key)) (not $isVerbatim) -}}
