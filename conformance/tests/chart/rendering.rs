@@ -92,6 +92,19 @@ fn switches_that_an_older_release_lacks_stay_on() {
 }
 
 #[test]
+fn certificates_that_nothing_checks_are_no_authentication() {
+    let Some(helm) = helm() else { return };
+    let asked = "--set=auth.rbac.create=false,auth.client.enableAuthentication=true";
+    let required = "--set=auth.rbac.allowNoneAuthentication=false";
+    let refused = Manifests::render(&[asked, required]).expect_err("anyone could connect");
+    assert!(refused.contains("with secureTransport"), "{refused}");
+    let text = snapshots::run(&helm, &["template", "my", &chart_dir(), asked]).answer;
+    assert!(text.contains("# Ignored values: auth.client.enableAuthentication"));
+    let tls = "--set=auth.client.secureTransport=true,auth.client.existingSecret=tls";
+    assert!(rendered(&[asked, required, tls]).contains("ETCD_CLIENT_CERT_AUTH"));
+}
+
+#[test]
 fn openshift_assigns_the_ids_that_are_not_chosen() {
     let Some(_) = helm() else { return };
     let manifests = rendered(&[

@@ -4,6 +4,9 @@ this first. Templates can't read values.yaml, so defaults.yaml links to it.
 */}}
 {{- define "sternpost.complete" -}}
 {{- include "sternpost.completeSection" (list .Values (.Files.Get "defaults.yaml" | fromYaml) "") -}}
+{{- range $side, $tls := pick .Values.auth "client" "peer" -}}
+  {{- if and $tls.enableAuthentication (or $tls.useAutoTLS (not $tls.secureTransport)) }} auth.{{ $side }}.enableAuthentication{{ end -}}
+{{- end -}}
 {{- end -}}
 
 {{/*
@@ -72,8 +75,8 @@ Describes an unsupported value that version 0.1.0 of this chart ignored. A relea
 upgrades with a warning. Once it has no such value, an annotation ends the exception.
 */}}
 {{- define "sternpost.unsupported" -}}
-{{- if and (eq (toString .Values.auth.rbac.allowNoneAuthentication) "false") (not .Values.auth.rbac.create) (not .Values.auth.client.enableAuthentication) -}}
-auth.rbac.allowNoneAuthentication=false needs auth.rbac.create or auth.client.enableAuthentication
+{{- if and (eq (toString .Values.auth.rbac.allowNoneAuthentication) "false") (not .Values.auth.rbac.create) (not (include "sternpost.tls" (list . "client") | fromYaml).ca) -}}
+auth.rbac.allowNoneAuthentication=false needs auth.rbac.create, or auth.client.enableAuthentication with secureTransport and without useAutoTLS
 {{- else if ne (default .Release.Namespace .Values.namespaceOverride) .Release.Namespace -}}
 namespaceOverride is not supported: remove it, and use --namespace with the namespace of the volumes
 {{- else if and .Values.service.port (ne (int .Values.service.port) (int .Values.service.ports.client)) -}}
