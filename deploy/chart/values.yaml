@@ -45,6 +45,7 @@ auth:
     # Enable authentication with the user root. An existing user keeps its password.
     create: true
     # Random if empty. With Argo CD or `helm template`, set this or existingSecret.
+    # Quote a number, or Helm turns 12345678 into 1.2345678e+07.
     rootPassword: ""
     existingSecret: ""
     existingSecretPasswordKey: ""
