@@ -154,6 +154,8 @@ fn a_member_that_starts_without_a_quorum_is_checked_at_its_metrics_url() {
         &["no-leader", "member-unreachable", "member-not-checked"],
         &format!("--endpoints {metrics}"),
     );
+    let usage = sternpost(&format!("usage --endpoints {metrics}"));
+    assert!(usage.errors.contains("HTTP but not gRPC"), "{usage:?}");
     let at = format!(
         "--endpoints {} --dial-timeout=1s --command-timeout=1s",
         cluster.endpoint(0)

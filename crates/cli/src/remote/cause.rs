@@ -87,11 +87,21 @@ impl fmt::Display for RemoteError {
 /// Explains an error that the server has sent.
 pub fn of_response(status: &Status) -> RemoteError {
     let message = escape(status.message().as_bytes());
+    // tonic tries to decode the body of an HTTP error, and appends the HTTP status to its complaint.
+    if let Some((_, http_status)) = message.split_once("while receiving response with status: ") {
+        return only_http(http_status);
+    }
     match REFUSALS.iter().find(|(phrase, _)| message.contains(phrase)) {
         Some((_, cause)) => RemoteError::Denied(format!("{cause} ({message})")),
         None if status.code() == Code::Unimplemented => RemoteError::Unimplemented,
         None => RemoteError::Failed(message),
     }
+}
+
+fn only_http(seen: &str) -> RemoteError {
+    RemoteError::Failed(format!(
+        "the server answers HTTP but not gRPC: use one of its --listen-client-urls ({seen})"
+    ))
 }
 
 /// Explains why `url` doesn't serve gRPC, by its response to HTTP and to TLS. `seen` is the error
@@ -110,11 +120,7 @@ pub async fn of_connection(dialer: &Dialer, url: &str, seen: &str) -> RemoteErro
         _ if dialer.speaks_tls(url).await => {
             "the server uses TLS: pass --cacert, or begin the endpoint with https://".to_owned()
         }
-        Ok(_) => {
-            return RemoteError::Failed(format!(
-                "the server answers HTTP but not gRPC: use one of its --listen-client-urls ({seen})"
-            ));
-        }
+        Ok(_) => return only_http(seen),
         Err(error) => {
             let text = innermost(&error);
             let matches = |phrase: &str| text.contains(phrase) || seen.contains(phrase);
