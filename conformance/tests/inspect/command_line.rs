@@ -58,6 +58,16 @@ fn errors_name_the_cause() {
 }
 
 #[test]
+fn an_unwritable_bundle_does_not_hide_the_diagnosis() {
+    let member = Plan::new(Kind::Sternpost).start();
+    let at = member.endpoint();
+    let output = sternpost(&format!("doctor --endpoints {at} --bundle /dev/null/b.tgz"));
+    assert!(output.answer.contains("Checked"), "{output:?}");
+    assert!(output.errors.contains("--bundle"), "{output:?}");
+    assert_eq!(output.code, 2);
+}
+
+#[test]
 fn all_global_flags_of_etcdctl_exist() {
     let options = snapshots::run(&binaries::etcdctl(), &["options"]);
     let options = options.answer + &options.errors;

@@ -16,7 +16,10 @@ use crate::{
 };
 use clap::Args;
 use diagnosis::Diagnosis;
-use std::path::{Path, PathBuf};
+use std::{
+    io::{self, Write},
+    path::{Path, PathBuf},
+};
 use sternpost_datadir::bootstrap::StoppedMember;
 use sternpost_inspect::doctor::{critical, disk_space};
 use survey::Survey;
@@ -69,9 +72,15 @@ impl Doctor {
         } else {
             diagnosis.text()
         };
-        if let Some(file) = &self.bundle {
-            let failed = |error| Failure::Work(format!("--bundle {}: {error}", file.display()));
-            bundle::write(&diagnosis, file).map_err(failed)?;
+        if let Some(file) = &self.bundle
+            && let Err(error) = bundle::write(&diagnosis, file)
+        {
+            // A full disk must not hide the findings. If stdout fails too, the first error counts.
+            let _ = io::stdout().write_all(text.as_bytes());
+            return Err(Failure::Work(format!(
+                "--bundle {}: {error}",
+                file.display()
+            )));
         }
         if diagnosis.checked.is_empty() {
             let errors = diagnosis
