@@ -130,6 +130,17 @@ test("an import refuses damaged files, and stops at a concurrent change", async 
   await page.shows("0 new, 0 different, 1 unchanged");
 });
 
+test("an import warns if etcdctl has left out keys or values", async (t) => {
+  const page = await openConsole(t, url, "editor");
+  for (const name of ["a", "b"]) await cluster.put(`/app/partial/${name}`, name);
+  for (const flag of ["--keys-only", "--limit=1"]) {
+    await page.choose("Import…", cluster.shell(`etcdctl --user root:root get --prefix /app/partial/ -w json ${flag}`));
+    await page.shows(flag.split("=")[0]);
+    await page.push("Cancel");
+  }
+  cluster.shell("etcdctl --user root:root del --prefix /app/partial/");
+});
+
 test("a search pauses, stops and continues", async (t) => {
   const page = await openConsole(t, url, "editor");
   await page.go("keys//app/many/");

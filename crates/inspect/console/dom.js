@@ -47,6 +47,7 @@ export function fill(element, ...children) {
 
 export const card = (title, ...children) => h("section", {}, h("h2", {}, title), children);
 export const note = (...children) => h("p", { class: "muted" }, children);
+export const warning = (text) => h("p", { class: "banner warning" }, visible(text));
 export const row = (...children) => h("div", { class: "row" }, children);
 export const button = (label, click, kind = "") => h("button", { type: "button", class: kind || undefined, click }, label);
 export const submit = (label) => h("button", { type: "submit" }, label);

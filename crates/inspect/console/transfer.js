@@ -2,7 +2,7 @@
 
 import { call, messageOf, stream, unchanged } from "./api.js";
 import { ask, field, input, withProgress } from "./dialog.js";
-import { block, download, note, reload, toast } from "./dom.js";
+import { block, download, note, reload, toast, warning } from "./dom.js";
 import { count, escaped, number, rangeOf, size, unescaped } from "./text.js";
 
 /** The browser holds the whole file in memory. */
@@ -56,7 +56,7 @@ async function parse(file) {
       if (!key || !decoded(key).startsWith(prefix)) throw new Error("a key is empty or lacks the file's prefix");
     }
     if (new Set(kvs.map(({ key }) => key)).size < kvs.length) throw new Error("a key appears twice");
-    return { prefix, kvs };
+    return { prefix, kvs, isPartial: Boolean(content.more) };
   } catch (error) {
     throw new Error(`Nothing was imported, because the file is not a valid export: ${messageOf(error)}`, { cause: error });
   }
@@ -133,9 +133,15 @@ async function write(items) {
 
 /** @param {File} file */
 export async function importFile(file) {
-  const { prefix, kvs } = await parse(file);
+  const { prefix, kvs, isPartial } = await parse(file);
   const target = input({ value: escaped(prefix) });
-  const content = [note(`The file has ${count(kvs.length, "key")}. Change the prefix to import them elsewhere.`), field("Import under", target)];
+  const content = [
+    note(`The file has ${count(kvs.length, "key")}. Change the prefix to import them elsewhere.`),
+    isPartial && warning("The file is incomplete: it was saved with --limit."),
+    // etcdctl also omits empty values, so such a file may be right.
+    kvs.length > 0 && kvs.every(({ value }) => value === undefined) && warning("The file has no values, as after --keys-only. Each imported key will be empty."),
+    field("Import under", target),
+  ];
   if (!(await ask({ title: "Import", action: "Review" }, content))) return;
   const start = unescaped(target.value);
   const items = kvs.map(({ key, value = "", lease }) => ({ key: btoa(start + atob(key).slice(prefix.length)), value, hadLease: Boolean(lease) }));

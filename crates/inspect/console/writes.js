@@ -3,19 +3,16 @@
 import { call, unchanged } from "./api.js";
 import { change } from "./dialog.js";
 import { exactDifference, readableDifference } from "./difference.js";
-import { data, h, note, toast } from "./dom.js";
+import { data, note, toast, warning } from "./dom.js";
 import { drafts } from "./editor.js";
 import { detect, problem } from "./syntax.js";
-import { asText, fromArray, size, valueOf, visible } from "./text.js";
+import { asText, fromArray, size, valueOf } from "./text.js";
 
 /** Far above what a server accepts by default. */
 const UPLOAD_BYTES_MAX = 32_000_000;
 
 /** Whether kube-apiserver has encoded or encrypted a value. An edit would make it unreadable. @param {Bytes} value */
 export const isKubernetes = (value) => ["k8s\0", "k8s:enc:"].some((magic) => value.startsWith(magic));
-
-/** @param {string} text */
-const warning = (text) => h("p", { class: "banner warning" }, visible(text));
 
 /** @param {Bytes} key */
 async function newest(key) {
