@@ -36,6 +36,17 @@ test("line ends, backslashes and byte order marks survive an edit", async (t) =>
   }
 });
 
+test("Save warns if the key's lease has ended during the edit", async (t) => {
+  const page = await openConsole(t, url, "editor");
+  const { ID } = await cluster.call("lease/grant", { TTL: 3600 });
+  await cluster.put("/app/expiring", "old", ID);
+  await page.go("key//app/expiring");
+  await page.getByLabel("New value").fill("new");
+  await cluster.call("lease/revoke", { ID });
+  await page.push("Save");
+  await page.shows("won't expire");
+});
+
 test("Save shows the difference and the syntax error before it writes", async (t) => {
   const page = await openConsole(t, url, "editor");
   for (const [stored, typed, error] of [

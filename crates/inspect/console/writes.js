@@ -40,6 +40,7 @@ export async function save(key, base, value, error) {
   const content = [
     note(data(key), ` · ${current ? size(valueOf(current).length) : "new"} → ${size(value.length)}`),
     conflicts && warning(`Conflict: the key was ${current ? "changed" : "deleted"} after you opened it. This is the difference to its present state.`),
+    base?.lease && !current?.lease && warning("The key had a lease when you opened it. The saved key has none, and won't expire."),
     error && warning(error),
     exactDifference(valueOf(current), value),
   ];
