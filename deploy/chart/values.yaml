@@ -93,7 +93,7 @@ backup:
 
 # Applies only while all volumes are empty. Uses the credentials in backup.existingSecret.
 restore:
-  # Backups, or a snapshot file in extraVolumes. Remove it after the restore.
+  # Backups, or the path (no file://) of a snapshot in extraVolumes. Remove it after the restore.
   url: ""
   # At most one of these three; by default the newest state. Quote long numbers.
   point: ""

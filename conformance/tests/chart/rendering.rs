@@ -126,7 +126,7 @@ fn a_parent_chart_finds_the_secret_and_keeps_its_helpers() {
     let chart = |name| format!("apiVersion: v2\nversion: 1.0.0\nname: {name}\n");
     write(
         "Chart.yaml",
-        &(chart("parent") + "dependencies: [{name: sternpost, alias: meta, version: '*'}]"),
+        &(chart("parent") + "dependencies: [{name: sternpost, alias: meta, version: '>=0.0.0-0'}]"),
     );
     write(
         "values.yaml",
