@@ -3,7 +3,7 @@
 use super::{rounds, up_to, with_release};
 use rand::RngExt as _;
 use serde_json::json;
-use sternpost_conformance::chart::{Ledger, Manifests, NAME, StatefulSet};
+use sternpost_conformance::chart::{Fault, Ledger, Manifests, NAME, StatefulSet};
 
 #[test]
 fn a_cluster_is_bootstrapped_only_once() {
@@ -44,6 +44,19 @@ fn a_scale_down_removes_a_dead_pod() {
     with_release("", |set, ledger| {
         set.delete(2);
         set.scale(1);
+        ledger.check(set);
+    });
+}
+
+#[test]
+fn a_scale_down_outlasts_a_failed_request_to_the_api_server() {
+    with_release("replicaCount=2", |set, ledger| {
+        set.set_faults(vec![Fault::ApiServerDown]);
+        set.scale(1);
+        set.until("a request fails", |set| {
+            set.log(1).contains("size is unknown")
+        });
+        set.set_faults(Vec::new());
         ledger.check(set);
     });
 }

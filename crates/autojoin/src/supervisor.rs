@@ -35,6 +35,9 @@ const GONE_AFTER: Duration = Duration::from_secs(60);
 const PEER_WAIT_MAX: Duration = Duration::from_secs(30);
 /// How long a leaving member waits for its removal. Kubernetes kills a pod after 30 seconds.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a stopping member retries the API server. If it stays a member after a scale-down, the
+/// cluster may lose its quorum.
+const SIZE_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Automatic membership for one member.
 pub struct Supervisor {
@@ -163,6 +166,7 @@ impl Supervisor {
     /// Leaves the cluster before a shutdown, if this member is surplus to the intended cluster
     /// size. Returns whether the member has left.
     pub async fn leave(&self) -> bool {
+        let begun = Instant::now();
         let leaving = async {
             loop {
                 let survey = self.survey().await;
@@ -170,7 +174,15 @@ impl Supervisor {
                     return true;
                 }
                 let id = self.node.identity().member_id;
-                let is_surplus = self.surplus(&survey).await.contains(&id);
+                let surplus = self.surplus(&survey).await;
+                if surplus.is_none()
+                    && begun.elapsed() < SIZE_WAIT_MAX
+                    && !is_sole_voter(&self.node)
+                {
+                    sleep(BUSY_PAUSE).await;
+                    continue;
+                }
+                let is_surplus = surplus.is_some_and(|it| it.contains(&id));
                 let is_listed = self.node.members().iter().any(|it| it.id == id);
                 if is_listed && !is_surplus {
                     return false;
@@ -316,15 +328,16 @@ impl Supervisor {
         }
     }
 
-    async fn surplus(&self, survey: &Survey) -> Vec<u64> {
+    /// The members beyond the intended size; `None` if that size is unknown.
+    async fn surplus(&self, survey: &Survey) -> Option<Vec<u64>> {
         match self.size.get(survey).await {
-            Ok(size) => size.surplus(&self.node.members()),
+            Ok(size) => Some(size.surplus(&self.node.members())),
             Err(error) => {
                 tracing::warn!(
                     error,
                     "membership: the intended size is unknown; all members stay"
                 );
-                Vec::new()
+                None
             }
         }
     }
@@ -345,7 +358,7 @@ impl Supervisor {
         let mut gone: Vec<u64> = gone.map(|(id, _)| *id).collect();
         let is_leaving = survey.statuses().any(|it| it.is_leaving);
         let surplus = match !gone.is_empty() || is_leaving {
-            true => self.surplus(survey).await,
+            true => self.surplus(survey).await.unwrap_or_default(),
             false => Vec::new(),
         };
         let mut progress = self.node.progress();
