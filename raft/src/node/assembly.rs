@@ -231,6 +231,7 @@ fn setup(
             stuck: context.stuck.clone(),
             takeover: context.takeover_check(),
             lag,
+            vote_channels: Arc::default(),
         },
         inboxes,
         context: context.clone(),

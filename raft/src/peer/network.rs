@@ -33,9 +33,9 @@ use openraft::{
     type_config::alias::SnapshotOf,
 };
 use parking_lot::Mutex;
-use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, future::Future, pin::Pin, sync::Arc, time::Duration};
 use sternpost_proto::internal as pb;
-use sternpost_storage::{ReadHandle, failpoint};
+use sternpost_storage::{MemberId, ReadHandle, failpoint};
 
 type Failure = RPCError<TypeConfig>;
 
@@ -56,7 +56,13 @@ pub(crate) struct Peers {
     pub(crate) takeover: TakeoverCheck,
     /// How far members may lag behind.
     pub(crate) lag: LagRule,
+    /// openraft creates a new client for each vote. Connecting can take longer than a vote may, so the
+    /// connection is kept for the next attempt.
+    pub(crate) vote_channels: Arc<Mutex<ChannelsByAddress>>,
 }
+
+/// Channels by the ID and the peer URLs of their member.
+type ChannelsByAddress = BTreeMap<(u64, Vec<String>), Arc<dyn PeerChannel>>;
 
 impl Peers {
     /// Creates a channel to the member that listens at these peer URLs.
@@ -75,6 +81,19 @@ impl Peers {
             urls: urls.to_vec(),
             purpose,
         })
+    }
+
+    fn vote_channel(&self, id: u64, urls: &[String]) -> Arc<dyn PeerChannel> {
+        let (view, mut channels) = (self.reads.view(), self.vote_channels.lock());
+        channels.retain(|(other, other_urls), _| match *other == id {
+            true => other_urls == urls,
+            false => !view.is_removed_member(MemberId(*other)),
+        });
+        let connect = || self.channel(id, urls, Purpose::Replication);
+        channels
+            .entry((id, urls.to_vec()))
+            .or_insert_with(connect)
+            .clone()
     }
 
     fn peer(&self, id: u64, node: &Node, purpose: Purpose) -> Peer {
@@ -228,8 +247,9 @@ impl Peer {
             addressee_has_run: self.has_run(),
             ..request.to_message()
         };
+        let channel = self.peers.vote_channel(self.id, &self.urls);
         let call = async {
-            let answer = self.channel.vote(message).await?;
+            let answer = channel.vote(message).await?;
             takeover.compare(answer.etcd_term).map(|()| answer)
         };
         let answer = self.within(option.soft_ttl(), RPCTypes::Vote, call).await?;

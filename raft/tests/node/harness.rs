@@ -37,24 +37,28 @@ pub const CLUSTER: u64 = 7;
 
 /// The links between members that are cut. Nothing passes a cut link, and neither end is notified.
 #[derive(Clone, Default)]
-pub struct Links(Arc<Mutex<HashSet<(u64, u64)>>>);
+pub struct Links {
+    cut: Arc<Mutex<HashSet<(u64, u64)>>>,
+    /// How long it takes to open a connection.
+    pub dial_time: Arc<Mutex<Duration>>,
+}
 
 impl Links {
     fn is_cut(&self, link: (u64, u64)) -> bool {
-        self.0.lock().contains(&link)
+        self.cut.lock().contains(&link)
     }
 
     /// Cuts a member off from all others, both ways.
     pub fn isolate(&self, member: u64) {
         let others = (1..=5).filter(|other| *other != member);
-        let mut cut = self.0.lock();
+        let mut cut = self.cut.lock();
         for other in others {
             cut.extend([(member, other), (other, member)]);
         }
     }
 
     pub fn heal(&self) {
-        self.0.lock().clear();
+        self.cut.lock().clear();
     }
 }
 
@@ -74,6 +78,8 @@ impl Dial for LinkDialer {
             if self.links.is_cut(link) {
                 return std::future::pending().await;
             }
+            let dial_time = *self.links.dial_time.lock();
+            tokio::time::sleep(dial_time).await;
             let inner = PlainTcp.dial(url).await?;
             let links = self.links.clone();
             Ok(Box::new(LinkConnection { inner, link, links }) as Box<dyn Connection>)

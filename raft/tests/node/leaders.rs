@@ -115,3 +115,24 @@ async fn reads_on_the_last_member_see_writes_acknowledged_by_a_removed_member() 
     assert_eq!(value_of(&node, "key"), acknowledged);
     cluster.stop_all().await;
 }
+
+#[tokio::test]
+async fn a_leader_is_elected_although_connecting_takes_longer_than_a_vote() {
+    let cluster = with_timeout(Cluster::start(3)).await;
+    let old = with_timeout(cluster.leader()).await;
+    let follower = cluster.follower(old);
+    *cluster.links.dial_time.lock() = ELECTION * 2 / 5;
+    cluster.links.isolate(old);
+    let write = || {
+        timeout(
+            ELECTION,
+            cluster.node(follower).propose(put(follower, "key", "new")),
+        )
+    };
+    with_timeout(async {
+        while !matches!(write().await, Ok(Ok(_))) {
+            sleep(EARLY_READ).await;
+        }
+    })
+    .await;
+}
