@@ -121,7 +121,7 @@ fn update_gauges(services: &Services) {
         let member_id = format!("{:x}", alarm.member_id);
         server
             .alarms
-            .with_label_values(&[&member_id, alarm.alarm().as_str_name()])
+            .with_label_values(&[member_id.as_str(), alarm.alarm().as_str_name()])
             .set(1);
     }
 
