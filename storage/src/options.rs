@@ -2,9 +2,6 @@
 
 use std::path::PathBuf;
 
-/// A larger cache only holds more blocks. Larger memtables would make a restart slower.
-const WRITE_BUFFER_BYTES_MAX: usize = 16 << 20;
-
 /// The options for opening a store. They must not affect the result of any command.
 #[derive(Clone, Debug)]
 pub struct StorageOptions {
@@ -12,6 +9,8 @@ pub struct StorageOptions {
     pub path: PathBuf,
     /// The size of the block cache, which all column families share.
     pub block_cache_bytes: usize,
+    /// The size of the cache for values that are stored only in the history.
+    pub value_cache_bytes: usize,
     /// The memtable size of each of the column families `cur` (current key versions) and `log` (the
     /// history).
     pub write_buffer_bytes: usize,
@@ -52,7 +51,8 @@ impl StorageOptions {
         Self {
             path: path.into(),
             block_cache_bytes: cache_bytes,
-            write_buffer_bytes: (cache_bytes / 6).min(WRITE_BUFFER_BYTES_MAX),
+            write_buffer_bytes: cache_bytes / 6,
+            value_cache_bytes: cache_bytes / 3,
             quota_bytes: Some(0),
             open_files_max: 1000,
             durability: Durability::Synced,

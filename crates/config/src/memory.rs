@@ -17,8 +17,10 @@ pub struct MemoryShares {
     /// The whole limit.
     pub limit: u64,
     /// The store's block cache. The memtables, the log's cache and the queue of events are fractions
-    /// of its first 96 MiB.
+    /// of it.
     pub cache: u64,
+    /// The store's cache of values that ranges have read.
+    pub values: u64,
     /// Responses to reads, until they are sent.
     pub reads: u64,
     /// Responses to short reads, while `reads` is used up.
@@ -38,7 +40,8 @@ impl MemoryShares {
         let response_max = limit.saturating_sub(BESIDE_RESPONSE);
         Self {
             limit,
-            cache: (limit / 32 * 3).min(512 * MIB),
+            cache: (limit / 32 * 3).min(96 * MIB),
+            values: (limit / 32).min(512 * MIB),
             reads: (limit / 4).min(768 * MIB),
             short_reads: (limit / 32).min(64 * MIB),
             streams: (limit / 16).min(512 * MIB),
@@ -116,6 +119,7 @@ mod tests {
         for limit in (128..20_000).step_by(16).map(|mib| mib * MIB) {
             let it = MemoryShares::of(limit);
             let all = it.cache * 5 / 3
+                + it.values
                 + it.short_reads
                 + it.streams
                 + it.response_max

@@ -45,6 +45,6 @@ impl NodeOptions {
     /// The memory for recent writes, in the feed and again in the log's cache. It scales with the
     /// store's cache, so that one setting sizes all of them.
     pub(super) fn recent_bytes_max(&self) -> usize {
-        (self.storage.block_cache_bytes / 3).min(32 << 20)
+        self.storage.block_cache_bytes / 3
     }
 }

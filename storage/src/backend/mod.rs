@@ -30,7 +30,10 @@ pub use rocks_options::start_engine_threads;
 
 use crate::{
     error::Fault,
-    schema::{Family, rows::Header},
+    schema::{
+        Family,
+        rows::{Header, LOG_KEY_BYTES},
+    },
 };
 use std::{path::Path, sync::Arc};
 
@@ -38,6 +41,16 @@ use std::{path::Path, sync::Arc};
 pub(crate) trait Read: Send + Sync {
     /// Passes the value of `key` to `found`, without copying it. Returns whether the key exists.
     fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, Fault>;
+
+    /// Like [`Self::get`], for a row of `log` that a row of this state refers to. It may come from a
+    /// cache that doesn't know which rows this state contains.
+    fn get_referenced(
+        &self,
+        key: &[u8; LOG_KEY_BYTES],
+        found: &mut dyn FnMut(&[u8]),
+    ) -> Result<bool, Fault> {
+        self.get(Family::Log, key, found)
+    }
 
     /// The header (revisions, version and lease) of a key's current version, if it is cached.
     /// `None` means that the caller has to look the key up.

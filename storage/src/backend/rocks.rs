@@ -8,6 +8,7 @@
 
 mod defragment;
 mod history_size;
+mod value_cache;
 
 use super::{
     Backend, EngineSizes, FlushPace, Read, Scan, WriteBatch,
@@ -15,7 +16,11 @@ use super::{
     rocks_fault::{check_current, fault, fault_in, fault_of_text},
     rocks_options,
 };
-use crate::{error::Fault, options::StorageOptions, schema::Family};
+use crate::{
+    error::Fault,
+    options::StorageOptions,
+    schema::{Family, rows::LOG_KEY_BYTES},
+};
 use librocksdb_sys as ffi;
 use rocksdb::{
     AsRawPtr as _, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBPinnableSlice, DBRawIterator,
@@ -41,6 +46,7 @@ pub(crate) struct Rocks {
 struct Database {
     db: DB,
     disk_rate: DiskRate,
+    values: value_cache::ValueCache,
     write_options: WriteOptions,
     /// With these options, a write fails instead of waiting.
     try_write_options: WriteOptions,
@@ -92,6 +98,7 @@ impl Rocks {
         let database = Database {
             db,
             disk_rate,
+            values: value_cache::new(options.value_cache_bytes),
             write_options,
             try_write_options,
             read_options: ReadOptions::default(),
@@ -429,6 +436,22 @@ impl RocksSnapshot {
 }
 
 impl Read for RocksSnapshot {
+    fn get_referenced(
+        &self,
+        key: &[u8; LOG_KEY_BYTES],
+        found: &mut dyn FnMut(&[u8]),
+    ) -> Result<bool, Fault> {
+        let cache = &self.database.values;
+        if let Some(row) = cache.get(key) {
+            found(&row);
+            return Ok(true);
+        }
+        self.get(Family::Log, key, &mut |row| {
+            cache.insert(*key, row.into());
+            found(row);
+        })
+    }
+
     fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, Fault> {
         self.database.get(&self.read_options, family, key, found)
     }

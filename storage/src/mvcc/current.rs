@@ -11,7 +11,7 @@ use crate::{
     ids::Revision,
     schema::{
         Family, corrupt,
-        rows::{self, CurrentValue, Header, LogChange},
+        rows::{self, CurrentValue, Header},
     },
     span::KeySpan,
 };
@@ -61,11 +61,10 @@ fn from_log<T>(
     header: Header,
     take: impl FnOnce(Version<'_>) -> T,
 ) -> Result<T, Fault> {
-    let found = history::get(read, header.modified, |event| match event.change {
-        LogChange::Put { value, .. } => Some(take(Version { key, header, value })),
-        LogChange::Delete | LogChange::Bump => None,
+    let found = history::value_of(read, header.modified, |_, value| {
+        take(Version { key, header, value })
     })?;
-    found.flatten().ok_or_else(|| {
+    found.ok_or_else(|| {
         corrupt(
             Family::Log,
             &rows::log_key(header.modified),

@@ -34,6 +34,24 @@ pub(crate) fn get<T>(
     result
 }
 
+/// Passes the lease and the value of a version in `cur` or `ver` to `take`. Returns `None` if the
+/// history has no put at that revision.
+pub(crate) fn value_of<T>(
+    read: &dyn Read,
+    revision: Revision,
+    take: impl FnOnce(i64, &[u8]) -> T,
+) -> Result<Option<T>, Fault> {
+    let mut take = Some(take);
+    let mut result = Ok(None);
+    read.get_referenced(&rows::log_key(revision), &mut |row| {
+        result = rows::decode_log(revision, row).map(|row| match row.change {
+            LogChange::Put { lease, value, .. } => take.take().map(|take| take(lease, value)),
+            LogChange::Delete | LogChange::Bump => None,
+        });
+    })?;
+    result
+}
+
 /// Returns the version that a put at `revision` has created. The version must
 /// exist, because only compacted versions are deleted.
 pub(crate) fn version_at(read: &dyn Read, revision: Revision) -> Result<mvccpb::KeyValue, Fault> {

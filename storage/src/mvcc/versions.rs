@@ -12,7 +12,7 @@ use crate::{
     ids::Revision,
     schema::{
         Family, corrupt,
-        rows::{self, Header, LogChange, VerRow},
+        rows::{self, Header, VerRow},
     },
     span::KeySpan,
 };
@@ -100,14 +100,11 @@ fn visit_old(
             value: &[],
         });
     }
-    let found = history::get(read, modified, |event| match event.change {
-        LogChange::Put { lease, value, .. } => {
-            header.lease = lease;
-            Some(visit(Version { key, header, value }))
-        }
-        LogChange::Delete | LogChange::Bump => None,
+    let found = history::value_of(read, modified, |lease, value| {
+        header.lease = lease;
+        visit(Version { key, header, value })
     })?;
-    match found.flatten() {
+    match found {
         Some(flow) => flow,
         None => Err(corrupt(
             Family::Log,

@@ -5,7 +5,7 @@ use super::view::ReadView;
 use crate::{
     backend::{Read, Scan},
     error::Fault,
-    schema::Family,
+    schema::{Family, rows::LOG_KEY_BYTES},
 };
 use std::{
     ops::Deref,
@@ -132,6 +132,17 @@ impl Read for BoundedRead {
         })?;
         self.remaining.take_row(bytes);
         Ok(exists)
+    }
+
+    fn get_referenced(
+        &self,
+        key: &[u8; LOG_KEY_BYTES],
+        found: &mut dyn FnMut(&[u8]),
+    ) -> Result<bool, Fault> {
+        self.read.get_referenced(key, &mut |row| {
+            self.remaining.take_row(row.len());
+            found(row);
+        })
     }
 
     fn scan<'a>(

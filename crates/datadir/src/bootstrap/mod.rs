@@ -92,6 +92,7 @@ pub fn open_node_as(
             durability,
             open_files_max: descriptors::tables_max(),
             quota_bytes: config.effective_quota_bytes(),
+            value_cache_bytes: config.memory().values as usize,
             keeps_journal: !config.sternpost_backup_url.is_empty()
                 && !config.sternpost_backup_archive_interval.is_zero(),
             ..StorageOptions::with_cache(&dir.state, config.memory().cache as usize)
