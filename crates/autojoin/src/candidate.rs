@@ -96,6 +96,11 @@ impl Candidate {
                     .to_owned(),
             );
         }
+        if survey.answers.values().any(|it| it.has_removed_us) {
+            // A removed ID can never be added again, and the leader would keep trying.
+            self.service.own.lock().member_id = random_id();
+            return Err("the cluster has removed this process before it could join".to_owned());
+        }
         if let Some(member) = survey.answers.values().find(|it| it.lists_us) {
             return Ok(Bootstrap::Join {
                 identity: identity(member.status.cluster_id),

@@ -267,6 +267,12 @@ impl Supervisor {
         let missing: Vec<&String> = missing.map(|it| &it.name).collect();
         if !others.is_empty() && urls.all(|url| url.starts_with("https:") != uses_tls) {
             self.report("peer TLS was turned on or off: restart all members with the same setting");
+        } else if survey
+            .answers
+            .values()
+            .any(|it| it.status.leads && !it.lists_us && !it.has_removed_us)
+        {
+            self.report("the leader has no record of this member, so their histories differ: save a snapshot of each, then empty the volumes of the one to give up");
         } else if !missing.is_empty() && 2 * missing.len() >= voters {
             self.report(&format!(
                 "there is no quorum without {missing:?}: start them or scale up again; if their data is lost, run `sternpost cluster recover`"
