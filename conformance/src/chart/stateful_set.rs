@@ -16,6 +16,8 @@ use std::{fs, net::TcpStream, path::PathBuf};
 /// How long a test waits for a step such as a rollout. The steps take seconds on an idle machine,
 /// but much longer on a busy one.
 pub const LIMIT: Duration = Duration::from_secs(120);
+/// Kubernetes kills a container this long after SIGTERM.
+const GRACE_PERIOD: Duration = Duration::from_secs(30);
 /// The largest release. It has no spare addresses, so a pod often gets one that another had before.
 const PODS: u8 = 5;
 /// The pause between two checks of a condition. Failing probes cost the pods CPU time.
@@ -39,7 +41,8 @@ struct Pod {
     template: Value,
     /// `None` until the container starts.
     process: Option<Process>,
-    is_terminating: bool,
+    /// The end of the grace period of a pod that is terminating.
+    killed_at: Option<Instant>,
 }
 
 /// A StatefulSet and its pods. The controller runs only while a test waits for something.
@@ -221,7 +224,7 @@ impl StatefulSet {
                 stream.set_read_timeout(Some(Duration::from_secs(seconds)))?;
                 request.send(stream)
             };
-            !pod.is_terminating
+            pod.killed_at.is_none()
                 && http::connect(&endpoint)
                     .and_then(send)
                     .is_ok_and(|page| page.status == 200)
@@ -257,7 +260,7 @@ impl StatefulSet {
             && self
                 .pods
                 .values()
-                .all(|pod| !pod.is_terminating && pod.template == *self.template())
+                .all(|pod| pod.killed_at.is_none() && pod.template == *self.template())
     }
 
     /// The ordinals of the pods that exist.
@@ -344,9 +347,10 @@ impl StatefulSet {
         self.delays.retain(|_, until| Instant::now() < *until);
         for ordinal in 0..usize::from(PODS) {
             if let Some(pod) = self.pods.get(&ordinal)
-                && pod.process.as_ref().is_some_and(Process::has_ended)
+                && (pod.process.as_ref().is_some_and(Process::has_ended)
+                    || pod.killed_at.is_some_and(|at| at <= Instant::now()))
             {
-                assert!(pod.is_terminating, "pod {ordinal} has crashed");
+                assert!(pod.killed_at.is_some(), "pod {ordinal} has crashed");
                 self.delete(ordinal);
             }
             if ordinal >= self.replicas() {
@@ -378,7 +382,7 @@ impl StatefulSet {
                     host,
                     template,
                     process: None,
-                    is_terminating: false,
+                    killed_at: None,
                 },
             );
             self.publish();
@@ -396,7 +400,7 @@ impl StatefulSet {
         let Some(pod) = self
             .pods
             .get_mut(&ordinal)
-            .filter(|pod| !pod.is_terminating)
+            .filter(|pod| pod.killed_at.is_none())
         else {
             return;
         };
@@ -405,7 +409,7 @@ impl StatefulSet {
         };
         // PID 1 ignores the signal until the server has replaced the shell.
         process.wait_first_line(LIMIT);
-        pod.is_terminating = true;
+        pod.killed_at = Some(Instant::now() + GRACE_PERIOD);
         // SAFETY: the call takes only numbers, and the child has not been reaped.
         unsafe { libc::kill(process.pid().cast_signed(), libc::SIGTERM) };
     }
