@@ -272,7 +272,10 @@ impl Supervisor {
             .values()
             .any(|it| it.status.leads && !it.lists_us && !it.has_removed_us)
         {
-            self.report("the leader has no record of this member, so their histories differ: save a snapshot of each, then empty the volumes of the one to give up");
+            self.report(&format!(
+                "the leader has no record of {}, so their histories differ: save a copy of its data, then empty the volumes of the one to give up",
+                self.config.name
+            ));
         } else if !missing.is_empty() && 2 * missing.len() >= voters {
             self.report(&format!(
                 "there is no quorum without {missing:?}: start them or scale up again; if their data is lost, run `sternpost cluster recover`"
