@@ -59,11 +59,7 @@ impl Operator {
                 emptied = vec![*reporter];
             }
         } else if find(START_OVER).is_some()
-            || find(RECOVER).is_some()
-                && set
-                    .exec(&format!("{RECOVER} --yes"))
-                    .1
-                    .contains("restore a backup")
+            || find(RECOVER).is_some() && recover(set, volumes).contains("restore a backup")
         {
             emptied.extend((0..count).filter(|_| volumes.majority_is_lost()));
         }
@@ -74,4 +70,15 @@ impl Operator {
             volumes.wipe(set, pod);
         }
     }
+}
+
+/// Runs the recovery, and returns its errors. Members that are missing although all volumes are in
+/// use will never come back.
+fn recover(set: &StatefulSet, volumes: &Volumes) -> String {
+    const FLAG: &str = "--missing-are-lost";
+    let (_, errors) = set.exec(&format!("{RECOVER} --yes"));
+    if errors.contains(FLAG) && set.replicas() == volumes.count && volumes.majority_is_lost() {
+        return set.exec(&format!("{RECOVER} --yes {FLAG}")).1;
+    }
+    errors
 }
