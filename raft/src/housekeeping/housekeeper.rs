@@ -60,7 +60,8 @@ const OLD_VIEWS_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A compaction that doesn't fit into one step of this many rows begins with a flush. Otherwise the
 /// newest rows of the history would share a file with the tombstones of the oldest, and RocksDB
-/// would rewrite all files in between, although most of their rows are about to be deleted.
+/// would rewrite all files in between, although most of their rows are about to be deleted. It also
+/// ends with a flush, so that the space is freed without waiting for further writes.
 const LARGE_COMPACTION_ROWS: usize = 10_000;
 
 /// The capacity of the queue of defragmentation requests. Further callers wait for a free slot.
@@ -121,6 +122,7 @@ impl Housekeeper {
             wasteful: false,
             flushed_at: None,
             flush_wanted: false,
+            is_compaction_large: false,
             defragmenting: None,
             housekeeper: self,
         }
@@ -145,8 +147,9 @@ pub(crate) struct HousekeeperLoop {
     wasteful: bool,
     /// When the last flush began.
     flushed_at: Option<Instant>,
-    /// Whether a large compaction is about to begin; see `LARGE_COMPACTION_ROWS`.
+    /// Whether a large compaction is about to begin or has ended; see `LARGE_COMPACTION_ROWS`.
     flush_wanted: bool,
+    is_compaction_large: bool,
     defragmenting: Option<Defragmenting>,
 }
 
@@ -283,7 +286,8 @@ impl HousekeeperLoop {
         if is_wanted && self.compaction.wanted_since.is_none() {
             self.compaction.wanted_since = Some(Instant::now());
             let view = self.housekeeper.reads.view();
-            self.flush_wanted = !view.plan_compaction(LARGE_COMPACTION_ROWS)?.is_last();
+            self.is_compaction_large = !view.plan_compaction(LARGE_COMPACTION_ROWS)?.is_last();
+            self.flush_wanted |= self.is_compaction_large;
         }
         Ok(())
     }
@@ -325,6 +329,10 @@ impl HousekeeperLoop {
             // Publish a new view, because readers of the feed still hold views from before the
             // removal.
             self.housekeeper.worker.publish_view();
+            if std::mem::take(&mut self.is_compaction_large) {
+                self.flush_wanted = true;
+                self.housekeeper.housekeeper_signal.wake();
+            }
         }
         Ok(())
     }

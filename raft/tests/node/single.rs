@@ -260,7 +260,7 @@ impl Observer for Housekeeping {
 }
 
 #[tokio::test]
-async fn only_a_large_compaction_begins_with_a_flush() {
+async fn only_a_large_compaction_begins_and_ends_with_a_flush() {
     for (revision, first) in [(100, "step"), (10_000, "flush")] {
         let dir = tempfile::tempdir().unwrap();
         let work = Arc::new(Housekeeping::default());
@@ -275,6 +275,14 @@ async fn only_a_large_compaction_begins_with_a_flush() {
         node.propose(compact(revision)).await.unwrap();
         node.wait_compacted().await;
         assert_eq!(work.0.lock().first(), Some(&first));
+        let ended = async {
+            while work.0.lock().last() != Some(&first) {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(60), ended)
+            .await
+            .unwrap();
         node.shutdown().await;
     }
 }
