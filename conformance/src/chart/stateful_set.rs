@@ -351,6 +351,12 @@ impl StatefulSet {
                     || pod.killed_at.is_some_and(|at| at <= Instant::now()))
             {
                 assert!(pod.killed_at.is_some(), "pod {ordinal} has crashed");
+                if pod.process.as_ref().is_some_and(|it| !it.has_ended()) {
+                    println!(
+                        "{} outlasted its grace period",
+                        self.volume(ordinal).display()
+                    );
+                }
                 self.delete(ordinal);
             }
             if ordinal >= self.replicas() {

@@ -129,3 +129,19 @@ fn members_outside_of_kubernetes_scale_and_change_all_addresses() {
         ledger.check(set);
     });
 }
+
+#[test]
+fn a_pod_stops_on_sigterm_between_joining_and_serving() {
+    StatefulSet::run(|set| {
+        set.install("replicaCount=1");
+        set.reconcile();
+        // Opening the store takes milliseconds, so there is no pause between the checks.
+        let begun = std::time::Instant::now();
+        while !set.log(0).contains("starting an etcd server") {
+            assert!(begun.elapsed() < sternpost_conformance::chart::LIMIT);
+        }
+        set.scale(0);
+        set.roll_out();
+        assert_eq!(set.logged("received signal"), 1);
+    });
+}

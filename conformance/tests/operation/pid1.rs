@@ -17,11 +17,46 @@ fn pid_1_exits_with_0_on_sigterm() {
             }
             Err(log) => panic!("{log}"),
         };
-        let children = format!("/proc/{0}/task/{0}/children", target.pid());
-        let first = std::fs::read_to_string(children).expect("it is running");
-        let sent = Command::new("kill").args(["-TERM", first.trim()]).status();
-        assert!(sent.expect("kill is installed").success());
+        terminate_child_of(target.pid());
         let (status, last) = target.wait_end();
         assert_eq!(status.code(), Some(0), "{}: {last}", kind.name());
     }
+}
+
+#[test]
+fn pid_1_exits_on_sigterm_while_it_starts() {
+    let unshare = || {
+        let mut command = Command::new("unshare");
+        command.args(["--pid", "--fork", "--kill-child"]);
+        command
+    };
+    if !unshare().arg("true").status().is_ok_and(|it| it.success()) {
+        return sternpost_conformance::skip("a PID namespace needs root");
+    }
+    // The start hangs while it reads its configuration from this pipe.
+    let dir = tempfile::tempdir().unwrap();
+    let pipe = dir.path().join("config");
+    assert!(
+        Command::new("mkfifo")
+            .arg(&pipe)
+            .status()
+            .unwrap()
+            .success()
+    );
+    let mut command = unshare();
+    command.arg(sternpost_conformance::binaries::sternpost());
+    let mut parent = command.arg("--config-file").arg(&pipe).spawn().unwrap();
+    let mut writer = std::fs::File::create(&pipe).unwrap();
+    // A server that ignores the signal goes on to refuse this.
+    std::io::Write::write_all(&mut writer, b"{").unwrap();
+    terminate_child_of(parent.id());
+    drop(writer);
+    assert_eq!(parent.wait().unwrap().code(), Some(0));
+}
+
+fn terminate_child_of(parent: u32) {
+    let children = format!("/proc/{parent}/task/{parent}/children");
+    let first = std::fs::read_to_string(children).expect("it is running");
+    let sent = Command::new("kill").args(["-TERM", first.trim()]).status();
+    assert!(sent.expect("kill is installed").success());
 }

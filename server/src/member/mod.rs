@@ -5,6 +5,7 @@ mod leadership;
 mod observe;
 pub mod restart;
 mod role;
+pub mod stop_signal;
 
 pub use leadership::LeadershipView;
 pub use observe::NodeObserver;

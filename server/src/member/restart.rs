@@ -2,6 +2,7 @@
 //! restart, for example to rejoin the cluster under a new ID. Neither a service manager nor the
 //! kubelet sees the process exit, so neither applies a restart back-off.
 
+use super::stop_signal;
 use std::{
     env,
     os::unix::process::CommandExt as _,
@@ -41,6 +42,7 @@ pub fn exec(restart: Restart, member: &Path) -> String {
     // binary, but it changes the process name.
     let program = env::current_exe().ok().filter(|path| path.exists());
     let mut arguments = env::args_os();
+    stop_signal::resume();
     let error = Command::new(program.unwrap_or_else(|| PathBuf::from("/proc/self/exe")))
         .arg0(arguments.next().unwrap_or_default())
         .args(arguments)

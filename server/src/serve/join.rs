@@ -22,6 +22,9 @@ pub struct AutoJoin {
     pub routes: Arc<PeerRoutes>,
     /// The identity of a new member.
     pub bootstrap: Option<Bootstrap>,
+    /// The handlers of a process that had to wait. New ones would miss a signal that arrives while
+    /// the node opens.
+    pub signals: Option<Signals>,
     log: StepLog,
 }
 
@@ -37,6 +40,7 @@ impl AutoJoin {
         let mut join = Self {
             routes: Arc::default(),
             bootstrap: None,
+            signals: None,
             log: StepLog::default(),
         };
         metrics.add(&join.log.steps);
@@ -90,7 +94,7 @@ impl AutoJoin {
     ) -> io::Result<Option<SignalKind>> {
         // Refuse clients, so that they try another member at once.
         drop((sockets.client, sockets.client_http));
-        let mut signals = Signals::new(config.log_level)?;
+        let signals = self.signals.insert(Signals::new(config.log_level)?);
         let mut listeners = PeerListeners::on(&Handle::current(), Limits::new(config));
         let peers = candidate
             .service

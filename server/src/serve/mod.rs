@@ -23,12 +23,12 @@ use crate::{
     audit::Audit,
     backup::BackupPlan,
     cluster,
-    member::{Member, MemberRole, NodeObserver, restart},
+    member::{Member, MemberRole, NodeObserver, restart, stop_signal},
     services::Services,
     transport::{Limits, PeerListeners, Transport, default_host},
 };
 use join::AutoJoin;
-use signals::{Signals, exit_by_signal};
+use signals::Signals;
 use sockets::{ListenerServices, Sockets};
 use std::{env, io, ops::ControlFlow, sync::Arc, time::Duration};
 use sternpost_auth::Tokens;
@@ -46,6 +46,10 @@ use tokio::signal::unix::SignalKind;
 /// Runs a server and returns its exit code. After a shutdown on a signal, the process re-raises
 /// that signal, as etcd does.
 pub fn run(program: &str, arguments: &[String]) -> i32 {
+    if let Err(error) = stop_signal::install() {
+        eprintln!("can't handle signals: {error}");
+        return 1;
+    }
     let variables: Vec<(String, String)> = env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .collect();
@@ -90,7 +94,7 @@ pub fn run(program: &str, arguments: &[String]) -> i32 {
     }
     let member_dir = config.data_dir.join("member");
     match with_host(config).and_then(serve) {
-        Ok(ExitReason::Signal(signal)) => exit_by_signal(signal),
+        Ok(ExitReason::Signal(signal)) => stop_signal::exit_by(signal.as_raw_value()),
         Ok(ExitReason::Removed) => 0,
         Ok(ExitReason::Restart(how)) => {
             report::fatal(&restart::exec(how, &member_dir));
@@ -199,10 +203,12 @@ fn serve(mut config: Config) -> Result<ExitReason, String> {
     };
     let node = node.inspect_err(|_| observer.replace_older_copy())?;
     report::constants(&metrics, &config, node.identity());
+    let signals = join.as_mut().and_then(|join| join.signals.take());
     let supervisor = join.map(|join| join.supervisor(&config, &node, &tls));
     let ended = runtime()?.block_on(async {
+        let signals = signals.map_or_else(|| Signals::new(config.log_level), Ok)?;
         let services = Services::start(config, node, metrics, role, tokens, members);
-        run_member(services, sockets, audit, supervisor, root_password).await
+        run_member(services, sockets, audit, supervisor, root_password, signals).await
     });
     drop(dir);
     traces::stop();
@@ -313,9 +319,9 @@ async fn run_member(
     audit: Option<Arc<Audit>>,
     supervisor: Option<Arc<Supervisor>>,
     root_password: Option<RootPassword>,
+    mut signals: Signals,
 ) -> io::Result<ExitReason> {
     let member = &services.member;
-    let mut signals = Signals::new(member.config.log_level)?;
     let mut transport = Transport::start(Limits::new(&member.config), member.memory.clone())?;
     let mut peers = PeerListeners::on(member.node.peer_runtime(), Limits::new(&member.config));
     if let Some(supervisor) = supervisor.clone() {

@@ -1,5 +1,6 @@
 //! Signals: SIGTERM and SIGINT stop the server, SIGUSR1 and SIGUSR2 change the log level.
 
+use crate::member::stop_signal;
 use std::io;
 use sternpost_config::LogLevel;
 use sternpost_process::logging;
@@ -19,13 +20,15 @@ pub struct Signals {
 impl Signals {
     /// Installs the handlers. `log_level` is the value of `--log-level`.
     pub fn new(log_level: LogLevel) -> io::Result<Self> {
-        Ok(Self {
+        let signals = Self {
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
             enable_debug: signal(SignalKind::user_defined1())?,
             reset_level: signal(SignalKind::user_defined2())?,
             log_level,
-        })
+        };
+        stop_signal::defer();
+        Ok(signals)
     }
 
     /// Waits for a signal that stops the server, and handles the log level signals meanwhile.
@@ -39,24 +42,4 @@ impl Signals {
             }
         }
     }
-}
-
-/// The process ID of the first process of a container or system.
-const INIT: u32 = 1;
-
-/// Re-raises the signal with its default action, so that the parent sees why the process exited.
-/// Returns an exit code if the signal is blocked. Returns 0 if the process is PID 1, because the
-/// kernel delivers no fatal signal to PID 1, and a requested shutdown is not an error.
-#[expect(unsafe_code, reason = "rustix can't reset a signal's handler")]
-pub fn exit_by_signal(signal: SignalKind) -> i32 {
-    if std::process::id() == INIT {
-        return 0;
-    }
-    let number = signal.as_raw_value();
-    // SAFETY: these are plain system calls with valid arguments, and the process exits afterwards.
-    unsafe {
-        libc::signal(number, libc::SIG_DFL);
-        libc::kill(libc::getpid(), number);
-    }
-    128 + number
 }

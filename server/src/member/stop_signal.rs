@@ -1,0 +1,64 @@
+//! Ends the process on SIGTERM and SIGINT while no task waits for them.
+//!
+//! The default action is not enough. The kernel drops these signals for PID 1, and a restart in the
+//! same process forgets those that a handler has taken.
+
+use signal_hook::{
+    consts::{SIGINT, SIGTERM},
+    flag,
+};
+use std::{
+    io, process,
+    sync::{
+        Arc, LazyLock,
+        atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
+    },
+};
+
+/// The process ID of the first process of a container or system.
+const INIT: u32 = 1;
+
+static ENDS_AT_ONCE: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| Arc::new(true.into()));
+/// The number of the last signal, or 0.
+static RECEIVED: LazyLock<Arc<AtomicUsize>> = LazyLock::new(Arc::default);
+
+/// Makes both signals end the process, until [`defer`] is called.
+pub fn install() -> io::Result<()> {
+    for signal in [SIGTERM, SIGINT] {
+        flag::register_usize(signal, RECEIVED.clone(), signal as usize)?;
+        match process::id() {
+            INIT => flag::register_conditional_shutdown(signal, 0, ENDS_AT_ONCE.clone()),
+            _ => flag::register_conditional_default(signal, ENDS_AT_ONCE.clone()),
+        }?;
+    }
+    Ok(())
+}
+
+/// Leaves the signals to a task that shuts the member down.
+pub fn defer() {
+    ENDS_AT_ONCE.store(false, SeqCst);
+}
+
+/// Undoes [`defer`]. Ends the process if a signal has arrived in the meantime.
+pub fn resume() {
+    ENDS_AT_ONCE.store(true, SeqCst);
+    if let signal @ 1.. = RECEIVED.load(SeqCst) {
+        process::exit(exit_by(signal as i32));
+    }
+}
+
+/// Re-raises the signal with its default action, so that the parent sees why the process exited.
+/// Returns an exit code if the signal is blocked. Returns 0 if the process is PID 1, because the
+/// kernel delivers no fatal signal to PID 1, and a requested shutdown is not an error.
+#[expect(unsafe_code, reason = "rustix can't reset a signal's handler")]
+pub fn exit_by(number: i32) -> i32 {
+    if process::id() == INIT {
+        return 0;
+    }
+    // SAFETY: these are plain system calls with valid arguments, and the process exits afterwards.
+    unsafe {
+        libc::signal(number, libc::SIG_DFL);
+        libc::kill(libc::getpid(), number);
+    }
+    128 + number
+}
