@@ -275,14 +275,7 @@ async fn only_a_large_compaction_begins_and_ends_with_a_flush() {
         node.propose(compact(revision)).await.unwrap();
         node.wait_compacted().await;
         assert_eq!(work.0.lock().first(), Some(&first));
-        let ended = async {
-            while work.0.lock().last() != Some(&first) {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(60), ended)
-            .await
-            .unwrap();
+        nodes::until(|| work.0.lock().last() == Some(&first)).await;
         node.shutdown().await;
     }
 }
