@@ -121,6 +121,12 @@ fn choose(survey: &Survey, missing_are_lost: bool) -> Result<(&PeerStatus, Vec<&
     if running.count() > voters.len() / 2 {
         return Err("a majority of members are up with their data: nothing to recover".to_owned());
     }
+    if source.is_leaving {
+        return Err(format!(
+            "{} has the newest data, but a scale-down is stopping it: scale up again, then repeat the command",
+            source.name.escape_debug()
+        ));
+    }
     let is_known = |voter: &Node| {
         members.clone().any(|it| it.member_id == voter.id)
             || survey
@@ -175,6 +181,17 @@ mod tests {
             ..Survey::default()
         };
         assert!(choose(&survey, false).unwrap_err().contains("start those"));
+    }
+
+    #[test]
+    fn a_member_that_is_leaving_is_not_restarted() {
+        let mut survey = Survey::default();
+        survey.answers.entry(1).or_default().status = PeerStatus {
+            last: Some(LogId::default()),
+            is_leaving: true,
+            ..PeerStatus::default()
+        };
+        assert!(choose(&survey, true).unwrap_err().contains("scale up"));
     }
 
     #[test]
