@@ -12,6 +12,8 @@ const CORRUPTION: &str = "Corruption";
 /// occurs while it opens a store. The damage may be in the manifest, or in a file that the manifest
 /// lists.
 const MANIFEST_HINT: (&str, &str) = ("  The file ", " may be corrupted.");
+/// The error for a damaged properties block of a table file. RocksDB doesn't say which file.
+const TABLE_PROPERTIES: &str = "properties unsorted";
 /// Tells the operator how to recover from a corrupt store.
 const ADVICE: &str = "Put the original files back, or restore this member from a snapshot, or remove it \
     from the cluster and add it again with an empty data directory";
@@ -30,6 +32,9 @@ fn classify(mut text: String) -> Fault {
             let list = list.trim_end().trim_end_matches(MANIFEST_HINT.1);
             text = match what.contains(".sst") {
                 true => what.to_owned(),
+                false if what.contains(TABLE_PROPERTIES) => {
+                    format!("{what}, in one of the .sst files that {list} lists")
+                }
                 false => format!("{what}, in {list} or in one of the files that it lists"),
             };
         }
@@ -102,6 +107,8 @@ mod tests {
         let expected =
             "checksum mismatch, in /d/MANIFEST-000116 or in one of the files that it lists. Put";
         assert!(message.contains(expected), "{message}");
+        let message = classify(text.replace("checksum mismatch", TABLE_PROPERTIES)).to_string();
+        assert!(message.contains("in one of the .sst files"), "{message}");
     }
 
     /// Some of RocksDB's errors name no path, only "a directory". Without the path of the store,
