@@ -355,6 +355,17 @@ impl Cluster {
     }
 }
 
+/// A node that still runs would fail when its directory is deleted, and abort the process.
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        let is_stopped = self.nodes.iter().all(Option::is_none);
+        assert!(
+            is_stopped || std::thread::panicking(),
+            "the test must end with `stop_all`"
+        );
+    }
+}
+
 fn listener(port: u16) -> std::net::TcpListener {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_reuseaddr(true).unwrap();

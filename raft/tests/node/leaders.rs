@@ -118,7 +118,7 @@ async fn reads_on_the_last_member_see_writes_acknowledged_by_a_removed_member() 
 
 #[tokio::test]
 async fn a_leader_is_elected_although_connecting_takes_longer_than_a_vote() {
-    let cluster = with_timeout(Cluster::start(3)).await;
+    let mut cluster = with_timeout(Cluster::start(3)).await;
     let old = with_timeout(cluster.leader()).await;
     let follower = cluster.follower(old);
     *cluster.links.dial_time.lock() = ELECTION * 2 / 5;
@@ -135,4 +135,5 @@ async fn a_leader_is_elected_although_connecting_takes_longer_than_a_vote() {
         }
     })
     .await;
+    cluster.stop_all().await;
 }
