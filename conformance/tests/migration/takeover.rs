@@ -237,18 +237,7 @@ const OLD: [(&str, u32, i64); 3] = [
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn directories_of_old_versions_are_taken_over() {
     for (version, hash, revision) in OLD {
-        let mut ours = prepare(Kind::Sternpost);
-        let place = ours.member(0).data_dir().to_owned();
-        std::fs::create_dir_all(&place).expect("it is ours");
-        let packed = conformance_dir().join(format!("testdata/etcd-{version}.tar.gz"));
-        let unpacked = Command::new("tar")
-            .arg("-xzf")
-            .arg(packed)
-            .arg("-C")
-            .arg(&place)
-            .status();
-        assert!(unpacked.expect("tar is there").success());
-        ours.start(0);
+        let ours = start_on(&format!("etcd-{version}"));
         let mut client = ours.client(0);
         let found = newest(&mut client, revision).await;
         assert_eq!(
@@ -269,6 +258,35 @@ async fn directories_of_old_versions_are_taken_over() {
         let members = members.await.expect("a list").into_inner().members;
         assert_eq!(members.len(), 1, "{version}: {members:?}");
     }
+}
+
+/// etcd 3.4.23 lists such a learner as a voter. `testdata/updated-learner.sh` creates the directories.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_updated_learner_does_not_count_for_the_quorum() {
+    for place in ["log", "snapshot"] {
+        let ours = start_on(&format!("updated-learner-{place}"));
+        assert_eq!(ctl(&ours, "get key"), "key\n8\n");
+        let members = ctl(&ours, "member list");
+        let is_listed = |line: &str| line.ends_with("http://127.0.0.1:2, , true");
+        assert!(members.lines().any(is_listed), "{place}: {members}");
+    }
+}
+
+/// Starts Sternpost on a packed data directory of etcd from `testdata`.
+fn start_on(name: &str) -> Cluster {
+    let mut ours = prepare(Kind::Sternpost);
+    let place = ours.member(0).data_dir().to_owned();
+    std::fs::create_dir_all(&place).expect("it is ours");
+    let packed = conformance_dir().join(format!("testdata/{name}.tar.gz"));
+    let unpacked = Command::new("tar")
+        .arg("-xzf")
+        .arg(packed)
+        .arg("-C")
+        .arg(&place)
+        .status();
+    assert!(unpacked.expect("tar is there").success());
+    ours.start(0);
+    ours
 }
 
 async fn newest(client: &mut Client, revision: i64) -> pb::HashKvResponse {

@@ -87,6 +87,8 @@ pub struct V2Store {
     pub index: u64,
     /// The content as JSON.
     pub json: bytes::Bytes,
+    /// The learners in raft's configuration.
+    pub learners: Vec<u64>,
 }
 
 /// Reads the v2 store from the newest readable snapshot file in `dir` that is not newer than the
@@ -112,20 +114,26 @@ pub fn v2_store(dir: &Path, index: u64) -> Result<Option<V2Store>, String> {
     // since that snapshot.
     while let Some((at, path)) = found.pop() {
         match read_snapshot(&path) {
-            Ok(json) => return Ok(Some(V2Store { index: at, json })),
+            Ok(Snapshot { data, metadata }) => {
+                let votes = metadata.and_then(|metadata| metadata.conf_state);
+                return Ok(Some(V2Store {
+                    index: at,
+                    json: data,
+                    learners: votes.unwrap_or_default().learners,
+                }));
+            }
             Err(why) => refused = refused.or(Some(format!("{}: {why}", path.display()))),
         }
     }
     refused.map_or(Ok(None), Err)
 }
 
-fn read_snapshot(path: &Path) -> Result<bytes::Bytes, String> {
+fn read_snapshot(path: &Path) -> Result<Snapshot, String> {
     let bytes = fs::read(path).map_err(|error| error.to_string())?;
     let file =
         SnapshotFile::decode(bytes::Bytes::from(bytes)).map_err(|error| error.to_string())?;
     if crc32c::crc32c(&file.data) != file.crc {
         return Err("this snapshot file is damaged".to_owned());
     }
-    let snapshot = Snapshot::decode(file.data).map_err(|error| error.to_string())?;
-    Ok(snapshot.data)
+    Snapshot::decode(file.data).map_err(|error| error.to_string())
 }

@@ -3,6 +3,10 @@
 //! Since version 3.6, etcd's database contains the list. In older versions, the list is in the v2
 //! store, which is saved in the newest snapshot file, and later changes are in the log. The
 //! database of an older version may still list members that were removed long ago.
+//!
+//! The list doesn't always show who votes. After a `member update` of a learner, older patch
+//! releases list it as a voter, while raft's configuration keeps it as a learner. Raft is right: a
+//! takeover that counted such a member would wait for a vote that the cluster never needed.
 
 use super::{frames::decode, request};
 use crate::snapshot::File;
@@ -30,14 +34,24 @@ const V2_KEYSPACE: [&str; 1] = ["1"];
 struct Member {
     #[serde(rename = "peerURLs", deserialize_with = "list")]
     peer_urls: Vec<String>,
+    /// The role in etcd's list, by which etcd validates membership changes.
     #[serde(rename = "isLearner")]
     is_learner: bool,
+    /// Whether raft has this member as a learner, although it is listed as a voter.
+    #[serde(skip)]
+    is_mislisted: bool,
     name: String,
     #[serde(rename = "clientURLs", deserialize_with = "list")]
     client_urls: Vec<String>,
     /// Whether a membership change promotes this member from a learner to a voting member.
     #[serde(rename = "isPromote")]
     is_promoted: bool,
+}
+
+impl Member {
+    fn is_voter(&self) -> bool {
+        !self.is_learner && !self.is_mislisted
+    }
 }
 
 /// Go encodes an empty list as null.
@@ -58,13 +72,22 @@ pub fn affects_members(entry: &Entry) -> bool {
         || request::published_attributes(&entry.data).is_some()
 }
 
-/// The member whose peer URLs an entry sets. If it is a learner, older patch releases of etcd list
-/// it as a voter afterwards, and newer ones don't. The log doesn't show which of them wrote it.
-pub fn updated_member(entry: &Entry) -> Option<u64> {
-    let change = ConfChange::decode(&entry.data[..]).ok()?;
-    let is_update = entry.r#type() == EntryType::EntryConfChange
-        && change.r#type() == ConfChangeType::ConfChangeUpdateNode;
-    is_update.then_some(change.node_id)
+/// The member whose peer URLs an entry sets.
+fn updated_member(entry: &Entry) -> Option<u64> {
+    let change = conf_change(entry)?;
+    (change.r#type() == ConfChangeType::ConfChangeUpdateNode).then_some(change.node_id)
+}
+
+/// The member that an entry promotes, unless etcd rejects the entry.
+fn promoted_member(entry: &Entry) -> Option<u64> {
+    let change = conf_change(entry)?;
+    let is_promoted = member(&change.context).ok()?.is_promoted;
+    is_promoted.then_some(change.node_id)
+}
+
+fn conf_change(entry: &Entry) -> Option<ConfChange> {
+    let is_change = entry.r#type() == EntryType::EntryConfChange;
+    is_change.then(|| ConfChange::decode(&entry.data[..]).ok())?
 }
 
 impl Members {
@@ -87,11 +110,39 @@ impl Members {
         for (id, member) in &mut members.known {
             member.is_learner &= !votes.voters.contains(id);
         }
+        members.set_raft_learners(&votes.learners);
         Ok(members)
     }
 
-    /// The list from a v2 store in JSON. Fails if clients have written keys through the v2 API.
-    pub fn of_v2(store: &[u8]) -> Result<Self, String> {
+    fn set_raft_learners(&mut self, learners: &[u64]) {
+        for (id, member) in &mut self.known {
+            member.is_mislisted = !member.is_learner && learners.contains(id);
+        }
+    }
+
+    /// Whether a member is listed as a voter, but is a learner in raft's configuration.
+    pub fn has_mislisted(&self) -> bool {
+        self.known.values().any(|member| member.is_mislisted)
+    }
+
+    /// Corrects the list of a database with the entries that it has applied. While a starting etcd
+    /// replays its log, raft's configuration in the database is older than the list. So a member
+    /// that seems mislisted is a voter if it was promoted before any update.
+    pub fn confirm_promotions<'a>(&mut self, applied: impl Iterator<Item = &'a Entry>) {
+        let mut updated = BTreeSet::new();
+        for entry in applied {
+            updated.extend(updated_member(entry));
+            if let Some(id) = promoted_member(entry).filter(|id| !updated.contains(id))
+                && let Some(known) = self.known.get_mut(&id)
+            {
+                known.is_mislisted = false;
+            }
+        }
+    }
+
+    /// The list from a v2 store in JSON, whose snapshot has these learners in raft's configuration.
+    /// Fails if clients have written keys through the v2 API.
+    pub fn of_v2(store: &[u8], learners: &[u64]) -> Result<Self, String> {
         let store: Value = serde_json::from_slice(store).map_err(|error| parse_error(&error))?;
         let root = &store["Root"];
         if children(root, &V2_KEYSPACE).next().is_some() {
@@ -110,6 +161,7 @@ impl Members {
         for (name, _) in children(root, &REMOVED) {
             members.removed.insert(id(name.as_bytes())?);
         }
+        members.set_raft_learners(learners);
         Ok(members)
     }
 
@@ -134,22 +186,35 @@ impl Members {
         }
     }
 
-    /// Applies an entry that etcd has applied too. `stored` reads the list in etcd's database, which
-    /// shows whether an updated learner has remained one.
+    /// Applies an entry that etcd has applied too. The log doesn't show how etcd has listed an
+    /// updated learner, and so whether it has accepted a later promotion. `stored` reads the list in
+    /// etcd's database, which shows both.
     pub fn replay(
         &mut self,
         entry: &Entry,
         learners_max: u64,
-        stored: impl FnOnce() -> Result<Self, String>,
+        stored: impl Fn() -> Result<Self, String>,
     ) -> Result<(), String> {
-        let learner = updated_member(entry).filter(|id| self.is_learner(*id));
+        if let Some(id) = promoted_member(entry)
+            && let Some(known) = self.known.get_mut(&id).filter(|known| known.is_mislisted)
+            && stored()?.voters().contains(&id)
+        {
+            (known.is_learner, known.is_mislisted) = (true, false);
+        }
+        let learner = self.updated_learner(entry);
         if self.apply(entry, learners_max)?
             && let Some(id) = learner
             && let Some(known) = self.known.get_mut(&id)
+            && stored()?.is_learner(id)
         {
-            known.is_learner = stored()?.is_learner(id);
+            (known.is_learner, known.is_mislisted) = (true, false);
         }
         Ok(())
+    }
+
+    /// The learner whose peer URLs an entry sets.
+    pub fn updated_learner(&self, entry: &Entry) -> Option<u64> {
+        updated_member(entry).filter(|id| self.is_learner(*id))
     }
 
     fn is_learner(&self, id: u64) -> bool {
@@ -176,7 +241,8 @@ impl Members {
                 }
                 if let Some(known) = self.known.get_mut(&id) {
                     known.peer_urls = new.peer_urls;
-                    known.is_learner = new.is_learner;
+                    known.is_mislisted = !known.is_voter() && !new.is_learner;
+                    known.is_learner &= new.is_learner;
                 }
                 Ok(true)
             }
@@ -224,7 +290,7 @@ impl Members {
 
     /// The IDs of all members except learners.
     pub fn voters(&self) -> BTreeSet<u64> {
-        let voters = self.known.iter().filter(|(_, member)| !member.is_learner);
+        let voters = self.known.iter().filter(|(_, member)| member.is_voter());
         voters.map(|(id, _)| *id).collect()
     }
 
@@ -271,11 +337,12 @@ impl Members {
     }
 }
 
-/// The voters in raft's configuration.
+/// Raft's configuration.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Votes {
     voters: Vec<u64>,
+    learners: Vec<u64>,
 }
 
 /// The children of a node in the v2 store.
@@ -299,93 +366,4 @@ fn parse_error(error: &serde_json::Error) -> String {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
-    use super::*;
-
-    const STORE: &str = r#"{"Root":{"Children":{"0":{"Children":{
-        "members":{"Children":{"a":{"Children":{
-            "attributes":{"Value":"{\"name\":\"m1\",\"clientURLs\":[\"http://c\"]}","Children":null},
-            "raftAttributes":{"Value":"{\"peerURLs\":[\"http://a\"]}","Children":null}}}}},
-        "removed_members":{"Children":{"f":{"Value":"removed","Children":null}}}}},
-        "1":{"Children":{}}}}}"#;
-
-    pub fn change(kind: ConfChangeType, node_id: u64, context: &str) -> Entry {
-        let change = ConfChange {
-            r#type: kind.into(),
-            node_id,
-            context: Bytes::copy_from_slice(context.as_bytes()),
-        };
-        Entry {
-            r#type: EntryType::EntryConfChange.into(),
-            data: change.encode_to_vec().into(),
-            ..Entry::default()
-        }
-    }
-
-    #[test]
-    fn membership_changes_follow_etcd_rules() {
-        use ConfChangeType::{
-            ConfChangeAddLearnerNode as Learner, ConfChangeAddNode as Add,
-            ConfChangeRemoveNode as Remove, ConfChangeUpdateNode as Update,
-        };
-        let mut members = Members::of_v2(STORE.as_bytes()).unwrap();
-        let learner = r#"{"id":11,"peerURLs":["http://b"],"isLearner":true}"#;
-        for (entry, changes) in [
-            (change(Add, 15, r#"{"peerURLs":["http://f"]}"#), false),
-            (change(Add, 11, r#"{"peerURLs":["http://a"]}"#), false),
-            (change(Learner, 11, learner), true),
-            (
-                change(Learner, 12, r#"{"peerURLs":["http://c"],"isLearner":true}"#),
-                false,
-            ),
-            (
-                change(Add, 11, r#"{"id":11,"peerURLs":null,"isPromote":true}"#),
-                true,
-            ),
-            (
-                change(Add, 11, r#"{"id":11,"peerURLs":null,"isPromote":true}"#),
-                false,
-            ),
-            (change(Update, 11, r#"{"peerURLs":["http://a"]}"#), false),
-            (change(Update, 11, r#"{"peerURLs":["http://d"]}"#), true),
-            (change(Remove, 12, ""), false),
-            (change(Remove, 10, ""), true),
-        ] {
-            assert_eq!(members.apply(&entry, 1), Ok(changes), "{entry:?}");
-        }
-        let removed: Vec<u64> = members.removed().collect();
-        assert_eq!(removed, [10, 15]);
-        let left = members.membership();
-        assert_eq!(left.configs[0].ids, [11]);
-        assert_eq!(left.nodes[0].peer_urls, ["http://d"]);
-    }
-
-    #[test]
-    fn an_updated_learner_has_the_role_that_etcd_stored() {
-        let with = |context| {
-            let mut members = Members::default();
-            let added = change(ConfChangeType::ConfChangeAddLearnerNode, 11, context);
-            members.apply(&added, 1).unwrap();
-            members
-        };
-        let learner = with(r#"{"isLearner":true}"#);
-        let update = change(ConfChangeType::ConfChangeUpdateNode, 11, "{}");
-        for stored in [learner.clone(), with("{}")] {
-            let mut members = learner.clone();
-            members.replay(&update, 1, || Ok(stored.clone())).unwrap();
-            assert_eq!(members, stored);
-        }
-    }
-
-    #[test]
-    fn store_with_v2_keys_is_refused() {
-        let store = STORE.replace(
-            r#""1":{"Children":{}}"#,
-            r#""1":{"Children":{"k":{"Value":"v"}}}"#,
-        );
-        assert_eq!(
-            Members::of_v2(store.as_bytes()),
-            Err(request::V2_KEYS.to_owned())
-        );
-    }
-}
+pub(super) mod tests;

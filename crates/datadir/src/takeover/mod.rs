@@ -137,7 +137,7 @@ impl EtcdData {
         let applied = applied(&database, &log)?;
         let (mut members, since) = match v2 {
             Some(store) if log.begins <= store.index + 1 => {
-                (Members::of_v2(&store.json)?, store.index)
+                (Members::of_v2(&store.json, &store.learners)?, store.index)
             }
             Some(store) => {
                 return Err(format!(
@@ -149,7 +149,7 @@ impl EtcdData {
                 ));
             }
             None if !database.has_membership && log.begins <= 1 => (Members::default(), 0),
-            None => (Members::of_database(&database.file)?, applied.index),
+            None => (stored_members(&database, &log)?, applied.index),
         };
         let changes = log.member_entries.iter();
         for entry in changes.filter(|entry| (since + 1..=applied.index).contains(&entry.index)) {
@@ -177,6 +177,7 @@ impl EtcdData {
             .index
             .saturating_sub(config.snapshot_catchup_entries);
         let members_after = match (database.has_membership, &v2) {
+            (true, _) if Members::of_database(&database.file)?.has_mislisted() => 0,
             (true, _) => kept,
             (false, Some(store)) => store.index.min(kept),
             (false, None) => 0,
@@ -331,6 +332,14 @@ impl EtcdData {
         let term = positions.term_at(index).unwrap_or(self.applied.term);
         LogMark { term, index }
     }
+}
+
+/// The member list in the database.
+fn stored_members(database: &Database, log: &EtcdLog) -> Result<Members, String> {
+    let mut members = Members::of_database(&database.file)?;
+    let entries = log.member_entries.iter();
+    members.confirm_promotions(entries.filter(|entry| entry.index <= database.index));
+    Ok(members)
 }
 
 /// The last entry that is applied in the database, with its term. etcd's log must contain it.

@@ -8,7 +8,7 @@
 //! The rules agree if every change of voters in the log is committed. An uncommitted change can't
 //! simply be dropped, because it may have been committed without this member's knowledge.
 
-use super::members::{Members, updated_member};
+use super::members::Members;
 use sternpost_proto::etcdlog::Entry;
 
 /// Checks the entries that etcd has not applied. `members` is the list before those entries, and
@@ -20,12 +20,14 @@ pub fn check_settled<'a>(
     learners_max: u64,
 ) -> Result<(), String> {
     for entry in unapplied {
-        let before = members.voters();
+        // Whether etcd would promote an updated learner is unknown even if the update is committed.
+        let (before, updated) = (members.voters(), members.updated_learner(entry));
         members.apply(entry, learners_max)?;
-        // The result of updating a learner is unknown even if the entry is committed.
-        if let Some(id) = before.symmetric_difference(&members.voters()).next()
-            && (entry.index > committed || updated_member(entry).is_some())
-        {
+        let changed = before
+            .symmetric_difference(&members.voters())
+            .next()
+            .copied();
+        if let Some(id) = changed.filter(|_| entry.index > committed).or(updated) {
             return Err(format!(
                 "etcd was stopped during a membership change (member {id:x}, entry {}), so the members may disagree on who \
                  votes: run etcd on all members until `etcdctl endpoint health` succeeds for this one, then switch again; if \
