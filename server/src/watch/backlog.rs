@@ -46,31 +46,32 @@ impl Backlog {
         {
             self.push(item);
         }
-        !self.items.is_empty()
+        !self.is_empty()
     }
 
-    /// Takes the oldest item.
-    pub fn pop(&mut self) -> Option<FeedItem> {
-        let Some(item) = self.items.pop_front() else {
-            self.read_ahead.clear();
-            return None;
+    /// Passes the oldest item to `deliver`, and drops the item if that returns true. Returns whether
+    /// an item was dropped.
+    pub fn deliver(&mut self, deliver: impl FnOnce(&FeedItem, &mut ReadAhead) -> bool) -> bool {
+        let is_delivered = |item: &mut FeedItem| deliver(item, &mut self.read_ahead);
+        let Some(item) = self.items.pop_front_if(is_delivered) else {
+            return false;
         };
+        if self.is_empty() {
+            self.read_ahead.clear();
+        }
         let (events, bytes) = measure(&item);
         self.events -= events;
         self.bytes -= bytes;
-        Some(item)
+        true
     }
 
-    /// The revisions of the events that have a previous value and a key that is `wanted`, in
-    /// ascending order.
-    pub fn previous_wanted(&self, wanted: impl Fn(&[u8]) -> bool) -> Vec<Revision> {
-        let events = self.events().map(|(_, event)| event);
-        let events = events.filter(|event| event.previous.is_some() && wanted(&event.key));
-        events.map(|event| event.revision).collect()
+    /// Whether all items are delivered.
+    pub fn is_empty(&self) -> bool {
+        self.items.is_empty()
     }
 
     /// Reads the previous values of the events with these revisions. Those beyond the limit are left
-    /// to be read at delivery.
+    /// for a later call.
     pub fn read_previous(&mut self, wanted: &[Revision], limits: PreviousLimits) {
         let lookups: Vec<_> = self
             .events()

@@ -16,7 +16,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message as _;
 use std::sync::Arc;
 use sternpost_proto::mvccpb;
-use sternpost_storage::{Event, Fault, ReadView};
+use sternpost_storage::{Event, ReadView};
 
 /// The number of the field `events` in a `WatchResponse`.
 const EVENTS_FIELD: u32 = 11;
@@ -24,49 +24,63 @@ const EVENTS_FIELD: u32 = 11;
 /// The approximate memory of a [`Part`], without its events.
 const PART_BYTES: usize = 160;
 
+/// Why an event can't be encoded with its previous value.
+#[derive(Clone, Copy, Debug)]
+pub enum MissingPrevious {
+    /// The value has not been read.
+    Unread,
+    /// The read has failed.
+    Failed,
+}
+
 /// The cached encodings of one event.
 #[derive(Clone, Default)]
 pub struct Encodings {
     plain: Option<Bytes>,
-    with_previous: Option<Bytes>,
+    with_previous: Option<Result<Bytes, MissingPrevious>>,
 }
 
 impl Encodings {
-    /// Returns the encoded event. With `prev_kv`, the first call reads the previous key-value pair
-    /// from `view`.
-    pub fn get(&mut self, view: &ReadView, event: &Event, prev_kv: bool) -> Result<Bytes, Fault> {
-        let slot = if prev_kv && event.previous.is_some() {
-            &mut self.with_previous
-        } else {
-            &mut self.plain
-        };
-        if let Some(bytes) = slot {
-            return Ok(bytes.clone());
+    /// Encodes an event with its previous value, which may have to be read from disk.
+    pub fn read(view: &ReadView, event: &Event) -> Self {
+        let previous = view.previous(event).map_err(|fault| {
+            tracing::error!(%fault, "a previous value can't be read; closing the watch streams that need it");
+            MissingPrevious::Failed
+        });
+        Self {
+            plain: None,
+            with_previous: Some(previous.map(|previous| encode_event(event, previous))),
         }
-        let prev_kv = if prev_kv { view.previous(event)? } else { None };
-        Ok(slot.insert(encode_event(event, prev_kv)).clone())
+    }
+
+    /// The size of the event with its previous value, or 0 if that is missing.
+    pub fn bytes(&self) -> usize {
+        let encoded = self.with_previous.iter().flatten();
+        encoded.map(Bytes::len).sum()
+    }
+
+    fn get(&mut self, event: &Event, prev_kv: bool) -> Result<Bytes, MissingPrevious> {
+        if prev_kv && event.previous.is_some() {
+            let encoded = self.with_previous.clone();
+            return encoded.unwrap_or(Err(MissingPrevious::Unread));
+        }
+        let plain = self.plain.get_or_insert_with(|| encode_event(event, None));
+        Ok(plain.clone())
     }
 }
 
-/// Events that are delivered together, with a cache of their encodings.
+/// Events that are delivered together, with a cache of their encodings. A batch has no access to the
+/// store, because it is used on an RPC thread.
 pub struct EventBatch<'a> {
-    view: &'a ReadView,
     events: Vec<&'a Event>,
     encodings: Vec<Encodings>,
     last_revision: i64,
 }
 
 impl<'a> EventBatch<'a> {
-    /// `encodings` has an item for each event. Missing previous key-value pairs are read from `view`.
-    /// The batch has all events up to `last_revision`.
-    pub fn new(
-        view: &'a ReadView,
-        events: Vec<&'a Event>,
-        encodings: Vec<Encodings>,
-        last_revision: i64,
-    ) -> Self {
+    /// `encodings` has an item for each event. The batch has all events up to `last_revision`.
+    pub fn new(events: Vec<&'a Event>, encodings: Vec<Encodings>, last_revision: i64) -> Self {
         Self {
-            view,
             events,
             encodings,
             last_revision,
@@ -94,7 +108,7 @@ impl<'a> EventBatch<'a> {
         form: Form,
         limits: &Limits,
         memory: &QueueMemory,
-    ) -> Result<Payload, Fault> {
+    ) -> Result<Payload, MissingPrevious> {
         let events = self.encode_each(hits, form)?;
         let mut payload = Payload::new();
         let mut rest = events.as_slice();
@@ -128,7 +142,11 @@ impl<'a> EventBatch<'a> {
     }
 
     /// Encodes each event in `hits` that passes the filters.
-    fn encode_each(&mut self, hits: &[u32], form: Form) -> Result<Vec<EncodedEvent>, Fault> {
+    fn encode_each(
+        &mut self,
+        hits: &[u32],
+        form: Form,
+    ) -> Result<Vec<EncodedEvent>, MissingPrevious> {
         let mut encoded = Vec::with_capacity(hits.len());
         for hit in hits.iter().map(|hit| *hit as usize) {
             let event = self.events[hit];
@@ -138,7 +156,7 @@ impl<'a> EventBatch<'a> {
             }
             encoded.push(EncodedEvent {
                 revision: event.revision.main,
-                bytes: self.encodings[hit].get(self.view, event, form.prev_kv)?,
+                bytes: self.encodings[hit].get(event, form.prev_kv)?,
             });
         }
         Ok(encoded)

@@ -7,9 +7,9 @@
 //! [`Delivery`], and moves the hub past it. That lock is never held across an await.
 //!
 //! Watchers that are behind take turns. In each turn, the hub reads one batch from the history, and
-//! then the previous values that the watchers need. Long reads run on a [`ReadThread`]. Short ones
-//! run on the hub's own thread, so that a watcher can catch up even if new events arrive very fast.
-//! The previous values of new events have a second such thread, so that turns don't delay them.
+//! then the previous values that the watchers need. These reads run on a [`ReadThread`], never on the
+//! hub's own thread. The previous values of new events have a second such thread, so that turns
+//! don't delay them.
 
 use super::{
     backlog::{Backlog, ReadAhead},
@@ -238,9 +238,11 @@ impl Hub {
             let mut begun = Instant::now();
             while backlog.fill(|| feed.try_next()) {
                 backlog = self.read_ahead(backlog, &mut reader).await;
-                while let Some(item) = backlog.pop() {
+                while !backlog.is_empty() {
                     drop(self.last_turn.acquire().await);
-                    self.deliver(item, &mut backlog.read_ahead);
+                    if !backlog.deliver(|item, read_ahead| self.deliver(item, read_ahead)) {
+                        break;
+                    }
                     if begun.elapsed() > TIME_SLICE {
                         yield_now().await;
                         begun = Instant::now();
@@ -262,17 +264,19 @@ impl Hub {
         reader.run(read).await
     }
 
-    fn deliver(&self, item: FeedItem, read_ahead: &mut ReadAhead) {
-        self.with(|delivery| match &item {
+    /// Returns false if more previous values have to be read ahead.
+    fn deliver(&self, item: &FeedItem, read_ahead: &mut ReadAhead) -> bool {
+        self.with(|delivery| match item {
             FeedItem::Next(published) => {
                 self.check_permissions(delivery, &published.view);
-                delivery.publish(published, read_ahead);
+                delivery.publish(published, read_ahead)
             }
             FeedItem::Lagged(view) => {
                 self.check_permissions(delivery, view);
                 delivery.skip_to(view.revision());
+                true
             }
-        });
+        })
     }
 
     /// Cancels watches that are no longer permitted. This happens before events of `view` are

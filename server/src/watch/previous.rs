@@ -74,10 +74,8 @@ fn read_share(
         }
         progress.taken += 1;
         drop(progress);
-        let mut encodings = Encodings::default();
-        // After an error, delivery reads the value again and ends the streams that need it.
-        let encoded = encodings.get(view, event, true);
-        last_bytes = encoded.map_or(0, |encoded| encoded.len());
+        let encodings = Encodings::read(view, event);
+        last_bytes = encodings.bytes();
         found.push((index, encodings));
     }
 }

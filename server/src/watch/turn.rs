@@ -114,6 +114,6 @@ impl Turn {
     /// The events, ready to be sent.
     pub fn batch(&self) -> EventBatch<'_> {
         let (events, encodings) = (self.events.iter().collect(), self.encodings.clone());
-        EventBatch::new(&self.view, events, encodings, self.to)
+        EventBatch::new(events, encodings, self.to)
     }
 }

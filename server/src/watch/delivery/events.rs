@@ -3,14 +3,14 @@
 use super::{Delivery, auth_state};
 use crate::watch::{
     backlog::{Backlog, ReadAhead},
-    encode::{EventBatch, Part, Payload},
+    encode::{EventBatch, MissingPrevious, Part, Payload},
     queue::Origin,
     registry::{Form, Recipient},
     session::End,
 };
 use std::sync::Arc;
 use sternpost_raft::Published;
-use sternpost_storage::{Event, ReadView, Revision, RevisionEvents};
+use sternpost_storage::{Event, Revision, RevisionEvents};
 
 /// A cache of encoded payloads, keyed by the requested form (`prev_kv`, filters and `fragment`) and
 /// the first event, so that watchers can share the payloads.
@@ -38,20 +38,36 @@ impl Delivery {
         passes
     }
 
-    /// The events of a backlog that synced watchers need with their previous values.
+    /// The undelivered events of a backlog that synced watchers need with their previous values, in
+    /// ascending order.
     pub fn read_ahead_wanted(&self, backlog: &Backlog) -> Vec<Revision> {
-        backlog.previous_wanted(|key| self.registry.is_previous_wanted(key))
+        let events = backlog.events().map(|(_, event)| event);
+        let wanted = events.filter(|it| it.revision.main > self.matched && self.wants_previous(it));
+        wanted.map(|event| event.revision).collect()
     }
 
-    /// Delivers the events of one applied batch to the synced watchers.
-    pub fn publish(&mut self, published: &Published, read_ahead: &mut ReadAhead) {
+    fn wants_previous(&self, event: &Event) -> bool {
+        event.previous.is_some() && self.registry.is_previous_wanted(&event.key)
+    }
+
+    /// Delivers the events of one applied batch to the synced watchers. Returns false if it has
+    /// stopped before a revision whose previous values must be read ahead first. The next call with
+    /// the same batch continues there.
+    pub fn publish(&mut self, published: &Published, read_ahead: &mut ReadAhead) -> bool {
         for events in &published.revisions {
-            if events.revision > self.matched {
-                self.deliver(events, &published.view, read_ahead);
-                self.matched = events.revision;
+            if events.revision <= self.matched {
+                continue;
             }
+            let is_unread =
+                |it: &Event| !read_ahead.contains_key(&it.revision) && self.wants_previous(it);
+            if events.events.iter().any(is_unread) {
+                return false;
+            }
+            self.deliver(events, read_ahead);
+            self.matched = events.revision;
         }
         self.advance_to(published.view.revision());
+        true
     }
 
     /// Skips ahead to `revision` when the hub (the task that drives this `Delivery`) has just
@@ -87,16 +103,10 @@ impl Delivery {
         self.awaiting_progress = waiting;
     }
 
-    fn deliver(
-        &mut self,
-        events: &Arc<RevisionEvents>,
-        view: &ReadView,
-        read_ahead: &mut ReadAhead,
-    ) {
+    fn deliver(&mut self, events: &Arc<RevisionEvents>, read_ahead: &mut ReadAhead) {
         let revision = events.revision;
         let encodings = |event: &Event| read_ahead.remove(&event.revision).unwrap_or_default();
         let mut batch = EventBatch::new(
-            view,
             events.events.iter().collect(),
             events.events.iter().map(encodings).collect(),
             revision,
@@ -132,7 +142,8 @@ impl Delivery {
     }
 
     /// Encodes a watcher's matching events, except for those that it has already received. `hits`
-    /// holds their indexes in the batch. Returns `None` if there is no memory for them.
+    /// holds their indexes in the batch. Returns `None` if there is no memory for them, or if their
+    /// previous values were not read because the watcher has arrived in the middle of a turn.
     pub(super) fn encode_for<'m>(
         &mut self,
         watch: &Recipient,
@@ -151,8 +162,8 @@ impl Delivery {
                     memo.push(((form, first), payload));
                     memo.len() - 1
                 }
-                Err(fault) => {
-                    tracing::error!(%fault, "watch events can't be read; closing the stream");
+                Err(MissingPrevious::Unread) => return None,
+                Err(MissingPrevious::Failed) => {
                     self.sessions[watch.session as usize].end(End::Fault);
                     return Some(&[]);
                 }

@@ -133,24 +133,35 @@ impl World {
     fn read_ahead(&mut self) {
         let next = || Some(FeedItem::Next(Arc::new(self.feed.pop_front()?)));
         self.backlog.fill(next);
+        self.read_previous();
+    }
+
+    fn read_previous(&mut self) {
         let wanted = self.delivery.read_ahead_wanted(&self.backlog);
         self.backlog.read_previous(&wanted, self.previous_limits);
     }
 
     /// Delivers the next batch from the backlog or the feed. Returns false if there is none.
     fn publish(&mut self) -> bool {
-        let published = match self.backlog.pop() {
-            Some(FeedItem::Next(published)) => published,
-            Some(FeedItem::Lagged(_)) => unreachable!("`lag` bypasses the backlog"),
-            None => match self.feed.pop_front() {
+        if self.backlog.is_empty() {
+            match self.feed.pop_front() {
                 Some(published) if self.delivery.try_pass(&published) => return true,
-                Some(published) => Arc::new(published),
+                Some(published) => self.backlog.push(FeedItem::Next(Arc::new(published))),
                 None => return false,
-            },
-        };
-        let read_ahead = &mut self.backlog.read_ahead;
-        self.delivery.publish(&published, read_ahead);
+            }
+        }
+        while !self.try_publish() {
+            self.read_previous();
+        }
         true
+    }
+
+    /// Delivers the first batch of the backlog, as far as its previous values are read.
+    fn try_publish(&mut self) -> bool {
+        self.backlog.deliver(|item, read_ahead| match item {
+            FeedItem::Next(published) => self.delivery.publish(published, read_ahead),
+            FeedItem::Lagged(_) => unreachable!("`lag` bypasses the backlog"),
+        })
     }
 
     /// Drops everything in the feed that the hub has not received.

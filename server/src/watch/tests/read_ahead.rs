@@ -71,6 +71,54 @@ fn reading_ahead_is_limited_in_bytes_and_in_events() {
 }
 
 #[test]
+fn delivery_waits_for_values_beyond_the_limit() {
+    let (mut world, stream) = world();
+    assert!(world.create(stream, request(1, ("a", "z"), true)));
+    world
+        .receive(stream)
+        .expect("the watch is created")
+        .unwrap();
+    world.previous_limits.bytes = 1;
+    let puts = ["a", "b", "c"].map(|key| parse(&format!("put {key} 1")).unwrap());
+    let payloads = puts.into_iter().flatten().flat_map(|step| match step {
+        Step::Apply(payloads) => payloads,
+        other => panic!("{other:?}"),
+    });
+    world.apply(payloads.collect());
+    for key in ["a", "b", "c"] {
+        world.read_ahead();
+        assert_eq!(world.try_publish(), key == "c");
+        let events = world.receive(stream).expect("an event").unwrap().events;
+        assert_eq!(events[0].prev_kv.as_ref().unwrap().key, key);
+        assert!(events.len() == 1 && world.receive(stream).is_none());
+    }
+}
+
+#[test]
+fn a_watcher_that_arrives_during_a_turn_gets_previous_values_in_its_own_turn() {
+    let (mut world, stream) = world();
+    world.write("put a 1");
+    world.lag();
+    let start_revision = world.revision();
+    let from_history = |watch_id, prev_kv| CreateRequest {
+        start_revision,
+        ..request(watch_id, ("a", ""), prev_kv)
+    };
+    assert!(world.create(stream, from_history(1, false)));
+    let mut turn = world.read_history(10);
+    assert!(world.create(stream, from_history(2, true)));
+    for expected in [(1, false), (2, true)] {
+        world.serve(&turn.expect("a watcher is behind"));
+        let responses = std::iter::from_fn(|| world.receive(stream)).map(Result::unwrap);
+        let served: Vec<_> = responses
+            .filter_map(|it| Some((it.watch_id, it.events.first()?.prev_kv.is_some())))
+            .collect();
+        assert_eq!(served, [expected]);
+        turn = world.read_history(10);
+    }
+}
+
+#[test]
 fn a_backlog_is_limited_in_bytes() {
     let (mut world, _) = world();
     for _ in 0..6 {
