@@ -48,6 +48,8 @@ use sternpost_proto::{
 
 /// Pending rows are written when they reach this size.
 const BATCH_BYTES_MAX: usize = 4 << 20;
+/// The store is flushed after this many bytes, which lets it adapt its options to its size.
+const UNFLUSHED_BYTES_MAX: u64 = 1 << 30;
 
 /// A store that is being built.
 pub struct Importer {
@@ -67,7 +69,7 @@ pub struct Importer {
 impl Importer {
     /// Creates a store at the path of `options`, which must not contain a store yet.
     pub fn create(options: &StorageOptions) -> Result<Self, Fault> {
-        let importer = Self::on(backend::open(options)?)?;
+        let importer = Self::open(options)?;
         match importer.writer.state.applied {
             None => Ok(importer),
             Some(_) => Err(Fault::Backend(format!(
@@ -82,9 +84,17 @@ impl Importer {
     /// be compared with the digests of other members, so the caller must call
     /// [`Self::mark_digest_local`].
     pub fn resume(options: &StorageOptions) -> Result<Option<Self>, Fault> {
-        let importer = Self::on(backend::open(options)?)?;
+        let importer = Self::open(options)?;
         let is_finished = importer.writer.state.applied.is_some();
         Ok((!is_finished).then_some(importer))
+    }
+
+    /// The member that runs the store decides by its quota how hard the history is compressed.
+    fn open(options: &StorageOptions) -> Result<Self, Fault> {
+        Self::on(backend::open(&StorageOptions {
+            quota_bytes: None,
+            ..options.clone()
+        })?)
     }
 
     pub(crate) fn on(backend: Arc<dyn Backend>) -> Result<Self, Fault> {
@@ -369,9 +379,12 @@ impl Importer {
     }
 
     fn write_if_full(&mut self) -> Result<(), Fault> {
-        match self.writer.overlay.changes().bytes() >= BATCH_BYTES_MAX {
-            true => self.writer.write_out(),
-            false => Ok(()),
+        if self.writer.overlay.changes().bytes() < BATCH_BYTES_MAX {
+            return Ok(());
+        }
+        match self.writer.backend.unflushed_bytes() >= UNFLUSHED_BYTES_MAX {
+            true => self.flush(),
+            false => self.writer.write_out(),
         }
     }
 }

@@ -119,7 +119,7 @@ impl Housekeeper {
                 self.rules.compaction_sleep,
             ),
             flush_retry: None,
-            wasteful: false,
+            blob_check: None,
             flushed_at: None,
             flush_wanted: false,
             is_compaction_large: false,
@@ -143,8 +143,9 @@ pub(crate) struct HousekeeperLoop {
     compaction: CompactionPace,
     /// When to repeat a flush that has failed because the disk was full.
     flush_retry: Option<Instant>,
-    /// Whether obsolete large values took up too much disk space after the last flush.
-    wasteful: bool,
+    /// When to check whether the blob files need a rewrite. Their garbage shows only some time after a
+    /// flush. `None` from a rewrite until the next flush, so that a failed rewrite isn't repeated.
+    blob_check: Option<Instant>,
     /// When the last flush began.
     flushed_at: Option<Instant>,
     /// Whether a large compaction is about to begin or has ended; see `LARGE_COMPACTION_ROWS`.
@@ -271,7 +272,7 @@ impl HousekeeperLoop {
         self.flush_retry = must_retry.then(|| Instant::now() + FULL_DISK_RETRY);
         flushed?;
         self.housekeeper.faults.state_flushed(started.elapsed());
-        self.wasteful = self.housekeeper.flusher.needs_blob_gc()?;
+        self.blob_check = Some(started);
         let mut flushed = self.housekeeper.positions.flushed.lock();
         // A snapshot with a later position may have been installed meanwhile.
         if flushed.mark < applied.mark {
@@ -349,7 +350,7 @@ impl HousekeeperLoop {
             waiters.push(waiter);
         }
         if waiters.is_empty() {
-            if std::mem::take(&mut self.wasteful) {
+            if self.blob_gc_is_due()? {
                 self.rewrite(Instant::now(), waiters, Flusher::compact_values);
             }
             return Ok(());
@@ -366,6 +367,15 @@ impl HousekeeperLoop {
         }
         self.rewrite(begun, waiters, Flusher::compact_files);
         Ok(())
+    }
+
+    fn blob_gc_is_due(&mut self) -> Result<bool, Fault> {
+        if self.blob_check.is_none_or(|due| Instant::now() < due) {
+            return Ok(false);
+        }
+        let is_due = self.housekeeper.flusher.needs_blob_gc()?;
+        self.blob_check = (!is_due).then(|| Instant::now() + IDLE_TICK);
+        Ok(is_due)
     }
 
     /// Starts a thread that rewrites files.

@@ -23,12 +23,16 @@ constexpr int64_t kRefillMicros = 10'000;
 
 class DiskRate final : public RateLimiter {
  public:
-  DiskRate(int64_t read_rate, int64_t flush_rate) : RateLimiter(Mode::kAllIo), reads_(Limit(read_rate)), flushes_(Limit(flush_rate)) {}
+  DiskRate(int64_t read_rate, int64_t flush_rate) : RateLimiter(Mode::kAllIo), reads_(Limit(read_rate)), writes_(Limit(read_rate)), flushes_(Limit(flush_rate)) {}
 
   // Waits until a job may transfer some of these bytes, and returns how many.
   size_t RequestToken(size_t bytes, size_t alignment, Env::IOPriority priority, rocksdb::Statistics* stats, OpType type) override {
     if (type == OpType::kRead) {
       return reads_->RequestToken(bytes, alignment, priority, stats, type);
+    }
+    // Compactions have this priority. RocksDB doesn't limit their reads of blob files.
+    if (priority == Env::IO_LOW) {
+      return writes_->RequestToken(bytes, alignment, priority, stats, type);
     }
     // Flushes have this priority, unless writes were already waiting when the flush began.
     if (priority != Env::IO_HIGH) {
@@ -42,9 +46,12 @@ class DiskRate final : public RateLimiter {
     return piece;
   }
 
-  // The rest of the interface refers to reads.
+  // The rest of the interface refers to compactions.
   void Request(int64_t bytes, Env::IOPriority priority, rocksdb::Statistics* stats) override { reads_->Request(bytes, priority, stats); }
-  void SetBytesPerSecond(int64_t rate) override { reads_->SetBytesPerSecond(rate); }
+  void SetBytesPerSecond(int64_t rate) override {
+    reads_->SetBytesPerSecond(rate);
+    writes_->SetBytesPerSecond(rate);
+  }
   int64_t GetBytesPerSecond() const override { return reads_->GetBytesPerSecond(); }
   int64_t GetSingleBurstBytes() const override { return reads_->GetSingleBurstBytes(); }
   int64_t GetTotalBytesThrough(Env::IOPriority priority) const override { return reads_->GetTotalBytesThrough(priority); }
@@ -57,6 +64,7 @@ class DiskRate final : public RateLimiter {
   static RateLimiter* Limit(int64_t rate) { return rocksdb::NewGenericRateLimiter(rate, kRefillMicros, 10, Mode::kAllIo); }
 
   const std::unique_ptr<RateLimiter> reads_;
+  const std::unique_ptr<RateLimiter> writes_;
   const std::unique_ptr<RateLimiter> flushes_;
 };
 

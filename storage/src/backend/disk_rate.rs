@@ -1,10 +1,9 @@
 //! Limits the rate at which RocksDB's background jobs use the disk, which they share with the raft
 //! log.
 //!
-//! Compactions read at a fixed rate, which also limits the rate at which they write. A routine
-//! flush writes at a base rate plus twice the rate of new writes. So it doesn't queue megabytes ahead
-//! of the log's next fdatasync, but it ends long before the next memtable is full. All other
-//! flushes are unlimited.
+//! Compactions read and write at a fixed rate. A routine flush writes at a base rate plus twice the
+//! rate of new writes. So it doesn't queue megabytes ahead of the log's next fdatasync, but it ends
+//! long before the next memtable is full. All other flushes are unlimited.
 //!
 //! RocksDB's auto-tuned limiter isn't used: it starts at a twentieth of the maximum and grows every
 //! ten seconds, which would stall a burst of puts.

@@ -58,6 +58,8 @@ struct Database {
     is_history_small: AtomicBool,
     /// Whether the last level of `log` is compressed with zstd.
     is_history_dense: AtomicBool,
+    /// Whether the history has become dense since the blob files were last rewritten.
+    has_become_dense: AtomicBool,
     quota_bytes: Option<u64>,
 }
 
@@ -68,9 +70,12 @@ impl Rocks {
             Fault::Backend(format!("creating {}: {error}", options.path.display()))
         })?;
         check_current(&options.path)?;
-        Self::open_with(options, |db_options, families| {
+        let rocks = Self::open_with(options, |db_options, families| {
             DB::open_cf_descriptors(db_options, &options.path, families)
-        })
+        })?;
+        // These options affect only speed and space, and each flush tries again.
+        let _ = rocks.database.resume_dense_history();
+        Ok(rocks)
     }
 
     /// Opens an existing database read-only. RocksDB still writes its info log (`LOG`).
@@ -104,7 +109,8 @@ impl Rocks {
             read_options: ReadOptions::default(),
             unflushed_bytes: AtomicU64::new(0),
             is_history_small: AtomicBool::new(false),
-            is_history_dense: AtomicBool::new(true),
+            is_history_dense: AtomicBool::new(false),
+            has_become_dense: AtomicBool::new(false),
             quota_bytes: options.quota_bytes,
         };
         Ok(Self {
@@ -288,9 +294,6 @@ const LIVE_BLOB_FILE_SIZE: &CStr = c"rocksdb.live-blob-file-size";
 const LIVE_BLOB_FILE_GARBAGE_SIZE: &CStr = c"rocksdb.live-blob-file-garbage-size";
 const TOTAL_BLOB_FILE_SIZE: &CStr = c"rocksdb.total-blob-file-size";
 
-/// The minimum amount of garbage in blob files that is worth a rewrite.
-const DEAD_BLOBS_MIN: u64 = 64 << 20;
-
 /// The families that count towards the quota.
 const DATA: [Family; 3] = [Family::Log, Family::Ver, Family::Meta];
 
@@ -347,8 +350,7 @@ impl Backend for Rocks {
     }
 
     fn needs_blob_gc(&self) -> Result<bool, Fault> {
-        let (total, dead) = self.database.blobs()?;
-        Ok(dead >= DEAD_BLOBS_MIN && dead >= total / 2)
+        self.database.needs_blob_gc()
     }
 
     fn compact_values(&self) -> Result<(), Fault> {

@@ -4,10 +4,7 @@
 #![expect(unsafe_code, reason = "the rocksdb crate lacks a safe interface")]
 
 use super::disk_rate::DiskRate;
-use crate::{
-    options::StorageOptions,
-    schema::{Family, rows::LARGE_VALUE_BYTES},
-};
+use crate::{options::StorageOptions, schema::Family};
 use librocksdb_sys as ffi;
 use rocksdb::{
     AsRawPtr as _, BlockBasedIndexType, BlockBasedOptions, BlockBasedTablePinningTier, Cache,
@@ -38,6 +35,9 @@ const ZSTD_LEVEL: i32 = 1;
 const DICTIONARY_BYTES: i32 = 16 << 10;
 /// RocksDB's default, which zstd ignores.
 const WINDOW_BITS: i32 = -14;
+/// Unless the history is dense, its rows go to blob files from this size on. They hardly share a block
+/// with other rows, so they compress as well there.
+pub(super) const BLOB_BYTES_MIN: usize = BLOCK_BYTES / 2;
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
 /// The share of `cur`'s memtable that its Bloom filter takes.
 const MEMTABLE_BLOOM_RATIO: f64 = 0.02;
@@ -198,18 +198,18 @@ fn one_family(family: Family, options: &StorageOptions, cache: &Cache) -> Option
     match family {
         Family::Log => {
             family_options.set_max_bytes_for_level_base(LOG_LEVEL_BASE_BYTES);
-            family_options.set_bottommost_compression_type(DBCompressionType::Zstd);
+            // `history_size` enables these settings.
             family_options.set_bottommost_compression_options(
                 WINDOW_BITS,
                 ZSTD_LEVEL,
                 0,
                 DICTIONARY_BYTES,
-                true,
+                false,
             );
             // Large values are written once, during the flush. Compactions only
             // move the rows that refer to them.
             family_options.set_enable_blob_files(true);
-            family_options.set_min_blob_size(LARGE_VALUE_BYTES as u64);
+            family_options.set_min_blob_size(BLOB_BYTES_MIN as u64);
             family_options.set_blob_compression_type(DBCompressionType::Lz4);
         }
         Family::Cur => {

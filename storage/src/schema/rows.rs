@@ -16,7 +16,7 @@ pub(crate) struct Header {
 /// Values of at least this size are stored only in `log`. In `cur`, every scan of keys and every
 /// compaction would carry them along. For smaller values, that costs less than a second lookup.
 const LOG_ONLY_BYTES: usize = 512;
-/// Rows of `log` with at least this size are in blob files, which compactions don't rewrite.
+/// Rows of `log` with at least this size are always in blob files, which compactions don't rewrite.
 pub(crate) const LARGE_VALUE_BYTES: usize = 16 << 10;
 
 /// The value in a `cur` row.

@@ -13,7 +13,7 @@ use super::{Database, fault};
 use crate::{error::Fault, schema::Family};
 use librocksdb_sys as ffi;
 use rocksdb::{AsColumnFamilyRef as _, AsRawPtr as _, BottommostLevelCompaction, properties};
-use std::{ptr::null, thread};
+use std::{ffi::CStr, ptr::null, sync::atomic::Ordering, thread};
 
 /// `cur` is rewritten if at least 1/N of its bytes are in files that overlap older files, where N
 /// is this constant. After automatic compactions, that share is about 1/10.
@@ -27,6 +27,14 @@ const TOMBSTONE_DIVISOR: u64 = 64;
 const UNTHROTTLED_BYTES_MAX: u64 = 512 << 20;
 /// The number of threads for each column family.
 const UNTHROTTLED_THREADS: i32 = 2;
+
+/// The minimum amount of garbage in blob files that is worth a rewrite.
+pub(super) const DEAD_BLOBS_MIN: u64 = 64 << 20;
+/// Each flush can leave a blob file. Beyond this number, the files are merged if their average size is
+/// below `SMALL_BLOB_FILE_BYTES`.
+pub(super) const SMALL_BLOB_FILES_MAX: u64 = 512;
+const SMALL_BLOB_FILE_BYTES: u64 = 1 << 20;
+const NUM_BLOB_FILES: &CStr = c"rocksdb.num-blob-files";
 
 /// The number of rows in the files of a family.
 struct RowCounts {
@@ -78,6 +86,16 @@ impl Database {
         Ok(())
     }
 
+    /// Whether the blob files should be rewritten: half of their content is garbage, there are many
+    /// small ones, or a dense history would store their values in less space.
+    pub(super) fn needs_blob_gc(&self) -> Result<bool, Fault> {
+        let (total, dead) = self.blobs()?;
+        let files = self.property(Family::Log, NUM_BLOB_FILES)?;
+        Ok(dead >= DEAD_BLOBS_MIN && dead >= total / 2
+            || files > SMALL_BLOB_FILES_MAX && total / files < SMALL_BLOB_FILE_BYTES
+            || total > 0 && self.has_become_dense.load(Ordering::Relaxed))
+    }
+
     /// Rewrites `log`, including the blob files that hold its large values.
     pub(super) fn reclaim_large_values(&self) -> Result<(), Fault> {
         self.reporting_errors(|| self.rewrite_large_values(1))
@@ -125,6 +143,7 @@ impl Database {
     /// Copies the live large values to new files, so that files with garbage can be deleted.
     fn rewrite_large_values(&self, threads: i32) -> Result<(), Fault> {
         self.set_blob_collection("true")?;
+        self.has_become_dense.store(false, Ordering::Relaxed);
         self.rewrite(Family::Log, threads);
         // Turn blob garbage collection off again. Otherwise every compaction would copy all the
         // large values that it comes across.

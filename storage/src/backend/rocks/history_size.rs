@@ -9,14 +9,18 @@
 //! way. In a large one the rewrite is delayed, because most files are rewritten anyway by the next
 //! MVCC compaction.
 //!
-//! Lists read their values from the history. With LZ4 a lookup takes half as long as with zstd, and the
-//! files take twice the space. So zstd is used only where space matters: in a *dense* history.
+//! The history is built for speed at first. It is compressed with LZ4, and values of a few kilobytes
+//! are in blob files, so that an MVCC compaction rewrites only references. A *dense* history is built
+//! for space: such values are in the tables, where zstd with a dictionary at least halves their size.
+//! A lookup then takes twice as long, and each MVCC compaction rewrites most of the history.
 
 use super::Database;
 use crate::{
-    backend::rocks_options::{REWRITE_DELAY_OPTION, REWRITE_DELAY_SECS, TARGET_FILE_BYTES},
+    backend::rocks_options::{
+        BLOB_BYTES_MIN, REWRITE_DELAY_OPTION, REWRITE_DELAY_SECS, TARGET_FILE_BYTES,
+    },
     error::Fault,
-    schema::Family,
+    schema::{Family, rows::LARGE_VALUE_BYTES},
 };
 use rocksdb::properties;
 use std::sync::atomic::Ordering;
@@ -27,14 +31,33 @@ const SMALL_FILE_BYTES: u64 = 4 << 20;
 /// A history is dense from this size, or from the quota divided by `DENSE_QUOTA_DIVISOR`.
 const DENSE_BYTES_MIN: u64 = 4 << 30;
 const DENSE_QUOTA_DIVISOR: u64 = 4;
+/// A history is also dense while its tables alone take this fraction of that size. Otherwise it would
+/// stop being dense as soon as zstd had shrunk it.
+const DENSE_TABLES_DIVISOR: u64 = 4;
 
 impl Database {
-    /// Sets the options for later compactions of `log`.
-    pub(super) fn adapt_to_history_size(&self, small_bytes_max: u64) -> Result<(), Fault> {
-        let history = self.property(Family::Log, properties::LIVE_SST_FILES_SIZE)?;
-        let is_small = history <= small_bytes_max;
+    /// Continues with the options of a dense history, if it is one. Other options can wait for the
+    /// first flush, which keeps the start short.
+    pub(super) fn resume_dense_history(&self) -> Result<(), Fault> {
+        if self.should_be_dense()? {
+            self.adapt_to_history_size(SMALL_HISTORY_BYTES_MAX)?;
+            self.has_become_dense.store(false, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    fn should_be_dense(&self) -> Result<bool, Fault> {
         let quota_share = self.quota_bytes.unwrap_or(u64::MAX) / DENSE_QUOTA_DIVISOR;
-        let is_dense = history + self.blobs()?.0 >= quota_share.min(DENSE_BYTES_MIN);
+        let bytes_min = quota_share.min(DENSE_BYTES_MIN);
+        let tables = self.property(Family::Log, properties::LIVE_SST_FILES_SIZE)?;
+        let (blobs, dead_blobs) = self.blobs()?;
+        Ok(tables + blobs - dead_blobs >= bytes_min || tables >= bytes_min / DENSE_TABLES_DIVISOR)
+    }
+
+    /// Sets the options for later flushes and compactions of `log`.
+    pub(super) fn adapt_to_history_size(&self, small_bytes_max: u64) -> Result<(), Fault> {
+        let tables = self.property(Family::Log, properties::LIVE_SST_FILES_SIZE)?;
+        let (is_small, is_dense) = (tables <= small_bytes_max, self.should_be_dense()?);
         if self.is_history_small.load(Ordering::Relaxed) == is_small
             && self.is_history_dense.load(Ordering::Relaxed) == is_dense
         {
@@ -44,18 +67,21 @@ impl Database {
             true => (SMALL_FILE_BYTES, 0),
             false => (TARGET_FILE_BYTES, REWRITE_DELAY_SECS),
         };
-        let compression = match is_dense {
-            true => "kZSTD",
-            false => "kDisableCompressionOption",
+        let (compression, blob_bytes_min) = match is_dense {
+            true => ("kZSTD", LARGE_VALUE_BYTES),
+            false => ("kDisableCompressionOption", BLOB_BYTES_MIN),
         };
         self.set_log_options(&[
             ("bottommost_compression", compression),
             ("bottommost_compression_opts.enabled", &is_dense.to_string()),
+            ("min_blob_size", &blob_bytes_min.to_string()),
             ("target_file_size_base", &file_bytes.to_string()),
             (REWRITE_DELAY_OPTION, &delay_secs.to_string()),
         ])?;
         self.is_history_small.store(is_small, Ordering::Relaxed);
-        self.is_history_dense.store(is_dense, Ordering::Relaxed);
+        if self.is_history_dense.swap(is_dense, Ordering::Relaxed) != is_dense {
+            self.has_become_dense.store(is_dense, Ordering::Relaxed);
+        }
         Ok(())
     }
 }

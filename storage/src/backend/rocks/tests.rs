@@ -1,6 +1,10 @@
 //! Tests that control RocksDB's compactions or read its statistics.
 
-use super::*;
+use super::{
+    defragment::{DEAD_BLOBS_MIN, SMALL_BLOB_FILES_MAX},
+    rocks_options::BLOB_BYTES_MIN,
+    *,
+};
 use crate::{
     StateMachine,
     backend::get_owned,
@@ -21,7 +25,11 @@ struct Manual {
 impl Manual {
     fn new() -> Self {
         let directory = TempDir::new().unwrap();
-        let rocks = Rocks::open(&options(directory.path())).unwrap();
+        let options = StorageOptions {
+            quota_bytes: None,
+            ..options(directory.path())
+        };
+        let rocks = Rocks::open(&options).unwrap();
         let flusher = StateMachine::on(Arc::new(rocks.clone())).unwrap().flusher();
         let manual = Self {
             rocks,
@@ -111,7 +119,7 @@ fn with_large_values() -> Manual {
 fn with_a_damaged_block() -> (Manual, String) {
     let manual = Manual::new();
     for number in 0..100 {
-        let value = noise(4096, number.into());
+        let value = noise(BLOB_BYTES_MIN - 1, number.into());
         manual
             .rocks
             .write(&row(Family::Log, number, Some(&value)))
@@ -406,6 +414,67 @@ fn a_history_near_its_quota_is_compressed_harder() {
 }
 
 #[test]
+fn a_compaction_does_not_rewrite_values_of_a_few_kilobytes() {
+    let manual = Manual::new();
+    manual.write_file(Family::Log, 0..100, Some(&noise(4096, 1)));
+    let (blobs, _) = manual.rocks.database.blobs().unwrap();
+    assert!(blobs > 100 * 4096);
+    manual.write_file(Family::Log, (0..100).step_by(2), None);
+    manual.merge(Family::Log);
+    assert!(manual.table_property(Family::Log, "data block size=") < 4096);
+    let (total, dead) = manual.rocks.database.blobs().unwrap();
+    assert!(total == blobs && dead > 50 * 4096, "{total} {dead}");
+}
+
+#[test]
+fn a_history_that_becomes_dense_is_rewritten_once_and_stays_dense() {
+    let directory = TempDir::new().unwrap();
+    let options = StorageOptions {
+        quota_bytes: Some(4 << 20),
+        ..options(directory.path())
+    };
+    let write = |rocks: &Rocks, numbers: std::ops::Range<u32>| {
+        for number in numbers {
+            let value = [noise(3000, 1), noise(1000, number.into())].concat();
+            rocks
+                .write(&row(Family::Log, number, Some(&value)))
+                .unwrap();
+        }
+        rocks.flush().unwrap();
+        (
+            rocks.database.blobs().unwrap().0 > 0,
+            rocks.needs_blob_gc().unwrap(),
+        )
+    };
+    let rocks = Rocks::open(&options).unwrap();
+    assert_eq!(write(&rocks, 0..200), (true, false));
+    assert_eq!(write(&rocks, 200..400), (true, true));
+    rocks.compact_values().unwrap();
+    assert!(rocks.sizes().unwrap().data_bytes < 1 << 20);
+    assert_eq!(write(&rocks, 400..401), (false, false));
+    assert_eq!(write(&rocks, 401..402), (false, false));
+    drop(rocks);
+    let rocks = Rocks::open(&options).unwrap();
+    assert_eq!(write(&rocks, 402..403), (false, false));
+}
+
+#[test]
+fn many_small_blob_files_are_merged() {
+    let manual = Manual::new();
+    let value = noise(BLOB_BYTES_MIN, 1);
+    // A limit on the file size is quicker than a flush for each file.
+    manual.set(Family::Log, "blob_file_size", "1");
+    let files_max = SMALL_BLOB_FILES_MAX as u32;
+    manual.write_file(Family::Log, 0..files_max, Some(&value));
+    assert!(!manual.flusher.needs_blob_gc().unwrap());
+    manual.write_file(Family::Log, files_max..files_max + 1, Some(&value));
+    assert!(manual.flusher.needs_blob_gc().unwrap());
+    manual.set(Family::Log, "blob_file_size", "268435456");
+    manual.flusher.compact_values().unwrap();
+    assert!(!manual.flusher.needs_blob_gc().unwrap());
+}
+
+#[test]
 fn overwritten_rows_are_not_in_use() {
     let manual = Manual::new();
     for _ in 0..4 {
@@ -419,7 +488,7 @@ fn overwritten_rows_are_not_in_use() {
 fn only_a_small_history_is_split_into_small_files() {
     let manual = Manual::new();
     let database = &manual.rocks.database;
-    let value_bytes = LARGE_VALUE_BYTES / 2;
+    let value_bytes = BLOB_BYTES_MIN - 1;
     for number in 0..((14 << 20) / value_bytes) as u32 {
         let batch = row(
             Family::Log,
