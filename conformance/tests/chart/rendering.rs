@@ -36,6 +36,56 @@ fn values_reach_the_manifests() {
     }
 }
 
+/// Each pair of values must give the same manifests.
+#[test]
+fn values_may_have_the_forms_that_bitnamis_chart_accepts() {
+    let Some(_) = helm() else { return };
+    let render = |values: &str| {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, values).unwrap();
+        let file = file.path().to_str().unwrap();
+        rendered(&["--set=auth.rbac.create=false", "-f", file])
+    };
+    let name = "{{ .Release.Namespace }}";
+    let namespace = &Manifests::render(&[]).unwrap().0[0]["metadata"]["namespace"];
+    for template in [
+        "service: {annotations: {a: 'NAME'}, headless: {annotations: {a: 'NAME'}}}",
+        "{serviceAccount: {annotations: {a: 'NAME'}}, persistence: {annotations: {a: 'NAME'}}}",
+        "{image: {pullSecrets: ['NAME']}, customReadinessProbe: {httpGet: {path: 'NAME'}}}",
+        "networkPolicy: {extraIngress: [{from: [{podSelector: {matchLabels: {a: 'NAME'}}}]}]}",
+    ] {
+        let expanded = template.replace("NAME", namespace.as_str().unwrap());
+        assert_eq!(render(&template.replace("NAME", name)), render(&expanded));
+    }
+    for pair in [
+        [
+            "terminationGracePeriodSeconds: '60'",
+            "terminationGracePeriodSeconds: 60",
+        ],
+        ["tolerations: '- key: {{ 7 }}x'", "tolerations: [{key: 7x}]"],
+        ["extraEnvVars: '- name: A'", "extraEnvVars: [{name: A}]"],
+        ["podAnnotations: 'a: b'", "podAnnotations: {a: b}"],
+        [
+            "networkPolicy: {allowExternal: false, ingressNSMatchLabels: {a: true}}",
+            "networkPolicy: {allowExternal: false, ingressNSMatchLabels: {a: 'true'}}",
+        ],
+    ] {
+        assert_eq!(render(pair[0]), render(pair[1]), "{pair:?}");
+    }
+    assert!(render("service: {annotations: {a: '{{ .Data }}'}}").contains("{{ .Data }}"));
+}
+
+#[test]
+fn the_test_pod_runs_on_the_nodes_of_the_members() {
+    let Some(_) = helm() else { return };
+    let manifests = Manifests::render(&["--set=nodeSelector.a=b,tolerations[0].key=c"]).unwrap();
+    let members = &manifests.one("StatefulSet")["spec"]["template"]["spec"];
+    for field in ["nodeSelector", "tolerations"] {
+        assert!(!members[field].is_null(), "{field}");
+        assert_eq!(manifests.one("Pod")["spec"][field], members[field]);
+    }
+}
+
 /// The values with all keys at `depth` left empty, other than switches and optional settings.
 fn emptied(values: &Value, depth: usize) -> Value {
     let optional = [

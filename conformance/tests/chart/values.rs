@@ -24,6 +24,11 @@ fn the_chart_is_clean_and_refuses_harmful_values() {
         ("service.port=1", "service.ports.client"),
         ("networkPolicy.allowExternalEgress=false", "extraDeploy"),
         ("diagnosticMode.enabled=true", "no shell"),
+        ("extraEnvVars[0].name=ETCD_ROOT_PASSWORD", "auth.rbac"),
+        (
+            "customLivenessProbe.exec.command[0]=/opt/bitnami/scripts/etcd/healthcheck.sh",
+            "/livez",
+        ),
         ("networkPolicy.allowExternal=no", "schema"),
         ("disasterRecovery.enabled=true", "backup.url"),
         ("startFromSnapshot.enabled=true", "restore.url"),

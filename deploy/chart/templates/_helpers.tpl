@@ -22,10 +22,18 @@ app.kubernetes.io/component: etcd
 {{- tpl (set $labels "app.kubernetes.io/managed-by" $root.Release.Service | toYaml) $root | fromYaml | toJson -}}
 {{- end -}}
 
+{{/* Takes labels, and returns them with strings as their values. */}}
+{{- define "sternpost.quoted" -}}
+{{- $labels := dict -}}
+{{- range $key, $value := . }}{{ $_ := set $labels $key (toString $value) }}{{ end -}}
+{{- toJson $labels -}}
+{{- end -}}
+
 {{/* Takes the root context and further annotations. */}}
 {{- define "sternpost.annotations" -}}
 {{- $common := tpl (toYaml (default dict (first .).Values.commonAnnotations)) (first .) | fromYaml -}}
-{{- merge dict (default dict (last .)) $common | toJson -}}
+{{- $own := include "sternpost.expanded" (list (first .) (default dict (last .))) | fromJson -}}
+{{- merge dict $own $common | toJson -}}
 {{- end -}}
 
 {{/* Takes the root context, a suffix of the name, further labels, and optionally annotations. */}}
@@ -58,10 +66,11 @@ enableServiceLinks: false
 {{- if .Values.podSecurityContext.enabled }}
 securityContext: {{ include "sternpost.securityContext" (list . .Values.podSecurityContext) }}
 {{- end }}
+{{- include "sternpost.fields" (list . .Values "nodeSelector" "tolerations") }}
 {{- with concat .Values.global.imagePullSecrets .Values.image.pullSecrets | uniq }}
 imagePullSecrets:
   {{- range . }}
-  - {{ ternary . (dict "name" .) (kindIs "map" .) | toJson }}
+  - {{ include "sternpost.expanded" (list $ (ternary . (dict "name" .) (kindIs "map" .))) }}
   {{- end }}
 {{- end }}
 {{- end -}}

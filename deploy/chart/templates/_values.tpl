@@ -3,16 +3,23 @@ Completes the values, and returns the paths of those that this chart ignores. Ea
 this first. Templates can't read values.yaml, so defaults.yaml links to it.
 */}}
 {{- define "sternpost.complete" -}}
-{{- include "sternpost.completeSection" (list .Values (.Files.Get "defaults.yaml" | fromYaml) "") -}}
+{{- include "sternpost.completeSection" (list .Values (.Files.Get "defaults.yaml" | fromYaml) . "") -}}
+{{- with .Values.terminationGracePeriodSeconds -}}
+  {{- $_ := set $.Values "terminationGracePeriodSeconds" (int .) -}}
+{{- end -}}
+{{- range $key, $value := include "sternpost.selector" . | fromYaml -}}
+  {{- if ne (toString (dig $key $value $.Values.commonLabels)) $value }} commonLabels.{{ $key }}{{ end -}}
+{{- end -}}
 {{- range $side, $tls := pick .Values.auth "client" "peer" -}}
   {{- if and $tls.enableAuthentication (or $tls.useAutoTLS (not $tls.secureTransport)) }} auth.{{ $side }}.enableAuthentication{{ end -}}
 {{- end -}}
 {{- end -}}
 
 {{/*
-Takes a section of the values, its defaults and its path. Helm deletes the default of an empty key.
-Here it gets its default back, unless the key is a switch or an optional setting. Switches added
-after version 0.1.0 get it too, because `helm upgrade --reuse-values` leaves out all newer keys.
+Takes a section of the values, its defaults, the root context and the section's path. Helm deletes
+the default of an empty key. Here it gets its default back, unless the key is a switch or an optional
+setting. Switches added after version 0.1.0 get it too, because `helm upgrade --reuse-values` leaves
+out all newer keys. As in Bitnami's chart, a list or a map may be given as a template in a string.
 */}}
 {{- define "sternpost.completeSection" -}}
 {{- $values := first . -}}
@@ -25,9 +32,14 @@ after version 0.1.0 get it too, because `helm upgrade --reuse-values` leaves out
     {{- $isOff := and (kindIs "bool" $default) (not (has (print $path $key) $newerSwitches)) -}}
     {{- $_ := set $values $key (ternary false $default $isOff) -}}
   {{- end -}}
+  {{- if and (kindIs "string" (index $values $key)) (or (kindIs "slice" $default) (kindIs "map" $default)) -}}
+    {{- $parsed := print "value:" (tpl (index $values $key) (index $ 2) | nindent 2) | fromYaml -}}
+    {{- if $parsed.Error }}{{ fail (print $path $key " is not valid YAML: " $parsed.Error) }}{{ end -}}
+    {{- $_ := set $values $key (default $default $parsed.value) -}}
+  {{- end -}}
   {{- $isVerbatim := regexMatch "^resources$|Probe$|SecurityContext$|^updateStrategy$" $key -}}
   {{- if and $default (kindIs "map" $default) (kindIs "map" (index $values $key)) (not $isVerbatim) -}}
-    {{- include "sternpost.completeSection" (list (index $values $key) $default (print $path $key ".")) -}}
+    {{- include "sternpost.completeSection" (list (index $values $key) $default (index $ 2) (print $path $key ".")) -}}
   {{- end -}}
 {{- end -}}
 {{- range $key, $_ := $values -}}
@@ -42,6 +54,18 @@ after version 0.1.0 get it too, because `helm upgrade --reuse-values` leaves out
 {{ $field }}: {{- tpl (toYaml .) (first $) | nindent 2 }}
 {{- end }}
 {{- end }}
+{{- end -}}
+
+{{/*
+Takes the root context and a value. Returns the value as JSON, with its templates expanded if they
+refer to the release. Other braces stay, as they did in version 0.1.0.
+*/}}
+{{- define "sternpost.expanded" -}}
+{{- $text := toYaml (dict "value" (last .)) -}}
+{{- if regexMatch `\{\{[^}]*(\.Release\.|\.Values\.|\.Chart\.|include )` $text -}}
+  {{- $text = tpl $text (first .) -}}
+{{- end -}}
+{{- toJson (fromYaml $text).value -}}
 {{- end -}}
 
 {{/* Refuses values of Bitnami's chart that would do harm if they were ignored. */}}
@@ -85,6 +109,10 @@ service.port is now service.ports.client
 networkPolicy.allowExternalEgress=false is not supported: put a policy in extraDeploy that allows DNS, the members, the API server and the backup store
 {{- else if or .Values.lifecycleHooks (.Values.diagnosticMode).enabled -}}
 lifecycleHooks and diagnosticMode are not supported, because the image has no shell: use sidecars or `kubectl debug`
+{{- else if contains "/opt/bitnami/scripts/" (toJson (pick .Values "customStartupProbe" "customLivenessProbe" "customReadinessProbe")) -}}
+a custom probe runs a script that only Bitnami's image has: remove it, or use httpGet with /livez or /readyz
+{{- else if regexMatch `"name":"ETCD_ROOT_PASSWORD(_FILE)?"` (toJson .Values.extraEnvVars) -}}
+ETCD_ROOT_PASSWORD in extraEnvVars sets no password: use auth.rbac.create with auth.rbac.rootPassword or auth.rbac.existingSecret
 {{- end -}}
 {{- end -}}
 

@@ -62,12 +62,12 @@ spec:
               {{ include "sternpost.name" . }}-client: "true"
         {{- with .Values.networkPolicy.ingressNSMatchLabels }}
         - namespaceSelector:
-            matchLabels: {{ toJson . }}
+            matchLabels: {{ include "sternpost.quoted" . }}
           podSelector:
-            matchLabels: {{ toJson $.Values.networkPolicy.ingressNSPodMatchLabels }}
+            matchLabels: {{ include "sternpost.quoted" $.Values.networkPolicy.ingressNSPodMatchLabels }}
         {{- end }}
       {{- end }}
-    {{- with .Values.networkPolicy.extraIngress }}
-    {{- toYaml . | nindent 4 }}
+    {{- range .Values.networkPolicy.extraIngress }}
+    - {{ include "sternpost.expanded" (list $ .) }}
     {{- end }}
 {{- end }}

@@ -23,7 +23,7 @@ spec:
       {{- include "sternpost.pod" . | nindent 6 }}
       serviceAccountName: {{ include "sternpost.account" . }}
       automountServiceAccountToken: {{ .Values.rbac.create }}
-      {{- include "sternpost.fields" (list . .Values "priorityClassName" "schedulerName" "nodeSelector" "tolerations" "topologySpreadConstraints" "affinity") | indent 6 }}
+      {{- include "sternpost.fields" (list . .Values "priorityClassName" "schedulerName" "topologySpreadConstraints" "affinity") | indent 6 }}
       {{- include "sternpost.fields" (list . .Values "terminationGracePeriodSeconds" "runtimeClassName" "shareProcessNamespace" "hostAliases" "initContainers") | indent 6 }}
       {{- if not .Values.affinity }}
       affinity: {{ include "sternpost.affinity" . }}
@@ -70,7 +70,7 @@ spec:
           {{- $custom := get $.Values (print "custom" (title $name)) }}
           {{- $probe := get $.Values $name }}
           {{- if or $custom $probe.enabled }}
-          {{ $name }}: {{ $custom | default (set (omit $probe "enabled") "httpGet" (dict "path" $path "port" $.Values.containerPorts.metrics)) | toJson }}
+          {{ $name }}: {{ $custom | default (set (omit $probe "enabled") "httpGet" (dict "path" $path "port" $.Values.containerPorts.metrics)) | list $ | include "sternpost.expanded" }}
           {{- end }}
           {{- end }}
           resources: {{ toJson .Values.resources }}
@@ -116,7 +116,7 @@ spec:
   {{- if .Values.persistence.enabled }}
     - metadata:
         name: data
-        annotations: {{ toJson .Values.persistence.annotations }}
+        annotations: {{ include "sternpost.expanded" (list . .Values.persistence.annotations) }}
       spec:
         accessModes: {{ toJson .Values.persistence.accessModes }}
         {{- with coalesce .Values.global.storageClass .Values.persistence.storageClass .Values.global.defaultStorageClass }}
