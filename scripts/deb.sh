@@ -19,6 +19,7 @@ root=$(mktemp -d)
 trap 'rm -rf "$root"' EXIT
 chmod 0755 "$root"
 install_files "$root/usr"
+install -D -m 0644 LICENSE "$root/usr/share/doc/etcd-server/copyright"
 # Not a configuration file in /etc, because dpkg would ask about existing settings.
 install -D -m 0644 deploy/debian/etcd.default "$root/usr/share/sternpost/etcd.default"
 install -D -m 0644 deploy/debian/etcd.service "$root/lib/systemd/system/etcd.service"

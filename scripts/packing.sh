@@ -49,7 +49,7 @@ install_files() {
         ln -s sternpost "$1/bin/$name"
         ln -s sternpost.1.gz "$man/$name.1.gz"
     done
-    cp -r CHANGELOG.md docs/. "$doc"
+    cp -r ./*.md docs "$doc"
     cp LICENSE "$doc/copyright"
     scripts/notices.py "$arch-unknown-linux-gnu" >"$doc/THIRD-PARTY-NOTICES"
     chmod -R u=rwX,go=rX "$1"
