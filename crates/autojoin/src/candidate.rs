@@ -132,7 +132,7 @@ impl Candidate {
 /// Why an existing cluster has not added this process.
 fn wait_reason(own: &PeerStatus, survey: &Survey) -> &'static str {
     let Some(leader) = survey.statuses().find(|it| it.leads) else {
-        return "the cluster has no leader with --sternpost-join; if a majority of members have lost their data, run `sternpost cluster recover`";
+        return "the cluster has no leader with --sternpost-join; if half of the members or more have lost their data, run `sternpost cluster recover`";
     };
     let mut members = leader.members.iter().filter_map(|it| it.node.as_ref());
     match members.find(|member| member.name == own.name) {

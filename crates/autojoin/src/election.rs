@@ -68,6 +68,14 @@ impl Election {
                 "a new cluster needs {size} members with different names; these answer at their advertised peer URLs: {names:?}"
             ));
         }
+        if !own.wants_restore
+            && let Some(other) = survey.statuses().find(|it| it.wants_restore)
+        {
+            return Err(format!(
+                "{} has --sternpost-restore-url, but this member doesn't: restart the members with the same value",
+                other.name
+            ));
+        }
         match survey
             .statuses()
             .chain([own])
@@ -142,6 +150,17 @@ mod tests {
         for seed in 0..600 {
             let all = (1..=3 + seed % 3).map(candidate).collect();
             assert_eq!(founders(all, seed), 1, "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn a_founder_does_not_skip_the_restore_of_another_candidate() {
+        for (restoring, expected) in [(1, 1), (2, 0)] {
+            let all = (1..=3).map(|id| PeerStatus {
+                wants_restore: id == restoring,
+                ..candidate(id)
+            });
+            assert_eq!(founders(all.collect(), 1), expected, "m{restoring}");
         }
     }
 

@@ -63,6 +63,7 @@ impl JoinService {
             member_id: identity.map_or_else(random_id, |it| it.member_id),
             cluster_id: identity.map_or(0, |it| it.cluster_id),
             size: config.sternpost_cluster_size,
+            wants_restore: !config.sternpost_restore_url.is_empty(),
             ..PeerStatus::default()
         };
         let members = node.as_ref().map(RaftNode::members).unwrap_or_default();
