@@ -4,7 +4,7 @@ use super::{rounds, up_to, with_release};
 use rand::RngExt as _;
 use std::time::{Duration, Instant};
 use std::{fs, process::Command};
-use sternpost_conformance::chart::{Ledger, StatefulSet};
+use sternpost_conformance::chart::{Fault, Ledger, StatefulSet};
 
 const HEALED_WITHIN: Duration = Duration::from_secs(30);
 const RETIRED: &str = "removed a lost member";
@@ -135,6 +135,26 @@ fn a_lost_quorum_waits_for_the_operator() {
             "sternpost cluster recover",
             "my-etcd-2 has the newest data",
         );
+        set.until("the recovery succeeds", |set| {
+            set.exec("sternpost cluster recover --yes").0
+        });
+        ledger.check(set);
+    });
+}
+
+#[test]
+fn a_member_that_is_stopping_refuses_the_recovery() {
+    with_release("", |set, ledger| {
+        lose_quorum(set, ledger);
+        // A stopping pod waits for the API server, and answers meanwhile.
+        set.set_faults(vec![Fault::ApiServerDown]);
+        set.restart();
+        set.until("the update stops the pod", |set| {
+            set.log(2).contains("closing etcd server")
+        });
+        let (succeeded, log) = set.exec("sternpost cluster recover --yes");
+        assert!(!succeeded && !log.contains("not become leader"), "{log}");
+        set.set_faults(Vec::new());
         set.until("the recovery succeeds", |set| {
             set.exec("sternpost cluster recover --yes").0
         });

@@ -44,6 +44,8 @@ pub struct JoinService {
     /// Wakes the supervisor when a process is waiting to join or to leave, or has conflicting data.
     pub(crate) called: Notify,
     pub(crate) restart: watch::Sender<Option<Restart>>,
+    /// Cancelled when a signal stops the process, which then can't restart itself.
+    pub(crate) stopping: CancellationToken,
     pub(crate) scope: Scope,
     /// `None` while the process is a candidate, which has no data and is not a member yet.
     node: Option<RaftNode>,
@@ -80,6 +82,7 @@ impl JoinService {
             own: Mutex::new(own),
             called: Notify::new(),
             restart: watch::Sender::new(None),
+            stopping: CancellationToken::new(),
             scope: Scope::new(
                 config
                     .sternpost_join
@@ -211,6 +214,11 @@ impl Join for JoinService {
         if matches!(read, Ok(Ok(()))) {
             return Err(Status::failed_precondition(
                 "the cluster has a quorum again",
+            ));
+        }
+        if self.stopping.is_cancelled() {
+            return Err(Status::failed_precondition(
+                "the member is stopping: repeat the command once it runs again",
             ));
         }
         self.restart.send_replace(Some(Restart::ForceNewCluster));

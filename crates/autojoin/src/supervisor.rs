@@ -163,6 +163,11 @@ impl Supervisor {
         }
     }
 
+    /// Refuses further requests to recover the cluster, because a signal is stopping the process.
+    pub fn begin_shutdown(&self) {
+        self.service.stopping.cancel();
+    }
+
     /// Leaves the cluster before a shutdown, if this member is surplus to the intended cluster
     /// size. Returns whether the member has left.
     pub async fn leave(&self) -> bool {

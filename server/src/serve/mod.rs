@@ -402,6 +402,9 @@ async fn close(
     leaving: Option<&Supervisor>,
 ) {
     let member = &services.member;
+    if let Some(supervisor) = leaving {
+        supervisor.begin_shutdown();
+    }
     report::closing(&member.config, "closing etcd server");
     transport.stop();
     let grace = member.config.request_timeout();
