@@ -30,10 +30,10 @@ const UNTHROTTLED_THREADS: i32 = 2;
 
 /// The minimum amount of garbage in blob files that is worth a rewrite.
 pub(super) const DEAD_BLOBS_MIN: u64 = 64 << 20;
-/// Each flush can leave a blob file. Beyond this number, the files are merged if their average size is
-/// below `SMALL_BLOB_FILE_BYTES`.
+/// Each flush can leave a blob file. Beyond this number, the files are merged. That rewrites the whole
+/// history, so it waits until there is a file for every `REWRITTEN_BYTES_PER_FILE` of it.
 pub(super) const SMALL_BLOB_FILES_MAX: u64 = 512;
-const SMALL_BLOB_FILE_BYTES: u64 = 1 << 20;
+const REWRITTEN_BYTES_PER_FILE: u64 = 1 << 20;
 const NUM_BLOB_FILES: &CStr = c"rocksdb.num-blob-files";
 
 /// The number of rows in the files of a family.
@@ -91,8 +91,9 @@ impl Database {
     pub(super) fn needs_blob_gc(&self) -> Result<bool, Fault> {
         let (total, dead) = self.blobs()?;
         let files = self.property(Family::Log, NUM_BLOB_FILES)?;
+        let history = total + self.property(Family::Log, properties::LIVE_SST_FILES_SIZE)?;
         Ok(dead >= DEAD_BLOBS_MIN && dead >= total / 2
-            || files > SMALL_BLOB_FILES_MAX && total / files < SMALL_BLOB_FILE_BYTES
+            || files > SMALL_BLOB_FILES_MAX.max(history / REWRITTEN_BYTES_PER_FILE)
             || total > 0 && self.has_become_dense.load(Ordering::Relaxed))
     }
 
