@@ -46,6 +46,8 @@ pub struct ObjectStore {
     host: String,
     /// The offset of this instance's ports within each service's port range.
     number: u16,
+    /// Keeps other tests from using `number`.
+    _lock: File,
     dir: TempDir,
 }
 
@@ -88,8 +90,7 @@ impl ObjectStore {
         );
         std::fs::write(&users, user).expect("the directory is new");
         let host = Addresses::loopback().host(0);
-        let numbers = host.split('.').filter_map(|part| part.parse::<u16>().ok());
-        let number = numbers.fold(0, |sum, part| (sum * 10 + part) % PORTS);
+        let (number, lock) = reserve_number();
         let mut command = Command::new(program);
         command
             .arg("server")
@@ -114,6 +115,7 @@ impl ObjectStore {
             process,
             host,
             number,
+            _lock: lock,
             dir,
         };
         let deadline = Instant::now() + START_LIMIT;
@@ -181,6 +183,15 @@ impl ObjectStore {
     }
 }
 
+/// A port offset that no other instance on this machine has, as long as the returned file is open.
+fn reserve_number() -> (u16, File) {
+    let reserve = |number| {
+        let file = File::create(format!("/tmp/sternpost-object-store-{number}.lock")).ok()?;
+        file.try_lock().ok().map(|()| (number, file))
+    };
+    (0..PORTS).find_map(reserve).expect("a number is free")
+}
+
 /// Requests the list of buckets without credentials, and returns the HTTP status.
 fn status(address: &str) -> io::Result<u16> {
     let stream = http::connect(address)?;
@@ -199,5 +210,14 @@ impl Drop for ObjectStore {
     fn drop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn running_instances_have_different_numbers() {
+        let [first, second] = [(); 2].map(|()| super::reserve_number());
+        assert_ne!(first.0, second.0);
     }
 }
