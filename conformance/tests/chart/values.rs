@@ -30,6 +30,7 @@ fn the_chart_is_clean_and_refuses_harmful_values() {
             "/livez",
         ),
         ("networkPolicy.allowExternal=no", "schema"),
+        ("terminationGracePeriodSeconds=60s", "schema"),
         ("disasterRecovery.enabled=true", "backup.url"),
         ("startFromSnapshot.enabled=true", "restore.url"),
         ("restore.revision=7", "need restore.url"),
