@@ -84,16 +84,42 @@ async fn a_burst_does_not_block_a_full_log() {
         let mut puts = Puts::default();
         puts.put(cluster.client(0), VALUE).await;
         volumes[..size].iter().for_each(Space::fill);
-        let clients: Vec<Client> = (0..6).map(|nth| cluster.client(nth % size)).collect();
-        let mut burst = tokio::task::JoinSet::new();
-        for client in clients.iter().cycle().take(600) {
-            burst.spawn(put_once(client.clone(), 60_000));
-        }
-        // Puts may time out while they wait for a segment.
-        burst.join_all().await;
+        burst((0..6).map(|nth| cluster.client(nth % size)).collect()).await;
         puts.put(cluster.client(0), VALUE).await;
         cluster.wait_equal().await;
     }
+}
+
+/// Uncommitted entries can't be purged. A log that is full of them would never have space for the
+/// vote of the next leader.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_burst_without_a_quorum_leaves_space_for_an_election() {
+    let Some(volumes) = volumes() else { return };
+    let mut cluster = start_on(&volumes);
+    let leader = cluster.wait_leader().await;
+    let (follower, lost) = ((leader + 1) % 3, (leader + 2) % 3);
+    let mut puts = Puts::default();
+    puts.put(cluster.client(leader), VALUE).await;
+    volumes.iter().for_each(Space::fill);
+    let clients = (0..6).map(|_| cluster.client(leader)).collect();
+    cluster.kill(lost);
+    cluster.kill(follower);
+    burst(clients).await;
+
+    cluster.pause(leader);
+    cluster.spawn(follower);
+    cluster.start(lost);
+    cluster.resume(leader);
+    puts.put(cluster.client(leader), VALUE).await;
+}
+
+async fn burst(clients: Vec<Client>) {
+    let mut burst = tokio::task::JoinSet::new();
+    for client in clients.iter().cycle().take(600) {
+        burst.spawn(put_once(client.clone(), 60_000));
+    }
+    // Puts may time out while they wait for a segment.
+    burst.join_all().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

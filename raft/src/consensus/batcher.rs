@@ -12,8 +12,8 @@ use crate::{
     apply::Raft,
     proposals::refuse,
     status::{NodeCounters, stopped},
-    types::{Data, ProposeError, TypeConfig},
-    wal::{APPEND_BYTES_MAX, LogStore, has_space_for},
+    types::{Data, Leadership, ProposeError, TypeConfig},
+    wal::{APPEND_BYTES_MAX, AppendWindow, LogStore, has_space_for},
 };
 use futures_util::{
     StreamExt as _,
@@ -53,7 +53,9 @@ type Results = BoxStream<'static, Result<WriteResult<TypeConfig>, Fatal<TypeConf
 pub(crate) struct Batcher {
     pub(crate) raft: Raft,
     pub(crate) log: LogStore,
+    pub(crate) window: AppendWindow,
     pub(crate) counters: Arc<NodeCounters>,
+    pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) proposals: mpsc::Receiver<Vec<Data>>,
     /// Receives the proposals that this member can't append to its log.
     pub(crate) forward: mpsc::Sender<Vec<Data>>,
@@ -77,7 +79,8 @@ impl Batcher {
                     if received == 0 {
                         break;
                     }
-                    if self.counters.follows() {
+                    // A new leader waits too, because `window` doesn't count its predecessor's entries.
+                    if !self.leadership.borrow().leads {
                         batches.drain(..).for_each(|batch| forward(&self.forward, &self.counters, batch));
                     }
                     batches.iter_mut().for_each(|batch| large.hold_back(batch));
@@ -105,7 +108,7 @@ impl Batcher {
             .await;
     }
 
-    /// Passes a batch to openraft. The returned future watches its results for errors.
+    /// Admits a batch. The returned future passes it to openraft, and watches its results for errors.
     async fn submit(&self, batch: Vec<Data>) -> Option<impl Future<Output = ()> + use<>> {
         if self.counters.is_stalled() {
             tokio::time::sleep(STALL_PAUSE).await;
@@ -119,17 +122,14 @@ impl Batcher {
             forward: self.forward.clone(),
             proposals: batch.clone().into_iter(),
         };
-        match self
-            .raft
-            .client_write_many(batch, WriteOption::default())
-            .await
-        {
-            Ok(results) => Some(pending.watch(results)),
-            Err(_) => {
-                pending.refuse(ProposeError::Stopped);
-                None
+        let (raft, reserved) = (self.raft.clone(), self.window.reserve(&batch));
+        Some(async move {
+            let _permit = reserved.await;
+            match raft.client_write_many(batch, WriteOption::default()).await {
+                Ok(results) => pending.watch(results).await,
+                Err(_) => pending.refuse(ProposeError::Stopped),
             }
-        }
+        })
     }
 }
 

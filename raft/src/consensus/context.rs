@@ -8,7 +8,7 @@ use crate::{
     state::{Positions, Snapshots},
     status::{FaultReporter, NodeCounters},
     types::Identity,
-    wal::LogStore,
+    wal::{AppendWindow, LogStore},
 };
 use std::{sync::Arc, time::Duration};
 use sternpost_storage::ReadHandle;
@@ -21,6 +21,7 @@ pub(crate) struct Context {
     pub(crate) counters: Arc<NodeCounters>,
     pub(crate) faults: FaultReporter,
     pub(crate) log: LogStore,
+    pub(crate) window: AppendWindow,
     pub(crate) disks: Disks,
     /// Provides views of the applied state.
     pub(crate) reads: ReadHandle,

@@ -134,11 +134,8 @@ impl LeadershipTracker {
                 self.leader_contact.is_recent()
             }
         });
-        let follows = leader.is_some_and(|leader| leader != self.member);
-        if self.counters.follows() != follows {
-            self.counters.set_follows(follows);
-            self.log.set_follows(follows);
-        }
+        self.log
+            .set_follows(leader.is_some_and(|leader| leader != self.member));
         let raft_status = RaftStatus {
             leadership: Leadership {
                 term,

@@ -127,7 +127,9 @@ impl Tasks {
         Batcher {
             raft: self.raft.clone(),
             log: self.context.log.clone(),
+            window: self.context.window.clone(),
             counters: self.context.counters.clone(),
+            leadership: self.leadership.clone(),
             proposals,
             forward,
             stop: self.stop.clone(),

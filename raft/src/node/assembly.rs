@@ -17,7 +17,7 @@ use crate::{
     state::{DataLocation, Positions, Snapshots},
     status::FaultReporter,
     types::{Identity, Leadership, RaftStatus},
-    wal::LogStore,
+    wal::{AppendWindow, LogStore},
 };
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
@@ -145,6 +145,7 @@ fn context(
         counters,
         faults,
         log,
+        window: AppendWindow::default(),
         positions: Arc::new(Positions::found(machine)),
         snapshots: Arc::new(snapshots),
         feed: Feed::new(reads.view(), options.recent_bytes_max()),

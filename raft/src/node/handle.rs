@@ -94,6 +94,7 @@ impl RaftNode {
             leadership: callers.leadership.clone(),
             snapshots: context.snapshots.clone(),
             log: context.log.clone(),
+            window: context.window.clone(),
             faults: context.faults.clone(),
             leader_contact: context.leader_contact.clone(),
             disks: context.disks.clone(),

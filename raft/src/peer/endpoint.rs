@@ -24,7 +24,7 @@ use crate::{
         codec::{log_id_from_message, log_id_to_message, vote_to_message},
         membership::is_removed,
     },
-    wal::LogStore,
+    wal::{AppendWindow, LogStore},
 };
 use futures_util::{StreamExt as _, stream};
 use openraft::{
@@ -54,6 +54,7 @@ pub(crate) struct EndpointParts {
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) snapshots: Arc<Snapshots>,
     pub(crate) log: LogStore,
+    pub(crate) window: AppendWindow,
     pub(crate) faults: FaultReporter,
     pub(crate) leader_contact: Arc<LeaderContact>,
     pub(crate) disks: Disks,
@@ -386,6 +387,7 @@ impl Endpoint {
         let context = ProposalContext {
             raft: self.parts.raft.clone(),
             log: self.parts.log.clone(),
+            window: self.parts.window.clone(),
             counters: self.parts.counters.clone(),
             leadership: self.parts.leadership.clone(),
         };

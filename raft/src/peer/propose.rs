@@ -6,7 +6,7 @@ use crate::{
     apply::Raft,
     status::NodeCounters,
     types::{Data, Leadership},
-    wal::{LogStore, has_space_for},
+    wal::{AppendWindow, LogStore, has_space_for},
 };
 use futures_util::{
     StreamExt as _,
@@ -29,6 +29,7 @@ type Settling = Pin<Box<dyn Future<Output = Vec<ForwardedRefusal>> + Send>>;
 pub(super) struct ProposalContext {
     pub(super) raft: Raft,
     pub(super) log: LogStore,
+    pub(super) window: AppendWindow,
     pub(super) counters: Arc<NodeCounters>,
     pub(super) leadership: watch::Receiver<Leadership>,
 }
@@ -130,6 +131,7 @@ async fn propose(
         refusals.extend(all(ids, ForwardedReason::Overloaded));
         return refusals;
     }
+    let _permit = context.window.reserve(&commands).await;
     let written = context
         .raft
         .client_write_many(commands, WriteOption::default());

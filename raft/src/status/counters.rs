@@ -45,7 +45,6 @@ pub(crate) struct NodeCounters {
     confirmed_us: AtomicU64,
     /// How many callers have disabled `sole_leader`. The lock is held while `sole_leader` changes.
     sole_blockers: Mutex<usize>,
-    follows: AtomicBool,
     stalled: AtomicBool,
     applying: WriteTracker,
     /// See [`NodeCounters::set_last_tick`]; 0 for never.
@@ -178,16 +177,6 @@ impl NodeCounters {
     pub(crate) fn unblock_sole(&self) {
         let mut sole_blockers = self.sole_blockers.lock();
         *sole_blockers = sole_blockers.saturating_sub(1);
-    }
-
-    /// Whether another member is the leader, so that proposals have to be forwarded.
-    pub(crate) fn follows(&self) -> bool {
-        self.follows.load(Ordering::Relaxed)
-    }
-
-    /// Sets whether another member is the leader.
-    pub(crate) fn set_follows(&self, follows: bool) {
-        self.follows.store(follows, Ordering::Relaxed);
     }
 
     /// Records that a quorum has responded to messages sent at `at_us` (see `now_us`).

@@ -1,17 +1,52 @@
 //! Keeps appends out of the log that could block it on a full disk.
 //!
 //! On a full disk, the log may have only two segments. The older one can be reused once its entries
-//! are applied, and openraft commits no entry of an append before the whole append is durable. So an
-//! append that begins in the older segment must end in the newer one: it must fit into a segment.
+//! are applied. They may be committed only after a further vote and the first entry of a further
+//! leader are durable. So all uncommitted entries together must fit into a segment, and leave some
+//! space. A leader can't know whose disk is full, so it always keeps to this limit.
 
 use super::store::{LogStore, SEGMENT_BYTES};
 use crate::{status::NodeCounters, types::Data};
+use std::sync::Arc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The maximum size of the commands in one append, unless it has a single command.
 pub(crate) const APPEND_BYTES_MAX: usize = SEGMENT_BYTES as usize / 2;
 
 /// A command of up to this size fits into a segment, together with all headers.
 const FITTING_BYTES_MAX: usize = SEGMENT_BYTES as usize - 4096;
+
+/// The maximum size of the entries that a leader has appended and not applied yet, unless they are
+/// a single append.
+const WINDOW_BYTES: u32 = SEGMENT_BYTES as u32 / 16 * 15;
+
+/// An upper bound on what the log stores with each command.
+const RECORD_OVERHEAD: usize = 128;
+
+/// Limits the uncommitted entries of a leader. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct AppendWindow(Arc<Semaphore>);
+
+impl Default for AppendWindow {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(WINDOW_BYTES as usize)))
+    }
+}
+
+impl AppendWindow {
+    /// Waits until `commands` fit. The caller keeps the permit until they are applied or discarded.
+    pub(crate) fn reserve(
+        &self,
+        commands: &[Data],
+    ) -> impl Future<Output = OwnedSemaphorePermit> + use<> {
+        let sizes = commands
+            .iter()
+            .map(|data| data.encoded().len() + RECORD_OVERHEAD);
+        let bytes = sizes.sum::<usize>().min(WINDOW_BYTES as usize);
+        let reserved = self.0.clone().acquire_many_owned(bytes as u32);
+        async { reserved.await.expect("the semaphore is never closed") }
+    }
+}
 
 /// Whether the leader may append `commands`. A command that is larger than a segment needs new disk
 /// space, and all later writes would wait behind it. It is admitted only if the volume has space

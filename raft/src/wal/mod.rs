@@ -52,7 +52,7 @@ mod tail;
 mod writer;
 
 pub(crate) use self::{
-    admission::{APPEND_BYTES_MAX, has_space_for},
+    admission::{APPEND_BYTES_MAX, AppendWindow, has_space_for},
     scrubber::LogScrubber,
 };
 pub use self::{
