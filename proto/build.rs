@@ -3,18 +3,20 @@
 use prost::Message as _;
 use std::{env, fs, path::PathBuf};
 
-const FILES: [&str; 15] = [
+const FILES: [&str; 17] = [
     "proto/etcd/kv.proto",
     "proto/etcd/auth.proto",
     "proto/etcd/rpc.proto",
     "proto/etcd/v3lock.proto",
     "proto/etcd/v3election.proto",
     "proto/etcd/log.proto",
+    "proto/etcd/rafthttp.proto",
     "proto/internal/archive.proto",
     "proto/internal/command.proto",
     "proto/internal/duties.proto",
     "proto/internal/inspect.proto",
     "proto/internal/join.proto",
+    "proto/internal/mixed.proto",
     "proto/internal/peer.proto",
     "proto/internal/raft.proto",
     "proto/internal/snapshot.proto",
@@ -22,13 +24,15 @@ const FILES: [&str; 15] = [
 ];
 
 /// Messages that contain a password, a password hash or a token.
-const SECRET: [&str; 9] = [
+const SECRET: [&str; 11] = [
     ".authpb.User",
+    ".etcdlog.Authenticate",
     ".etcdserverpb.AuthenticateRequest",
     ".etcdserverpb.AuthenticateResponse",
     ".etcdserverpb.AuthUserAddRequest",
     ".etcdserverpb.AuthUserChangePasswordRequest",
     ".sternpost.internal.AuthRows",
+    ".sternpost.internal.Login",
     ".sternpost.internal.UserAdd",
     ".sternpost.internal.UserChangePassword",
     ".sternpost.internal.UserRecord",
@@ -42,6 +46,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let grpc = env::var_os("CARGO_FEATURE_GRPC").is_some();
     tonic_prost_build::configure()
         .bytes(".")
+        // Rare, and larger than the other payloads.
+        .boxed(".sternpost.internal.LogEntry.payload.etcd_change")
         // These messages must not appear in logs: `src/secrets.rs` implements their `Debug`.
         .skip_debug(SECRET)
         .build_client(grpc)

@@ -40,6 +40,7 @@
 //!
 //! * [`ledger`]: load with a record of all acknowledged writes, checked after a crash;
 //! * [`robustness`]: concurrent traffic during faults, checked for linearizability;
+//! * [`replacement`]: the same traffic while Sternpost replaces etcd one member at a time;
 //! * [`history`]: recorded watch events, which `ledger` and `robustness` check;
 //! * [`environment`]: the operating conditions of the servers, chosen at random from the run's
 //!   seed;
@@ -75,6 +76,7 @@ pub mod methods;
 pub mod metrics;
 pub mod object_store;
 pub mod ordered_watch;
+pub mod replacement;
 pub mod robustness;
 pub mod snapshots;
 pub mod starts;

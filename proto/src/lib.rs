@@ -40,7 +40,7 @@ pub mod sternpostpb {
     include!(concat!(env!("OUT_DIR"), "/sternpostpb.rs"));
 }
 
-/// The contents of etcd's raft log and snapshot files.
+/// The contents of etcd's raft log and snapshot files, and its messages between members.
 pub mod etcdlog {
     include!(concat!(env!("OUT_DIR"), "/etcdlog.rs"));
 }

@@ -2,7 +2,7 @@
 //! `build.rs` lists these messages. The crate doesn't compile if a message is listed there but not
 //! here.
 
-use crate::{authpb, etcdserverpb as pb, internal};
+use crate::{authpb, etcdlog, etcdserverpb as pb, internal};
 use std::fmt;
 
 /// The placeholder for a secret field.
@@ -33,11 +33,13 @@ macro_rules! secrets {
 
 secrets! {
     authpb::User { name, roles, options; password }
+    etcdlog::Authenticate { name; simple_token }
     pb::AuthenticateRequest { name; password }
     pb::AuthenticateResponse { header; token }
     pb::AuthUserAddRequest { name, options; password, hashed_password }
     pb::AuthUserChangePasswordRequest { name; password, hashed_password }
     internal::AuthRows { status, roles; users }
+    internal::Login { user, token_digest, password_index; etcd_letters }
     internal::UserAdd { name, options; password_hash }
     internal::UserChangePassword { name; password_hash }
     internal::UserRecord { no_password, roles, password_index; password_hash }

@@ -121,6 +121,8 @@ errors! {
     UnknownAlarmType = InvalidArgument, "etcdserver: unknown alarm type";
     StorageFault = Internal, "etcdserver: stored data can't be read, see this member's log";
     ResponseTooLarge = ResourceExhausted, "etcdserver: the response is too large for the member's memory: request fewer keys, or raise --sternpost-memory-limit";
+    NotWhileMixed = FailedPrecondition, "etcdserver: etcd members would apply this request differently, so it is refused until mixed mode has ended";
+    LearnerFirst = FailedPrecondition, "etcdserver: in mixed mode, the second member must be added as a learner";
     UnexpectedAnswer = Internal, "etcdserver: the answer does not belong to the request";
 }
 
@@ -249,6 +251,7 @@ impl From<MembershipError> for ApiError {
             MembershipError::TooManyLearners => Self::TooManyLearners,
             MembershipError::NotLearner => Self::MemberNotLearner,
             MembershipError::LastVoter => Self::MemberNotEnoughStarted,
+            MembershipError::LearnerFirst => Self::LearnerFirst,
             MembershipError::InFlight | MembershipError::OutcomeUnknown => Self::Timeout,
             MembershipError::Stopped => Self::Stopped,
         }

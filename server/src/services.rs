@@ -16,6 +16,7 @@ use std::{panic::AssertUnwindSafe, sync::Arc};
 use sternpost_auth::{Passwords, Tokens};
 use sternpost_config::Config;
 use sternpost_metrics::Metrics;
+use sternpost_mixed::Mixed;
 use sternpost_raft::{RaftNode, peer::GrpcTransport};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -56,7 +57,7 @@ impl Services {
     /// runtime. `members` provides the connections to the other members.
     pub fn start(
         config: Config,
-        node: RaftNode,
+        node: (RaftNode, Option<Arc<Mixed>>),
         metrics: Metrics,
         role: Arc<MemberRole>,
         tokens: Tokens,
@@ -129,6 +130,10 @@ impl Services {
         self.spawn(cluster::raise_feature_level(
             self.prober.clone(),
             self.proposer.clone(),
+        ));
+        self.spawn(cluster::mixed(
+            self.proposer.clone(),
+            self.consistency.clone(),
         ));
         self.spawn(lease::run(self.leases.clone()));
         self.spawn(compactor::run(self.proposer.clone()));

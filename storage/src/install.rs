@@ -26,6 +26,12 @@ pub fn prepare(dir: &Path, announced: &StoreSummary) -> Result<(), Fault> {
     sync(dir).map_err(|error| fault_at(dir, &error))
 }
 
+/// Like [`prepare`], for a store that this member has imported. Returns its summary.
+pub fn prepare_imported(dir: &Path) -> Result<StoreSummary, Fault> {
+    let found = StateMachine::open(&inspection_options(dir))?.describe()?;
+    prepare(dir, &found).map(|()| found)
+}
+
 /// Saves an in-memory store to `dir` again, because the `INSTALLED` marker was written only to
 /// memory.
 #[cfg(feature = "testing")]

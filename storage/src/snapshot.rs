@@ -22,7 +22,7 @@ use std::{
     path::Path,
 };
 
-pub use crate::install::prepare;
+pub use crate::install::{prepare, prepare_imported};
 
 /// The maximum number of files. SST files are 16 MiB each, so this is enough for a terabyte.
 const FILES_MAX: usize = 65_536;

@@ -60,6 +60,19 @@ pub fn etcd() -> PathBuf {
     reference("server")
 }
 
+/// The path of etcd 3.5, 3.6 or 3.7.
+///
+/// # Panics
+/// When the binary is missing: `scripts/older-etcd.sh` builds the older ones.
+#[must_use]
+pub fn etcd_of(version: &str) -> PathBuf {
+    let older = reference_dir().join(format!("etcd-{version}"));
+    match version {
+        "3.7" => etcd(),
+        _ => existing(older, "scripts/older-etcd.sh"),
+    }
+}
+
 /// The path of the unmodified `etcdctl`.
 ///
 /// # Panics

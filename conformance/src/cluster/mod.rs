@@ -17,6 +17,7 @@ mod addresses;
 pub mod failover;
 mod leases;
 pub mod member;
+mod mixed;
 pub mod older;
 mod operator;
 pub mod state;
@@ -35,6 +36,7 @@ use crate::tls::credentials::Credentials;
 use crate::volume::slow::SlowDisk;
 use crate::wait;
 use member::{Member, Start};
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::process::ExitStatus;
@@ -195,6 +197,7 @@ impl Plan {
         let mut cluster = Cluster {
             kind: self.kind,
             program: self.program.unwrap_or_else(|| self.kind.program()),
+            exceptions: BTreeMap::new(),
             flags: self.flags,
             environment: self.environment,
             test_env: self.test_env,
@@ -217,6 +220,8 @@ impl Plan {
 pub struct Cluster {
     kind: Kind,
     program: PathBuf,
+    /// The members that run another server than the rest.
+    exceptions: BTreeMap<usize, (Kind, PathBuf)>,
     flags: Vec<String>,
     environment: Vec<(String, PathBuf)>,
     test_env: Environment,
@@ -346,7 +351,11 @@ impl Cluster {
             network.namespace(number)
         });
         let isolation = self.test_env.isolation(namespace);
-        self.members[nth].spawn(&self.program, self.kind, isolation);
+        let (kind, program) = match self.exceptions.get(&nth) {
+            Some((kind, program)) => (*kind, program),
+            None => (self.kind, &self.program),
+        };
+        self.members[nth].spawn(program, kind, isolation);
     }
 
     /// Starts a member and waits until it is healthy.
@@ -476,7 +485,12 @@ impl Cluster {
     /// When no member returns a member list.
     pub async fn prepare_rejoin(&mut self, nth: usize) {
         let initial = self.known_cluster(nth, true).await;
-        self.members[nth].prepare_rejoin(initial);
+        self.join_by(nth, initial);
+    }
+
+    /// Like [`Self::prepare_rejoin`], with this value of `--initial-cluster`.
+    pub fn join_by(&mut self, nth: usize, initial_cluster: String) {
+        self.members[nth].prepare_rejoin(initial_cluster);
     }
 
     fn add(&mut self, start: Start, initial_cluster: String) {

@@ -92,6 +92,14 @@ impl ApiServer {
     /// # Panics
     /// When the API server refuses.
     pub fn create(&self, path: &str, body: &str) {
+        self.try_create(path, body).expect("the object is created");
+    }
+
+    /// Like [`Self::create`].
+    ///
+    /// # Errors
+    /// When the API server refuses or doesn't respond.
+    pub fn try_create(&self, path: &str, body: &str) -> Result<(), String> {
         let bearer = format!("Bearer {TOKEN}");
         let headers = &[
             ("Authorization", bearer.as_str()),
@@ -108,8 +116,8 @@ impl ApiServer {
             .credentials
             .open(&self.endpoint)
             .and_then(|stream| request.send(stream));
-        let answer = answer.expect("the API server responds");
-        assert_eq!(answer.status, 201, "{}", answer.body);
+        let answer = answer.map_err(|error| error.to_string())?;
+        (answer.status == 201).then_some(()).ok_or(answer.body)
     }
 
     /// The process ID.

@@ -1,7 +1,7 @@
 //! The history of a run: all changes by revision, merged from the events of every watcher.
 
 use super::operation::Deletion;
-use super::operation::PREFIX;
+use super::operation::{LAST_PREFIX, PREFIX};
 use crate::history::event::{Keys, apply, is_put, key, revision, without_previous};
 use std::collections::BTreeMap;
 use sternpost_proto::mvccpb::Event;
@@ -49,16 +49,23 @@ impl ChangeLog {
         range.into_iter().flatten().flat_map(|(_, events)| events)
     }
 
-    /// The revision of the first write to a key outside the prefix that the load's workers use.
-    /// That write marks the end of the traffic. Delayed requests may still change keys after that
-    /// revision, but none of the operations passed to the linearizability checker can see those
-    /// changes.
+    /// The revision of the write that marks the end of the traffic. Delayed requests may still
+    /// change keys after that revision, but none of the operations passed to the linearizability
+    /// checker can see those changes.
     #[must_use]
     pub fn traffic_end(&self) -> i64 {
-        let is_foreign = |event: &Event| !key(event).starts_with(PREFIX.as_bytes());
+        let is_last = |event: &Event| key(event).starts_with(LAST_PREFIX.as_bytes());
         let mut revisions = self.revisions.iter();
-        let first = revisions.find(|(_, events)| events.iter().any(is_foreign));
+        let first = revisions.find(|(_, events)| events.iter().any(is_last));
         first.map_or(i64::MAX, |(revision, _)| *revision)
+    }
+
+    /// The revisions in which other clients than the workers have written, in order.
+    #[must_use]
+    pub fn foreign(&self) -> Vec<i64> {
+        let all = self.revisions.iter();
+        let foreign = all.filter(|(_, events)| !key(&events[0]).starts_with(PREFIX.as_bytes()));
+        foreign.map(|(revision, _)| *revision).collect()
     }
 
     /// Every value that was written, with its revision.

@@ -2,7 +2,7 @@
 //! known. Each member must report the newest revision, serve the events and revisions that are not
 //! compacted, and reject requests for compacted revisions.
 
-use super::operation::{OpRequest, OpResult, Refusal};
+use super::operation::{LAST_PREFIX, OpRequest, OpResult, Refusal};
 use super::record::Record;
 use super::traffic::Worker;
 use super::watch::{Watch, WatchOptions};
@@ -37,10 +37,10 @@ pub struct FinalState {
 /// When a member rejects writes for too long.
 pub async fn last_write(cluster: &Cluster) -> i64 {
     let mut last = 0;
-    for nth in 0..cluster.size() {
+    for nth in cluster.running() {
         let answer = wait::until_async("the last write", REQUEST_TIMEOUT, || async {
             let request = pb::PutRequest {
-                key: format!("last{nth}").into(),
+                key: format!("{LAST_PREFIX}{nth}").into(),
                 ..Default::default()
             };
             cluster.client(nth).kv.put(request).await.ok()
@@ -72,7 +72,7 @@ impl FinalState {
                 "the members have compact revision {all}, but the last compaction was at {last:?}"
             ));
         }
-        for nth in 0..cluster.size() {
+        for nth in cluster.running() {
             wrong.extend(self.check_full_watch(cluster, nth, record).await);
             let compacted = self.compacted.unwrap_or(0);
             if compacted > 1 {

@@ -21,6 +21,8 @@ pub enum Fault {
     MoveLeader,
     /// A follower loses its data, and is removed and added again.
     Replace,
+    /// All members lose power, and with it all that they have not synced.
+    PowerCut,
     /// Every fsync of a member is slow.
     SlowDisk,
     /// The disk of the leader's log is full.
@@ -53,8 +55,8 @@ pub enum Fault {
     Slow,
 }
 
-/// Faults of processes and disks.
-const PROCESSES: [Fault; 13] = [
+/// Faults of processes.
+const PROCESSES: [Fault; 9] = [
     Fault::KillLeader,
     Fault::KillFollower,
     Fault::KillTwo,
@@ -64,6 +66,9 @@ const PROCESSES: [Fault; 13] = [
     Fault::PauseFollower,
     Fault::MoveLeader,
     Fault::Replace,
+];
+/// Faults of system calls. They have no effect on etcd.
+const DISKS: [Fault; 4] = [
     Fault::SlowDisk,
     Fault::FullLog,
     Fault::FullState,
@@ -88,7 +93,19 @@ const LINKS: [Fault; 11] = [
 #[must_use]
 pub fn kinds(network: bool) -> Vec<Fault> {
     let links = LINKS.iter().filter(|_| network);
-    PROCESSES.iter().chain(links).copied().collect()
+    PROCESSES
+        .iter()
+        .chain(&DISKS)
+        .chain(links)
+        .copied()
+        .collect()
+}
+
+/// The kinds of faults for a cluster that has etcd members, on a test network and on a disk that can
+/// lose power.
+#[must_use]
+pub fn kinds_with_etcd() -> Vec<Fault> {
+    [&PROCESSES[..], &[Fault::PowerCut; 3], &LINKS].concat()
 }
 
 /// Parses names of faults, separated by commas.
@@ -97,7 +114,7 @@ pub fn kinds(network: bool) -> Vec<Fault> {
 /// When a name is unknown.
 #[must_use]
 pub fn named(names: &str) -> Vec<Fault> {
-    let all = kinds(true);
+    let all = [kinds(true), vec![Fault::PowerCut]].concat();
     let find = |name: &str| {
         let found = all.iter().find(|kind| format!("{kind:?}") == name.trim());
         *found.unwrap_or_else(|| panic!("unknown fault {name}; the faults are {all:?}"))

@@ -6,6 +6,7 @@ use crate::cluster::Cluster;
 use crate::disk::faults::{self, Faults};
 use crate::network::links::Rule;
 use crate::network::{CLIENTS, Network};
+use crate::volume::power::Disk;
 use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -23,7 +24,12 @@ const SLOW_BYTES: u64 = 30_000;
 ///
 /// # Panics
 /// When a member does not recover.
-pub async fn inject(fault: Fault, cluster: &mut Cluster, disk: &Faults, rng: &mut StdRng) {
+pub async fn inject(
+    fault: Fault,
+    cluster: &mut Cluster,
+    (disk, power): (&Faults, Option<&Disk>),
+    rng: &mut StdRng,
+) {
     let leader = cluster.wait_leader().await;
     let others: Vec<usize> = (0..cluster.size()).filter(|nth| *nth != leader).collect();
     let other = *others.choose(rng).expect("a cluster has followers");
@@ -42,6 +48,13 @@ pub async fn inject(fault: Fault, cluster: &mut Cluster, disk: &Faults, rng: &mu
         Fault::PauseFollower => pause(cluster, other, duration).await,
         Fault::MoveLeader => move_leader(cluster, duration).await,
         Fault::Replace => replace(cluster, other).await,
+        Fault::PowerCut => {
+            let power = power.expect("power cuts are only drawn with such a disk");
+            power.lose_power();
+            cluster.kill_all();
+            power.power_on();
+            (0..cluster.size()).for_each(|nth| cluster.spawn(nth));
+        }
         Fault::SlowDisk => {
             let nth = rng.random_range(0..cluster.size());
             let dir = cluster.member(nth).dir();

@@ -56,10 +56,19 @@ pub fn check(
     };
     let end = change_log.traffic_end();
     let (mut persisted, mut deletions) = (change_log.values(), change_log.deletions());
-    persisted.retain(|_, revision| *revision < end);
-    deletions.retain(|deletion| deletion.revision < end);
+    // The checker's model counts revisions, and knows only the workers.
+    let foreign = change_log.foreign();
+    let is_own = |revision: i64| revision < end && foreign.binary_search(&revision).is_err();
+    let renumber = |revision| revision - foreign.partition_point(|at| *at <= revision) as i64;
+    persisted.retain(|_, revision| is_own(*revision));
+    persisted.values_mut().for_each(|at| *at = renumber(*at));
+    deletions.retain(|deletion| is_own(deletion.revision));
+    for deletion in &mut deletions {
+        deletion.revision = renumber(deletion.revision);
+    }
+    let operations = operations.iter().filter(checked);
     let recorded = Recorded {
-        operations: operations.iter().filter(checked).collect(),
+        operations: operations.map(|one| one.renumbered(renumber)).collect(),
         persisted,
         deletions,
     };

@@ -15,7 +15,7 @@
 //! * [`run`]: starts a cluster, generates traffic, injects faults, waits for recovery and checks
 //!   the record;
 //! * [`traffic`], [`watching`] and [`compactor`]: the clients, which read, write, watch and
-//!   compact;
+//!   compact; [`clients`] starts and stops them, and [`verdict`] runs all checks;
 //! * [`operation`] and [`watch`]: the requests and responses that are recorded;
 //! * [`record`]: the record that all clients write to;
 //! * [`ending`]: final requests to every member after the traffic, when the correct responses are
@@ -28,6 +28,7 @@
 
 pub mod change_log;
 pub mod checks;
+pub mod clients;
 pub mod compactor;
 pub mod ending;
 pub mod fault;
@@ -39,5 +40,6 @@ mod requests;
 pub mod run;
 pub mod stuck;
 pub mod traffic;
+pub mod verdict;
 pub mod watch;
 pub mod watching;

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 
 /// The prefix of all keys that the clients use.
 pub const PREFIX: &str = "k";
+/// The prefix of the keys that are written after the traffic.
+pub const LAST_PREFIX: &str = "last";
 
 /// A key-value pair in the response to a read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -154,12 +156,30 @@ pub struct Operation {
     pub told: OpResult,
 }
 
+impl Operation {
+    /// This operation with `renumber` applied to each revision that the checker reads.
+    #[must_use]
+    pub fn renumbered(&self, renumber: impl Fn(i64) -> i64) -> Self {
+        let mut copy = self.clone();
+        copy.told.revision = renumber(copy.told.revision);
+        for row in &mut copy.told.rows {
+            row.modified = renumber(row.modified);
+        }
+        if let OpRequest::Write(change) = &mut copy.ask
+            && let Some(guard) = &mut change.guard
+        {
+            guard.modified = renumber(guard.modified);
+        }
+        copy
+    }
+}
+
 /// The input of the linearizability checker, as JSON.
 #[derive(Serialize)]
 pub struct Recorded<'a> {
     /// All operations except lease grants, serializable reads, reads of past revisions, and
     /// rejected requests.
-    pub operations: Vec<&'a Operation>,
+    pub operations: Vec<Operation>,
     /// Every value that was written, with its revision.
     pub persisted: BTreeMap<&'a str, i64>,
     /// The revisions that contain only deletions, in order.

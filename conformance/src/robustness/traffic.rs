@@ -150,7 +150,7 @@ impl Worker {
             90..94 => (self.write(None, Vec::new(), vec![key], None), false),
             94..98 => (OpRequest::Past(self.past()), false),
             98..103 => (OpRequest::Past(self.past()), true),
-            103..105 => {
+            103..105 if !self.record.has_older_etcd.load(Ordering::Relaxed) => {
                 let past = Some(self.past());
                 (self.write(None, vec![nth], Vec::new(), past), false)
             }

@@ -125,14 +125,23 @@ fn apply_with_certificates(set: &mut StatefulSet, manifests: Manifests) {
 /// `STERNPOST_CHART_VALUES` names additional Helm values files, separated by commas.
 #[test]
 fn a_release_of_bitnamis_chart_moves_with_its_data() {
-    move_from_bitnami("--set=auth.rbac.allowNoneAuthentication=false");
+    move_from_bitnami("--set=auth.rbac.allowNoneAuthentication=false", true);
     move_from_bitnami(
         "--set=replicaCount=3,auth.rbac.create=false,autoCompactionMode=revision,autoCompactionRetention=1000000",
+        true,
     );
     let files = std::env::var("STERNPOST_CHART_VALUES").unwrap_or_default();
     for file in files.split_terminator(',') {
-        move_from_bitnami(&format!("--values={file}"));
+        move_from_bitnami(&format!("--values={file}"), true);
     }
+}
+
+#[test]
+fn a_release_of_bitnamis_chart_moves_by_a_rolling_update() {
+    move_from_bitnami(
+        "--set=replicaCount=3,auth.rbac.allowNoneAuthentication=false",
+        false,
+    );
 }
 
 #[test]
@@ -198,7 +207,7 @@ fn install_bitnami(set: &mut StatefulSet, replicas: u64) {
 }
 
 /// Follows the migration steps in docs/kubernetes.md.
-fn move_from_bitnami(values: &str) {
+fn move_from_bitnami(values: &str, stops_all: bool) {
     const PASSWORD: &str = "from-the-old-secret";
     StatefulSet::run(|set| {
         let new = format!(
@@ -222,8 +231,10 @@ fn move_from_bitnami(values: &str) {
             etcdctl(set, &format!("user add root:{PASSWORD}"));
             etcdctl(set, "auth enable");
         }
-        set.scale(0);
-        set.roll_out();
+        if stops_all {
+            set.scale(0);
+            set.roll_out();
+        }
         set.apply(new);
         set.roll_out();
         set.helm_test();

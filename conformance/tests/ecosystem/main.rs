@@ -7,3 +7,4 @@ mod chart_upgrade;
 mod clients;
 mod kubernetes;
 mod pprof;
+mod replacement;

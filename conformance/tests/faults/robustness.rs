@@ -7,6 +7,7 @@
 //! - `STERNPOST_ENVIRONMENT`: the servers' operating conditions in every run. By default each run
 //!   chooses them at random.
 //! - `STERNPOST_SEED` (default 1): the seed of the first run.
+//! - `STERNPOST_MIXED_RUNS` (default 1): the number of runs on each mixture of etcd and Sternpost.
 //!
 //! A failed run prints the settings that reproduce it.
 
@@ -14,13 +15,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use sternpost_conformance::cluster::Addresses;
 use sternpost_conformance::disk::faults::Faults;
-use sternpost_conformance::environment::Environment;
+use sternpost_conformance::environment::{Condition, Environment};
 use sternpost_conformance::ledger::restarts::number;
 use sternpost_conformance::network::{Network, Protocol};
 use sternpost_conformance::robustness::fault::{self, Fault};
 use sternpost_conformance::robustness::linearizable;
-use sternpost_conformance::robustness::run::{self, MEMBERS, RunSettings, RunStats};
+use sternpost_conformance::robustness::run::{self, MEMBERS, RunSettings};
+use sternpost_conformance::robustness::verdict::RunStats;
 use sternpost_conformance::target::Kind;
+use sternpost_conformance::volume::power::Disk;
 
 /// The linearizability checker has to guess the order of the requests that got no response. With a
 /// wrong guess, it could reject a correct history or miss a lost write, so it has its own tests.
@@ -53,11 +56,13 @@ fn client_guarantees_hold_under_random_faults() {
         let outcome = on_a_network(protocol, seed, |addresses| {
             let course = RunSettings {
                 kind: Kind::Sternpost,
+                switched: 0,
                 checker: &checker,
                 addresses,
                 environment: &environment,
                 faults: faults.clone(),
                 disk: &disk,
+                power: None,
                 dir: dir.path(),
             };
             let runtime = tokio::runtime::Runtime::new().expect("a runtime starts");
@@ -82,6 +87,52 @@ fn client_guarantees_hold_under_random_faults() {
         seed - 1,
         run::counts(&all)
     );
+}
+
+#[test]
+fn guarantees_hold_with_one_sternpost_and_two_etcd_members() {
+    run_mixed(1);
+}
+
+#[test]
+fn guarantees_hold_with_two_sternpost_members_and_one_etcd() {
+    run_mixed(2);
+}
+
+fn run_mixed(switched: usize) {
+    if let Err(why) = Network::run(Protocol::Ipv4, 1, 0, |_| ()).and(Disk::create()) {
+        return Network::missing(&why);
+    }
+    let (checker, disk, wanted) = (linearizable::build(), Faults::new(), Wanted::read());
+    let first = number("STERNPOST_SEED", 1);
+    let mut failed = Vec::new();
+    for seed in first..first + number("STERNPOST_MIXED_RUNS", 1) {
+        let dir = tempfile::tempdir().expect("the temporary directory is writable");
+        let power = Disk::create().expect("creating a disk worked before");
+        let faults = wanted.faults(&fault::kinds_with_etcd(), seed, seed);
+        let environment = Environment::with((seed % 2 == 0).then_some(Condition::Secured));
+        let outcome = on_a_network(Some(Protocol::Ipv4), seed, |addresses| {
+            let course = RunSettings {
+                kind: Kind::Etcd,
+                switched,
+                checker: &checker,
+                addresses,
+                environment: &environment,
+                faults: faults.clone(),
+                disk: &disk,
+                power: Some(&power),
+                dir: dir.path(),
+            };
+            println!("STERNPOST_SEED={seed} STERNPOST_FAULTS={}", names(&faults));
+            let runtime = tokio::runtime::Runtime::new().expect("a runtime starts");
+            runtime.block_on(run::run(&course, seed))
+        });
+        match outcome {
+            Ok(seen) => report(seed, &faults, &seen),
+            Err(wrong) => failed.push(format!("seed {seed}, in {:?}: {wrong:#?}", dir.keep())),
+        }
+    }
+    assert!(failed.is_empty(), "{}", failed.join("\n"));
 }
 
 /// The faults that runs inject.

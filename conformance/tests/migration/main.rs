@@ -1,7 +1,9 @@
 //! Data moves between etcd and Sternpost, and between versions of Sternpost, without loss.
 
 mod migrate;
+mod mixed;
 mod releases;
+mod replacement;
 mod rolling_upgrade;
 mod snapshots;
 mod switchover;

@@ -376,18 +376,3 @@ async fn the_initial_check_refuses_a_diverged_member() {
     assert_eq!(status.code(), Some(1), "{line}");
     assert!(line.contains("found data inconsistency"), "{line}");
 }
-
-#[test]
-fn a_member_whose_peers_run_etcd_says_so() {
-    let mut cluster = Plan::new(Kind::Etcd, 3).without_fsync().start();
-    cluster.kill(0);
-    cluster.switch_to(Kind::Sternpost);
-    cluster.spawn(0);
-    wait_for_line(&cluster, 0, "probably runs etcd");
-    cluster.kill(0);
-    cluster.empty(0);
-    wait::block_on(|| cluster.prepare_rejoin(0));
-    cluster.spawn(0);
-    let (_, line) = cluster.wait_end(0);
-    assert!(line.contains("probably runs etcd"), "{line}");
-}

@@ -69,7 +69,7 @@ impl Tokens {
         auth_revision: impl FnOnce() -> u64,
     ) -> bool {
         match self {
-            Self::Simple(_) => simple::index_of(token).is_some_and(|index| index >= applied),
+            Self::Simple(tokens) => tokens.may_follow(token, applied),
             Self::Jwt(jwt) => jwt
                 .check(token)
                 .is_some_and(|claims| claims.revision > auth_revision()),
@@ -105,6 +105,9 @@ mod tests {
         let token = NewToken::generate().with_index(7);
         // Log indexes start at 0, so the login at index 7 is applied once 8 entries are.
         assert!(tokens.needs_catch_up(&token, 7, || 0));
+        // In etcd's form, the token names the index before its login.
+        assert!(tokens.needs_catch_up(&token, 8, || 0));
+        tokens.record_login(7, &sternpost_proto::internal::Login::default());
         assert!(!tokens.needs_catch_up(&token, 8, || 0));
     }
 }

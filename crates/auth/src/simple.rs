@@ -2,7 +2,8 @@
 //! `kXoJbYZtRmQwErTy.17`.
 //!
 //! Each member records a login when it applies the entry. The log contains only a digest of the
-//! letters, so reading the log doesn't give access to tokens.
+//! letters, so reading the log doesn't give access to tokens. While the cluster has etcd members,
+//! logins have etcd's form: the log contains the letters, and the token names the index before.
 
 use aws_lc_rs::{constant_time::verify_slices_are_equal, digest};
 use bytes::Bytes;
@@ -36,7 +37,7 @@ pub struct SimpleTokens {
 
 #[derive(Default)]
 struct TokenTable {
-    /// Tokens by the log index of their login.
+    /// Tokens by the log index that they name.
     tokens: HashMap<u64, Token>,
     by_user: BTreeMap<Arc<str>, BTreeSet<u64>>,
     /// When expired tokens were last removed.
@@ -46,6 +47,8 @@ struct TokenTable {
 struct Token {
     user: Arc<str>,
     digest: Bytes,
+    /// Whether the login's entry is the one after the index that the token names.
+    is_etcds: bool,
     used: Instant,
 }
 
@@ -64,7 +67,12 @@ impl NewToken {
         digest_of(&self.0)
     }
 
-    /// The complete token, once its login was applied at log index `index`.
+    /// The letters themselves, for etcd members.
+    pub fn letters(&self) -> &str {
+        &self.0
+    }
+
+    /// The complete token, which names the log index `index`.
     pub fn with_index(&self, index: u64) -> String {
         format!("{}.{index}", self.0)
     }
@@ -98,6 +106,8 @@ impl SimpleTokens {
     }
 
     fn record_login_at(&self, index: u64, login: &Login, now: Instant) {
+        let is_etcds = !login.etcd_letters.is_empty();
+        let index = index.saturating_sub(is_etcds.into());
         let mut known = self.known.lock();
         known.sweep(now, self.ttl);
         if known.tokens.len() >= TOKENS_MAX {
@@ -110,9 +120,25 @@ impl SimpleTokens {
         known.by_user.entry(user.clone()).or_default().insert(index);
         // Copy the digest, because a reference to the entry's bytes would keep a larger buffer
         // alive.
-        let digest = Bytes::copy_from_slice(&login.token_digest);
-        let used = now;
-        known.tokens.insert(index, Token { user, digest, used });
+        let digest = match is_etcds {
+            true => digest_of(&login.etcd_letters),
+            false => Bytes::copy_from_slice(&login.token_digest),
+        };
+        let token = Token {
+            user,
+            digest,
+            is_etcds,
+            used: now,
+        };
+        known.tokens.insert(index, token);
+    }
+
+    /// Whether the login of a token may come after the first `applied` entries.
+    pub fn may_follow(&self, token: &str, applied: u64) -> bool {
+        index_of(token).is_some_and(|index| {
+            index >= applied
+                || index + 1 == applied && !self.known.lock().tokens.contains_key(&index)
+        })
     }
 
     /// Returns the user of a token, or `None` if the token is invalid. A token becomes invalid when
@@ -133,7 +159,8 @@ impl SimpleTokens {
             return None;
         }
         let user = auth.user(&found.user)?;
-        if index <= auth.enabled_index() || index <= user.password_index {
+        let logged_in = index + u64::from(found.is_etcds);
+        if logged_in <= auth.enabled_index() || logged_in <= user.password_index {
             return None;
         }
         found.used = now;

@@ -102,7 +102,10 @@ impl Supervisor {
             let mut survey = self.survey().await;
             self.check_rivals(&mut survey, &mut rivals).await;
             let now = *leadership.borrow_and_update();
-            let is_busy = if now.leads {
+            let is_busy = if self.node.is_mixed() {
+                // etcd members don't answer surveys, so the leader would take them for lost.
+                false
+            } else if now.leads {
                 let roster = self.roster(&survey, &mut silent_since).await;
                 let step = roster.next_step();
                 if let Some(step) = &step

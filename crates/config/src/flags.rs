@@ -458,6 +458,10 @@ flags! {
     sternpost_disarm_nospace: bool as Bool = "false" => Built;
     /// Promote learners automatically once they have caught up. Not in etcd.
     sternpost_promote_learners: bool as Bool = "false" => Built;
+    /// After a switch from etcd, keep accepting etcd members. One member's flag suffices. Not in etcd.
+    sternpost_keep_mixed: bool as Bool = "false" => Built;
+    /// Stop accepting etcd members once all members have run Sternpost this long. Not in etcd.
+    sternpost_mixed_settle_time: Duration as GoDuration = "10m0s" => Built;
     /// Audit log file: one line per call, with caller, address, request and result. Not in etcd.
     audit_log: PathBuf as Path = "" => Built;
     /// Size in bytes above which the audit log is rotated. Not in etcd.

@@ -69,6 +69,16 @@ impl TlsDialer {
         }
     }
 
+    /// A second dialer with the same certificates and rules.
+    pub fn duplicate(&self) -> Self {
+        Self {
+            is_http1: self.is_http1,
+            name: self.name.clone(),
+            from: self.from,
+            ..Self::new(self.reloader.clone())
+        }
+    }
+
     /// Connects from this local address, if one is given.
     pub fn bound_to(self, from: Option<IpAddr>) -> Self {
         Self { from, ..self }

@@ -10,7 +10,7 @@ use crate::{
     state::{Position, Positions, SnapshotData, Snapshots},
     status::NodeCounters,
     types::{Entry, EntryPayload, LogId, StoredMembership, TypeConfig},
-    wal::Durable,
+    wal::{Durable, LogStore},
 };
 use futures_util::{FutureExt as _, Stream, StreamExt as _};
 use openraft::{
@@ -56,6 +56,7 @@ fn snapshot_at(
 /// The state machine as openraft sees it: passes entries on to the apply worker.
 pub(crate) struct Applier {
     pub(crate) worker: JobSender,
+    pub(crate) log: LogStore,
     pub(crate) durable: Durable,
     pub(crate) counters: Arc<NodeCounters>,
     pub(crate) positions: Arc<Positions>,
@@ -68,6 +69,7 @@ struct Ready {
     entries: Vec<Entry>,
     responders: Vec<ApplyResponder<TypeConfig>>,
     bytes: usize,
+    has_etcd_change: bool,
 }
 
 impl Ready {
@@ -81,8 +83,10 @@ impl Ready {
         let mut next = stream.next().await;
         while let Some(item) = next {
             let (entry, responder) = item?;
-            if let EntryPayload::Normal(data) = &entry.payload {
-                ready.bytes += data.encoded().len();
+            match &entry.payload {
+                EntryPayload::Normal(data) => ready.bytes += data.encoded().len(),
+                EntryPayload::EtcdChange(_) => ready.has_etcd_change = true,
+                EntryPayload::Blank | EntryPayload::Membership(_) => {}
             }
             ready.entries.push(entry);
             ready.responders.extend(responder);
@@ -114,6 +118,11 @@ impl RaftStateMachine<TypeConfig> for Applier {
                 .wait(last.index)
                 .await
                 .map_err(io::Error::other)?;
+            if ready.has_etcd_change {
+                // After a crash, this member must not wait for the vote of a member that it has
+                // seen removed, and that has been shut down since.
+                self.log.sync_committed().await?;
+            }
             self.counters.applying().begin();
             // The worker itself reports the fault that stopped it.
             let stopped = || io::Error::other("the state machine has stopped");

@@ -10,7 +10,10 @@ use crate::{
     proposals::{Answer, CompletionChannels, Forwarded, Wakeups},
     state::{Position, Positions, Snapshots},
     status::{FaultReporter, NodeCounters},
-    types::{Entry, EntryPayload, Observer as _, ProposeError, StoredMembership, codec},
+    types::{
+        Entry, EntryPayload, Observer as _, ProposeError, StoredMembership, codec,
+        etcd_change::settled,
+    },
 };
 use prost::Message as _;
 use std::{
@@ -231,6 +234,11 @@ fn stored_entry(entry: &Entry) -> Result<StoredEntry, Fault> {
         term: entry.log_id.committed_leader_id().term,
         index: entry.log_id.index,
     };
+    let stored = |membership| {
+        let stored = StoredMembership::new(Some(entry.log_id), membership);
+        let message = codec::stored_membership_to_message(&stored);
+        StoredPayload::Membership(message.encode_to_vec().into())
+    };
     let payload = match &entry.payload {
         EntryPayload::Blank => StoredPayload::Blank,
         EntryPayload::Normal(data) => match data.command() {
@@ -242,14 +250,8 @@ fn stored_entry(entry: &Entry) -> Result<StoredEntry, Fault> {
                 });
             }
         },
-        EntryPayload::Membership(membership) => {
-            let stored = StoredMembership::new(Some(entry.log_id), membership.clone());
-            StoredPayload::Membership(
-                codec::stored_membership_to_message(&stored)
-                    .encode_to_vec()
-                    .into(),
-            )
-        }
+        EntryPayload::Membership(membership) => stored(membership.clone()),
+        EntryPayload::EtcdChange(change) => stored(settled(&change.membership)),
     };
     Ok(StoredEntry { mark, payload })
 }

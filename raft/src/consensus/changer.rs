@@ -9,17 +9,19 @@ use crate::{
     apply::Raft,
     status::{NodeCounters, stopped},
     types::{
-        EntryPayload, Leadership, Membership, MembershipError, Node, StoredMembership, TypeConfig,
+        EntryPayload, EtcdChange, Leadership, Membership, MembershipError, Node, StoredMembership,
+        TypeConfig,
+        etcd_change::while_uncommitted,
         membership::{has_others, is_removed, joint_target},
     },
     wal::LogStore,
 };
+use bytes::Bytes;
 use openraft::{
     ChangeMembers,
     async_runtime::watch::WatchReceiver as _,
-    entry::RaftPayload as _,
     errors::{ChangeMembershipError, ClientWriteError, RaftError},
-    raft::{ClientWriteResponse, Precondition},
+    raft::{ChangeMembershipRequest, ClientWriteResponse, Precondition},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -83,6 +85,8 @@ impl MembershipChange {
 /// A requested change. `done` receives the index of its log entry.
 pub(crate) struct ChangeRequest {
     pub(crate) change: MembershipChange,
+    /// The same change as etcd encodes it, if the cluster may have etcd members.
+    pub(crate) etcd: Option<Bytes>,
     pub(crate) done: oneshot::Sender<Result<u64, MembershipError>>,
 }
 
@@ -119,48 +123,83 @@ impl Changer {
 
     async fn work(&mut self) {
         while let Some(mut request) = self.requests.recv().await {
-            let made = self.make(&request.change, &mut request.done).await;
-            if let Some(outcome) = made {
+            if let Some(outcome) = self.make(&mut request).await {
                 let _ = request.done.send(outcome);
             }
         }
     }
 
     /// Retries until the change is made or refused. `None` if the caller has stopped waiting.
-    async fn make(
-        &self,
-        change: &MembershipChange,
-        waiting: &mut oneshot::Sender<Result<u64, MembershipError>>,
-    ) -> Option<Result<u64, MembershipError>> {
+    async fn make(&self, request: &mut ChangeRequest) -> Option<Result<u64, MembershipError>> {
         loop {
-            match self.attempt(change).await {
+            match self.attempt(&request.change, request.etcd.as_ref()).await {
                 Err(MembershipError::InFlight) => {}
                 outcome => return Some(outcome),
             }
             tokio::select! {
-                () = waiting.closed() => return None,
+                () = request.done.closed() => return None,
                 () = tokio::time::sleep(RETRY_INTERVAL) => {}
             }
         }
     }
 
-    async fn attempt(&self, change: &MembershipChange) -> Result<u64, MembershipError> {
-        let last = self.settled().await?;
-        let next = next(change, &last, |id| is_removed(&self.reads, id))?;
+    async fn attempt(
+        &self,
+        change: &MembershipChange,
+        etcd: Option<&Bytes>,
+    ) -> Result<u64, MembershipError> {
+        let stored = self.settled().await?;
+        let (last, is_removed) = (stored.membership(), |id| is_removed(&self.reads, id));
+        let Some(encoded) = etcd else {
+            let next = next(change, last, is_removed)?;
+            return self.write(change, &stored, next, EntryPayload::Blank).await;
+        };
+        let payload = EntryPayload::EtcdChange(Box::new(EtcdChange {
+            membership: Membership::default(),
+            encoded: encoded.clone(),
+            after: stored.log_id().map_or(0, |id| id.index),
+        }));
+        match next(change, last, is_removed) {
+            Ok(next) if next.get_node(&change.id()).is_some_and(|it| it.joining) => {
+                Err(MembershipError::LearnerFirst)
+            }
+            Ok(next) => {
+                let next = while_uncommitted(last, next);
+                self.write(change, &stored, next, payload).await
+            }
+            // etcd members would crash on this entry.
+            Err(error @ MembershipError::LastVoter) => Err(error),
+            Err(error) => {
+                self.write(change, &stored, last.clone(), payload).await?;
+                Err(error)
+            }
+        }
+    }
+
+    /// Appends the membership `next`, unless `last` has been replaced meanwhile.
+    async fn write(
+        &self,
+        change: &MembershipChange,
+        last: &StoredMembership,
+        next: Membership,
+        payload: EntryPayload,
+    ) -> Result<u64, MembershipError> {
         let only_if_last = [Precondition::LastMembershipLogId {
             last_membership_log_id: *last.log_id(),
         }];
         let others = has_others(&next).then(|| SoleLeaderPause::expect(&self.counters, &self.log));
-        let written = if let MembershipChange::Update { id, .. } = change {
-            let node = next.get_node(id).cloned().unwrap_or_default();
-            let nodes = ChangeMembers::SetNodes(BTreeMap::from([(*id, node)]));
-            self.raft
-                .change_membership_if(nodes, false, only_if_last)
-                .await
+        let written = if let MembershipChange::Update { id, .. } = change
+            && let Some(node) = next.get_node(id)
+        {
+            let nodes = ChangeMembers::SetNodes(BTreeMap::from([(*id, node.clone())]));
+            let request = ChangeMembershipRequest::new(nodes, false)
+                .with_payload(EntryPayload::Blank, payload)
+                .with_preconditions(only_if_last);
+            let written = self.raft.change_membership_with_payload(request).await;
+            written.map(|written| written.uniform)
         } else {
-            self.raft
-                .append_membership(next, EntryPayload::blank(), only_if_last)
-                .await
+            let appended = self.raft.append_membership(next, payload, only_if_last);
+            appended.await
         };
         if let Some(others) = others {
             others.settle(&self.raft).await;
@@ -258,17 +297,50 @@ fn outcome(written: Written) -> Result<u64, MembershipError> {
     })
 }
 
-/// Computes the membership after `change`. The checks run in the same order as in etcd.
+/// Computes the membership after `change`. If a sole voter adds a second one, that member starts
+/// without a vote.
 fn next(
     change: &MembershipChange,
-    last: &StoredMembership,
+    last: &Membership,
+    is_removed: impl Fn(u64) -> bool,
+) -> Result<Membership, MembershipError> {
+    let next = next_as_etcd(change, last, is_removed)?;
+    let voters: BTreeSet<u64> = last.voter_ids().collect();
+    let MembershipChange::Add {
+        id,
+        learners_max: None,
+        ..
+    } = change
+    else {
+        return Ok(next);
+    };
+    if voters.len() != 1 {
+        return Ok(next);
+    }
+    let node = |(known, node): (&u64, &Node)| {
+        let joining = node.joining || known == id;
+        (
+            *known,
+            Node {
+                joining,
+                ..node.clone()
+            },
+        )
+    };
+    let nodes: BTreeMap<u64, Node> = next.nodes().map(node).collect();
+    Membership::new(vec![voters], nodes).map_err(|_| MembershipError::InFlight)
+}
+
+/// Computes the membership after `change` as etcd does, with its checks in the same order.
+pub(crate) fn next_as_etcd(
+    change: &MembershipChange,
+    last: &Membership,
     is_removed: impl Fn(u64) -> bool,
 ) -> Result<Membership, MembershipError> {
     let id = change.id();
     if is_removed(id) {
         return Err(MembershipError::Removed);
     }
-    let last = last.membership();
     let mut nodes: BTreeMap<u64, Node> =
         last.nodes().map(|(id, node)| (*id, node.clone())).collect();
     let mut voters: BTreeSet<u64> = last.voter_ids().collect();
@@ -297,17 +369,15 @@ fn next(
         } => {
             let is_learner = |(id, node): &(&u64, &Node)| !voters.contains(id) && !node.joining;
             let learners = nodes.iter().filter(is_learner).count() as u64;
-            let joining = learners_max.is_none() && voters.len() == 1;
             match learners_max {
                 Some(max) if learners >= *max => return Err(MembershipError::TooManyLearners),
-                None if !joining => drop(voters.insert(id)),
-                _ => {}
+                Some(_) => {}
+                None => drop(voters.insert(id)),
             }
             nodes.insert(
                 id,
                 Node {
                     peer_urls: peer_urls.clone(),
-                    joining,
                     ..Node::default()
                 },
             );

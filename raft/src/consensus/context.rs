@@ -3,7 +3,9 @@
 use crate::{
     apply::{Feed, HousekeeperSignal},
     housekeeping::Disks,
-    peer::{Acknowledgements, ConsensusPermit, LeaderContact, StuckMembers, TakeoverCheck},
+    peer::{
+        Acknowledgements, ConsensusPermit, LeaderContact, StuckMembers, TakeoverCheck, Transport,
+    },
     proposals::{CompletionChannels, Forwarded},
     state::{Positions, Snapshots},
     status::{FaultReporter, NodeCounters},
@@ -23,6 +25,7 @@ pub(crate) struct Context {
     pub(crate) log: LogStore,
     pub(crate) window: AppendWindow,
     pub(crate) disks: Disks,
+    pub(crate) transport: Arc<dyn Transport>,
     /// Provides views of the applied state.
     pub(crate) reads: ReadHandle,
     pub(crate) positions: Arc<Positions>,

@@ -1,13 +1,12 @@
-//! Completes a joint configuration that an earlier leader has left behind. This version of
-//! Sternpost changes one voter at a time, so it needs no joint configurations. But if the cluster
-//! is already in one, it must not remain there.
+//! Ends a joint configuration once it is committed. A change of voters begins one if the cluster may
+//! have etcd members (`types::etcd_change`). Version 0.1 used them for all changes of voters.
 
 use crate::{
     apply::Raft,
     status::stopped,
-    types::{Leadership, membership},
+    types::{Leadership, StoredMembership, membership},
 };
-use openraft::async_runtime::watch::WatchReceiver as _;
+use openraft::{async_runtime::watch::WatchReceiver as _, raft::Precondition};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -32,36 +31,37 @@ impl JointEnd {
     }
 
     async fn follow(&mut self) {
+        let mut metrics = self.raft.server_metrics();
         loop {
             let leads = |leadership: &Leadership| leadership.leads;
             if self.leadership.wait_for(leads).await.is_err() {
                 return;
             }
-            if self.finish().await {
-                let lost = |leadership: &Leadership| !leadership.leads;
-                if self.leadership.wait_for(lost).await.is_err() {
-                    return;
-                }
-            } else {
+            let committed = {
+                let now = metrics.borrow_and_update();
+                let last = &now.membership_config;
+                (*last == now.committed_membership_config).then(|| last.clone())
+            };
+            if let Some(last) = committed
+                && let Err(error) = self.finish(&last).await
+            {
+                tracing::warn!("membership change not completed: {error}");
                 tokio::time::sleep(RETRY_PAUSE).await;
+            } else if metrics.changed().await.is_err() {
+                return;
             }
         }
     }
 
-    /// Completes a joint configuration, if there is one. Returns true if the configuration is not
-    /// joint afterwards.
-    async fn finish(&self) -> bool {
-        let membership = {
-            let metrics = self.raft.server_metrics();
-            metrics.borrow_watched().membership_config.clone()
+    /// Ends the configuration `last` if it is joint, and still the newest.
+    async fn finish(&self, last: &StoredMembership) -> Result<(), String> {
+        let Some(target) = membership::joint_target(last) else {
+            return Ok(());
         };
-        let Some(target) = membership::joint_target(&membership) else {
-            return true;
-        };
-        tracing::info!("completing the membership change of an earlier leader");
-        let finished = self.raft.change_membership(target, false).await;
-        finished
-            .inspect_err(|error| tracing::warn!("membership change not completed: {error}"))
-            .is_ok()
+        let only_if_last = [Precondition::LastMembershipLogId {
+            last_membership_log_id: *last.log_id(),
+        }];
+        let finished = self.raft.change_membership_if(target, false, only_if_last);
+        finished.await.map(drop).map_err(|error| error.to_string())
     }
 }

@@ -4,7 +4,7 @@ use crate::{
     apply::Raft,
     peer::{StuckMembers, read_position},
     status::NodeCounters,
-    types::{Leadership, ReadIndexError, TransferError},
+    types::{Leadership, ReadIndexError, TransferError, etcd_change::WITNESS},
 };
 use openraft::{Instant as _, async_runtime::watch::WatchReceiver as _};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -102,7 +102,9 @@ impl LeaderOps<'_> {
         };
         let count = |index: u64| index + 1;
         let voters: Vec<u64> = server.membership_config.membership().voter_ids().collect();
-        let others = replication.iter().filter(|(id, _)| **id != self.member);
+        let others = replication
+            .iter()
+            .filter(|(id, _)| ![self.member, WITNESS].contains(id));
         let members = others.map(|(id, matched)| {
             let acked = data.heartbeat.as_ref().and_then(|map| map.get(id).copied());
             let progress = MemberProgress {

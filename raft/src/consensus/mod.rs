@@ -7,8 +7,7 @@
 //! - `startup_check`: at startup, asks the other members whether this member's data is a stale
 //!   copy.
 //! - `read_rounds`: read indexes for linearizable reads.
-//! - `changer`: membership changes. `joint`: completes a joint configuration that an earlier leader
-//!   left unfinished.
+//! - `changer`: membership changes. `joint`: ends joint configurations.
 //! - `leadership_tracker`: publishes the leadership from openraft's metrics. `leading`: the
 //!   followers' progress, and leadership transfer. `abdication`: transfers leadership away from a
 //!   member whose disk writes are stalled.
@@ -36,7 +35,7 @@ pub use self::{
     leading::{MemberProgress, Progress},
 };
 pub(crate) use self::{
-    changer::{CHANGES_MAX, ChangeRequest},
+    changer::{CHANGES_MAX, ChangeRequest, next_as_etcd},
     context::Context,
     leading::LeaderOps,
     tasks::Inboxes,

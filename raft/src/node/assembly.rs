@@ -146,6 +146,7 @@ fn context(
         faults,
         log,
         window: AppendWindow::default(),
+        transport: options.transport.clone(),
         positions: Arc::new(Positions::found(machine)),
         snapshots: Arc::new(snapshots),
         feed: Feed::new(reads.view(), options.recent_bytes_max()),
@@ -208,6 +209,7 @@ fn setup(
 ) -> Setup {
     let applier = Applier {
         worker,
+        log: context.log.clone(),
         durable: context.log.durable(),
         counters: context.counters.clone(),
         positions: context.positions.clone(),

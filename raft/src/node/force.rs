@@ -10,6 +10,7 @@ use crate::{
 };
 use openraft::{
     RaftLogReader as _,
+    entry::RaftPayload as _,
     storage::{IOFlushed, RaftLogStorage as _},
 };
 use prost::Message as _;
@@ -107,7 +108,7 @@ impl Rewrite {
         while index < self.next {
             let entries = self.log.limited_get_log_entries(index, self.next).await?;
             for entry in &entries {
-                if let EntryPayload::Membership(membership) = &entry.payload {
+                if let Some(membership) = entry.payload.get_membership() {
                     node = membership.get_node(&self.member).cloned().or(node);
                 }
             }

@@ -11,9 +11,10 @@ use crate::{
     status::now_us,
     types::{
         Data, Identity, Leadership, MembershipError, ProposeError, ReadIndexError, Reply,
-        TransferError,
+        TransferError, etcd_change::WITNESS,
     },
 };
+use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use parking_lot::Mutex;
 use prost::DecodeError;
@@ -62,6 +63,12 @@ impl Prepared {
     pub fn new(command: &Command) -> Self {
         Self(Data::propose(command, None))
     }
+
+    /// Takes a command that is already encoded. The log keeps its unknown fields.
+    pub fn from_encoded(encoded: Bytes) -> Self {
+        let data = Data::from_encoded(encoded);
+        Self(data.command().map(drop).map(|()| data))
+    }
 }
 
 /// Leadership, indexes and role of a member. Indexes follow etcd's convention: the first entry is
@@ -101,6 +108,7 @@ impl RaftNode {
             acknowledged: context.acknowledged.clone(),
             permit: context.permit.clone(),
             takeover: context.takeover_check(),
+            transport: context.transport.clone(),
         });
         let inner = Inner {
             context,
@@ -189,6 +197,11 @@ impl RaftNode {
         self.inner.lead().confirm().await
     }
 
+    /// Whether the cluster may have etcd members.
+    pub fn is_mixed(&self) -> bool {
+        self.inner.context.transport.is_mixed()
+    }
+
     /// Whether this member is the leader and the only member. Then no other member can have
     /// acknowledged a write that is not applied here.
     pub fn is_alone(&self) -> bool {
@@ -223,7 +236,8 @@ impl RaftNode {
         let metrics = self.inner.raft.server_metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
         let view = self.reads().view();
-        let members = membership.nodes().map(|(id, node)| {
+        let nodes = membership.nodes().filter(|(id, _)| **id != WITNESS);
+        let members = nodes.map(|(id, node)| {
             let published = view.members().iter().find(|(known, _)| known.0 == *id);
             ListedMember {
                 id: *id,
@@ -318,9 +332,20 @@ impl RaftNode {
         &self,
         change: MembershipChange,
     ) -> Result<u64, MembershipError> {
+        let request = |done| ChangeRequest {
+            change,
+            etcd: None,
+            done,
+        };
+        self.request_change(request).await
+    }
+
+    pub(super) async fn request_change(
+        &self,
+        request: impl FnOnce(oneshot::Sender<Result<u64, MembershipError>>) -> ChangeRequest,
+    ) -> Result<u64, MembershipError> {
         let (done, outcome) = oneshot::channel();
-        let request = ChangeRequest { change, done };
-        let sent = self.inner.callers.changes.send(request).await;
+        let sent = self.inner.callers.changes.send(request(done)).await;
         sent.map_err(|_| MembershipError::Stopped)?;
         outcome.await.unwrap_or(Err(MembershipError::Stopped))
     }
@@ -366,6 +391,10 @@ impl RaftNode {
 }
 
 impl RaftNode {
+    pub(super) fn raft(&self) -> &Raft {
+        &self.inner.raft
+    }
+
     /// Transfers leadership before a shutdown, so that the other members don't have to wait for an
     /// election.
     async fn hand_over(&self) {

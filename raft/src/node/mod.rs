@@ -1,7 +1,8 @@
 //! [`RaftNode`], the interface of this crate: opens a member, serves the server's calls, and shuts
 //! the member down.
 //!
-//! - `handle`: the methods for callers. `options`: the settings of a node.
+//! - `handle`: the methods for callers; `etcd_peers` adds those for a cluster with etcd members.
+//!   `options`: the settings of a node.
 //! - `open`: opens a node. `data` opens the store and checks that the log continues it; `force`
 //!   makes this member the only member of its cluster.
 //! - `inspect`: checks all data of a stopped member. `scrubber`: scrubs the data of a running one.
@@ -13,6 +14,7 @@
 
 mod assembly;
 mod data;
+mod etcd_peers;
 mod force;
 mod handle;
 mod initial_cluster;

@@ -11,7 +11,7 @@ use super::{
     propose::{ProposalContext, Proposals},
     read_index::read_position,
     takeover::{self, TakeoverCheck},
-    transport::{Incoming, PeerError},
+    transport::{Incoming, PeerError, Transport},
 };
 use crate::{
     apply::Raft,
@@ -31,7 +31,7 @@ use openraft::{
     RaftLogReader as _,
     raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest},
 };
-use std::{io, sync::Arc};
+use std::{io, path::Path, sync::Arc};
 use sternpost_proto::internal as pb;
 use sternpost_storage::{ReadHandle, failpoint};
 use tokio::sync::{Notify, watch};
@@ -61,6 +61,7 @@ pub(crate) struct EndpointParts {
     pub(crate) acknowledged: Arc<Acknowledgements>,
     pub(crate) permit: Arc<ConsensusPermit>,
     pub(crate) takeover: TakeoverCheck,
+    pub(crate) transport: Arc<dyn Transport>,
 }
 
 impl EndpointParts {
@@ -361,20 +362,35 @@ impl Endpoint {
         caller: &Caller,
         upload: Incoming<'static, pb::SnapshotUpload>,
     ) -> Result<Incoming<'static, pb::SnapshotProgress>, PeerError> {
+        let steps = self.receiver(caller)?.receive(upload);
+        Ok(Box::pin(steps.map(|step| step.map_err(PeerError::Refused))))
+    }
+
+    /// Installs a snapshot of another format. `build` converts it to a store in the directory that
+    /// it is given, and may block. Returns this member's vote.
+    pub async fn import(
+        &self,
+        caller: &Caller,
+        vote: pb::Vote,
+        build: impl FnOnce(&Path) -> Result<(), String> + Send + 'static,
+    ) -> Result<pb::Vote, PeerError> {
+        let imported = self.receiver(caller)?.import(vote, build);
+        imported.await.map_err(PeerError::Refused)
+    }
+
+    fn receiver(&self, caller: &Caller) -> Result<Receiver, PeerError> {
         self.admit_to_log(caller)?;
         if !self.parts.permit.is_granted() {
             return Err(PeerError::Unreachable(
                 "the member is still starting and doesn't accept snapshots yet".into(),
             ));
         }
-        let receiver = Receiver {
+        Ok(Receiver {
             raft: self.parts.raft.clone(),
             snapshots: self.parts.snapshots.clone(),
             durable: self.parts.log.durable(),
             from: caller.from,
-        };
-        let steps = receiver.receive(upload);
-        Ok(Box::pin(steps.map(|step| step.map_err(PeerError::Refused))))
+        })
     }
 
     /// Accepts proposals from a follower.
@@ -459,6 +475,7 @@ impl Endpoint {
             vote,
             last,
             etcd_term: takeover::etcd_term(&view),
+            is_mixed: self.parts.transport.is_mixed(),
         })
     }
 

@@ -11,8 +11,8 @@ use tonic::{Code, Status, Streaming, metadata::MetadataValue};
 const REMOVED: &str = "sternpost-removed";
 
 /// What to tell the operator if a server on a peer URL doesn't speak our peer protocol.
-const FOREIGN_SERVER: &str = "the peer is not a Sternpost member and probably runs etcd; the two can't be mixed in \
-     one cluster, so switch all members to Sternpost";
+const FOREIGN_SERVER: &str = "the peer is not a Sternpost member and probably runs etcd, but this member is not in \
+     mixed mode: switch the peer to Sternpost too";
 
 impl PeerError {
     pub(super) fn foreign_server() -> Self {

@@ -13,7 +13,7 @@
 //!   stalled. `lag`: how far a member may lag before it gets a snapshot.
 //! - `acknowledged`, `recording`: track what the other members have acknowledged. `permit`: whether
 //!   this member may take part in consensus after startup. `takeover`: whether its data is older
-//!   than etcd's.
+//!   than etcd's. `witness`: the extra voter during a change in a cluster with etcd members.
 
 pub(crate) mod acknowledged;
 mod caller;
@@ -38,6 +38,7 @@ mod stuck;
 mod takeover;
 mod transport;
 mod unanswered;
+mod witness;
 
 pub(crate) use self::{
     acknowledged::Acknowledgements, endpoint::EndpointParts, lag::LagRule,

@@ -11,13 +11,15 @@ use super::{
     stuck::StuckMembers,
     takeover::TakeoverCheck,
     transport::{PeerChannel, PeerError, Purpose, Route, Transport},
+    witness::Witness,
 };
 use crate::{
     state::SnapshotData,
-    transfer::{SendError, SnapshotTransfer, send},
+    transfer::{SendError, SnapshotTransfer, export, send},
     types::{
         Identity, Node, Observer, TransferDirection, TypeConfig, Vote,
         codec::{vote_from_message, vote_to_message},
+        etcd_change::WITNESS,
     },
 };
 use append_stream::Answers;
@@ -72,6 +74,10 @@ impl Peers {
         urls: &[String],
         purpose: Purpose,
     ) -> Arc<dyn PeerChannel> {
+        if id == WITNESS {
+            let (urls, reads) = (urls.to_vec(), self.reads.clone());
+            return Arc::new(Witness { urls, reads });
+        }
         let Identity {
             member_id,
             cluster_id,
@@ -209,7 +215,7 @@ impl Peer {
     /// the peer is responding.
     fn log_status(&self, text: &str) {
         let mut last_error = self.last_error.lock();
-        if *last_error == text {
+        if *last_error == text || self.id == WITNESS {
             return;
         }
         let (member, purpose) = (format!("{:x}", self.id), self.purpose);
@@ -343,7 +349,13 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let transfer =
             SnapshotTransfer::begin(own.snapshots.observer(), TransferDirection::To(self.id));
         let call = |upload| self.channel.snapshot(upload);
-        let sent = send(own, vote_to_message(&vote), call);
+        let vote = vote_to_message(&vote);
+        let sent = async {
+            match self.channel.export(vote, &self.peers.reads) {
+                Some(exported) => export(own, exported).await,
+                None => send(own, vote, call).await,
+            }
+        };
         let vote = tokio::select! {
             biased;
             closed = cancel => return Err(closed.into()),

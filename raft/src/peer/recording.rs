@@ -27,6 +27,7 @@ use std::sync::{
 use sternpost_proto::internal::{
     self as pb, append_response::Outcome, snapshot_progress::Step, snapshot_upload::Part,
 };
+use sternpost_storage::ReadHandle;
 
 /// The term of a snapshot that is being sent, and its last entry.
 type Offered = (u64, Option<pb::LogId>);
@@ -215,6 +216,10 @@ impl PeerChannel for RecordingChannel {
             });
             Ok(steps.boxed())
         })
+    }
+
+    fn export(&self, vote: pb::Vote, reads: &ReadHandle) -> Option<Call<'_, pb::Vote>> {
+        self.channel.export(vote, reads)
     }
 
     fn propose(

@@ -5,6 +5,7 @@ use super::caller::Caller;
 use futures_util::{future::BoxFuture, stream::BoxStream};
 use std::sync::Arc;
 use sternpost_proto::internal as pb;
+use sternpost_storage::ReadHandle;
 use thiserror::Error;
 
 /// The maximum size of one message on the peer port. The log store puts at most 1 MiB of entries
@@ -42,6 +43,11 @@ pub trait Transport: Send + Sync + 'static {
     /// Creates a channel to a member. It connects on first use, and reconnects as needed. Called on
     /// the raft thread's runtime.
     fn channel(&self, route: Route) -> Arc<dyn PeerChannel>;
+
+    /// Whether the cluster may have etcd members.
+    fn is_mixed(&self) -> bool {
+        false
+    }
 }
 
 /// A stream of messages from a peer.
@@ -75,6 +81,12 @@ pub trait PeerChannel: Send + Sync + 'static {
         &self,
         upload: BoxStream<'static, pb::SnapshotUpload>,
     ) -> Call<'_, Incoming<'static, pb::SnapshotProgress>>;
+
+    /// Sends the newest state to a member that can't read Sternpost's snapshots, and returns that
+    /// member's vote. `None` if the member takes [`Self::snapshot`].
+    fn export(&self, _vote: pb::Vote, _reads: &ReadHandle) -> Option<Call<'_, pb::Vote>> {
+        None
+    }
 
     /// Sends proposals to the leader.
     fn propose(

@@ -18,5 +18,5 @@ mod upload;
 pub(crate) use self::{
     receive::Receiver,
     report::SnapshotTransfer,
-    send::{SendError, send},
+    send::{SendError, export, send},
 };

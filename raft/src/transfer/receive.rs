@@ -7,8 +7,8 @@ use super::{
 };
 use crate::{
     apply::Raft,
-    state::{ReceivedSnapshot, Slot, SnapshotData, Snapshots},
-    types::{LogId, StoredMembership, TransferDirection, TypeConfig, Vote, codec},
+    state::{ReceivedSnapshot, Slot, SnapshotData, Snapshots, stores},
+    types::{LogId, StoredMembership, TransferDirection, TypeConfig, Vote, codec, log_id},
     wal::Durable,
 };
 use bytes::Bytes;
@@ -18,7 +18,7 @@ use futures_util::{
 };
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use prost::Message as _;
-use std::{fmt, io, sync::Arc, time::Duration};
+use std::{fmt, io, path::Path, sync::Arc, time::Duration};
 use sternpost_proto::internal::{
     self as pb, SnapshotProgress, SnapshotUpload, snapshot_progress::Step, snapshot_upload::Part,
 };
@@ -52,39 +52,42 @@ impl Announced {
     /// Validates an offer. A peer may send anything, and values that violate openraft's invariants
     /// must not reach openraft.
     pub(super) fn read(offer: pb::SnapshotOffer, from: u64) -> Result<Self, String> {
-        let vote = offer.vote.as_ref().map(codec::vote_from_message);
-        let vote = vote
-            .filter(|vote| vote.committed && vote.leader_id.voted_for == from)
-            .ok_or("the snapshot does not come from a leader")?;
-        let last = offer
+        let pb::LogId { term, index } = offer
             .last
             .ok_or("the snapshot offer does not name its last entry")?;
-        let membership = pb::StoredMembership::decode(offer.membership.clone())
-            .map_err(io::Error::from)
-            .and_then(codec::stored_membership_from_message)
-            .map_err(|error| error.to_string())?;
-        let last_id = codec::log_id_from_message(&last);
-        if last.term > vote.leader_id.term || membership.log_id().is_none_or(|id| id > last_id) {
-            return Err("the snapshot is ahead of its leader's log".into());
-        }
-        let files: Vec<_> = offer.files.into_iter().map(file).collect();
-        snapshot::check_files(&files)?;
         let state = StoreSummary {
-            applied: LogMark {
-                term: last.term,
-                index: last.index,
-            },
+            applied: LogMark { term, index },
             // Copy the membership, so that it does not keep the whole message in memory.
             membership: Some(Bytes::copy_from_slice(&offer.membership)),
             revision: offer.revision,
             digest: offer.state_digest,
         };
+        let announced = Self::of_state(offer.vote, state, from)?;
+        let files: Vec<_> = offer.files.into_iter().map(file).collect();
+        snapshot::check_files(&files)?;
+        Ok(Self { files, ..announced })
+    }
+
+    fn of_state(vote: Option<pb::Vote>, state: StoreSummary, from: u64) -> Result<Self, String> {
+        let vote = vote.as_ref().map(codec::vote_from_message);
+        let vote = vote
+            .filter(|vote| vote.committed && vote.leader_id.voted_for == from)
+            .ok_or("the snapshot does not come from a leader")?;
+        let membership = pb::StoredMembership::decode(state.membership.clone().unwrap_or_default())
+            .map_err(io::Error::from)
+            .and_then(codec::stored_membership_from_message)
+            .map_err(|error| error.to_string())?;
+        let LogMark { term, index } = state.applied;
+        let last = log_id(term, index);
+        if term > vote.leader_id.term || membership.log_id().is_none_or(|id| id > last) {
+            return Err("the snapshot is ahead of its leader's log".into());
+        }
         Ok(Self {
             vote,
-            last: last_id,
+            last,
             membership,
             state,
-            files,
+            files: Vec::new(),
         })
     }
 
@@ -153,6 +156,14 @@ impl Receiver {
         };
         let announced = Announced::read(offer, self.from)?;
         let vote = self.take(&announced, &mut uploads, progress).await?;
+        self.once_durable(&announced, vote).await
+    }
+
+    async fn once_durable(
+        &mut self,
+        announced: &Announced,
+        vote: Vote,
+    ) -> Result<pb::Vote, String> {
         if vote.leader_id.term <= announced.vote.leader_id.term {
             // If the snapshot was not needed, its entries are committed and in the log, but they
             // may not be durable yet.
@@ -192,7 +203,42 @@ impl Receiver {
             _ = newer.changed() => return Err("a newer transfer has begun".into()),
             received_snapshot = writing.take(uploads) => received_snapshot?,
         };
-        // Check again: this member's vote or committed index may have advanced during the transfer.
+        self.install(announced, received_snapshot, transfer).await
+    }
+
+    /// Installs a store that `build` creates in the directory that it is given, on a blocking
+    /// thread. Returns this member's vote, as `run` does.
+    pub(crate) async fn import(
+        mut self,
+        vote: pb::Vote,
+        build: impl FnOnce(&Path) -> Result<(), String> + Send + 'static,
+    ) -> Result<pb::Vote, String> {
+        let (mut slot, _newer) = self.snapshots.sessions.begin().await;
+        let direction = TransferDirection::From(self.from);
+        let transfer = SnapshotTransfer::begin(self.snapshots.observer(), direction);
+        let dir = self.snapshots.stores.incoming();
+        let built = tokio::task::spawn_blocking(move || {
+            slot.begun();
+            let emptied = stores::remove(&dir).and_then(|()| stores::make(&dir));
+            emptied.map_err(|error| format!("{}: {error}", dir.display()))?;
+            build(&dir)?;
+            let state = snapshot::prepare_imported(&dir).map_err(|error| error.to_string())?;
+            slot.nothing_left();
+            Ok::<_, String>(ReceivedSnapshot::new(dir, state, slot))
+        });
+        let built = built.await.map_err(|error| error.to_string())??;
+        let announced = Announced::of_state(Some(vote), built.state.clone(), self.from)?;
+        let vote = self.install(&announced, built, transfer).await?;
+        self.once_durable(&announced, vote).await
+    }
+
+    async fn install(
+        &self,
+        announced: &Announced,
+        received_snapshot: ReceivedSnapshot,
+        transfer: SnapshotTransfer,
+    ) -> Result<Vote, String> {
+        // This member's vote or committed index may have advanced during the transfer.
         if let Some(vote) = self.refusal(announced).await? {
             return Ok(vote);
         }

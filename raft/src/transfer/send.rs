@@ -90,6 +90,19 @@ where
     outcome
 }
 
+/// Waits for a transfer that the channel makes itself. `own` keeps the log meanwhile.
+pub(crate) async fn export<E: fmt::Display>(
+    own: OwnState,
+    exported: impl Future<Output = Result<pb::Vote, E>>,
+) -> Result<pb::Vote, SendError> {
+    let outcome = exported.await.map_err(|error| error.to_string().into());
+    drop(own);
+    if outcome.is_err() {
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+    outcome
+}
+
 /// Waits until the upload fails, and returns the reason. Never returns if the upload succeeds.
 async fn failed(upload: &mut JoinHandle<io::Result<()>>) -> SendError {
     match upload.await {

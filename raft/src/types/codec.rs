@@ -4,11 +4,10 @@
 //! A new version of openraft may change its types, but it must not change the messages.
 
 use super::{
+    etcd_change::EtcdChange,
+    payload::EntryPayload,
     proposal::Data,
-    raft::{
-        CommittedLeaderId, Entry, EntryPayload, LogId, Membership, Node, StoredMembership, Vote,
-        log_id,
-    },
+    raft::{CommittedLeaderId, Entry, LogId, Membership, Node, StoredMembership, Vote, log_id},
 };
 use bytes::Bytes;
 use openraft::vote::RaftLeaderId as _;
@@ -103,6 +102,15 @@ pub fn stored_membership_from_message(
     Ok(StoredMembership::new(id, membership))
 }
 
+/// Converts a change to a message.
+pub(crate) fn etcd_change_to_message(change: &EtcdChange) -> internal::EtcdChange {
+    internal::EtcdChange {
+        membership: Some(membership_to_message(&change.membership)),
+        encoded: change.encoded.clone(),
+        after: change.after,
+    }
+}
+
 /// Converts an entry to a message. The command is shared, not copied.
 pub fn entry_to_message(entry: &Entry) -> internal::LogEntry {
     let payload = match &entry.payload {
@@ -110,6 +118,9 @@ pub fn entry_to_message(entry: &Entry) -> internal::LogEntry {
         EntryPayload::Normal(data) => Payload::Command(data.encoded().clone()),
         EntryPayload::Membership(membership) => {
             Payload::Membership(membership_to_message(membership))
+        }
+        EntryPayload::EtcdChange(change) => {
+            Payload::EtcdChange(Box::new(etcd_change_to_message(change)))
         }
     };
     internal::LogEntry {
@@ -129,6 +140,11 @@ pub fn entry_from_message(message: internal::LogEntry) -> io::Result<Entry> {
         Some(Payload::Membership(membership)) => {
             EntryPayload::Membership(membership_from_message(membership)?)
         }
+        Some(Payload::EtcdChange(change)) => EntryPayload::EtcdChange(Box::new(EtcdChange {
+            membership: membership_from_message(change.membership.unwrap_or_default())?,
+            encoded: change.encoded,
+            after: change.after,
+        })),
         None => {
             return Err(invalid(format!(
                 "log entry {} of an unknown kind",

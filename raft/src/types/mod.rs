@@ -8,10 +8,12 @@ mod acknowledged;
 mod append_guard;
 pub mod codec;
 mod error;
+pub(crate) mod etcd_change;
 mod identity;
 mod leadership;
 pub(crate) mod membership;
 mod observer;
+mod payload;
 mod proposal;
 mod raft;
 mod reply;
@@ -21,13 +23,15 @@ pub use self::{
     acknowledged::Acknowledged,
     append_guard::AppendGuard,
     error::{MembershipError, OpenError, ProposeError, ReadIndexError, TransferError},
+    etcd_change::EtcdChange,
     identity::{Bootstrap, Identity},
     leadership::Leadership,
     observer::{Observer, TransferDirection},
+    payload::EntryPayload,
     proposal::{Data, Proposal},
     raft::{
-        CommittedLeaderId, Entry, EntryPayload, LogId, Membership, Node, StoredMembership,
-        TypeConfig, Vote, log_id,
+        CommittedLeaderId, Entry, LogId, Membership, Node, StoredMembership, TypeConfig, Vote,
+        log_id,
     },
     reply::Reply,
 };

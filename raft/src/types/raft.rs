@@ -4,7 +4,7 @@
 //! openraft's types are never encoded directly. `codec` converts them to the messages of
 //! `proto/internal`, for the disk and for the network.
 
-use super::proposal::Data;
+use super::{payload::EntryPayload, proposal::Data};
 use std::fmt;
 use sternpost_proto::internal;
 
@@ -16,6 +16,7 @@ openraft::declare_raft_types!(
         NodeId = u64,
         Node = Node,
         LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>,
+        Payload = EntryPayload,
 );
 
 /// A position in the log: term and index.
@@ -26,8 +27,6 @@ pub type CommittedLeaderId = openraft::type_config::alias::CommittedLeaderIdOf<T
 pub type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;
 /// A log entry. Cheap to clone, unless it holds a membership.
 pub type Entry = openraft::type_config::alias::EntryOf<TypeConfig>;
-/// The content of a log entry.
-pub type EntryPayload = openraft::EntryPayload<Data, Membership>;
 /// The voters and learners of a cluster.
 pub type Membership = openraft::Membership<u64, Node>;
 /// A membership, and the log entry that set it.

@@ -232,8 +232,18 @@ impl Wal {
 
     /// Makes a vote durable. The returned channel delivers the result.
     pub fn save_vote(&self, vote: Vote) -> io::Result<oneshot::Receiver<io::Result<()>>> {
+        self.push_durably(Op::Vote(vote))
+    }
+
+    /// Makes the committed hint durable. The returned channel delivers the result.
+    pub fn sync_committed(&self) -> io::Result<oneshot::Receiver<io::Result<()>>> {
+        let committed = self.shared.inner.lock().tail.marks.committed;
+        self.push_durably(Op::Committed(committed))
+    }
+
+    fn push_durably(&self, op: Op) -> io::Result<oneshot::Receiver<io::Result<()>>> {
         let (sender, receiver) = oneshot::channel();
-        let mut inner = self.push(Op::Vote(vote))?;
+        let mut inner = self.push(op)?;
         let records = inner.pending.ops.len();
         inner.pending.votes.push((records, sender));
         inner.pending.sync = true;

@@ -273,6 +273,12 @@ impl LogStore {
         Ok(true)
     }
 
+    /// Makes the committed hint durable.
+    pub(crate) async fn sync_committed(&self) -> io::Result<()> {
+        let stopped = |_| io::Error::other("the log is closed");
+        self.wal.sync_committed()?.await.map_err(stopped)?
+    }
+
     /// Writes the queued records and stops the writer thread. The log accepts nothing afterwards.
     pub fn close(&self) {
         self.wal.close();

@@ -292,16 +292,31 @@ async fn simple_token(
     password_index: u64,
 ) -> Result<(String, i64), ApiError> {
     let token = NewToken::generate();
-    let login = Login {
+    let mut login = Login {
         user: user.to_owned(),
-        token_digest: token.digest(),
-        password_index,
+        ..Login::default()
     };
+    let is_etcds = services.member.mixed().is_some();
+    match is_etcds {
+        true => login.etcd_letters = token.letters().to_owned(),
+        false => (login.token_digest, login.password_index) = (token.digest(), password_index),
+    }
     let proposed = services
         .proposer
         .propose(&Actor::System, Verb::Login(login));
     let outcome = proposed.await?;
-    Ok((token.with_index(outcome.index), outcome.revision))
+    let view = services.member.node.reads().view();
+    // The entry of a login in etcd's form doesn't check that the password is still the same.
+    if is_etcds
+        && view
+            .auth()
+            .user(user)
+            .is_none_or(|it| it.password_index != password_index)
+    {
+        return Err(ApiError::AuthFailed);
+    }
+    let index = outcome.index - u64::from(is_etcds);
+    Ok((token.with_index(index), outcome.revision))
 }
 
 /// Rejects callers without the root role before an expensive password hash is computed. This

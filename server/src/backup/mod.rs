@@ -86,11 +86,10 @@ impl Context {
             Err(error) => return self.give_up(&format!("can't start a runtime: {error}")),
         };
         runtime.block_on(async {
-            self.reader
-                .member
-                .stopping
-                .run_until_cancelled(published.cancelled())
-                .await;
+            let member = &self.reader.member;
+            // Backups need state digests and timelines, which etcd members don't have.
+            let ready = async { tokio::join!(published.cancelled(), member.mixed_ended()) };
+            member.stopping.run_until_cancelled(ready).await;
             tokio::join!(
                 self.guard(backlog::run(self)),
                 self.guard(self.take_backups())

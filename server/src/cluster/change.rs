@@ -5,11 +5,13 @@
 
 use super::{
     leader::{CurrentLeader, ForwardError, LeaderLink},
+    mixed,
     probe::Prober,
 };
 use crate::{actor::Actor, error::ApiError, member::Member, read::Reader};
 use std::{sync::Arc, time::Duration};
 use sternpost_config::Url;
+use sternpost_mixed::EtcdMember;
 use sternpost_proto::internal::{
     AddMember, MemberRecord, UpdateMember, change_members_request::Change as ChangeRequest,
 };
@@ -185,6 +187,9 @@ impl Membership {
                     Err(ApiError::NotLeader) => Err(ForwardError::Retry),
                     Err(error) => Err(ForwardError::Refused(error)),
                 },
+                CurrentLeader::Other(id, _) if let Some(etcd) = self.member.etcd_member(*id) => {
+                    self.change_at_etcd(&etcd, actor, change, deadline).await
+                }
                 CurrentLeader::Other(id, urls) => {
                     let leader = (*id, urls.clone());
                     self.leader_link
@@ -198,7 +203,7 @@ impl Membership {
                 Err(ForwardError::OutcomeUnknown) => asked = true,
                 Err(ForwardError::Refused(error)) if asked => {
                     self.reader.read_index().await?;
-                    return self.resolve_unknown_outcome(change, error);
+                    return self.is_applied(change).then_some(()).ok_or(error);
                 }
                 Err(ForwardError::Refused(error)) => return Err(error),
             }
@@ -222,14 +227,34 @@ impl Membership {
         }
     }
 
-    fn resolve_unknown_outcome(&self, change: &Change, error: ApiError) -> Result<(), ApiError> {
+    fn is_applied(&self, change: &Change) -> bool {
         let view = self.member.node.reads().view();
         let is_removed = |id| view.is_removed_member(MemberId(id));
-        if is_applied(change, view.members(), is_removed) {
-            Ok(())
-        } else {
-            Err(error)
-        }
+        is_applied(change, view.members(), is_removed)
+    }
+
+    /// Changes the membership at a leader that runs etcd, which leaves the checks to this member.
+    async fn change_at_etcd(
+        &self,
+        leader: &EtcdMember,
+        actor: &Actor,
+        change: &Change,
+        deadline: Instant,
+    ) -> Result<u64, ForwardError> {
+        self.reader
+            .read_index()
+            .await
+            .map_err(|_| ForwardError::Retry)?;
+        let checked = self.check(change).await.map_err(ForwardError::Refused)?;
+        let is_applied = || self.is_applied(change);
+        mixed::change_at(
+            leader,
+            (&self.member, actor),
+            &checked,
+            is_applied,
+            deadline,
+        )
+        .await
     }
 
     /// Changes the membership if this member leads. Returns the index of the log entry.
@@ -237,7 +262,22 @@ impl Membership {
         if self.member.leadership.leading_term().is_none() {
             return Err(ApiError::NotLeader);
         }
-        let change = match change.clone() {
+        let made = async {
+            if let Change::Promote { id } = change {
+                self.check_caught_up(*id)?;
+            }
+            self.propose(self.check(change).await?).await
+        };
+        let made = made.await;
+        if matches!(change, Change::Promote { .. }) {
+            self.count_promotion(&made);
+        }
+        made
+    }
+
+    /// Runs the safety checks that any member can make.
+    async fn check(&self, change: &Change) -> Result<MembershipChange, ApiError> {
+        Ok(match change.clone() {
             Change::Add {
                 id,
                 peer_urls,
@@ -252,13 +292,11 @@ impl Membership {
                 }
             }
             Change::Promote { id } => {
-                let checked = self.check_promote(id);
-                let promoted = match checked {
-                    Ok(()) => self.propose(MembershipChange::Promote { id }).await,
-                    Err(error) => Err(error),
-                };
-                self.count_promotion(&promoted);
-                return promoted;
+                let view = self.member.node.reads().view();
+                if self.member.config.strict_reconfig_check && !may_promote(view.members()) {
+                    return Err(refusal("member promote", ApiError::MemberNotEnoughStarted));
+                }
+                MembershipChange::Promote { id }
             }
             Change::Remove { id } => {
                 self.check_remove(id).await?;
@@ -268,13 +306,18 @@ impl Membership {
                 self.check_update(id, &peer_urls)?;
                 MembershipChange::Update { id, peer_urls }
             }
-        };
-        self.propose(change).await
+        })
     }
 
     async fn propose(&self, change: MembershipChange) -> Result<u64, ApiError> {
         let deadline = Instant::now() + self.member.config.request_timeout();
-        let made = timeout_at(deadline, self.member.node.change_membership(change.clone())).await;
+        let making = async {
+            match self.member.mixed() {
+                Some(mixed) => mixed.change_membership(change.clone()).await,
+                None => self.member.node.change_membership(change.clone()).await,
+            }
+        };
+        let made = timeout_at(deadline, making).await;
         let index = made.map_err(|_| ApiError::Timeout)??;
         tracing::info!(change = ?change, index, "applied a configuration change through raft");
         Ok(index)
@@ -353,7 +396,7 @@ impl Membership {
         voters.filter(|(id, _)| is_healthy(id.0)).count()
     }
 
-    fn check_promote(&self, id: u64) -> Result<(), ApiError> {
+    fn check_caught_up(&self, id: u64) -> Result<(), ApiError> {
         if id != self.member.identity.member_id {
             let progress = self.member.node.progress();
             let learner = progress.members.get(&id).ok_or(ApiError::MemberNotFound)?;
@@ -362,10 +405,6 @@ impl Membership {
             if !ready {
                 return Err(refusal("member promote", ApiError::LearnerNotReady));
             }
-        }
-        let view = self.member.node.reads().view();
-        if self.member.config.strict_reconfig_check && !may_promote(view.members()) {
-            return Err(refusal("member promote", ApiError::MemberNotEnoughStarted));
         }
         Ok(())
     }

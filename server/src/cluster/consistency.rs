@@ -6,7 +6,7 @@
 //! HashKV reads the whole history, so it runs only after a takeover or if a flag enables it.
 
 use super::probe::Prober;
-use crate::{error::ApiError, read::Reader, write::propose::Proposer};
+use crate::{error::ApiError, member::exit_fatally, read::Reader, write::propose::Proposer};
 use futures_util::future::join_all;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use sternpost_proto::{
@@ -64,6 +64,23 @@ impl Verdict {
                 .filter(is_divergent)
                 .collect(),
             majority,
+        }
+    }
+
+    /// In mixed mode, an alarm would stop a cluster that is only trying Sternpost. So a member that
+    /// differs exits instead.
+    fn report_while_mixed(&self, own: u64, position: &str) {
+        if self.divergent.contains(&own) {
+            exit_fatally(&format!(
+                "at {position}, this member's HashKV differs from that of other members: keep a copy of its data directory for a bug report, then remove the member and add it again"
+            ));
+        }
+        for id in &self.divergent {
+            tracing::error!(
+                member = format!("{id:x}"),
+                at = position,
+                "data corruption: a member differs from the majority; remove it and add it again"
+            );
         }
     }
 }
@@ -136,7 +153,20 @@ impl ConsistencyChecker {
         }
         let equal = self.alarm_by_hashes(ANY_TERM).await;
         let voters = voters(&self.reader.member.node.reads().view());
-        2 * voters.iter().filter(|id| equal.contains(id)).count() > voters.len()
+        let matches = 2 * voters.iter().filter(|id| equal.contains(id)).count() > voters.len();
+        if let Some(mixed) = self.reader.member.mixed().filter(|_| matches) {
+            mixed.metrics.compared.set(chrono::Utc::now().timestamp());
+        }
+        matches
+    }
+
+    /// Whether every member, learners included, has this member's HashKV.
+    pub async fn matches_all(&self) -> bool {
+        let equal = self.alarm_by_hashes(ANY_TERM).await;
+        self.prober
+            .others()
+            .iter()
+            .all(|(id, _)| equal.contains(id))
     }
 
     /// Raises the alarm for the members whose HashKV differs from the majority's. Returns the
@@ -185,10 +215,18 @@ impl ConsistencyChecker {
         revision: i64,
     ) -> Option<HashKvResponse> {
         for _ in 0..LAG_ATTEMPTS {
-            let request = self.prober.request(id, HashKvRequest { revision });
-            match client.hash_kv(request).await {
-                Err(status) if status.message() == ApiError::FutureRev.text() => {}
-                answer => return Some(answer.ok()?.into_inner()),
+            let answer = match self.reader.member.etcd_member(id) {
+                Some(etcd) => etcd.hash_kv(revision).await,
+                None => {
+                    let answer =
+                        client.hash_kv(self.prober.request(id, HashKvRequest { revision }));
+                    let answer = answer.await.map(tonic::Response::into_inner);
+                    answer.map_err(|status| status.message().to_owned())
+                }
+            };
+            match answer {
+                Err(text) if text.ends_with("is a future revision") => {}
+                answer => return answer.ok(),
             }
             tokio::time::sleep(LAG_INTERVAL).await;
         }
@@ -224,6 +262,9 @@ impl ConsistencyChecker {
         let view = member.node.reads().view();
         let voters = voters(&view);
         let verdict = Verdict::of(found, &voters);
+        if member.mixed().is_some() {
+            return verdict.report_while_mixed(member.identity.member_id, position);
+        }
         let is_known = |id: &u64| {
             let mut alarms = view.alarms().iter();
             alarms.any(|alarm| alarm.member_id == *id && alarm.alarm() == AlarmType::Corrupt)

@@ -9,9 +9,9 @@ use std::{
     task::{Context, Poll, ready},
 };
 use sternpost_autojoin::PeerRoutes;
-use sternpost_config::{Config, Url};
+use sternpost_config::Url;
 use sternpost_metrics::{Metrics, PeerBytes, RemoteEnd, Traffic};
-use sternpost_raft::peer::{Connection, Dial, GrpcTransport};
+use sternpost_raft::peer::{Connection, Dial};
 use sternpost_tls::TlsDialer;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
@@ -21,19 +21,17 @@ use tokio::{
 /// The host name used to verify the certificate if a Unix socket's URL has no host.
 const LOCAL_HOST: &str = "localhost";
 
-/// The transport for connections to other members, configured by the flags.
-pub fn transport(
-    config: &Config,
+/// Makes connections to other members.
+pub fn dial(
     metrics: &Metrics,
     tls: Arc<TlsDialer>,
     routes: Option<Arc<PeerRoutes>>,
-) -> GrpcTransport {
-    let dial = CountedDial {
+) -> Arc<dyn Dial> {
+    Arc::new(CountedDial {
         traffic: metrics.traffic.clone(),
         tls,
         routes,
-    };
-    GrpcTransport::new(Arc::new(dial), config.election_timeout)
+    })
 }
 
 /// Opens connections and counts the bytes for each URL.

@@ -19,6 +19,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 pub async fn run(prober: Arc<Prober>, proposer: Arc<Proposer>) {
     let member = &proposer.member;
     let mut last_reason = None;
+    member.mixed_ended().await;
     loop {
         let level = member.node.reads().view().feature_level();
         if proposer.feature_level.swap(level, Relaxed) < level {

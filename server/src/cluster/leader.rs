@@ -147,6 +147,20 @@ impl LeaderLink {
         }
     }
 
+    /// Like [`Self::call`], for a leader that runs etcd, and a request that is safe to repeat.
+    async fn call_etcd<A>(
+        &self,
+        leader: u64,
+        deadline: Instant,
+        call: impl Future<Output = Result<A, String>>,
+    ) -> Option<A> {
+        tokio::select! {
+            biased;
+            answer = timeout_at(deadline, call) => answer.ok()?.ok(),
+            () = self.member.leadership.lost(leader) => None,
+        }
+    }
+
     /// Renews a lease at the leader. `None` means that the caller should retry.
     pub async fn renew_lease_at(
         &self,
@@ -154,6 +168,11 @@ impl LeaderLink {
         id: i64,
         deadline: Instant,
     ) -> Option<i64> {
+        if let Some(etcd) = self.member.etcd_member(leader.0) {
+            return self
+                .call_etcd(leader.0, deadline, etcd.renew_lease(id))
+                .await;
+        }
         let request = pb::RenewLeaseRequest { id };
         let answer = self
             .call(
@@ -182,6 +201,21 @@ impl LeaderLink {
         id: i64,
         deadline: Instant,
     ) -> Option<pb::LeaseTimeLeftResponse> {
+        if let Some(etcd) = self.member.etcd_member(leader.0) {
+            let lease = self
+                .call_etcd(leader.0, deadline, etcd.lease_time_left(id))
+                .await?;
+            // etcd doesn't say which entry this member needs in order to know the lease's keys.
+            timeout_at(deadline, self.member.node.read_index())
+                .await
+                .ok()?
+                .ok()?;
+            let applied_index = 0;
+            return Some(pb::LeaseTimeLeftResponse {
+                lease,
+                applied_index,
+            });
+        }
         let request = pb::LeaseTimeLeftRequest { id };
         let answer = self
             .call(

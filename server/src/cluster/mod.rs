@@ -9,6 +9,7 @@
 //! - `publish` writes this member's name and client URLs to the member list. `version` sets the
 //!   cluster version. `timeline` prepares the timelines that `publish` proposes.
 //! - `feature_level` turns on new log commands once all members support them.
+//! - `mixed` has the server's part while other members may run etcd.
 //! - `follow` reacts to changes of the member list and of authentication.
 
 mod backup_duty;
@@ -18,6 +19,7 @@ mod dial;
 mod feature_level;
 mod follow;
 mod leader;
+mod mixed;
 mod probe;
 mod promote;
 mod publish;
@@ -27,10 +29,11 @@ mod version;
 
 pub use change::{Change, Membership};
 pub use consistency::{ConsistencyChecker, run as compare};
-pub use dial::transport;
+pub use dial::dial;
 pub use feature_level::run as raise_feature_level;
 pub use follow::run as follow;
 pub use leader::{CurrentLeader, LeaderLink};
+pub use mixed::run as mixed;
 pub use probe::{Prober, run as probe};
 pub use promote::run as promote;
 pub use publish::{diverge, run as publish};

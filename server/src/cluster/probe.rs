@@ -286,9 +286,20 @@ impl Prober {
         };
         let request = self.leader_link.request(id, message);
         let begun = Instant::now();
-        let answered = timeout(PROBE_TIMEOUT, client.probe(request)).await;
-        let answer = answered.iter().flatten().next().map(|it| it.get_ref());
         let applied = applied.map_or(0, |mark| mark.index + 1);
+        let probing = async {
+            let Some(etcd) = self.member.etcd_member(id) else {
+                return client.probe(request).await.map(|it| Some(it.into_inner()));
+            };
+            // etcd doesn't tell other members how far it has applied the log.
+            let with_index = |it| pb::ProbeResponse {
+                applied_index: applied,
+                ..it
+            };
+            Ok(etcd.probe().await.map(with_index))
+        };
+        let answered = timeout(PROBE_TIMEOUT, probing).await;
+        let answer = answered.iter().flatten().flatten().next();
         self.states.record(id, answer, begun.elapsed(), applied);
         let active = answer.is_some();
         if let Some(answer) = answer {
@@ -307,6 +318,11 @@ impl Prober {
         if let Ok(Err(status)) = answered {
             self.note_error(id, &status.into());
         }
+        self.count(id, active, begun);
+    }
+
+    /// Records the result of a probe that was started at `begun`.
+    fn count(&self, id: u64, active: bool, begun: Instant) {
         let (local, remote) = (
             format!("{:x}", self.member.identity.member_id),
             format!("{id:x}"),

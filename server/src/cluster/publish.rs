@@ -38,6 +38,7 @@ pub async fn run(reader: Arc<Reader>, proposer: Arc<Proposer>, published: Cancel
 async fn try_publish(reader: &Reader, proposer: &Proposer) -> Result<(), ApiError> {
     let member = &reader.member;
     reader.read_index().await?;
+    member.mode_decided().await;
     let view = member.node.reads().view();
     let own = MemberId(member.identity.member_id);
     let known = view
@@ -55,7 +56,7 @@ async fn try_publish(reader: &Reader, proposer: &Proposer) -> Result<(), ApiErro
             .propose(&Actor::System, Verb::MemberAttributes(attributes))
             .await?;
     }
-    if !has_version && member.leadership.leading_term().is_some() {
+    if !has_version && member.mixed().is_none() && member.leadership.leading_term().is_some() {
         version::propose(proposer, CLUSTER_VERSION).await?;
     }
     Ok(())

@@ -25,17 +25,20 @@ pub async fn run(
 ) {
     let member = &reader.member;
     let path = TakeoverNote::path_in(&member.config.data_dir.join("member"));
-    let Some(mut note) = TakeoverNote::read(&path).filter(|note| !note.compared) else {
+    // In mixed mode, no digest covers the changes since the takeover either.
+    let is_due = |note: &TakeoverNote| !note.compared || member.mixed().is_some();
+    let Some(mut note) = TakeoverNote::read(&path).filter(is_due) else {
         return publish.await;
     };
     let attempt = || async {
         while let Err(error) = reader.read_index().await {
             tracing::warn!(
                 error = error.text(),
-                "takeover: waiting for a majority of the members to run Sternpost"
+                "takeover: waiting for a majority of the members"
             );
             tokio::time::sleep(CATCH_UP_RETRY).await;
         }
+        member.mode_decided().await;
         checker.matches_majority().await
     };
     let is_fresh = !member.node.reads().view().digest_is_comparable();

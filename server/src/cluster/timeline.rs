@@ -12,6 +12,9 @@ const IDS: Range<u64> = 10_u64.pow(14)..10_u64.pow(15);
 
 /// The lineage that a starting member proposes; empty if the cluster stays on its timeline.
 pub fn at_start(member: &Member, view: &ReadView) -> Vec<Timeline> {
+    if member.mixed().is_some() {
+        return Vec::new();
+    }
     if view.is_new_cluster() {
         return begin(match view.lineage() {
             [] => lineage::branch_off(&[], StatePoint::default(), Cause::Founded),

@@ -19,6 +19,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// have to finish what its predecessor left undone.
 pub async fn decide(proposer: &Proposer) {
     let member = &proposer.member;
+    // A newer cluster version would crash older etcd members.
+    member.mixed_ended().await;
     let mut leadership = member.node.leadership();
     loop {
         if member.leadership.leading_term().is_none() {

@@ -27,6 +27,7 @@ use http::{Method, Request, Response, StatusCode, Uri};
 use path::Path;
 use std::{convert::Infallible, sync::Arc};
 use sternpost_config::version::ETCD_VERSION;
+use sternpost_storage::ReadView;
 use tower::Service as _;
 
 /// The pages of a listener. Cheap to clone.
@@ -73,13 +74,13 @@ impl Pages {
         }
     }
 
-    /// The pages of a peer URL.
-    pub fn peer(services: &Arc<Services>) -> Self {
+    /// The pages of a peer URL. `for_etcd` has further routes in mixed mode.
+    pub fn peer(services: &Arc<Services>, for_etcd: Option<Router>) -> Self {
         let router = Router::new()
             .route("/version", any(version))
             .route("/members", any(members));
         Self {
-            router: finish(router, services),
+            router: finish(router, services).merge(for_etcd.unwrap_or_default()),
             policy: None,
             gateway: None,
             console: None,
@@ -211,7 +212,16 @@ async fn members(State(services): State<Arc<Services>>, method: Method) -> Respo
     if method != Method::GET {
         return reply::method_not_allowed();
     }
-    let view = services.member.node.reads().view();
+    let list = members_json(&services.member.node.reads().view());
+    let mut response = reply::json(StatusCode::OK, list);
+    let cluster = format!("{:x}", services.member.node.identity().cluster_id);
+    let cluster = http::HeaderValue::try_from(cluster).expect("hex digits are a header value");
+    response.headers_mut().insert("x-etcd-cluster-id", cluster);
+    response
+}
+
+/// The member list as etcd encodes it.
+pub fn members_json(view: &ReadView) -> String {
     let list: Vec<_> = view
         .members()
         .iter()
@@ -231,14 +241,7 @@ async fn members(State(services): State<Arc<Services>>, method: Method) -> Respo
             serde_json::Value::Object(one)
         })
         .collect();
-    let mut response = reply::json(
-        StatusCode::OK,
-        format!("{}\n", serde_json::Value::from(list)),
-    );
-    let cluster = format!("{:x}", services.member.node.identity().cluster_id);
-    let cluster = http::HeaderValue::try_from(cluster).expect("hex digits are a header value");
-    response.headers_mut().insert("x-etcd-cluster-id", cluster);
-    response
+    format!("{}\n", serde_json::Value::from(list))
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use http_body_util::BodyExt as _;
 use hyper::service::Service as _;
 use sternpost_auth::Tokens;
 use sternpost_config::Config;
-use sternpost_datadir::bootstrap::{DataDir, open_node};
+use sternpost_datadir::bootstrap::{DataDir, identify, open_node};
 use sternpost_metrics::Metrics;
 use sternpost_proto::internal::{AlarmChange, Command, CommandHeader, command::Verb};
 use sternpost_raft::peer::GrpcTransport;
@@ -31,15 +31,18 @@ impl Fixture {
         let metrics = Metrics::default();
         let role = Arc::default();
         let members = GrpcTransport::plain(config.election_timeout);
+        let bootstrap = identify(&config, &dir, &members, |_| Err(String::new())).unwrap();
+        let observer = NodeObserver::new(&config, &metrics, &role);
         let node = open_node(
+            bootstrap,
             &config,
             &dir,
-            NodeObserver::new(&config, &metrics, &role),
-            &members,
+            observer,
+            Arc::new(members.clone()),
         )
         .unwrap();
         let tokens = Tokens::load(&config).unwrap();
-        let services = Services::start(config, node, metrics, role, tokens, members);
+        let services = Services::start(config, (node, None), metrics, role, tokens, members);
         services.wait_published().await;
         let pages = Pages::client(&services, OriginPolicy::new(&services.member.config));
         Self {

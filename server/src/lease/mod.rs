@@ -277,9 +277,14 @@ impl CountdownTask {
         let capacity = EXPIRIES_PER_TICK.saturating_sub(self.expired.len());
         self.expired
             .extend(leases.countdown.take_expired(capacity, leases.now_us()));
-        let due = leases
-            .countdown
-            .take_checkpoints(CHECKPOINT_BATCH, leases.now_us());
+        // By default, an etcd leader never clears a checkpoint, and would renew the lease only to
+        // the time that was left.
+        let due = match leases.member.mixed() {
+            Some(_) => Vec::new(),
+            None => leases
+                .countdown
+                .take_checkpoints(CHECKPOINT_BATCH, leases.now_us()),
+        };
         if !due.is_empty() {
             self.in_flight
                 .push(Box::pin(checkpoint(self.leases.clone(), due, term)));

@@ -8,7 +8,7 @@ mod role;
 pub mod stop_signal;
 
 pub use leadership::LeadershipView;
-pub use observe::NodeObserver;
+pub use observe::{NodeObserver, exit_fatally};
 pub use role::MemberRole;
 
 use crate::{
@@ -27,6 +27,7 @@ use sternpost_inspect::{
     doctor::{Counters, History},
 };
 use sternpost_metrics::Metrics;
+use sternpost_mixed::{EtcdMember, Mixed};
 use sternpost_proto::{etcdserverpb as pb, sternpostpb::Timed};
 use sternpost_raft::{Identity, RaftNode};
 use sternpost_storage::{MemberId, Rights};
@@ -42,6 +43,8 @@ pub struct Member {
     pub config: Config,
     /// The raft node with the state machine.
     pub node: RaftNode,
+    /// Present if the member was started in mixed mode, which may have ended since.
+    mixed: Option<Arc<Mixed>>,
     /// All metrics.
     pub metrics: Metrics,
     /// The memory budget of connections and watches.
@@ -68,7 +71,7 @@ impl Member {
     /// Creates the shared state for a node that is open.
     pub fn new(
         config: Config,
-        node: RaftNode,
+        (node, mixed): (RaftNode, Option<Arc<Mixed>>),
         metrics: Metrics,
         member_role: Arc<MemberRole>,
         tokens: Tokens,
@@ -91,7 +94,32 @@ impl Member {
             stopping: CancellationToken::new(),
             config,
             node,
+            mixed,
             metrics,
+        }
+    }
+
+    /// Mixed mode, while other members may run etcd.
+    pub fn mixed(&self) -> Option<&Arc<Mixed>> {
+        self.mixed.as_ref().filter(|_| self.node.is_mixed())
+    }
+
+    /// In mixed mode, the member with this ID unless it is known to run Sternpost.
+    pub fn etcd_member(&self, id: u64) -> Option<EtcdMember> {
+        self.mixed()?.etcd_member(id)
+    }
+
+    /// Waits until this member knows whether other members may run etcd.
+    pub async fn mode_decided(&self) {
+        if let Some(mixed) = self.mixed() {
+            mixed.decided().await;
+        }
+    }
+
+    /// Waits until no member can run etcd.
+    pub async fn mixed_ended(&self) {
+        if let Some(mixed) = self.mixed() {
+            mixed.ended().await;
         }
     }
 

@@ -157,14 +157,18 @@ impl Observer for NodeObserver {
         self.role.set_removed();
     }
 
-    #[expect(unsafe_code, reason = "only libc exits without clean-up")]
     fn fatal(&self, text: &str) {
         self.replace_older_copy();
-        tracing::error!(target: logging::FATAL, error = text, "fatal error; exiting");
-        // Exit without clean-up: the next start can only trust data that is on disk already.
-        // SAFETY: the call ends the process and touches no memory.
-        unsafe { libc::_exit(EXIT_FATAL) }
+        exit_fatally(text)
     }
+}
+
+/// Logs `text` and exits without clean-up: the next start can only trust data that is on disk already.
+#[expect(unsafe_code, reason = "only libc exits without clean-up")]
+pub fn exit_fatally(text: &str) -> ! {
+    tracing::error!(target: logging::FATAL, error = text, "fatal error; exiting");
+    // SAFETY: the call ends the process and touches no memory.
+    unsafe { libc::_exit(EXIT_FATAL) }
 }
 
 /// Logs each newly raised alarm with the ID of the affected member.

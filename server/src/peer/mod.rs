@@ -3,6 +3,8 @@
 
 mod counted;
 mod duties;
+mod etcd_host;
 mod port;
 
+pub use etcd_host::EtcdHost;
 pub use port::PeerServices;

@@ -1,13 +1,13 @@
 //! Routes the requests on the peer port.
 
 use super::{counted::CountedBody, duties::DutiesService};
-use crate::services::Services;
+use crate::{member::Member, services::Services};
 use axum::{BoxError, Router, body::Body};
 use bytes::Bytes;
 use http::{Request, Response};
 use std::sync::Arc;
 use sternpost_autojoin::{JoinService, PeerRoutes, Supervisor};
-use sternpost_metrics::{Metrics, RemoteEnd};
+use sternpost_metrics::RemoteEnd;
 use sternpost_proto::internal::duties_server::DutiesServer;
 use tower::Service as _;
 
@@ -18,7 +18,7 @@ const FROM: &str = "sternpost-from";
 #[derive(Clone)]
 pub struct PeerServices {
     router: Router,
-    metrics: Metrics,
+    member: Arc<Member>,
     routes: Option<Arc<PeerRoutes>>,
     join: Option<Arc<JoinService>>,
 }
@@ -37,7 +37,7 @@ impl PeerServices {
         }
         Self {
             router: services.into_axum_router(),
-            metrics: member.metrics.clone(),
+            member: member.clone(),
             routes: supervisor.map(|it| it.routes.clone()),
             join: supervisor.map(|it| it.service.clone()),
         }
@@ -49,14 +49,15 @@ impl PeerServices {
         B: http_body::Body<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Into<BoxError>,
     {
-        let is_isolated = self.routes.as_ref().is_some_and(|it| !it.are_open());
-        if is_isolated
-            && !request
-                .uri()
-                .path()
-                .starts_with("/sternpost.internal.Join/")
+        if !request
+            .uri()
+            .path()
+            .starts_with("/sternpost.internal.Join/")
         {
-            return tonic::Status::unavailable("the member is still starting").into_http();
+            if self.routes.as_ref().is_some_and(|it| !it.are_open()) {
+                return tonic::Status::unavailable("the member is still starting").into_http();
+            }
+            self.member.mode_decided().await;
         }
         let caller = request.headers().get(FROM).and_then(|id| id.to_str().ok());
         let caller = caller.and_then(|id| u64::from_str_radix(id, 16).ok());
@@ -66,6 +67,7 @@ impl PeerServices {
             return tonic::Status::unavailable("the caller is not in the member list").into_http();
         }
         let bytes = self
+            .member
             .metrics
             .traffic
             .of(RemoteEnd::Incoming(caller.unwrap_or(0)));

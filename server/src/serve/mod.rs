@@ -12,6 +12,7 @@
 mod check;
 mod initial_data;
 mod join;
+mod node;
 mod report;
 mod signals;
 mod sockets;
@@ -22,7 +23,6 @@ use crate::{
     api::RootPassword,
     audit::Audit,
     backup::BackupPlan,
-    cluster,
     member::{Member, MemberRole, NodeObserver, restart, stop_signal},
     services::Services,
     transport::{Limits, PeerListeners, Transport, default_host},
@@ -189,7 +189,7 @@ fn serve(mut config: Config) -> Result<ExitReason, String> {
     let dir = DataDir::open(&config)?;
     bootstrap::discover(&mut config, &dir)?;
     let routes = join.as_ref().map(|join| join.routes.clone());
-    let members = cluster::transport(&config, &metrics, tls.outgoing.clone(), routes);
+    let peers = node::Peers::new(&config, &metrics, &tls, routes);
     report::starting(&config, &dir);
     tracing::info!(bytes = config.memory().limit, "memory limit");
     allocator::fit_into(config.memory().limit);
@@ -197,17 +197,15 @@ fn serve(mut config: Config) -> Result<ExitReason, String> {
     start_telemetry(&config);
     let role = Arc::new(MemberRole::default());
     let observer = NodeObserver::new(&config, &metrics, &role);
-    let node = match join.as_mut().and_then(|join| join.bootstrap.take()) {
-        Some(new) => bootstrap::open_node_as(new, &config, &dir, observer.clone(), &members),
-        None => bootstrap::open_node(&config, &dir, observer.clone(), &members),
-    };
-    let node = node.inspect_err(|_| observer.replace_older_copy())?;
+    let bootstrap = join.as_mut().and_then(|join| join.bootstrap.take());
+    let opened = peers.open(bootstrap, (&config, &dir), &metrics, observer.clone());
+    let (node, mixed) = opened.inspect_err(|_| observer.replace_older_copy())?;
     report::constants(&metrics, &config, node.identity());
     let signals = join.as_mut().and_then(|join| join.signals.take());
     let supervisor = join.map(|join| join.supervisor(&config, &node, &tls));
     let ended = runtime()?.block_on(async {
         let signals = signals.map_or_else(|| Signals::new(config.log_level), Ok)?;
-        let services = Services::start(config, node, metrics, role, tokens, members);
+        let services = Services::start(config, (node, mixed), metrics, role, tokens, peers.grpc);
         run_member(services, sockets, audit, supervisor, root_password, signals).await
     });
     drop(dir);

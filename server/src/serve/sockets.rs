@@ -7,7 +7,7 @@ use crate::{
     gateway::{Console, Gateway},
     http::{OriginPolicy, Pages},
     listener_service::ListenerService,
-    peer::PeerServices,
+    peer::{EtcdHost, PeerServices},
     rpc::{RpcServer, SlowCallLog},
     services::Services,
     transport::{Listener, Transport},
@@ -102,10 +102,11 @@ impl ListenerServices {
         // If `--listen-client-http-urls` is set, the URLs of `--listen-client-urls` serve gRPC
         // only.
         let split = !config.listen_client_http_urls.is_empty();
+        let host = Arc::new(EtcdHost(services.clone()));
         Self {
             peer: ListenerService::peer(
                 PeerServices::new(services, supervisor),
-                Pages::peer(services),
+                Pages::peer(services, member.mixed().map(|mixed| mixed.routes(host))),
             ),
             client: ListenerService::new(Some(calls.clone()), (!split).then(pages)),
             client_http: ListenerService::new(None, Some(pages())),

@@ -17,7 +17,7 @@ use sternpost_storage::testing::{fuzz, fuzz_import, fuzz_reads};
 type Target = fn(&[u8]);
 
 /// Each target with its corpus directory. The paths are relative to the root of the repository.
-const TARGETS: [(&str, Target); 18] = [
+const TARGETS: [(&str, Target); 19] = [
     ("crates/bolt/corpus/file", bolt::fuzz_file),
     ("storage/corpus/commands", fuzz::fuzz_commands),
     ("storage/corpus/rows", fuzz::fuzz_rows),
@@ -34,6 +34,10 @@ const TARGETS: [(&str, Target); 18] = [
     (
         "crates/tls/corpus/certificates",
         sternpost_tls::fuzz::fuzz_certificates,
+    ),
+    (
+        "crates/mixed/corpus/messages",
+        sternpost_mixed::fuzz_etcd_messages,
     ),
     ("crates/auth/corpus/token", sternpost_auth::fuzz_token),
     ("server/corpus/headers", rpc::fuzz::fuzz_headers),

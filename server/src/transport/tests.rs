@@ -82,8 +82,13 @@ fn started_with_tls(dir: &tempfile::TempDir) -> (Transport, GrpcTransport, [Stri
     transport
         .listen(listener, service, ListenerClass::Clients)
         .unwrap();
-    let dialer = cluster::transport(&config, &Metrics::default(), tls.outgoing, None);
+    let dialer = dialer(&config, &tls);
     (transport, dialer, reached)
+}
+
+fn dialer(config: &Config, tls: &Tls) -> GrpcTransport {
+    let dial = cluster::dial(&Metrics::default(), tls.outgoing.clone(), None);
+    GrpcTransport::new(dial, config.election_timeout)
 }
 
 async fn channel(endpoint: &str) -> Result<Channel, tonic::transport::Error> {
@@ -365,7 +370,7 @@ async fn rejected_certificate_is_not_mistaken_for_removal() {
         ..Config::default()
     };
     let tls = Tls::open(&caller).unwrap();
-    let dialer = cluster::transport(&caller, &Metrics::default(), tls.outgoing, None);
+    let dialer = dialer(&caller, &tls);
     let mut client = HealthClient::new(dialer.connection(&[reached]));
     let refusal = PeerError::from(client.check(check_request()).await.unwrap_err());
     assert_ne!(refusal, PeerError::Removed);

@@ -4,5 +4,6 @@
 
 mod auto_disarm;
 pub mod compactor;
+mod mixed;
 pub mod propose;
 pub mod quota;

@@ -22,7 +22,9 @@ pub(super) fn login(
         return Err(Rejection::AuthNotEnabled.into());
     }
     let user = auth.user(&login.user).ok_or(Rejection::AuthFailed)?;
-    if user.no_password || user.password_index != login.password_index {
+    // etcd members don't check the password here, so with them only the proposer does.
+    let has_changed = login.etcd_letters.is_empty() && user.password_index != login.password_index;
+    if user.no_password || has_changed {
         return Err(Rejection::AuthFailed.into());
     }
     txn.changed(StateChange::LoggedIn(index));

@@ -143,6 +143,7 @@ fn login() -> impl Strategy<Value = EntryPayload> {
             user,
             token_digest,
             password_index,
+            ..Login::default()
         };
         EntryPayload::Command(Arc::new(Command {
             header: None,

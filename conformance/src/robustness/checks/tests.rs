@@ -207,7 +207,7 @@ fn lease_end_is_distinguished_from_a_delete() {
 }
 
 #[test]
-fn traffic_ends_at_the_first_write_not_from_a_worker() {
+fn traffic_ends_at_the_first_of_the_last_writes() {
     let mut change_log = ChangeLog::default();
     let _ = change_log.merge("all", &[put("k1", "x", 2, None)]);
     assert_eq!(change_log.traffic_end(), i64::MAX);

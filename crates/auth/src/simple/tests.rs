@@ -70,7 +70,7 @@ fn log_in(tokens: &SimpleTokens, user: &str, index: u64, now: Instant) -> String
     let login = Login {
         user: user.to_owned(),
         token_digest: token.digest(),
-        password_index: 0,
+        ..Login::default()
     };
     tokens.record_login_at(index, &login, now);
     token.with_index(index)
@@ -178,7 +178,7 @@ fn a_token_is_valid_once_its_login_is_recorded() {
     let login = Login {
         user: "ann".to_owned(),
         token_digest: token.digest(),
-        password_index: 0,
+        ..Login::default()
     };
     tokens.record_login(10, &login);
     let verified = verify().unwrap();
@@ -201,4 +201,19 @@ fn logins_remove_expired_tokens_at_most_16_times_per_ttl() {
     log_in(&tokens, "root", 13, swept + TTL / 16);
     assert_eq!([10, 11, 12, 13].map(known), [false, true, true, true]);
     assert!(!tokens.known.lock().by_user.contains_key("ann"));
+}
+
+#[test]
+fn a_token_of_etcd_names_the_index_before_its_login() {
+    let (users, tokens) = (Users::new(), Tokens::Simple(SimpleTokens::new(TTL)));
+    let login = Login {
+        user: "ann".to_owned(),
+        etcd_letters: "abcdefghijklmnop".to_owned(),
+        ..Login::default()
+    };
+    // The login is the first entry after authentication was enabled.
+    tokens.record_login(5, &login);
+    let is_valid = |token| users.auth(|auth| tokens.login(token, auth)).is_ok();
+    assert!(is_valid("abcdefghijklmnop.4"));
+    assert!(!is_valid("abcdefghijklmnop.5") && !is_valid("Abcdefghijklmnop.4"));
 }

@@ -12,6 +12,7 @@ use super::{
     directory::{has_store, lock, make_dir, path_error},
     etcd,
 };
+use crate::takeover::ModeFile;
 use std::{fs::File, path::PathBuf};
 use sternpost_config::Config;
 use sternpost_raft::{Stores, wal::Contents};
@@ -88,6 +89,11 @@ impl DataDir {
             _lock: lock,
             _etcd_lock: etcd_lock,
         })
+    }
+
+    /// The file that says whether the cluster may have etcd members.
+    pub fn mode_file(&self) -> ModeFile {
+        ModeFile::of(&self.member, &self.wal)
     }
 }
 

@@ -11,7 +11,8 @@ use super::{
     pending_takeover::PendingTakeover,
 };
 use crate::takeover::{
-    self, Divergence, EtcdMember, ReplacedLog, TakeoverNote, Target, WrittenEntries, lockout,
+    self, Divergence, EtcdMember, ModeFile, ReplacedLog, StoredMode, TakeoverNote, Target,
+    WrittenEntries, lockout,
 };
 use std::{
     fs::{File, TryLockError},
@@ -19,6 +20,9 @@ use std::{
 };
 use sternpost_config::Config;
 use sternpost_raft::{Stores, wal::Contents};
+
+const REPLACE: &str =
+    "remove the member (etcdctl member remove), and add it again with an empty data directory";
 
 /// The lock on etcd's database. An etcd process that starts on this database blocks until the lock
 /// is dropped.
@@ -72,7 +76,14 @@ pub(super) fn take_over(
             }
         },
     };
-    let built = build(config, &source, &pending, replaced);
+    let mode = ModeFile::of(member, wal);
+    if is_done && mode.read()? == Some(StoredMode::Mixed) {
+        return Err(format!(
+            "etcd has run on its old files in {} after this member had taken part in the cluster: {REPLACE}",
+            member.display()
+        ));
+    }
+    let built = build(config, &source, &pending, replaced, &mode);
     if built.is_err() {
         // Remove the files of the failed attempt. If the removal fails, the next start cleans up.
         let _ = pending.remove();
@@ -95,6 +106,11 @@ pub(super) fn take_over(
 pub fn unlock_etcd(data_dir: &Path, wal_dir: Option<&Path>) -> Result<bool, String> {
     let member = data_dir.join("member");
     let wal = wal_dir.map_or_else(|| member.join("wal"), Path::to_owned);
+    if ModeFile::of(&member, &wal).read()? == Some(StoredMode::Mixed) {
+        return Err(format!(
+            "this member has taken part in a cluster with etcd members, and etcd's old files lack its votes and entries: to go back to etcd, {REPLACE}"
+        ));
+    }
     let log = takeover::log_files(&wal).map_err(|error| path_error(&wal, &error))?;
     if log.is_empty() {
         return Err(format!(
@@ -231,6 +247,7 @@ fn build(
     source: &EtcdMember,
     pending: &PendingTakeover<'_>,
     replaced: ReplacedLog,
+    mode: &ModeFile,
 ) -> Result<(), String> {
     let files = takeover::stamps(source)?;
     pending.begin(&files)?;
@@ -243,6 +260,7 @@ fn build(
     let last = takeover::take_over(config, source, &target)?;
     let mut note = TakeoverNote::new(last, files);
     note.locks_out = true;
+    mode.write(Some(StoredMode::Undecided))?;
     pending.finish(&note)
 }
 

@@ -13,22 +13,33 @@ use super::{
 use std::{fmt::Write as _, time::Duration};
 use sternpost_config::Config;
 use sternpost_proto::internal::{ClusterMember, MembersResponse, Node};
-use sternpost_raft::{Bootstrap, Identity, peer::GrpcTransport};
+use sternpost_raft::{
+    Bootstrap, Identity,
+    peer::{GrpcTransport, PeerError},
+};
 
 /// How long to wait for a response from a member in `--initial-cluster`, as in etcd.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
+const NO_ANSWER: &str = "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs";
+
 /// Fetches the member list from one of the members in `--initial-cluster`, and checks that the list
-/// matches that flag.
-pub fn existing_cluster(config: &Config, members: &GrpcTransport) -> Result<Bootstrap, String> {
+/// matches that flag. Also returns whether the cluster may have etcd members.
+pub fn existing_cluster(
+    config: &Config,
+    members: &GrpcTransport,
+    ask_etcd: impl FnOnce(&[String]) -> Result<MembersResponse, String>,
+) -> Result<(Bootstrap, bool), String> {
     let listed = listed(config)?;
     let others = peer_urls_of_others(config, &listed);
-    let running = member_list::fetch_first(members, &others, FETCH_TIMEOUT).map_err(|errors| {
-        let foreign = errors.iter().find(|error| error.is_foreign_server());
-        let cause = foreign.map_or_else(String::new, |error| format!(": {error}"));
-        format!("cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs{cause}")
-    })?;
-    identify(config, &listed, &running)
+    let running = match member_list::fetch_first(members, &others, FETCH_TIMEOUT) {
+        Ok(running) => running,
+        Err(errors) if errors.iter().any(PeerError::is_foreign_server) => {
+            ask_etcd(&others).map_err(|cause| format!("{NO_ANSWER}: {cause}"))?
+        }
+        Err(_) => return Err(NO_ANSWER.to_owned()),
+    };
+    Ok((identify(config, &listed, &running)?, running.is_mixed))
 }
 
 /// Returns the members in `--initial-cluster`. Fails if this member is not among them.

@@ -84,6 +84,7 @@ async fn fetch_one(
     };
     match tokio::time::timeout(limit, answer).await {
         Ok(Ok(cluster)) => Ok(cluster),
+        Ok(Err(error)) if error.is_foreign_server() => Err(error),
         Ok(Err(error)) => {
             tracing::warn!(address = url, %error, "failed to get cluster response");
             Err(error)

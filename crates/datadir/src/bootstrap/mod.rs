@@ -21,6 +21,7 @@ mod first;
 mod ids;
 mod join;
 mod member_list;
+mod mixed;
 mod pending_takeover;
 mod restore;
 mod stopped;
@@ -39,7 +40,11 @@ use crate::takeover::lockout::Lockout;
 use std::sync::Arc;
 use sternpost_config::{ClusterState, Config};
 use sternpost_process::descriptors;
-use sternpost_raft::{Bootstrap, NodeOptions, Observer, RaftNode, peer::GrpcTransport};
+use sternpost_proto::internal::MembersResponse;
+use sternpost_raft::{
+    Bootstrap, NodeOptions, Observer, RaftNode,
+    peer::{GrpcTransport, Transport},
+};
 use sternpost_storage::{Durability, StorageOptions};
 
 /// Validates the initial cluster flags for a first start, without contacting other members.
@@ -55,30 +60,35 @@ pub fn check(config: &Config) -> Result<(), String> {
     }
 }
 
-/// Opens the node in a data directory. `observer` receives the node's events, and `members` is the
-/// transport to the other members. On failure, returns a one-sentence message.
-pub fn open_node(
+/// Decides how the member starts. `members` is the transport to the other members. If a joining
+/// member finds etcd at their peer URLs, it calls `ask_etcd` with those URLs for the member list.
+/// On failure, returns a one-sentence message.
+pub fn identify(
     config: &Config,
     dir: &DataDir,
-    observer: Arc<dyn Observer>,
     members: &GrpcTransport,
-) -> Result<RaftNode, String> {
-    let bootstrap = match config.initial_cluster_state {
-        _ if dir.initialized => first::restart(config),
-        ClusterState::New => first::new_cluster(config, members)?,
-        ClusterState::Existing => join::existing_cluster(config, members)?,
-    };
-    open_node_as(bootstrap, config, dir, observer, members)
+    ask_etcd: impl FnOnce(&[String]) -> Result<MembersResponse, String>,
+) -> Result<Bootstrap, String> {
+    match config.initial_cluster_state {
+        _ if dir.initialized => Ok(first::restart(config)),
+        ClusterState::New => first::new_cluster(config, members),
+        ClusterState::Existing => {
+            let (bootstrap, is_mixed) = join::existing_cluster(config, members, ask_etcd)?;
+            if is_mixed {
+                mixed::prepare(dir, bootstrap.identity())?;
+            }
+            Ok(bootstrap)
+        }
+    }
 }
 
-/// Like [`open_node`], but the caller supplies the member's identity instead of deriving it from
-/// the flags.
-pub fn open_node_as(
+/// Opens the node in a data directory. `observer` receives the node's events.
+pub fn open_node(
     bootstrap: Bootstrap,
     config: &Config,
     dir: &DataDir,
     observer: Arc<dyn Observer>,
-    members: &GrpcTransport,
+    transport: Arc<dyn Transport>,
 ) -> Result<RaftNode, String> {
     let durability = if config.unsafe_no_fsync {
         Durability::UnsafeNoFsync
@@ -107,7 +117,7 @@ pub fn open_node_as(
         compaction_batch: config.compaction_batch(),
         compaction_sleep: config.compaction_sleep(),
         append_guard: lockout.map(|lockout| Arc::new(lockout) as _),
-        transport: Arc::new(members.clone()),
+        transport,
         observer,
     };
     RaftNode::open(options).map_err(|error| error.to_string())

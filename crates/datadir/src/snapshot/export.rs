@@ -8,7 +8,7 @@
 //! On a processor without SHA instructions, hashing a piece takes longer than writing it. So a
 //! second thread hashes each piece while the next one is written.
 
-use super::schema;
+use super::schema::{self, Reader};
 use aws_lc_rs::digest;
 use bytes::Bytes;
 use std::{mem, ops::ControlFlow, sync::Arc, thread};
@@ -48,6 +48,7 @@ pub enum Piece {
 
 /// One pass over all rows.
 struct Pass {
+    reader: Reader,
     writer: Writer,
     history: HistoryRows,
     ended: Option<Layout>,
@@ -56,8 +57,17 @@ struct Pass {
 impl Export {
     /// Starts the first pass.
     pub fn begin(view: Arc<ReadView>) -> Result<Self, Fault> {
+        Self::begin_for(view, Reader::Restore)
+    }
+
+    /// Like [`Export::begin`], for an etcd member of this cluster, which uses the file as it is.
+    pub fn for_etcd_member(view: Arc<ReadView>) -> Result<Self, Fault> {
+        Self::begin_for(view, Reader::EtcdMember)
+    }
+
+    fn begin_for(view: Arc<ReadView>, reader: Reader) -> Result<Self, Fault> {
         Ok(Self {
-            pass: Pass::begin(&view, Writer::measuring())?,
+            pass: Pass::begin(&view, reader, Writer::measuring())?,
             layout: None,
             digest: digest::Context::new(&digest::SHA256),
             unhashed: Bytes::new(),
@@ -78,7 +88,7 @@ impl Export {
         })?;
         if self.layout.is_none() {
             if let Some(layout) = self.pass.ended {
-                self.pass = Pass::begin(&self.view, Writer::writing(layout))?;
+                self.pass = Pass::begin(&self.view, self.pass.reader, Writer::writing(layout))?;
                 self.layout = Some(layout);
             }
             return Ok(Piece::Nothing);
@@ -113,12 +123,13 @@ fn hash_during<T>(digest: &mut digest::Context, data: &[u8], work: impl FnOnce()
 }
 
 impl Pass {
-    fn begin(view: &Arc<ReadView>, mut writer: Writer) -> Result<Self, Fault> {
+    fn begin(view: &Arc<ReadView>, reader: Reader, mut writer: Writer) -> Result<Self, Fault> {
         for (bucket, rows) in schema::buckets_before(view) {
             put_all(&mut writer, bucket, rows)?;
         }
         writer.bucket(schema::KEY.as_bytes()).map_err(write_error)?;
         Ok(Self {
+            reader,
             writer,
             history: view.history_rows(),
             ended: None,
@@ -152,7 +163,7 @@ impl Pass {
         put.map_err(write_error)?;
         if is_last {
             put_all(writer, schema::LEASE, schema::leases(view.leases()?))?;
-            for (bucket, rows) in schema::buckets_after(view) {
+            for (bucket, rows) in schema::buckets_after(view, self.reader) {
                 put_all(writer, bucket, rows)?;
             }
             self.ended = Some(writer.finish().map_err(write_error)?);

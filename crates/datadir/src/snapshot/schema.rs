@@ -2,7 +2,7 @@
 
 use prost::Message;
 use serde_json::json;
-use sternpost_config::version::CLUSTER_VERSION;
+use sternpost_config::version::{CLUSTER_VERSION, major_minor};
 use sternpost_proto::{
     authpb,
     internal::{RoleRecord, SnapshotOrigin, UserRecord},
@@ -43,6 +43,15 @@ pub type Row = (Vec<u8>, Vec<u8>);
 
 /// A bucket and its rows, in order.
 pub type Bucket = (&'static str, Vec<Row>);
+
+/// Who a file is written for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reader {
+    /// A restore, which begins a new raft log.
+    Restore,
+    /// An etcd member, which continues with this cluster's raft log.
+    EtcdMember,
+}
 
 /// A lease in etcd's format.
 #[derive(Clone, PartialEq, Message)]
@@ -91,7 +100,7 @@ pub fn buckets_before(view: &ReadView) -> [Bucket; 5] {
 
 /// The buckets that come after the history, except for the lease bucket, whose rows come from
 /// [`leases`].
-pub fn buckets_after(view: &ReadView) -> [Bucket; 3] {
+pub fn buckets_after(view: &ReadView, reader: Reader) -> [Bucket; 3] {
     let mut members: Vec<Row> = view.members().iter().map(member).collect();
     members.sort_unstable();
     let removed = view.removed_members();
@@ -100,7 +109,7 @@ pub fn buckets_after(view: &ReadView) -> [Bucket; 3] {
     [
         (MEMBERS, members),
         (MEMBERS_REMOVED, removed),
-        (META, meta(view)),
+        (META, meta(view, reader)),
     ]
 }
 
@@ -165,7 +174,7 @@ fn hex(id: MemberId) -> Vec<u8> {
     format!("{:x}", id.0).into_bytes()
 }
 
-fn meta(view: &ReadView) -> Vec<Row> {
+fn meta(view: &ReadView, reader: Reader) -> Vec<Row> {
     let votes = |wanted: bool| -> Vec<u64> {
         let members = view.members().iter();
         let members = members.filter(|(_, m)| wanted != (m.is_learner || m.is_joining));
@@ -183,15 +192,25 @@ fn meta(view: &ReadView) -> Vec<Row> {
         value.extend_from_slice(&[0; 8]);
         (revision >= 0).then(|| named((name, value)))
     };
-    // etcd counts log entries from 1, Sternpost from 0.
-    let index = (applied.index + 1).to_be_bytes().to_vec();
+    let (index, version) = match reader {
+        // etcd counts log entries from 1, Sternpost from 0.
+        Reader::Restore => (applied.index + 1, Some(CLUSTER_VERSION)),
+        // A log that began in etcd has etcd's indexes. etcd 3.5 has no storage version.
+        Reader::EtcdMember => {
+            let version = view.cluster_version();
+            (
+                applied.index,
+                version.filter(|it| major_minor(it) > Some((3, 5))),
+            )
+        }
+    };
     let rows = [
         Some(named(("confState", members.to_string().into_bytes()))),
-        Some(named(("consistent_index", index))),
+        Some(named(("consistent_index", index.to_be_bytes().to_vec()))),
         compaction(FINISHED_COMPACTION, view.finished_compaction()),
         compaction(SCHEDULED_COMPACTION, view.compact_revision()),
         Some(named((ORIGIN, origin_row(view)))),
-        Some(named((STORAGE_VERSION, CLUSTER_VERSION.into()))),
+        version.map(|version| named((STORAGE_VERSION, version.into()))),
         Some(named(("term", applied.term.to_be_bytes().to_vec()))),
     ];
     rows.into_iter().flatten().collect()

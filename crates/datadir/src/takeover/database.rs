@@ -1,12 +1,12 @@
 //! Reads the metadata of etcd's database and imports its content into our store.
 
-use super::EtcdData;
+use super::members::Members;
 use crate::snapshot::{self, Compactions, File};
 use prost::Message as _;
 use std::{fs, path::Path};
 use sternpost_config::version::{CLUSTER_VERSION, major_minor, major_minor_lenient};
 use sternpost_proto::etcdlog::{Snapshot, SnapshotFile};
-use sternpost_storage::{Importer, MemberId};
+use sternpost_storage::{Importer, LogMark, MemberId, TakeoverTerms};
 
 /// An open etcd database.
 pub struct Database {
@@ -55,11 +55,11 @@ impl Database {
     pub(super) fn import(
         &self,
         mut store: Importer,
-        found: &EtcdData,
+        members: &Members,
+        (applied, terms): (LogMark, TakeoverTerms),
         on_progress: &mut dyn FnMut(u64),
     ) -> Result<(), String> {
-        let (members, applied) = (&found.members, found.applied);
-        store.mark_digest_local(found.taken_over());
+        store.mark_digest_local(terms);
         for (id, published) in members.attributes() {
             store.attributes(MemberId(id), &published);
         }

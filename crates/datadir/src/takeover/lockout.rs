@@ -62,18 +62,11 @@ impl Lockout {
         trace.is_write && !is_etcds
     }
 
-    /// Renames the oldest file first: after a crash, etcd must not find a log that lacks its end.
     fn lock(&self) -> io::Result<()> {
-        let dir = self.wal.display();
-        let renamed = files(&self.wal).and_then(|log| rename(&self.wal, &log, LOCKED));
-        renamed.map_err(|error| {
-            io::Error::other(format!(
-                "can't rename etcd's *.wal files in {dir}, which keeps etcd from serving their outdated data: {error}"
-            ))
-        })?;
+        lock(&self.wal)?;
         self.is_armed.store(false, Relaxed);
         tracing::info!(
-            %dir,
+            dir = %self.wal.display(),
             "takeover: clients write to this member, so etcd can no longer start on its old files; `sternpost unlock-etcd` \
              lifts the lock"
         );
@@ -92,6 +85,18 @@ impl AppendGuard for Lockout {
             false => Ok(()),
         }
     }
+}
+
+/// Locks etcd out. Renames the oldest file first: after a crash, etcd must not find a log that lacks
+/// its end.
+pub(super) fn lock(wal: &Path) -> io::Result<()> {
+    let renamed = files(wal).and_then(|log| rename(wal, &log, LOCKED));
+    renamed.map_err(|error| {
+        io::Error::other(format!(
+            "can't rename etcd's *.wal files in {}, which keeps etcd from serving their outdated data: {error}",
+            wal.display()
+        ))
+    })
 }
 
 /// Whether one of etcd's log files has the name that hides it from etcd.

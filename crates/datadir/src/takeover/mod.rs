@@ -20,6 +20,8 @@
 //! - `note` records where a takeover ended.
 //! - `divergence` finds entries that etcd or Sternpost has written since the takeover.
 //! - `lockout` keeps etcd from starting on its files once a client has written.
+//! - `mode` records that other members may still run etcd. `received` builds stores from what they
+//!   send.
 //! - `trace` extracts the part of an entry that `divergence` needs.
 
 mod database;
@@ -31,9 +33,11 @@ pub mod fuzz;
 pub(crate) mod lockout;
 mod log;
 mod members;
+mod mode;
 mod note;
 mod positions;
 mod progress;
+pub(crate) mod received;
 mod request;
 mod source;
 mod trace;
@@ -43,19 +47,21 @@ use database::{Database, v2_store};
 use log::EtcdLog;
 use members::Members;
 use progress::progress;
-use request::Translator;
 use std::path::Path;
 use sternpost_config::Config;
 use sternpost_process::descriptors;
 use sternpost_proto::{
     etcdlog::{Entry, EntryType},
-    internal::{Blank, LogEntry, LogId, log_entry::Payload},
+    internal::{Blank, EtcdChange, LogEntry, LogId, log_entry::Payload},
 };
 use sternpost_raft::LogBuilder;
 use sternpost_storage::{Importer, LogMark, StorageOptions, TakeoverTerms};
 
 pub use divergence::{Divergence, ReplacedLog, WrittenEntries, find_divergence};
+pub use mode::{ModeFile, StoredMode};
 pub use note::TakeoverNote;
+pub use received::build_received;
+pub use request::{Translator, decode_request};
 pub use source::{EntryId, EtcdMember, FileStamp, files as log_files, stamps};
 
 /// Part of the error for the data of a removed member.
@@ -106,7 +112,10 @@ pub fn take_over(
         }
         let mut progress = progress("taking over etcd's database", found.database.file.bytes());
         let on_progress = &mut |bytes| progress.add(bytes);
-        found.database.import(store, &found, on_progress)?;
+        let position = (found.applied, found.taken_over());
+        found
+            .database
+            .import(store, &found.members, position, on_progress)?;
     }
     found.write_log(config, target)?;
     found.log.last()
@@ -232,7 +241,11 @@ impl EtcdData {
             let payload = match entry.r#type == EntryType::EntryNormal as i32 {
                 true => command(&translator, &entry)?,
                 false if members.apply(&entry, config.max_learners)? => {
-                    Payload::Membership(members.membership())
+                    Payload::EtcdChange(Box::new(EtcdChange {
+                        membership: Some(members.membership()),
+                        encoded: entry.data,
+                        after: self.committed().index.min(index - 1),
+                    }))
                 }
                 false => Payload::Blank(Blank {}),
             };

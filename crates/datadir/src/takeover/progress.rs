@@ -5,7 +5,7 @@ use sternpost_process::logging::notify;
 use sternpost_process::progress::Progress;
 
 /// The interval between reports.
-const REPORT_INTERVAL: Duration = Duration::from_secs(3);
+pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Creates a progress reporter for an operation on `total` bytes. Pass 0 if the total is unknown.
 pub fn progress(what: &'static str, total: u64) -> Progress<impl Fn(u64, u64)> {

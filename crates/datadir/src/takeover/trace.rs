@@ -70,7 +70,7 @@ impl Trace {
             },
             // Every membership change counts as a write, except entry 0, which bootstraps the
             // cluster.
-            Some(Payload::Membership(_)) => (0, at.index > 0),
+            Some(Payload::Membership(_) | Payload::EtcdChange(_)) => (0, at.index > 0),
             Some(Payload::Blank(_)) | None => (0, false),
         };
         Self {

@@ -100,12 +100,33 @@ fn peers(facts: &Facts<'_>) -> Vec<Finding> {
             found.extend(last.map(|it| Finding { subject, ..it }));
         }
     }
-    if facts.config.is_some()
-        && reachable.any(|it| it.version != sternpost_config::version::build())
-    {
+    let build = sternpost_config::version::build();
+    if facts.now.metrics.sum("sternpost_mixed_mode") > 0. {
+        found.push(mixed_mode(&now.members));
+    } else if facts.config.is_some() && reachable.any(|it| it.version != build) {
         found.push(version_mismatch());
     }
     found
+}
+
+fn mixed_mode(members: &[MemberState]) -> Finding {
+    let kinds = members.iter().map(|member| {
+        let name = crate::escape(member.name.as_bytes());
+        match member.version.as_str() {
+            "" => format!("{name} doesn't answer"),
+            etcd if etcd.starts_with("etcd ") => format!("{name} runs {etcd}"),
+            _ => format!("{name} runs Sternpost"),
+        }
+    });
+    let kinds = kinds.collect::<Vec<_>>().join(", ");
+    warning(
+        "mixed-mode",
+        CLUSTER,
+        &format!(
+            "The cluster is in mixed mode, so Sternpost's backups, state digests and automatic membership wait: {kinds}."
+        ),
+        "Use `etcdctl snapshot save` meanwhile. The mode ends once all members have run Sternpost for --sternpost-mixed-settle-time, unless one has --sternpost-keep-mixed.",
+    )
 }
 
 fn peer(before: &MemberState, now: &MemberState, heartbeat: Duration) -> Vec<Finding> {

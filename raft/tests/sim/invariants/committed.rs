@@ -27,6 +27,7 @@ fn content(entry: &Entry) -> Vec<u8> {
         EntryPayload::Blank => Vec::new(),
         EntryPayload::Normal(data) => data.encoded().to_vec(),
         EntryPayload::Membership(membership) => format!("{membership:?}").into_bytes(),
+        EntryPayload::EtcdChange(change) => format!("{change:?}").into_bytes(),
     }
 }
 

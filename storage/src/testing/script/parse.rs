@@ -261,7 +261,7 @@ impl Parser {
             "login" => Verb::Login(internal::Login {
                 user: self.text()?,
                 password_index: self.number()?,
-                token_digest: Bytes::new(),
+                ..internal::Login::default()
             }),
             "put" => Verb::Put(self.put()?),
             "delete" => Verb::DeleteRange(self.delete()?),

@@ -9,6 +9,7 @@ const STORE: &str = r#"{"Root":{"Children":{"0":{"Children":{
 
 pub fn change(kind: ConfChangeType, node_id: u64, context: &str) -> Entry {
     let change = ConfChange {
+        id: 0,
         r#type: kind.into(),
         node_id,
         context: Bytes::copy_from_slice(context.as_bytes()),

@@ -1,0 +1,139 @@
+//! The steps by which an operator changes the server of one member of a running cluster.
+
+use super::{Cluster, START_LIMIT};
+use crate::target::Kind;
+use crate::{metrics, wait};
+use sternpost_proto::etcdserverpb as pb;
+use tonic::Code;
+
+impl Cluster {
+    /// Makes one member run this server when it is next started.
+    pub fn run_as(&mut self, nth: usize, kind: Kind) {
+        match kind == self.kind {
+            true => self.exceptions.remove(&nth),
+            false => self.exceptions.insert(nth, (kind, kind.program())),
+        };
+    }
+
+    /// Stops an etcd member if it runs, and starts Sternpost on its directory.
+    pub fn switch_in_place(&mut self, nth: usize) {
+        if self.members[nth].is_running() {
+            self.stop(nth);
+        }
+        self.run_as(nth, Kind::Sternpost);
+        self.start(nth);
+    }
+
+    /// Adds a stopped member without data as a learner, and starts it. Returns its ID.
+    ///
+    /// # Panics
+    /// When the cluster refuses for too long.
+    pub async fn add_learner(&mut self, nth: usize, kind: Kind) -> u64 {
+        let url = self.urls(nth).0;
+        let id = wait::until_async("a learner is added", START_LIMIT, || async {
+            let mut client = self.client(self.asked(nth)).cluster;
+            let request = pb::MemberAddRequest {
+                peer_ur_ls: vec![url.clone()],
+                is_learner: true,
+            };
+            // The list shows whether this request, or an earlier one, was executed.
+            let _ = client.member_add(request).await;
+            let list = client.member_list(pb::MemberListRequest { linearizable: true });
+            let mut members = list.await.ok()?.into_inner().members.into_iter();
+            members.find_map(|member| member.peer_ur_ls.contains(&url).then_some(member.id))
+        })
+        .await;
+        self.prepare_rejoin(nth).await;
+        self.wait_listed(id).await;
+        self.run_as(nth, kind);
+        self.spawn(nth);
+        id
+    }
+
+    /// A joining etcd asks only one member for the list, and exits if that one doesn't know it.
+    async fn wait_listed(&self, id: u64) {
+        for nth in self.running() {
+            wait::until_async("a member knows the new one", START_LIMIT, || async {
+                let mut client = self.client(nth).cluster;
+                let list = client.member_list(pb::MemberListRequest::default()).await;
+                list.ok()?
+                    .into_inner()
+                    .members
+                    .iter()
+                    .any(|it| it.id == id)
+                    .then_some(())
+            })
+            .await;
+        }
+    }
+
+    /// Promotes a learner once it has caught up, and waits until it is healthy.
+    ///
+    /// # Panics
+    /// When the cluster refuses for too long.
+    pub async fn promote(&self, nth: usize, id: u64) {
+        wait::until_async("a learner is promoted", START_LIMIT, || async {
+            let member = self.member(nth);
+            assert!(!member.has_ended(), "it exited:\n{}", member.log_tail());
+            let mut client = self.client(self.asked(nth)).cluster;
+            let _ = client.member_promote(pb::MemberPromoteRequest { id }).await;
+            (!self.status(nth).await?.is_learner).then_some(())
+        })
+        .await;
+        self.wait_healthy(nth);
+    }
+
+    /// Removes a running member, waits until it exits, and deletes its data.
+    ///
+    /// # Panics
+    /// When the cluster refuses for too long.
+    pub async fn remove(&mut self, nth: usize) {
+        let id = self.id(nth).await;
+        wait::until_async("a member is removed", START_LIMIT, || async {
+            let mut client = self.client(self.asked(nth)).cluster;
+            let removed = client.member_remove(pb::MemberRemoveRequest { id }).await;
+            removed
+                .err()
+                .is_none_or(|it| it.code() == Code::NotFound)
+                .then_some(())
+        })
+        .await;
+        // etcd waits many seconds for its watchers to leave.
+        match self
+            .exceptions
+            .get(&nth)
+            .map_or(self.kind, |(kind, _)| *kind)
+        {
+            Kind::Etcd => self.kill(nth),
+            Kind::Sternpost => drop(self.wait_end(nth)),
+        }
+        self.empty(nth);
+    }
+
+    /// The member that is asked for a change of `nth`: the next one that runs.
+    fn asked(&self, nth: usize) -> usize {
+        let mut next = (1..self.size()).map(|step| (nth + step) % self.size());
+        let found = next.find(|other| self.members[*other].is_running());
+        found.expect("another member runs")
+    }
+
+    /// The value of a metric of a member, if it has the metric and answers.
+    #[must_use]
+    pub fn metric(&self, nth: usize, name: &str) -> Option<f64> {
+        let page = self
+            .credentials()
+            .get(self.endpoint(nth), "/metrics")
+            .ok()?;
+        metrics::samples(&page.body, &[name]).get(name).copied()
+    }
+
+    /// Waits until no running member is in mixed mode.
+    pub fn wait_native(&self) {
+        for nth in self.running() {
+            wait::until("mixed mode has ended", START_LIMIT, || {
+                let mode = self.metric(nth, "sternpost_mixed_mode");
+                (mode != Some(1.0) && self.member(nth).is_healthy()).then_some(())
+            });
+        }
+    }
+}

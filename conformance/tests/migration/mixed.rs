@@ -1,0 +1,319 @@
+//! Clusters in which some members run etcd and others Sternpost.
+
+use futures_util::{StreamExt as _, stream};
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
+use sternpost_conformance::cluster::{Cluster, Plan, START_LIMIT};
+use sternpost_conformance::command::tool;
+use sternpost_conformance::etcdctl::run::{Output, etcdctl};
+use sternpost_conformance::http::Request;
+use sternpost_conformance::target::Kind;
+use sternpost_conformance::wait;
+use sternpost_proto::etcdserverpb as pb;
+
+const MODE: &str = "sternpost_mixed_mode";
+/// In a cluster from `mixed`, a member of each kind.
+const OURS: usize = 0;
+const THEIRS: usize = 2;
+
+fn plan(size: usize) -> Plan {
+    let flags = [
+        "--strict-reconfig-check=false",
+        "--snapshot-count=20",
+        "--snapshot-catchup-entries=5",
+        "--bcrypt-cost=4",
+        "--sternpost-mixed-settle-time=500ms",
+    ];
+    let plan = Plan::new(Kind::Etcd, size).without_fsync();
+    flags.into_iter().fold(plan, Plan::flag)
+}
+
+/// Three members, of which the first `switched` run Sternpost.
+fn mixed(switched: usize) -> Cluster {
+    let mut cluster = plan(3).start();
+    (0..switched).for_each(|nth| cluster.switch_in_place(nth));
+    cluster
+}
+
+fn attempt(cluster: &Cluster, nth: usize, line: &str) -> Output {
+    let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
+    etcdctl(cluster.endpoint(nth), &words, "", None)
+}
+
+fn ctl(cluster: &Cluster, nth: usize, line: &str) -> String {
+    let output = attempt(cluster, nth, line);
+    assert_eq!(output.end, "0", "{line} at member {nth}: {output}");
+    output.stdout
+}
+
+/// Writes more entries than a log keeps.
+async fn write_many(cluster: &Cluster, nth: usize) {
+    let client = cluster.client(nth).kv;
+    let put = async |number: usize| {
+        let request = pb::PutRequest {
+            key: format!("key{}", number % 50).into(),
+            value: vec![b'v'; 100].into(),
+            ..Default::default()
+        };
+        client
+            .clone()
+            .put(request)
+            .await
+            .expect("the member writes");
+    };
+    stream::iter(0..1500).for_each_concurrent(32, put).await;
+}
+
+/// Puts a key with a lease of `secs` through one member, and waits until it has expired there.
+fn let_lease_expire(cluster: &Cluster, nth: usize, secs: u32) {
+    let granted = ctl(cluster, nth, &format!("lease grant {secs}"));
+    let id = granted.split(' ').nth(1).expect("it names the lease");
+    ctl(cluster, nth, &format!("put leased 1 --lease {id}"));
+    wait::until("the lease expires", START_LIMIT, || {
+        ctl(cluster, nth, "get leased").is_empty().then_some(())
+    });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_learner_follows_etcd_from_a_snapshot_and_takes_its_place() {
+    let mut cluster = plan(1).start();
+    write_many(&cluster, 0).await;
+    ctl(&cluster, 0, "compaction 100");
+    let learner = cluster.join().await;
+    let id = cluster.add_learner(learner, Kind::Sternpost).await;
+    write_many(&cluster, 0).await;
+    wait::until("the hashes match", START_LIMIT, || {
+        let matched = cluster.metric(learner, "sternpost_mixed_hash_matched_timestamp_seconds");
+        matched.filter(|time| *time > 0.0)
+    });
+    let log = cluster.member(learner).log_text();
+    assert!(log.contains("receiving a snapshot from etcd"), "{log}");
+    assert!(ctl(&cluster, learner, "get key7 --consistency=s").contains("vvv"));
+    let refused = attempt(&cluster, learner, "put a 1 --command-timeout=1s");
+    assert_ne!(refused.end, "0");
+    let doctor = ["doctor", "--endpoints", cluster.endpoint(learner)];
+    let findings = tool(Kind::Sternpost, &doctor).answer;
+    assert!(findings.contains("mixed-mode"), "{findings}");
+
+    cluster.promote(learner, id).await;
+    cluster.wait_equal().await;
+    cluster.make_leader(learner).await;
+    cluster.remove(0).await;
+    cluster.wait_native();
+    cluster.kill(learner);
+    cluster.start(learner);
+    ctl(&cluster, learner, "put a 1");
+    assert_eq!(cluster.metric(learner, MODE), None);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_kind_of_leader_sends_the_other_kind_a_snapshot() {
+    let mut cluster = mixed(1);
+    let turns = [
+        (OURS, THEIRS, "restored snapshot"),
+        (THEIRS, OURS, "receiving a snapshot from etcd"),
+    ];
+    for (leader, lagging, line) in turns {
+        cluster.make_leader(leader).await;
+        ctl(&cluster, leader, "lease grant 600");
+        cluster.kill(lagging);
+        write_many(&cluster, leader).await;
+        ctl(&cluster, leader, &format!("compaction {}", 150 + leader));
+        cluster.start(lagging);
+        assert!(cluster.member(lagging).log_text().contains(line));
+        cluster.wait_equal().await;
+        // The snapshot's member list and leases must survive a restart too.
+        cluster.kill(lagging);
+        cluster.start(lagging);
+        assert_same_state(&cluster, &["member list", "lease list"]);
+    }
+}
+
+fn assert_same_state(cluster: &Cluster, queries: &[&str]) {
+    for query in queries {
+        let [ours, theirs] = [OURS, THEIRS].map(|nth| {
+            // The read waits until the member has applied all entries.
+            let login = query.find(" --user").map_or("", |at| &query[at..]);
+            ctl(cluster, nth, &format!("get a{login}"));
+            let output = ctl(cluster, nth, query);
+            let mut lines: Vec<String> = output.lines().map(str::to_owned).collect();
+            lines.sort();
+            lines
+        });
+        assert_eq!(ours, theirs, "{query}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_kind_of_write_has_the_same_effect_on_both_kinds() {
+    let cluster = mixed(1);
+    let turns = [(OURS, OURS), (OURS, THEIRS), (THEIRS, OURS)];
+    for (turn, (leader, through)) in turns.into_iter().enumerate() {
+        cluster.make_leader(leader).await;
+        let script = "put a# 1; put b# 2; del b --prefix; lease grant 600; role add r#; \
+            role grant-permission r# readwrite a b; role grant-permission r# read x; \
+            role revoke-permission r# x; user add u#:p; user grant-role u# r#; role add gone; \
+            user grant-role u# gone; user revoke-role u# gone; role delete gone; \
+            user add gone --no-password; user delete gone; alarm disarm";
+        for line in script.replace('#', &turn.to_string()).split("; ") {
+            ctl(&cluster, through, line);
+        }
+        let id = cluster.id(1).await;
+        let urls = format!("{},{}", cluster.urls(1).0, cluster.urls(5 + turn).0);
+        ctl(
+            &cluster,
+            through,
+            &format!("member update {id:x} --peer-urls {urls}"),
+        );
+        let refused = attempt(&cluster, through, "member remove 1234");
+        assert!(refused.errors.contains("member not found"), "{refused}");
+        let_lease_expire(&cluster, through, 2);
+        let (role, user) = (format!("role get r{turn}"), format!("user get u{turn}"));
+        let queries = [
+            "member list",
+            "lease list",
+            "user list",
+            "auth status",
+            &role,
+            &user,
+        ];
+        assert_same_state(&cluster, &queries);
+    }
+    cluster.wait_equal().await;
+    let refused = attempt(&cluster, OURS, "downgrade enable 3.6");
+    assert!(refused.errors.contains("mixed"), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_from_either_kind_is_valid_on_both() {
+    let cluster = mixed(1);
+    for line in [
+        "user add root:p",
+        "user grant-role root root",
+        "auth enable",
+    ] {
+        ctl(&cluster, OURS, line);
+    }
+    for (issuer, user) in [(OURS, THEIRS), (THEIRS, OURS)] {
+        ctl(&cluster, issuer, "get a --user root:p");
+        let login = pb::AuthenticateRequest {
+            name: "root".into(),
+            password: "p".into(),
+        };
+        let token = cluster.client(issuer).auth.authenticate(login).await;
+        let token = token.unwrap().into_inner().token;
+        let put = pb::PutRequest {
+            key: "a".into(),
+            ..Default::default()
+        };
+        for nth in [user, issuer] {
+            let mut client = cluster.client(nth).with_token(&token);
+            client.kv.put(put.clone()).await.unwrap();
+        }
+        cluster.client(user).kv.put(put).await.unwrap_err();
+    }
+}
+
+/// etcd's files lack the votes and entries that the member has acknowledged since.
+#[test]
+fn etcd_does_not_start_on_the_files_of_a_member_that_has_taken_part() {
+    let mut cluster = mixed(1);
+    cluster.kill(OURS);
+    let dir = cluster.member(OURS).data_dir().display().to_string();
+    let unlocked = tool(Kind::Sternpost, &["unlock-etcd", "--data-dir", &dir]);
+    assert!(unlocked.errors.contains("remove"), "{}", unlocked.errors);
+    cluster.run_as(OURS, Kind::Etcd);
+    cluster.spawn(OURS);
+    let (status, line) = cluster.wait_end(OURS);
+    assert!(
+        !status.success() && line.contains("wal: file not found"),
+        "{line}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn mixed_mode_waits_for_a_silent_etcd_until_it_is_removed() {
+    let mut cluster = mixed(2);
+    cluster.make_leader(OURS).await;
+    cluster.kill(THEIRS);
+    // This takes several times as long as the members need to settle.
+    let_lease_expire(&cluster, OURS, 4);
+    assert_eq!(cluster.metric(OURS, MODE), Some(1.0));
+    cluster.start(THEIRS);
+    cluster.wait_equal().await;
+    cluster.remove(THEIRS).await;
+    cluster.wait_native();
+    ctl(&cluster, 1, "put a 1");
+}
+
+/// An etcd leader writes no entry that ends a joint configuration. The cluster must still tolerate
+/// one failure after it has shrunk from four voters to three.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_of_three_voters_go_on_after_etcd_has_removed_a_fourth() {
+    let mut cluster = plan(4).start();
+    (0..2).for_each(|nth| cluster.switch_in_place(nth));
+    cluster.make_leader(THEIRS).await;
+    cluster.remove(3).await;
+    (0..2).for_each(|nth| drop(ctl(&cluster, nth, "put a 1")));
+    cluster.kill_all();
+    (0..2).for_each(|nth| cluster.spawn(nth));
+    cluster.wait_healthy_all();
+    ctl(&cluster, OURS, "put a 2");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_malformed_peer_message_gets_an_error() {
+    let cluster = mixed(1);
+    let header = cluster.status(THEIRS).await.unwrap().header.unwrap();
+    let ids = [header.cluster_id, header.member_id].map(|id| format!("{id:x}"));
+    let url = cluster.member(OURS).peer_url();
+    let host = url.trim_start_matches("http://");
+    for path in ["/raft", "/raft/snapshot", "/leases", "/leases/internal"] {
+        let request = Request {
+            host,
+            method: "POST",
+            path,
+            headers: &[("X-Etcd-Cluster-ID", &ids[0]), ("X-Server-From", &ids[1])],
+            body: "this is no message",
+        };
+        let answer = request.send(cluster.credentials().open(host).unwrap());
+        assert_eq!(answer.unwrap().status, 400, "{path}");
+    }
+    ctl(&cluster, OURS, "put a 1");
+}
+
+#[test]
+fn joining_an_unsupported_etcd_writes_nothing() {
+    let etcd = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = etcd.local_addr().unwrap();
+    std::thread::spawn(move || {
+        for mut connection in etcd.incoming().flatten() {
+            let mut lines = BufReader::new(&connection).lines().map_while(Result::ok);
+            let body = match lines.next().unwrap_or_default().contains("/version") {
+                true => r#"{"etcdserver":"3.4.23"}"#,
+                false => "[]",
+            };
+            lines.find(String::is_empty);
+            let head = "HTTP/1.1 200 OK\r\nX-Etcd-Cluster-ID: 1\r\nConnection: close";
+            let _ = write!(
+                connection,
+                "{head}\r\nContent-Length: {}\r\n\r\n{body}",
+                body.len()
+            );
+        }
+    });
+    let plan = Plan::new(Kind::Sternpost, 1);
+    let mut cluster = plan.prepare();
+    let own = cluster.member(0).peer_url();
+    cluster.join_by(0, format!("m1={own},old=http://{address}"));
+    cluster.spawn(0);
+    let (_, line) = cluster.wait_end(0);
+    assert!(line.contains("only etcd 3.5 to 3.7"), "{line}");
+    assert!(
+        !cluster
+            .member(0)
+            .data_dir()
+            .join("member/state/CURRENT")
+            .exists()
+    );
+}

@@ -1,0 +1,71 @@
+//! The file `member/mixed`, which says that the cluster may have etcd members.
+
+use super::lockout;
+use std::{
+    fs::{self, File},
+    io::{self, Write as _},
+    path::{Path, PathBuf},
+};
+
+/// What the file says.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StoredMode {
+    /// etcd's data was taken over, and this member has not exchanged a raft message since.
+    Undecided,
+    /// This member may have exchanged raft messages with etcd, which is locked out of its files.
+    Mixed,
+}
+
+/// The mode file of one member.
+#[derive(Clone, Debug)]
+pub struct ModeFile {
+    path: PathBuf,
+    wal: PathBuf,
+}
+
+impl ModeFile {
+    /// The file of the member with these directories: `<data-dir>/member`, and that of its log.
+    pub fn of(member: &Path, wal: &Path) -> Self {
+        Self {
+            path: member.join("mixed"),
+            wal: wal.to_owned(),
+        }
+    }
+
+    /// The mode; `None` if the cluster has only Sternpost members.
+    pub fn read(&self) -> Result<Option<StoredMode>, String> {
+        match fs::read(&self.path) {
+            Ok(text) if text == b"undecided\n" => Ok(Some(StoredMode::Undecided)),
+            Ok(_) => Ok(Some(StoredMode::Mixed)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(self.error(&error)),
+        }
+    }
+
+    /// Sets the mode durably. For [`StoredMode::Mixed`], locks etcd out first: on its old files, it
+    /// would have forgotten the votes and acknowledgements that this member is about to send.
+    pub fn write(&self, mode: Option<StoredMode>) -> Result<(), String> {
+        let written = match mode {
+            Some(StoredMode::Undecided) => self.replace("undecided\n"),
+            Some(StoredMode::Mixed) => {
+                lockout::lock(&self.wal).and_then(|()| self.replace("mixed\n"))
+            }
+            None => fs::remove_file(&self.path),
+        };
+        let dir = self.path.parent().unwrap_or(&self.path);
+        let synced = written.and_then(|()| File::open(dir)?.sync_all());
+        synced.map_err(|error| self.error(&error))
+    }
+
+    fn replace(&self, text: &str) -> io::Result<()> {
+        let unfinished = self.path.with_extension("new");
+        let mut file = File::create(&unfinished)?;
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        fs::rename(unfinished, &self.path)
+    }
+
+    fn error(&self, error: &io::Error) -> String {
+        format!("{}: {error}", self.path.display())
+    }
+}

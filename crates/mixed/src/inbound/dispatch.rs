@@ -1,0 +1,207 @@
+//! Passes each raft message of one etcd member to the code that handles it.
+
+use super::{Local, follower::Follower};
+use crate::{
+    codec::{change, entry, frame::TRANSFER},
+    link::Link,
+};
+use futures_util::future::join_all;
+use std::sync::Arc;
+use sternpost_proto::{
+    etcdlog::{Entry, EntryType, Message, MessageType},
+    internal::{self as pb, log_entry::Payload},
+};
+use sternpost_raft::Prepared;
+use tokio::{
+    sync::{Semaphore, mpsc},
+    time::timeout,
+};
+
+/// The number of a leader's messages that may wait for the follower. Each has about 1 MiB at most.
+const QUEUED_MAX: usize = 64;
+/// The number of requests for votes, reads and changes that may be in progress. The node limits
+/// proposals itself.
+const REQUESTS_MAX: usize = 256;
+
+/// Receives the messages of one member. Its methods run on the raft thread.
+#[derive(Clone)]
+pub(crate) struct Inbox {
+    pub(crate) local: Arc<Local>,
+    pub(crate) link: Arc<Link>,
+    follower: mpsc::Sender<Message>,
+    requests: Arc<Semaphore>,
+}
+
+impl Inbox {
+    /// Also returns the task that follows the member while it leads.
+    pub(crate) fn new(local: Arc<Local>, link: Arc<Link>) -> (Self, impl Future<Output = ()>) {
+        let (follower, messages) = mpsc::channel(QUEUED_MAX);
+        let task = Follower::new(local.clone(), link.clone()).run(messages);
+        let inbox = Self {
+            local,
+            link,
+            follower,
+            requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
+        };
+        (inbox, task)
+    }
+
+    /// Fails unless `message` comes from this link's member, and that member may take part.
+    pub(super) fn admit(&self, message: &Message) -> Result<(), String> {
+        let caller = self.link.remote();
+        if (message.from, message.to) != (caller.from, caller.to) {
+            return Err("the message is from or for another member".to_owned());
+        }
+        if !self.link.runs_etcd() {
+            return Err("the sender is not known to run a supported etcd".to_owned());
+        }
+        let admitted = self.local.node.endpoint().admit(&caller);
+        admitted.map_err(|error| error.to_string())
+    }
+
+    /// Handles a message. Waits only while the log lags behind the leader's messages.
+    pub(super) async fn deliver(&self, message: Message) -> Result<(), String> {
+        self.admit(&message)?;
+        match message.r#type() {
+            MessageType::MsgApp | MessageType::MsgHeartbeat | MessageType::MsgTimeoutNow => {
+                self.follower
+                    .send(message)
+                    .await
+                    .map_err(|_| "the link is closed")?;
+            }
+            MessageType::MsgAppResp | MessageType::MsgHeartbeatResp => {
+                self.link.acks.send_modify(|acks| acks.record(&message));
+            }
+            MessageType::MsgVoteResp
+            | MessageType::MsgPreVoteResp
+            | MessageType::MsgReadIndexResp => {
+                // The caller may have stopped waiting.
+                let _ = self.link.responses.send(message);
+            }
+            MessageType::MsgVote | MessageType::MsgPreVote => {
+                self.spawn(self.clone().vote(message))
+            }
+            MessageType::MsgReadIndex => self.spawn(self.clone().read_index(message)),
+            MessageType::MsgProp => self.propose(message.entries),
+            MessageType::MsgSnap | MessageType::MsgHup => {
+                return Err(format!("unexpected message of type {}", message.r#type));
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs a request in the background, or drops it if there are too many.
+    fn spawn(&self, request: impl Future<Output = Option<()>> + Send + 'static) {
+        if let Ok(permit) = self.requests.clone().try_acquire_owned() {
+            let request = timeout(self.local.request_timeout, request);
+            tokio::spawn(async move { (request.await, drop(permit)) });
+        }
+    }
+
+    async fn vote(self, message: Message) -> Option<()> {
+        let pre_vote = message.r#type() == MessageType::MsgPreVote;
+        let request = pb::VoteRequest {
+            vote: Some(pb::Vote {
+                term: message.term,
+                node_id: message.from,
+                committed: false,
+            }),
+            last: Some(pb::LogId {
+                term: message.log_term,
+                index: message.index,
+            }),
+            pre_vote,
+            leadership_transfer: message.context == TRANSFER,
+            ..pb::VoteRequest::default()
+        };
+        let caller = self.link.remote();
+        let answer = self
+            .local
+            .node
+            .endpoint()
+            .vote(&caller, request)
+            .await
+            .ok()?;
+        let own_term = answer.vote?.term;
+        let (kind, rejected_in) = match pre_vote {
+            true => (MessageType::MsgPreVoteResp, own_term),
+            // A rejection doesn't raise openraft's term, and etcd would ignore a lower one.
+            false => (MessageType::MsgVoteResp, own_term.max(message.term)),
+        };
+        let response = Message {
+            r#type: kind.into(),
+            // etcd takes a message without a term for one of its own.
+            term: if answer.granted {
+                message.term
+            } else {
+                rejected_in.max(1)
+            },
+            reject: !answer.granted,
+            ..Message::default()
+        };
+        self.link.send(response).ok()
+    }
+
+    async fn read_index(self, message: Message) -> Option<()> {
+        let (node, caller) = (&self.local.node, self.link.remote());
+        let answer = node.endpoint().read_index(&caller, pb::ReadIndexRequest {});
+        let read = answer.await.ok()?.read?;
+        let response = Message {
+            r#type: MessageType::MsgReadIndexResp.into(),
+            term: read.term,
+            index: read.index,
+            entries: message.entries,
+            ..Message::default()
+        };
+        self.link.send(response).ok()
+    }
+
+    /// Proposes the entries like those of this member's own clients. If the leader changes
+    /// meanwhile, they are passed on to the next one.
+    fn propose(&self, entries: Vec<Entry>) {
+        let mut proposals = Vec::new();
+        for proposed in entries {
+            if proposed.r#type == EntryType::EntryConfChange as i32 {
+                self.spawn(self.clone().change(proposed));
+                continue;
+            }
+            let is_normal = proposed.r#type == EntryType::EntryNormal as i32;
+            match entry::from_etcd(&proposed, &self.local.translator) {
+                Ok(Payload::Command(command)) if is_normal => {
+                    proposals.push(
+                        self.local
+                            .node
+                            .propose_prepared(Prepared::from_encoded(command)),
+                    );
+                }
+                Ok(_) => {}
+                Err(error) => tracing::warn!(error, "dropped a proposal of an etcd member"),
+            }
+        }
+        // A proposal counts as abandoned once nothing waits for it.
+        tokio::spawn(timeout(self.local.request_timeout, join_all(proposals)));
+    }
+
+    async fn change(self, proposed: Entry) -> Option<()> {
+        let Local {
+            node,
+            changing,
+            learners_max,
+            ..
+        } = &*self.local;
+        let change = change::decode(&proposed.data, *learners_max).ok()?;
+        let _changing = changing.read().await;
+        let changed = node.change_as_etcd(change.clone(), proposed.data).await;
+        match changed {
+            Ok(index) => tracing::info!(
+                ?change,
+                index,
+                "applied a configuration change through raft"
+            ),
+            Err(error) => {
+                tracing::warn!(?change, %error, "rejecting a membership change of an etcd member")
+            }
+        }
+        Some(())
+    }
+}

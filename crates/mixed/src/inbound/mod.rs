@@ -1,0 +1,54 @@
+//! Messages and requests from etcd members.
+
+mod dispatch;
+mod duties;
+mod follower;
+mod import;
+mod routes;
+mod streams;
+
+pub(crate) use self::{dispatch::Inbox, routes::Routes, streams::exchange};
+pub use duties::Host;
+
+use crate::link::Links;
+use std::{path::PathBuf, sync::Arc, time::Duration};
+use sternpost_config::Config;
+use sternpost_datadir::takeover::Translator;
+use sternpost_raft::RaftNode;
+use tokio::sync::{Mutex, RwLock};
+use tokio_util::sync::CancellationToken;
+
+/// The parts of this member that messages from etcd need.
+pub(crate) struct Local {
+    pub(crate) node: RaftNode,
+    pub(crate) links: Arc<Links>,
+    pub(crate) translator: Translator,
+    pub(crate) learners_max: u64,
+    pub(crate) election_timeout: Duration,
+    pub(crate) request_timeout: Duration,
+    /// The file for the database of a snapshot that is being received.
+    pub(crate) spool: Arc<Mutex<PathBuf>>,
+    /// Membership changes share this lock, and the end of mixed mode takes it alone.
+    pub(crate) changing: RwLock<()>,
+    /// Cancelled when an etcd member reports that this member was removed.
+    pub(crate) removed: CancellationToken,
+}
+
+impl Local {
+    pub(crate) fn new(config: &Config, node: RaftNode, links: Arc<Links>) -> Self {
+        let spool = config.data_dir.join("member/incoming.db");
+        // The file exists only if the last run was interrupted.
+        let _ = std::fs::remove_file(&spool);
+        Self {
+            node,
+            links,
+            translator: Translator::of(config),
+            learners_max: config.max_learners,
+            election_timeout: config.election_timeout,
+            request_timeout: config.request_timeout(),
+            spool: Arc::new(Mutex::new(spool)),
+            changing: RwLock::new(()),
+            removed: CancellationToken::new(),
+        }
+    }
+}

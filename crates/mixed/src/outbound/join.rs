@@ -1,0 +1,65 @@
+//! Asks etcd members for the member list, before a joining member has written anything.
+
+use crate::{
+    codec::members::MemberJson,
+    link::{
+        http::{CLUSTER_ID, Http, id_in},
+        probe,
+    },
+};
+use futures_util::future::join_all;
+use std::{sync::Arc, time::Duration};
+use sternpost_proto::internal::{ClusterMember, MembersResponse, Node};
+use sternpost_raft::peer::Dial;
+use tokio::time::timeout;
+
+/// How long a member may take to answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Returns the longest member list that the servers at `urls` report: a member may not have applied
+/// the addition yet. Fails if one of them runs an unsupported version.
+pub async fn ask_for_members(
+    dial: &Arc<dyn Dial>,
+    urls: &[String],
+) -> Result<MembersResponse, String> {
+    let asked = urls.iter().map(|url| async move {
+        let http = Http::new(dial.clone(), std::slice::from_ref(url), None);
+        (url, timeout(ANSWER_TIMEOUT, ask(&http)).await)
+    });
+    let mut lists = Vec::new();
+    for (url, answer) in join_all(asked).await {
+        match answer.unwrap_or_else(|elapsed| Err(elapsed.to_string())) {
+            Ok((version, list)) => {
+                let checked = probe::check_version(&version, false);
+                checked.map_err(|why| format!("can't join {url}: {why}"))?;
+                lists.push(list);
+            }
+            Err(error) => tracing::warn!(address = url, error, "failed to get cluster response"),
+        }
+    }
+    let longest = lists.into_iter().max_by_key(|list| list.members.len());
+    longest.ok_or_else(|| "no member has answered as etcd".to_owned())
+}
+
+async fn ask(http: &Http) -> Result<(String, MembersResponse), String> {
+    let (version, answer) = (probe::version(http).await?, http.get("/members").await?);
+    let listed: Vec<MemberJson> =
+        serde_json::from_slice(&answer.body).map_err(|_| answer.describe())?;
+    let members = listed.into_iter().map(|member| ClusterMember {
+        is_learner: member.is_learner,
+        node: Some(Node {
+            id: member.id,
+            name: member.name,
+            peer_urls: member.peer_urls.unwrap_or_default(),
+            client_urls: member.client_urls.unwrap_or_default(),
+            joining: false,
+        }),
+    });
+    let list = MembersResponse {
+        cluster_id: id_in(&answer.headers, CLUSTER_ID).ok_or("the response has no cluster ID")?,
+        members: members.collect(),
+        is_mixed: true,
+        ..MembersResponse::default()
+    };
+    Ok((version, list))
+}

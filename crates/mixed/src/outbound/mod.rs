@@ -1,0 +1,11 @@
+//! This member's calls to etcd members.
+
+mod channel;
+mod duties;
+mod export;
+mod join;
+mod replicate;
+
+pub(crate) use channel::EtcdChannel;
+pub use duties::EtcdMember;
+pub use join::ask_for_members;

@@ -1,0 +1,60 @@
+//! The content of a log entry.
+
+use super::{etcd_change::EtcdChange, proposal::Data, raft::Membership};
+use openraft::entry::RaftPayload;
+use std::fmt;
+
+/// The content of a log entry.
+#[derive(Clone, Debug)]
+pub enum EntryPayload {
+    /// The first entry of a leader's term.
+    Blank,
+    /// A command.
+    Normal(Data),
+    /// A new membership.
+    Membership(Membership),
+    /// A new membership that etcd members also have to apply.
+    EtcdChange(Box<EtcdChange>),
+}
+
+impl RaftPayload for EntryPayload {
+    type D = Data;
+    type Membership = Membership;
+
+    fn blank() -> Self {
+        Self::Blank
+    }
+
+    fn with_normal(self, data: Data) -> Self {
+        Self::Normal(data)
+    }
+
+    fn with_membership(self, membership: Membership) -> Self {
+        match self {
+            Self::EtcdChange(mut change) => {
+                change.membership = membership;
+                Self::EtcdChange(change)
+            }
+            _ => Self::Membership(membership),
+        }
+    }
+
+    fn get_membership(&self) -> Option<Membership> {
+        match self {
+            Self::Blank | Self::Normal(_) => None,
+            Self::Membership(membership) => Some(membership.clone()),
+            Self::EtcdChange(change) => Some(change.membership.clone()),
+        }
+    }
+}
+
+impl fmt::Display for EntryPayload {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Blank => f.write_str("blank"),
+            Self::Normal(data) => write!(f, "normal:{data}"),
+            Self::Membership(membership) => write!(f, "membership:{membership}"),
+            Self::EtcdChange(change) => write!(f, "etcd change:{}", change.membership),
+        }
+    }
+}

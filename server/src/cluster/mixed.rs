@@ -1,0 +1,102 @@
+//! The server's part in mixed mode, in which other members may run etcd: it compares the data, ends
+//! the mode, and changes the membership through an etcd leader.
+
+use super::{consistency::ConsistencyChecker, leader::ForwardError};
+use crate::{actor::Actor, error::ApiError, member::Member, write::propose::Proposer};
+use std::{sync::Arc, time::Duration};
+use sternpost_mixed::{EtcdMember, Mixed};
+use sternpost_proto::internal::{DigestBase, command::Verb};
+use sternpost_raft::MembershipChange;
+use tokio::time::{Instant, sleep, timeout_at};
+
+/// How often the leader checks whether mixed mode can end.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How often HashKV is compared, and the longest pause after a failed attempt to end mixed mode.
+/// Each comparison makes all members read their whole history.
+const COMPARE_INTERVAL: Duration = Duration::from_secs(3600);
+/// How long a change that was sent to an etcd leader is waited for, before it is sent again.
+const RESEND_AFTER: Duration = Duration::from_secs(1);
+/// How often to check whether that change is applied.
+const APPLIED_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Runs until mixed mode has ended.
+pub async fn run(proposer: Arc<Proposer>, checker: Arc<ConsistencyChecker>) {
+    let member = &proposer.member;
+    let Some(mixed) = member.mixed() else { return };
+    let compare = async {
+        loop {
+            sleep(COMPARE_INTERVAL).await;
+            checker.matches_majority().await;
+        }
+    };
+    tokio::select! {
+        () = mixed.ended() => {}
+        () = mixed.removed() => member.role.set_removed(),
+        () = compare => {}
+        () = end_when_settled(mixed, &proposer, &checker) => {}
+    }
+}
+
+async fn end_when_settled(mixed: &Mixed, proposer: &Proposer, checker: &ConsistencyChecker) {
+    let mut pause = POLL_INTERVAL;
+    loop {
+        sleep(pause).await;
+        let term = proposer.member.leadership.leading_term();
+        let Some(term) = term.filter(|_| mixed.has_settled()) else {
+            pause = POLL_INTERVAL;
+            continue;
+        };
+        pause = COMPARE_INTERVAL.min(2 * pause);
+        if !checker.matches_all().await {
+            tracing::warn!("mixed mode continues until all members have reported the same HashKV");
+            continue;
+        }
+        // etcd may have served up to this term, so no member's takeover counts as outdated.
+        let base = Verb::DigestBase(DigestBase { etcd_term: term });
+        if let Some(Err(error)) = mixed
+            .end(async || proposer.propose_in_term(base, term).await)
+            .await
+        {
+            tracing::warn!(error = error.text(), "ending mixed mode failed; retrying");
+        }
+    }
+}
+
+/// Has an etcd leader make a change, and waits a moment for `is_applied`.
+pub(super) async fn change_at(
+    leader: &EtcdMember,
+    (member, actor): (&Member, &Actor),
+    change: &MembershipChange,
+    is_applied: impl Fn() -> bool,
+    deadline: Instant,
+) -> Result<u64, ForwardError> {
+    let checked = member.node.check_as_etcd(change).await;
+    checked.map_err(|error| ForwardError::Refused(error.into()))?;
+    if let MembershipChange::Promote { id } = change {
+        // Only the leader knows whether the learner has caught up.
+        let token = actor.credentials().and_then(|it| it.token());
+        let promoted = timeout_at(deadline, leader.promote(*id, token)).await;
+        promoted
+            .map_err(|_| ForwardError::OutcomeUnknown)?
+            .map_err(|text| not_promoted(&text))?;
+    } else {
+        let sent = leader.propose_change(change, member.node.term());
+        sent.map_err(|_| ForwardError::Retry)?;
+    }
+    let until = deadline.min(Instant::now() + RESEND_AFTER);
+    while !is_applied() {
+        if Instant::now() >= until {
+            return Err(ForwardError::OutcomeUnknown);
+        }
+        sleep(APPLIED_POLL_INTERVAL).await;
+    }
+    Ok(0)
+}
+
+fn not_promoted(text: &str) -> ForwardError {
+    tracing::warn!(error = text, "the etcd leader did not promote the learner");
+    match text.contains(ApiError::LearnerNotReady.text()) {
+        true => ForwardError::Refused(ApiError::LearnerNotReady),
+        false => ForwardError::OutcomeUnknown,
+    }
+}

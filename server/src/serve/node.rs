@@ -1,0 +1,77 @@
+//! Opens the raft node, with the transport that its cluster needs.
+
+use crate::{cluster, member::exit_fatally};
+use std::sync::Arc;
+use sternpost_autojoin::PeerRoutes;
+use sternpost_config::Config;
+use sternpost_datadir::bootstrap::{self, DataDir};
+use sternpost_metrics::Metrics;
+use sternpost_mixed::{Mixed, Network, ask_for_members};
+use sternpost_raft::{
+    Bootstrap, Observer, RaftNode,
+    peer::{Dial, GrpcTransport},
+};
+use sternpost_tls::Tls;
+
+/// The ways to reach other members.
+pub struct Peers {
+    /// For Sternpost members.
+    pub grpc: GrpcTransport,
+    /// For etcd members.
+    http1: Arc<dyn Dial>,
+}
+
+impl Peers {
+    pub fn new(
+        config: &Config,
+        metrics: &Metrics,
+        tls: &Tls,
+        routes: Option<Arc<PeerRoutes>>,
+    ) -> Self {
+        let grpc = cluster::dial(metrics, tls.outgoing.clone(), routes.clone());
+        let http1 = Arc::new(tls.outgoing.duplicate().for_http1());
+        Self {
+            grpc: GrpcTransport::new(grpc, config.election_timeout),
+            http1: cluster::dial(metrics, http1, routes),
+        }
+    }
+
+    /// Opens the node, and starts mixed mode if other members may run etcd. `given` is the identity
+    /// from automatic membership.
+    pub fn open(
+        &self,
+        given: Option<Bootstrap>,
+        (config, dir): (&Config, &DataDir),
+        metrics: &Metrics,
+        observer: Arc<dyn Observer>,
+    ) -> Result<(RaftNode, Option<Arc<Mixed>>), String> {
+        let ask_etcd =
+            |urls: &[String]| super::runtime()?.block_on(ask_for_members(&self.http1, urls));
+        let bootstrap = given.map_or_else(
+            || bootstrap::identify(config, dir, &self.grpc, ask_etcd),
+            Ok,
+        )?;
+        let open = |transport| bootstrap::open_node(bootstrap, config, dir, observer, transport);
+        let network = Network::open(
+            config,
+            dir.mode_file(),
+            self.grpc.clone(),
+            self.http1.clone(),
+        )?;
+        let Some(network) = network else {
+            return Ok((open(Arc::new(self.grpc.clone()))?, None));
+        };
+        let node = open(network.clone())?;
+        let mixed = Arc::new(Mixed::new(config, network, node.clone()));
+        metrics.add(&mixed.metrics.mode);
+        metrics.add(&mixed.metrics.members);
+        metrics.add(&mixed.metrics.compared);
+        let running = mixed.clone();
+        node.peer_runtime().spawn(async move {
+            if let Err(error) = running.run().await {
+                exit_fatally(&error);
+            }
+        });
+        Ok((node, Some(mixed)))
+    }
+}
