@@ -154,7 +154,7 @@ impl Generator {
         if self.deleted_and_rewritten.contains(&revision) {
             return Op::Settle;
         }
-        let physical = self.one_in(2);
+        let physical = self.one_in(2) || self.rewritten_by_nested.contains(&revision);
         let request = pb::CompactionRequest { revision, physical };
         self.compact_settled(request);
         if revision > oldest && revision <= self.revision {

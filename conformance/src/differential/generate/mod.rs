@@ -20,6 +20,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeSet, VecDeque};
 use sternpost_proto::etcdserverpb::{TxnRequest, request_op::Request};
+use sternpost_proto::every_operation;
 
 /// Number of operations between two comparisons of HashKV.
 const HASH_EVERY: usize = 1000;
@@ -46,6 +47,9 @@ pub struct Generator {
     /// Sternpost doesn't imitate this, so the generator neither compacts nor hashes at these
     /// revisions.
     deleted_and_rewritten: BTreeSet<i64>,
+    /// Revisions in which one nested transaction may have deleted a key that another has put. A
+    /// compaction at such a revision removes the put's event, so it must finish before a watch.
+    rewritten_by_nested: BTreeSet<i64>,
     /// The revision of the last delete.
     last_delete: i64,
     leases: BTreeSet<i64>,
@@ -70,6 +74,7 @@ impl Generator {
             compacted_physically: true,
             cached_hashes: BTreeSet::new(),
             deleted_and_rewritten: BTreeSet::new(),
+            rewritten_by_nested: BTreeSet::new(),
             last_delete: 0,
             leases: BTreeSet::new(),
             watches: BTreeSet::new(),
@@ -142,6 +147,10 @@ impl Generator {
                 let header = reply.header.as_ref();
                 self.deleted_and_rewritten
                     .extend(header.map(|header| header.revision));
+            }
+            (Op::Txn(request), Reply::Txn(reply)) if deletes_own_put(request) => {
+                let revision = reply.header.map(|header| header.revision);
+                self.rewritten_by_nested.extend(revision);
             }
             (Op::Delete(_), Reply::Delete(reply)) if reply.deleted > 0 => {
                 let header = reply.header.as_ref();
@@ -266,6 +275,18 @@ impl Generator {
         let nth = self.rng.random_range(0..self.leases.len());
         self.leases.iter().nth(nth).copied()
     }
+}
+
+/// Whether a transaction has a put and a delete for the same key, in any of its branches.
+fn deletes_own_put(txn: &TxnRequest) -> bool {
+    let is_put = |start: &Bytes, end: &Bytes| {
+        every_operation(txn).any(|it| {
+            matches!(it, Request::RequestPut(put) if put.key == start || (start..end).contains(&&put.key))
+        })
+    };
+    every_operation(txn).any(|it| {
+        matches!(it, Request::RequestDeleteRange(delete) if is_put(&delete.key, &delete.range_end))
+    })
 }
 
 /// Whether a transaction deletes a range without an upper end. The server's check for duplicate
