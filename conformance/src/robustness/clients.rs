@@ -42,6 +42,8 @@ impl Clients {
     /// Starts the clients of every member, running or not.
     pub fn start(cluster: &Cluster, record: Record, seed: u64, rng: &mut StdRng) -> Self {
         let record = Arc::new(record);
+        let has_etcd = cluster.kind() == Kind::Etcd;
+        record.has_etcd.store(has_etcd, Ordering::Relaxed);
         let any_length = cluster.test_env().has(Condition::AnyLength);
         record.values.set_any_length(any_length);
         let watchers = watchers(cluster, seed, &record);

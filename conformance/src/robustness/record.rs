@@ -28,6 +28,8 @@ pub struct Record {
     together: Mutex<CombinedProgress>,
     /// Set at the end of a run. The clients then stop.
     pub stop: AtomicBool,
+    /// Set if members run etcd. The header of its watch responses may be ahead of their events.
+    pub has_etcd: AtomicBool,
     /// Set if members run etcd before 3.7. They diverge if a write reads at a compacted revision.
     pub has_older_etcd: AtomicBool,
 }
@@ -44,6 +46,7 @@ impl Default for Record {
             compactions: Mutex::default(),
             together: Mutex::default(),
             stop: AtomicBool::new(false),
+            has_etcd: AtomicBool::new(false),
             has_older_etcd: AtomicBool::new(false),
         }
     }

@@ -6,6 +6,7 @@ use super::linearizable;
 use super::operation::Outcome;
 use super::record::Record;
 use std::path::Path;
+use std::sync::atomic::Ordering;
 
 /// Statistics of a successful run.
 #[derive(Debug, Default)]
@@ -58,7 +59,9 @@ pub fn judge(
         operations: &operations,
         compactions: &compactions,
     };
-    wrong.extend(history.check());
+    let has_etcd = record.has_etcd.load(Ordering::Relaxed);
+    let is_promised = |violation: &String| !has_etcd || !violation.starts_with("headers:");
+    wrong.extend(history.check().into_iter().filter(is_promised));
     let mut seen = seen(&history);
     match linearizable::check(checker, &operations, &change_log, dir) {
         Ok(verdict) => seen.verdict = verdict,

@@ -3,26 +3,29 @@
 use futures_util::{StreamExt as _, stream};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
+use std::time::{Duration, Instant};
 use sternpost_conformance::cluster::{Cluster, Plan, START_LIMIT};
 use sternpost_conformance::command::tool;
 use sternpost_conformance::etcdctl::run::{Output, etcdctl};
 use sternpost_conformance::http::Request;
 use sternpost_conformance::target::Kind;
-use sternpost_conformance::wait;
+use sternpost_conformance::{metrics, wait};
 use sternpost_proto::etcdserverpb as pb;
 
+const SETTLE_TIME: Duration = Duration::from_secs(1);
 const MODE: &str = "sternpost_mixed_mode";
 /// In a cluster from `mixed`, a member of each kind.
 const OURS: usize = 0;
 const THEIRS: usize = 2;
 
 fn plan(size: usize) -> Plan {
+    let settle_time = format!("--sternpost-mixed-settle-time={SETTLE_TIME:?}");
     let flags = [
         "--strict-reconfig-check=false",
         "--snapshot-count=20",
         "--snapshot-catchup-entries=5",
         "--bcrypt-cost=4",
-        "--sternpost-mixed-settle-time=500ms",
+        &settle_time,
     ];
     let plan = Plan::new(Kind::Etcd, size).without_fsync();
     flags.into_iter().fold(plan, Plan::flag)
@@ -94,6 +97,8 @@ async fn a_learner_follows_etcd_from_a_snapshot_and_takes_its_place() {
     let doctor = ["doctor", "--endpoints", cluster.endpoint(learner)];
     let findings = tool(Kind::Sternpost, &doctor).answer;
     assert!(findings.contains("mixed-mode"), "{findings}");
+    let usage = tool(Kind::Sternpost, &["usage", doctor[1], doctor[2]]);
+    assert!(usage.answer.contains("key"), "{usage:?}");
 
     cluster.promote(learner, id).await;
     cluster.wait_equal().await;
@@ -214,6 +219,33 @@ async fn a_token_from_either_kind_is_valid_on_both() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_etcd_leader_counts_switched_members_as_active() {
+    let mut cluster = plan(3).start();
+    cluster.make_leader(THEIRS).await;
+    (0..2).for_each(|nth| cluster.switch_in_place(nth));
+    // The streams to the old processes have failed by the time that this lease expires.
+    let_lease_expire(&cluster, THEIRS, 4);
+    wait::until("both peers are active", START_LIMIT, || {
+        let page = cluster
+            .credentials()
+            .get(cluster.endpoint(THEIRS), "/metrics");
+        let active = metrics::samples(&page.ok()?.body, &["etcd_network_active_peers"]);
+        active.into_values().eq([1.0, 1.0]).then_some(())
+    });
+}
+
+/// Two such members would form a second cluster under the same ID.
+#[test]
+fn a_member_without_its_data_is_refused_among_etcd_members() {
+    let mut cluster = mixed(1);
+    cluster.kill(OURS);
+    cluster.empty(OURS);
+    cluster.spawn(OURS);
+    let (_, line) = cluster.wait_end(OURS);
+    assert!(line.contains("has already been bootstrapped"), "{line}");
+}
+
 /// etcd's files lack the votes and entries that the member has acknowledged since.
 #[test]
 fn etcd_does_not_start_on_the_files_of_a_member_that_has_taken_part() {
@@ -241,8 +273,13 @@ async fn mixed_mode_waits_for_a_silent_etcd_until_it_is_removed() {
     assert_eq!(cluster.metric(OURS, MODE), Some(1.0));
     cluster.start(THEIRS);
     cluster.wait_equal().await;
+    let removed = Instant::now();
     cluster.remove(THEIRS).await;
     cluster.wait_native();
+    assert!(
+        removed.elapsed() >= SETTLE_TIME,
+        "the operator may be about to add an etcd"
+    );
     ctl(&cluster, 1, "put a 1");
 }
 

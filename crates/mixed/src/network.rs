@@ -37,7 +37,14 @@ impl Network {
     ) -> Result<Option<Arc<Self>>, String> {
         let stage = match file.read()? {
             None => return Ok(None),
-            Some(_) if config.force_new_cluster => return file.write(None).map(|()| None),
+            Some(mode) if config.force_new_cluster => {
+                if mode == StoredMode::Mixed {
+                    tracing::warn!(
+                        "--force-new-cluster ends mixed mode: etcd members can no longer join"
+                    );
+                }
+                return file.write(None).map(|()| None);
+            }
             Some(StoredMode::Undecided) => Stage::Undecided,
             Some(StoredMode::Mixed) if config.sternpost_keep_mixed => Stage::Kept,
             Some(StoredMode::Mixed) => Stage::Mixed,

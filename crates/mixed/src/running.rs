@@ -35,7 +35,8 @@ pub struct Mixed {
     inboxes: Arc<Mutex<BTreeMap<u64, Inbox>>>,
     keeps: bool,
     settle_time: Duration,
-    started: Instant,
+    /// The IDs of the members, and since when they have been the same.
+    listed: Mutex<(Vec<u64>, Instant)>,
 }
 
 impl Mixed {
@@ -48,7 +49,7 @@ impl Mixed {
             inboxes: Arc::default(),
             keeps: config.sternpost_keep_mixed,
             settle_time: config.sternpost_mixed_settle_time,
-            started: Instant::now(),
+            listed: Mutex::new((Vec::new(), Instant::now())),
         }
     }
 
@@ -72,6 +73,7 @@ impl Mixed {
         while !self.local.node.reads().view().digest_is_comparable() {
             self.follow_members();
             self.report(&mut kinds);
+            self.unchanged_for();
             if *self.network.stage.borrow() == Stage::Undecided {
                 let (node, own) = (&self.local.node, self.local.node.identity().member_id);
                 let is_voter = node.members().iter().any(|it| it.id == own && it.is_voter);
@@ -236,8 +238,19 @@ impl Mixed {
     /// Whether all members have run Sternpost for the settle time, and none keeps mixed mode.
     pub fn has_settled(&self) -> bool {
         *self.network.stage.borrow() == Stage::Mixed
-            && self.started.elapsed() >= self.settle_time
+            && self.unchanged_for() >= self.settle_time
             && mode::has_settled(&self.others(), self.settle_time)
+    }
+
+    /// How long no member has been added or removed. An operator who removes a member may be about
+    /// to add an etcd.
+    fn unchanged_for(&self) -> Duration {
+        let now: Vec<u64> = self.local.node.members().iter().map(|it| it.id).collect();
+        let mut listed = self.listed.lock();
+        if listed.0 != now {
+            *listed = (now, Instant::now());
+        }
+        listed.1.elapsed()
     }
 
     /// Runs `propose`, which proposes the entry that ends mixed mode, if the cluster has still

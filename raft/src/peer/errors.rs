@@ -12,7 +12,7 @@ const REMOVED: &str = "sternpost-removed";
 
 /// What to tell the operator if a server on a peer URL doesn't speak our peer protocol.
 const FOREIGN_SERVER: &str = "the peer is not a Sternpost member and probably runs etcd, but this member is not in \
-     mixed mode: switch the peer to Sternpost too";
+     mixed mode: switch the peer to Sternpost too, unless this member has lost its data";
 
 impl PeerError {
     pub(super) fn foreign_server() -> Self {

@@ -31,7 +31,7 @@ impl Fixture {
         let metrics = Metrics::default();
         let role = Arc::default();
         let members = GrpcTransport::plain(config.election_timeout);
-        let bootstrap = identify(&config, &dir, &members, |_| Err(String::new())).unwrap();
+        let bootstrap = identify(&config, &dir, &members, &|_| Err(String::new())).unwrap();
         let observer = NodeObserver::new(&config, &metrics, &role);
         let node = open_node(
             bootstrap,

@@ -45,8 +45,7 @@ pub fn is_for_learners(path: &str) -> bool {
         "/etcdserverpb.Maintenance/Status"
             | "/etcdserverpb.Maintenance/Snapshot"
             | "/etcdserverpb.KV/Range"
-            | "/sternpostpb.Inspect/Report"
-    )
+    ) || path.starts_with("/sternpostpb.Inspect/")
 }
 
 #[cfg(test)]

@@ -48,7 +48,7 @@ impl Peers {
         let ask_etcd =
             |urls: &[String]| super::runtime()?.block_on(ask_for_members(&self.http1, urls));
         let bootstrap = given.map_or_else(
-            || bootstrap::identify(config, dir, &self.grpc, ask_etcd),
+            || bootstrap::identify(config, dir, &self.grpc, &ask_etcd),
             Ok,
         )?;
         let open = |transport| bootstrap::open_node(bootstrap, config, dir, observer, transport);

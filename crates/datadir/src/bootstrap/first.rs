@@ -6,13 +6,16 @@
 
 use super::{
     ids::{self, InitialMember},
-    member_list,
+    member_list::{self, AskEtcd},
     urls::same_urls,
 };
 use std::time::Duration;
 use sternpost_config::{Config, Url, join_urls, names, urls_of};
 use sternpost_proto::internal::Node;
-use sternpost_raft::{Bootstrap, Identity, peer::GrpcTransport};
+use sternpost_raft::{
+    Bootstrap, Identity,
+    peer::{GrpcTransport, PeerError},
+};
 
 /// How long to wait for responses from members that are already running, as in etcd.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -48,11 +51,18 @@ pub(super) fn initial_identity(config: &Config) -> Result<(Identity, Vec<Initial
 
 /// Checks the flags, and asks the other members whether this member has been started before. If it
 /// has, its empty data directory means that it has lost its data, and the start is refused.
-pub fn new_cluster(config: &Config, transport: &GrpcTransport) -> Result<Bootstrap, String> {
+pub fn new_cluster(
+    config: &Config,
+    transport: &GrpcTransport,
+    ask_etcd: AskEtcd<'_>,
+) -> Result<Bootstrap, String> {
     let (identity, members) = initial_identity(config)?;
     let own = identity.member_id;
     let others: Vec<String> = peer_urls_of_others(config, &members);
-    let running = member_list::fetch_all(transport, &others, BOOTSTRAP_TIMEOUT);
+    let (mut running, errors) = member_list::fetch_all(transport, &others, BOOTSTRAP_TIMEOUT);
+    if errors.iter().any(PeerError::is_foreign_server) {
+        running.extend(ask_etcd(&others).map(|(members, _)| members));
+    }
     let known = running.iter().flat_map(|cluster| &cluster.members);
     let mut started = known
         .filter_map(|member| member.node.as_ref())
@@ -186,7 +196,9 @@ mod tests {
     }
 
     fn new_cluster(config: &Config) -> Result<Bootstrap, String> {
-        super::new_cluster(config, &GrpcTransport::plain(BOOTSTRAP_TIMEOUT))
+        super::new_cluster(config, &GrpcTransport::plain(BOOTSTRAP_TIMEOUT), &|_| {
+            Err(String::new())
+        })
     }
 
     fn refusal(config: &Config) -> String {

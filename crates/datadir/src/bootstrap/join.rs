@@ -7,7 +7,7 @@
 use super::{
     first::{already_started, check_duplicates, local, peer_urls_of_others},
     ids::{self, InitialMember},
-    member_list,
+    member_list::{self, AskEtcd},
     urls::same_urls,
 };
 use std::{fmt::Write as _, time::Duration};
@@ -28,14 +28,15 @@ const NO_ANSWER: &str = "cannot fetch cluster info from peer urls: could not ret
 pub fn existing_cluster(
     config: &Config,
     members: &GrpcTransport,
-    ask_etcd: impl FnOnce(&[String]) -> Result<MembersResponse, String>,
+    ask_etcd: AskEtcd<'_>,
 ) -> Result<(Bootstrap, bool), String> {
     let listed = listed(config)?;
     let others = peer_urls_of_others(config, &listed);
     let running = match member_list::fetch_first(members, &others, FETCH_TIMEOUT) {
         Ok(running) => running,
         Err(errors) if errors.iter().any(PeerError::is_foreign_server) => {
-            ask_etcd(&others).map_err(|cause| format!("{NO_ANSWER}: {cause}"))?
+            let answer = ask_etcd(&others).map_err(|cause| format!("{NO_ANSWER}: {cause}"));
+            answer.and_then(|(running, may_join)| may_join.map(|()| running))?
         }
         Err(_) => return Err(NO_ANSWER.to_owned()),
     };

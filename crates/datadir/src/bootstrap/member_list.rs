@@ -6,13 +6,18 @@ use std::time::Duration;
 use sternpost_proto::internal::{MembersRequest, MembersResponse};
 use sternpost_raft::peer::{Caller, GrpcTransport, PeerError, Purpose, Route, Transport as _};
 
-/// Asks all members in parallel; returns the responses that arrive in time.
+/// Asks the etcd members at some peer URLs. Returns the member list, and an error if this member
+/// can't join them.
+pub type AskEtcd<'a> =
+    &'a dyn Fn(&[String]) -> Result<(MembersResponse, Result<(), String>), String>;
+
+/// Asks all members in parallel; returns the responses that arrive in time, and the errors.
 pub fn fetch_all(
     members: &GrpcTransport,
     urls: &[String],
     limit: Duration,
-) -> Vec<MembersResponse> {
-    fetch(&members.with_idle_timeout(limit), urls, limit, usize::MAX).0
+) -> (Vec<MembersResponse>, Vec<PeerError>) {
+    fetch(&members.with_idle_timeout(limit), urls, limit, usize::MAX)
 }
 
 /// Asks all members in parallel; returns the first response with a non-empty member list, or

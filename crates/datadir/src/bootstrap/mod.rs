@@ -32,6 +32,7 @@ pub use data_dir::DataDir;
 pub use discovery::{client_urls, discover};
 pub use etcd::unlock_etcd;
 pub use ids::added_member_id;
+pub use member_list::AskEtcd;
 pub use restore::restore;
 pub use stopped::StoppedMember;
 pub use vacant::{VacantDir, retire};
@@ -40,7 +41,6 @@ use crate::takeover::lockout::Lockout;
 use std::sync::Arc;
 use sternpost_config::{ClusterState, Config};
 use sternpost_process::descriptors;
-use sternpost_proto::internal::MembersResponse;
 use sternpost_raft::{
     Bootstrap, NodeOptions, Observer, RaftNode,
     peer::{GrpcTransport, Transport},
@@ -67,11 +67,11 @@ pub fn identify(
     config: &Config,
     dir: &DataDir,
     members: &GrpcTransport,
-    ask_etcd: impl FnOnce(&[String]) -> Result<MembersResponse, String>,
+    ask_etcd: AskEtcd<'_>,
 ) -> Result<Bootstrap, String> {
     match config.initial_cluster_state {
         _ if dir.initialized => Ok(first::restart(config)),
-        ClusterState::New => first::new_cluster(config, members),
+        ClusterState::New => first::new_cluster(config, members, ask_etcd),
         ClusterState::Existing => {
             let (bootstrap, is_mixed) = join::existing_cluster(config, members, ask_etcd)?;
             if is_mixed {

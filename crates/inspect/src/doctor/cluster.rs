@@ -113,6 +113,7 @@ fn mixed_mode(members: &[MemberState]) -> Finding {
     let kinds = members.iter().map(|member| {
         let name = crate::escape(member.name.as_bytes());
         match member.version.as_str() {
+            "" if member.is_reachable => format!("{name} answers"),
             "" => format!("{name} doesn't answer"),
             etcd if etcd.starts_with("etcd ") => format!("{name} runs {etcd}"),
             _ => format!("{name} runs Sternpost"),

@@ -32,7 +32,10 @@ pub(crate) fn encode(prefix: &[u8], message: &Message) -> Bytes {
 
 /// Decodes a message without a frame.
 pub(crate) fn decode(encoded: Bytes) -> Result<Message, String> {
-    let message = Message::decode(encoded).map_err(|error| error.to_string())?;
+    checked(Message::decode(encoded).map_err(|error| error.to_string())?)
+}
+
+pub(super) fn checked(message: Message) -> Result<Message, String> {
     let snapshot = message.snapshot.iter().flat_map(|it| &it.metadata);
     let positions = snapshot.map(|it| it.index.max(it.term));
     let entries = message.entries.iter().map(|it| it.index.max(it.term));
@@ -63,6 +66,21 @@ impl Decoder {
 
     /// The next message, once it is complete.
     pub(crate) fn next(&mut self) -> Result<Option<Message>, String> {
+        self.frame()?.map(decode).transpose()
+    }
+
+    /// Takes the next byte.
+    pub(super) fn byte(&mut self) -> Option<u8> {
+        self.0.try_get_u8().ok()
+    }
+
+    /// Takes the next number, once it is complete.
+    pub(super) fn number(&mut self) -> Option<u64> {
+        self.0.try_get_u64().ok()
+    }
+
+    /// Takes the content of the next frame, once it is complete.
+    pub(super) fn frame(&mut self) -> Result<Option<Bytes>, String> {
         let Some(length) = self.0.first_chunk().map(|it| u64::from_be_bytes(*it)) else {
             return Ok(None);
         };
@@ -73,7 +91,7 @@ impl Decoder {
             return Ok(None);
         }
         self.0.advance(LENGTH_BYTES);
-        decode(self.0.split_to(length as usize).freeze()).map(Some)
+        Ok(Some(self.0.split_to(length as usize).freeze()))
     }
 
     /// The bytes after the last complete message.

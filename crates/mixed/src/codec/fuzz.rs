@@ -1,7 +1,8 @@
 //! The fuzz target for the bytes of an etcd member's stream.
 
-use super::{change, entry, frame::Decoder};
+use super::{appends::Appends, change, entry, frame::Decoder};
 use prost::Message as _;
+use std::iter::from_fn;
 use sternpost_config::Config;
 use sternpost_datadir::takeover::Translator;
 use sternpost_proto::{
@@ -16,9 +17,11 @@ pub fn fuzz_etcd_messages(input: &[u8]) {
         bcrypt_cost: 4,
         ..Config::default()
     });
-    let mut decoder = Decoder::default();
-    decoder.push(input);
-    while let Ok(Some(message)) = decoder.next() {
+    let (mut plain, mut tagged, mut appends) = <(Decoder, Decoder, Appends)>::default();
+    plain.push(input);
+    tagged.push(input);
+    let plain = from_fn(|| plain.next().ok()?);
+    for message in plain.chain(from_fn(|| appends.next(&mut tagged).ok()?)) {
         for received in &message.entries {
             if let Ok(decoded) = change::decode(&received.data, 1) {
                 assert_eq!(change::decode(&change::encode(&decoded), 1), Ok(decoded));

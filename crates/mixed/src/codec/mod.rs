@@ -1,5 +1,6 @@
-//! etcd's encodings. Nothing here waits or has state.
+//! etcd's encodings. Nothing here waits.
 
+pub(crate) mod appends;
 pub(crate) mod change;
 pub(crate) mod entry;
 pub(crate) mod frame;

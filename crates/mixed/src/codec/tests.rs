@@ -1,10 +1,13 @@
-use super::{change, entry, frame, fuzz::fuzz_etcd_messages};
+use super::{appends::Appends, change, entry, frame, fuzz::fuzz_etcd_messages};
 use bytes::Bytes;
 use prost::Message as _;
 use sternpost_config::Config;
 use sternpost_datadir::takeover::{Translator, decode_request};
 use sternpost_proto::{
-    etcdlog::{Entry, InternalRaftRequest, Message, RequestHeader, internal_raft_request::Request},
+    etcdlog::{
+        Entry, InternalRaftRequest, Message, MessageType, RequestHeader,
+        internal_raft_request::Request,
+    },
     etcdserverpb as pb,
     internal::{
         Command, CommandHeader, LeaseGrant, LeaseRevoke, LogEntry, LogId, command::Verb,
@@ -159,6 +162,45 @@ fn frames_are_decoded_however_they_are_split() {
             found.extend(std::iter::from_fn(|| decoder.next().unwrap()));
         }
         assert_eq!(found, [message.clone(), message.clone()]);
+    }
+}
+
+#[test]
+fn short_appends_continue_the_message_before_them() {
+    let entry = |index| Entry {
+        index,
+        ..theirs(Request::Put(put()))
+    };
+    let append = |index, last, commit| Message {
+        r#type: MessageType::MsgApp.into(),
+        from: 1,
+        to: 2,
+        term: TERM,
+        log_term: TERM,
+        index,
+        entries: (index + 1..=last).map(entry).collect(),
+        commit,
+        ..Message::default()
+    };
+    let expected = [append(4, 5, 4), append(5, 7, 5), append(7, 7, 7)];
+    let mut bytes = frame::encode(&[0, 2], &expected[0]).to_vec();
+    for message in &expected[1..] {
+        bytes.push(1);
+        bytes.extend((message.entries.len() as u64).to_be_bytes());
+        for entry in &message.entries {
+            bytes.extend((entry.encoded_len() as u64).to_be_bytes());
+            bytes.extend(entry.encode_to_vec());
+        }
+        bytes.extend(message.commit.to_be_bytes());
+    }
+    for size in 1..bytes.len() {
+        let (mut decoder, mut appends) = <(frame::Decoder, Appends)>::default();
+        let mut found = Vec::new();
+        for chunk in bytes.chunks(size) {
+            decoder.push(chunk);
+            found.extend(std::iter::from_fn(|| appends.next(&mut decoder).unwrap()));
+        }
+        assert_eq!(found, expected);
     }
 }
 

@@ -1,10 +1,10 @@
-//! The connections that this member opens for raft messages: the stream on which it receives them,
-//! and the requests that carry its own while the other member has no stream open.
+//! The connections that this member opens for raft messages: the streams on which it receives
+//! them, and the requests that carry its own while the other member has no stream open.
 
 use super::Inbox;
 use crate::{
-    codec::frame::Decoder,
-    link::{http, outbox::Lane},
+    codec::{appends::Appends, frame::Decoder},
+    link::{http, outbox::Lane, probe::Kind},
 };
 use ::http::{Method, StatusCode};
 use axum::body::Body;
@@ -17,19 +17,26 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// The pause before a stream is opened again, as in etcd.
 const REDIAL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Keeps both kinds of connection to one member, whenever it runs etcd. Never returns.
+/// Keeps the connections to one member, whenever it runs etcd. Never returns.
+///
+/// etcd could send everything on one stream. But it would keep the stream for entries to the etcd
+/// that this member has replaced, fail to write there, and count this member as inactive for good.
 pub(crate) async fn exchange(inbox: &Inbox) {
-    tokio::join!(receive(inbox), post(inbox));
+    tokio::join!(
+        receive(inbox, Lane::Entries),
+        receive(inbox, Lane::Messages),
+        post(inbox)
+    );
 }
 
-async fn receive(inbox: &Inbox) {
+async fn receive(inbox: &Inbox, lane: Lane) {
     let (link, mut last) = (&inbox.link, String::new());
     let mut status = link.status.subscribe();
     loop {
-        let is_up = status.wait_for(|it| it.is_active && it.kind == crate::link::probe::Kind::Etcd);
+        let is_up = status.wait_for(|it| it.is_active && it.kind == Kind::Etcd);
         let _ = is_up.await.map(drop);
-        let Err(error) = read(inbox).await;
-        if error != last {
+        let Err(error) = read(inbox, lane).await;
+        if error != last && lane == Lane::Messages {
             tracing::info!(
                 member = format!("{:x}", link.id()),
                 error,
@@ -42,9 +49,11 @@ async fn receive(inbox: &Inbox) {
     }
 }
 
-async fn read(inbox: &Inbox) -> Result<std::convert::Infallible, String> {
+async fn read(inbox: &Inbox, lane: Lane) -> Result<std::convert::Infallible, String> {
     let link = &inbox.link;
-    let path = format!("/raft/stream/message/{:x}", link.caller.from);
+    let mut appends = (lane == Lane::Entries).then(Appends::default);
+    let name = appends.as_ref().map_or("message", |_| "msgapp");
+    let path = format!("/raft/stream/{name}/{:x}", link.caller.from);
     let opening = link
         .http
         .open(link.http.request(Method::GET, &path), Body::empty());
@@ -65,7 +74,11 @@ async fn read(inbox: &Inbox) -> Result<std::convert::Infallible, String> {
                 .ok_or("the stream has ended")?
                 .map_err(|it| it.to_string())?,
         );
-        while let Some(message) = decoder.next()? {
+        let mut next = || match &mut appends {
+            Some(appends) => appends.next(&mut decoder),
+            None => decoder.next(),
+        };
+        while let Some(message) = next()? {
             // Keepalives have no sender.
             if message.from != 0 {
                 inbox.deliver(message).await?;

@@ -4,7 +4,10 @@
 //! each message is posted in a request of its own. A member opens no stream to a member whose
 //! addition it has not applied yet.
 
-use crate::codec::frame;
+use crate::codec::{
+    appends::{FRAME_TAG, KEEPALIVE_TAG},
+    frame,
+};
 use bytes::Bytes;
 use futures_util::{Stream, stream};
 use parking_lot::Mutex;
@@ -20,10 +23,6 @@ const QUEUE_BYTES_MAX: usize = 32 << 20;
 const MESSAGE_OVERHEAD: usize = 512;
 /// etcd closes a stream after five silent seconds.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(1500);
-/// On the stream for entries, this byte is a keepalive.
-const KEEPALIVE_TAG: &[u8] = &[0];
-/// On the stream for entries, this byte precedes a frame.
-const FRAME_TAG: &[u8] = &[2];
 
 /// A way to the member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +35,7 @@ pub(crate) enum Lane {
 impl Lane {
     fn encode(self, message: &Message) -> Bytes {
         match self {
-            Self::Entries => frame::encode(FRAME_TAG, message),
+            Self::Entries => frame::encode(&[FRAME_TAG], message),
             Self::Messages => frame::encode(&[], message),
             Self::Posts => message.encode_to_vec().into(),
         }
@@ -44,7 +43,7 @@ impl Lane {
 
     fn keepalive(self) -> Option<Bytes> {
         match self {
-            Self::Entries => Some(Bytes::from_static(KEEPALIVE_TAG)),
+            Self::Entries => Some(Bytes::from_static(&[KEEPALIVE_TAG])),
             Self::Messages => Some(self.encode(&frame::keepalive())),
             Self::Posts => None,
         }
