@@ -122,7 +122,9 @@ impl Cluster {
             }
             let request = pb::MoveLeaderRequest { target_id };
             let mut client = self.client(leader);
-            let _ = client.maintenance.move_leader(request).await;
+            // If the transfer fails, etcd never responds.
+            let moved = client.maintenance.move_leader(request);
+            let _ = tokio::time::timeout(REQUEST_TIMEOUT * 2, moved).await;
             None
         })
         .await;

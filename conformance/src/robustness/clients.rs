@@ -157,11 +157,6 @@ fn watchers(cluster: &Cluster, seed: u64, record: &Arc<Record>) -> JoinSet<()> {
         tasks.spawn(watching::follow_erratically(
             client,
             who,
-            WatchOptions {
-                // etcd drops `prev_kv` from events that it sends after a client has cancelled.
-                previous: cluster.kind() != Kind::Etcd,
-                ..WatchOptions::everything(1)
-            },
             rng,
             Arc::clone(record),
         ));

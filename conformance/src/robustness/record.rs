@@ -28,7 +28,7 @@ pub struct Record {
     together: Mutex<CombinedProgress>,
     /// Set at the end of a run. The clients then stop.
     pub stop: AtomicBool,
-    /// Set if members run etcd. The header of its watch responses may be ahead of their events.
+    /// Set if members run etcd. Its watches keep fewer guarantees.
     pub has_etcd: AtomicBool,
     /// Set if members run etcd before 3.7. They diverge if a write reads at a compacted revision.
     pub has_older_etcd: AtomicBool,

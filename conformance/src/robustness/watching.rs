@@ -51,13 +51,8 @@ pub async fn follow(client: Client, who: String, mut options: WatchOptions, reco
 
 /// Watches all keys until the task is aborted, but reads slowly, pauses, cancels the watch and closes
 /// the stream at random. Resumes after either the last header or the last event.
-pub async fn follow_erratically(
-    client: Client,
-    who: String,
-    mut options: WatchOptions,
-    mut rng: StdRng,
-    record: Arc<Record>,
-) {
+pub async fn follow_erratically(client: Client, who: String, mut rng: StdRng, record: Arc<Record>) {
+    let mut options = WatchOptions::everything(1);
     loop {
         let number = record.begin(&who, &options);
         let note = |answer| {
