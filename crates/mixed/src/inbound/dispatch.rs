@@ -6,6 +6,7 @@ use crate::{
     link::Link,
 };
 use futures_util::future::join_all;
+use prost::Message as _;
 use std::sync::Arc;
 use sternpost_proto::{
     etcdlog::{Entry, EntryType, Message, MessageType},
@@ -13,12 +14,13 @@ use sternpost_proto::{
 };
 use sternpost_raft::Prepared;
 use tokio::{
-    sync::{Semaphore, mpsc},
+    sync::{OwnedSemaphorePermit, Semaphore, mpsc},
     time::timeout,
 };
 
-/// The number of a leader's messages that may wait for the follower. Each has about 1 MiB at most.
-const QUEUED_MAX: usize = 64;
+/// Limits on the messages of a leader that wait for the follower.
+const QUEUED_MAX: usize = 4096;
+const QUEUED_BYTES_MAX: usize = 8 << 20;
 /// The number of requests for votes, reads and changes that may be in progress. The node limits
 /// proposals itself.
 const REQUESTS_MAX: usize = 256;
@@ -28,7 +30,8 @@ const REQUESTS_MAX: usize = 256;
 pub(crate) struct Inbox {
     pub(crate) local: Arc<Local>,
     pub(crate) link: Arc<Link>,
-    follower: mpsc::Sender<Message>,
+    follower: mpsc::Sender<(Message, OwnedSemaphorePermit)>,
+    space: Arc<Semaphore>,
     requests: Arc<Semaphore>,
 }
 
@@ -41,6 +44,7 @@ impl Inbox {
             local,
             link,
             follower,
+            space: Arc::new(Semaphore::new(QUEUED_BYTES_MAX)),
             requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
         };
         (inbox, task)
@@ -64,10 +68,7 @@ impl Inbox {
         self.admit(&message)?;
         match message.r#type() {
             MessageType::MsgApp | MessageType::MsgHeartbeat | MessageType::MsgTimeoutNow => {
-                self.follower
-                    .send(message)
-                    .await
-                    .map_err(|_| "the link is closed")?;
+                self.queue(message).await.ok_or("the link is closed")?;
             }
             MessageType::MsgAppResp | MessageType::MsgHeartbeatResp => {
                 self.link.acks.send_modify(|acks| acks.record(&message));
@@ -88,6 +89,16 @@ impl Inbox {
             }
         }
         Ok(())
+    }
+
+    async fn queue(&self, message: Message) -> Option<()> {
+        let bytes = message.encoded_len() + size_of_val(message.entries.as_slice());
+        let permit = self
+            .space
+            .clone()
+            .acquire_many_owned(bytes.min(QUEUED_BYTES_MAX) as u32);
+        let permit = permit.await.ok()?;
+        self.follower.send((message, permit)).await.ok()
     }
 
     /// Runs a request in the background, or drops it if there are too many.

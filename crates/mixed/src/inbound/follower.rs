@@ -1,6 +1,6 @@
 //! Follows an etcd leader: passes its entries and heartbeats to openraft, in order and pipelined.
 
-use super::Local;
+use super::{Local, coalesce::coalesce};
 use crate::{
     codec::{change, entry},
     link::Link,
@@ -12,10 +12,13 @@ use sternpost_proto::{
     internal::{self as pb, append_response::Outcome, log_entry::Payload},
 };
 use sternpost_raft::peer::{Incoming, PeerError};
-use tokio::{sync::mpsc, time::Instant};
+use tokio::{
+    sync::{OwnedSemaphorePermit, mpsc},
+    time::Instant,
+};
 
-/// The number of requests that may wait for the log.
-const PENDING_MAX: usize = 64;
+/// With this many requests waiting for the log, further messages wait and are merged.
+const PENDING_MAX: usize = 32;
 /// For this many election timeouts, a leader that has sent an unreadable entry gets no response.
 const SILENT_ELECTIONS: u32 = 3;
 
@@ -73,16 +76,24 @@ impl Follower {
         }
     }
 
-    pub(super) async fn run(mut self, mut messages: mpsc::Receiver<Message>) {
+    pub(super) async fn run(
+        mut self,
+        mut messages: mpsc::Receiver<(Message, OwnedSemaphorePermit)>,
+    ) {
         loop {
             let pending = self.session.as_ref().map_or(0, |it| it.responses.len());
+            let (mut waiting, all) = (Vec::new(), messages.max_capacity());
             tokio::select! {
                 biased;
                 () = self.respond(), if pending > 0 => {}
-                message = messages.recv(), if pending < PENDING_MAX => match message {
-                    Some(message) => drop(self.take(message).await),
-                    None => return,
-                },
+                count = messages.recv_many(&mut waiting, all), if pending < PENDING_MAX => {
+                    if count == 0 {
+                        return;
+                    }
+                }
+            }
+            for message in coalesce(waiting.into_iter().map(|it| it.0).collect()) {
+                self.take(message).await;
             }
         }
     }

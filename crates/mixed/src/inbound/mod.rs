@@ -1,5 +1,6 @@
 //! Messages and requests from etcd members.
 
+mod coalesce;
 mod dispatch;
 mod duties;
 mod follower;
