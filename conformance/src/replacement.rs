@@ -69,7 +69,12 @@ impl Replacement {
         let security = Security::by(&files, flags, files.client("conformance")).with_users();
         let plan = Plan::new(Kind::Etcd, size).program(binaries::etcd_of(version));
         let plan = plan.on(&addresses).secured(&security).flag(flag);
-        let plan = plan.flag("--watch-progress-notify-interval=200ms");
+        let prefix = if version == "3.5" {
+            "experimental-"
+        } else {
+            ""
+        };
+        let plan = plan.flag(&format!("--{prefix}watch-progress-notify-interval=200ms"));
         let mut cluster = plan.flag("--strict-reconfig-check=false").start();
         let spare = cluster.join().await;
         grant_lease(&cluster).await;

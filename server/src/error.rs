@@ -333,6 +333,8 @@ mod tests {
             ApiError::UnknownAlarmType,
             ApiError::StorageFault,
             ApiError::ResponseTooLarge,
+            ApiError::NotWhileMixed,
+            ApiError::LearnerFirst,
             ApiError::UnexpectedAnswer,
         ];
         for error in ApiError::ALL {

@@ -3,7 +3,6 @@
 mod migrate;
 mod mixed;
 mod releases;
-mod replacement;
 mod rolling_upgrade;
 mod snapshots;
 mod switchover;

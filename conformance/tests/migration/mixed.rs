@@ -235,6 +235,20 @@ async fn an_etcd_leader_counts_switched_members_as_active() {
     });
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn etcd_comes_back_after_all_members_were_switched() {
+    let mut cluster = plan(3).flag("--sternpost-keep-mixed").start();
+    (0..3).for_each(|nth| cluster.switch_in_place(nth));
+    for nth in 0..3 {
+        ctl(&cluster, nth, &format!("put a{nth} 1"));
+        cluster.make_leader((nth + 1) % 3).await;
+        cluster.remove(nth).await;
+        let id = cluster.add_learner(nth, Kind::Etcd).await;
+        cluster.promote(nth, id).await;
+    }
+    assert_eq!(cluster.wait_equal().await.revision, 4);
+}
+
 /// Two such members would form a second cluster under the same ID.
 #[test]
 fn a_member_without_its_data_is_refused_among_etcd_members() {

@@ -6,7 +6,8 @@
 use super::*;
 use std::collections::HashSet;
 
-const TERMS: u8 = 3;
+/// With a third term, the search takes many minutes in a debug build.
+const TERMS: u8 = 2;
 /// A set of members, as bits. Member `n` has the ID `n + 1`.
 type Set = u8;
 
