@@ -32,7 +32,7 @@ impl Drop for SetOnDrop<'_> {
 }
 
 fn replace(version: &str, size: usize, way: Way, order: Order) {
-    let runtime = Runtime::new().unwrap();
+    let runtime = Runtime::new().expect("a runtime starts");
     let settle = "--sternpost-mixed-settle-time=1s";
     let mut run = runtime.block_on(Replacement::start(version, size, settle, 4));
     let server = ApiServer::start(&run.api_server_flags());
@@ -46,9 +46,9 @@ fn replace(version: &str, size: usize, way: Way, order: Order) {
         (0..size).for_each(|_| runtime.block_on(run.forward(way, order)));
         run.cluster.wait_native();
         drop(guard);
-        writer.join().unwrap()
+        writer.join().expect("the writer never panics")
     });
-    let listed = server.get(CONFIG_MAPS).unwrap();
+    let listed = server.get(CONFIG_MAPS).expect("the API server lists");
     assert!(!created.is_empty());
     for name in &created {
         assert!(listed.contains(&format!("\"{name}\"")), "{name} is lost");
