@@ -12,10 +12,7 @@ use super::{
 use std::time::Duration;
 use sternpost_config::{Config, Url, join_urls, names, urls_of};
 use sternpost_proto::internal::Node;
-use sternpost_raft::{
-    Bootstrap, Identity,
-    peer::{GrpcTransport, PeerError},
-};
+use sternpost_raft::{Bootstrap, Identity, peer::GrpcTransport};
 
 /// How long to wait for responses from members that are already running, as in etcd.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -60,7 +57,7 @@ pub fn new_cluster(
     let own = identity.member_id;
     let others: Vec<String> = peer_urls_of_others(config, &members);
     let (mut running, errors) = member_list::fetch_all(transport, &others, BOOTSTRAP_TIMEOUT);
-    if errors.iter().any(PeerError::is_foreign_server) {
+    if errors.iter().any(member_list::may_be_etcd) {
         running.extend(ask_etcd(&others).map(|(members, _)| members));
     }
     let known = running.iter().flat_map(|cluster| &cluster.members);

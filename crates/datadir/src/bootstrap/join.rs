@@ -13,10 +13,7 @@ use super::{
 use std::{fmt::Write as _, time::Duration};
 use sternpost_config::Config;
 use sternpost_proto::internal::{ClusterMember, MembersResponse, Node};
-use sternpost_raft::{
-    Bootstrap, Identity,
-    peer::{GrpcTransport, PeerError},
-};
+use sternpost_raft::{Bootstrap, Identity, peer::GrpcTransport};
 
 /// How long to wait for a response from a member in `--initial-cluster`, as in etcd.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
@@ -34,8 +31,8 @@ pub fn existing_cluster(
     let others = peer_urls_of_others(config, &listed);
     let running = match member_list::fetch_first(members, &others, FETCH_TIMEOUT) {
         Ok(running) => running,
-        Err(errors) if errors.iter().any(PeerError::is_foreign_server) => {
-            let answer = ask_etcd(&others).map_err(|cause| format!("{NO_ANSWER}: {cause}"));
+        Err(errors) if errors.iter().any(member_list::may_be_etcd) => {
+            let answer = ask_etcd(&others).map_err(|_| NO_ANSWER.to_owned());
             answer.and_then(|(running, may_join)| may_join.map(|()| running))?
         }
         Err(_) => return Err(NO_ANSWER.to_owned()),

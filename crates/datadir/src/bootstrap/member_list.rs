@@ -11,6 +11,12 @@ use sternpost_raft::peer::{Caller, GrpcTransport, PeerError, Purpose, Route, Tra
 pub type AskEtcd<'a> =
     &'a dyn Fn(&[String]) -> Result<(MembersResponse, Result<(), String>), String>;
 
+/// Whether the server that has caused `error` may be etcd. Over TLS, etcd 3.5 just closes the
+/// connection.
+pub fn may_be_etcd(error: &PeerError) -> bool {
+    error.is_foreign_server() || matches!(error, PeerError::Broken(_))
+}
+
 /// Asks all members in parallel; returns the responses that arrive in time, and the errors.
 pub fn fetch_all(
     members: &GrpcTransport,

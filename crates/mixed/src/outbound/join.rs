@@ -42,6 +42,11 @@ pub async fn ask_for_members(
 }
 
 async fn ask(http: &Http) -> Result<(String, MembersResponse), String> {
+    // Outside of mixed mode, Sternpost serves the other two routes too.
+    let probed = http.get("/raft/probing").await?;
+    if !probed.status.is_success() {
+        return Err(probed.describe());
+    }
     let (version, answer) = (probe::version(http).await?, http.get("/members").await?);
     let listed: Vec<MemberJson> =
         serde_json::from_slice(&answer.body).map_err(|_| answer.describe())?;
