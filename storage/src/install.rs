@@ -11,7 +11,7 @@ use std::{fs::File, io, path::Path};
 /// the summary that the sender announced, and marks the store as installed. On return, the store is
 /// closed and its contents are durable. The directory's entry in its parent isn't synced.
 pub fn prepare(dir: &Path, announced: &StoreSummary) -> Result<(), Fault> {
-    let mut machine = StateMachine::open(&inspection_options(dir))?;
+    let machine = StateMachine::open(&inspection_options(dir))?;
     let found = machine.describe()?;
     if found != *announced {
         return Err(Fault::Corrupt {
@@ -19,17 +19,23 @@ pub fn prepare(dir: &Path, announced: &StoreSummary) -> Result<(), Fault> {
             detail: format!("state is {found:?}, expected {announced:?}"),
         });
     }
-    machine.mark_installed(announced.applied)?;
-    #[cfg(feature = "testing")]
-    save_memory(&machine, dir)?;
-    drop(machine);
-    sync(dir).map_err(|error| fault_at(dir, &error))
+    seal(machine, &found, dir)
 }
 
 /// Like [`prepare`], for a store that this member has imported. Returns its summary.
 pub fn prepare_imported(dir: &Path) -> Result<StoreSummary, Fault> {
-    let found = StateMachine::open(&inspection_options(dir))?.describe()?;
-    prepare(dir, &found).map(|()| found)
+    let machine = StateMachine::open(&inspection_options(dir))?;
+    let found = machine.describe()?;
+    seal(machine, &found, dir).map(|()| found)
+}
+
+/// Marks the store as installed, and closes it.
+fn seal(mut machine: StateMachine, summary: &StoreSummary, dir: &Path) -> Result<(), Fault> {
+    machine.mark_installed(summary.applied)?;
+    #[cfg(feature = "testing")]
+    save_memory(&machine, dir)?;
+    drop(machine);
+    sync(dir).map_err(|error| fault_at(dir, &error))
 }
 
 /// Saves an in-memory store to `dir` again, because the `INSTALLED` marker was written only to

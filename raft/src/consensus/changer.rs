@@ -304,38 +304,24 @@ fn next(
     last: &Membership,
     is_removed: impl Fn(u64) -> bool,
 ) -> Result<Membership, MembershipError> {
-    let next = next_as_etcd(change, last, is_removed)?;
-    let voters: BTreeSet<u64> = last.voter_ids().collect();
-    let MembershipChange::Add {
-        id,
-        learners_max: None,
-        ..
-    } = change
-    else {
-        return Ok(next);
-    };
-    if voters.len() != 1 {
-        return Ok(next);
-    }
-    let node = |(known, node): (&u64, &Node)| {
-        let joining = node.joining || known == id;
-        (
-            *known,
-            Node {
-                joining,
-                ..node.clone()
-            },
-        )
-    };
-    let nodes: BTreeMap<u64, Node> = next.nodes().map(node).collect();
-    Membership::new(vec![voters], nodes).map_err(|_| MembershipError::InFlight)
+    changed(change, last, is_removed, last.voter_ids().count() == 1)
 }
 
-/// Computes the membership after `change` as etcd does, with its checks in the same order.
+/// Computes the membership after `change` as etcd does: a new voter votes at once.
 pub(crate) fn next_as_etcd(
     change: &MembershipChange,
     last: &Membership,
     is_removed: impl Fn(u64) -> bool,
+) -> Result<Membership, MembershipError> {
+    changed(change, last, is_removed, false)
+}
+
+/// Makes etcd's checks, in its order. With `defers_vote`, a new voter starts as `joining`.
+fn changed(
+    change: &MembershipChange,
+    last: &Membership,
+    is_removed: impl Fn(u64) -> bool,
+    defers_vote: bool,
 ) -> Result<Membership, MembershipError> {
     let id = change.id();
     if is_removed(id) {
@@ -371,13 +357,14 @@ pub(crate) fn next_as_etcd(
             let learners = nodes.iter().filter(is_learner).count() as u64;
             match learners_max {
                 Some(max) if learners >= *max => return Err(MembershipError::TooManyLearners),
-                Some(_) => {}
-                None => drop(voters.insert(id)),
+                None if !defers_vote => drop(voters.insert(id)),
+                _ => {}
             }
             nodes.insert(
                 id,
                 Node {
                     peer_urls: peer_urls.clone(),
+                    joining: defers_vote && learners_max.is_none(),
                     ..Node::default()
                 },
             );

@@ -16,8 +16,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const COMPARE_INTERVAL: Duration = Duration::from_secs(3600);
 /// How long a change that was sent to an etcd leader is waited for, before it is sent again.
 const RESEND_AFTER: Duration = Duration::from_secs(1);
-/// How often to check whether that change is applied.
-const APPLIED_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Runs until mixed mode has ended.
 pub async fn run(proposer: Arc<Proposer>, checker: Arc<ConsistencyChecker>) {
@@ -84,13 +82,10 @@ pub(super) async fn change_at(
         sent.map_err(|_| ForwardError::Retry)?;
     }
     let until = deadline.min(Instant::now() + RESEND_AFTER);
-    while !is_applied() {
-        if Instant::now() >= until {
-            return Err(ForwardError::OutcomeUnknown);
-        }
-        sleep(APPLIED_POLL_INTERVAL).await;
-    }
-    Ok(0)
+    let applied = member.wait_until(is_applied, until).await;
+    applied
+        .map(|()| 0)
+        .map_err(|_| ForwardError::OutcomeUnknown)
 }
 
 fn not_promoted(text: &str) -> ForwardError {

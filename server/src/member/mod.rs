@@ -186,11 +186,20 @@ impl Member {
 
     /// Waits until the entry with this index is applied on this member.
     pub async fn wait_applied(&self, index: u64, deadline: Instant) -> Result<(), ApiError> {
-        let applied = || {
+        let is_applied = || {
             let applied = self.node.reads().view().applied();
             applied.is_some_and(|mark| mark.index >= index)
         };
-        while !applied() {
+        self.wait_until(is_applied, deadline).await
+    }
+
+    /// Waits until the applied state meets a condition.
+    pub async fn wait_until(
+        &self,
+        is_met: impl Fn() -> bool,
+        deadline: Instant,
+    ) -> Result<(), ApiError> {
+        while !is_met() {
             if Instant::now() >= deadline {
                 return Err(ApiError::Timeout);
             }

@@ -58,7 +58,7 @@ pub fn new_cluster(
     let others: Vec<String> = peer_urls_of_others(config, &members);
     let (mut running, errors) = member_list::fetch_all(transport, &others, BOOTSTRAP_TIMEOUT);
     if errors.iter().any(member_list::may_be_etcd) {
-        running.extend(ask_etcd(&others).map(|(members, _)| members));
+        running.extend(ask_etcd(&others)?);
     }
     let known = running.iter().flat_map(|cluster| &cluster.members);
     let mut started = known
@@ -194,7 +194,7 @@ mod tests {
 
     fn new_cluster(config: &Config) -> Result<Bootstrap, String> {
         super::new_cluster(config, &GrpcTransport::plain(BOOTSTRAP_TIMEOUT), &|_| {
-            Err(String::new())
+            Ok(None)
         })
     }
 

@@ -32,8 +32,7 @@ pub fn existing_cluster(
     let running = match member_list::fetch_first(members, &others, FETCH_TIMEOUT) {
         Ok(running) => running,
         Err(errors) if errors.iter().any(member_list::may_be_etcd) => {
-            let answer = ask_etcd(&others).map_err(|_| NO_ANSWER.to_owned());
-            answer.and_then(|(running, may_join)| may_join.map(|()| running))?
+            ask_etcd(&others)?.ok_or(NO_ANSWER)?
         }
         Err(_) => return Err(NO_ANSWER.to_owned()),
     };

@@ -6,10 +6,9 @@ use std::time::Duration;
 use sternpost_proto::internal::{MembersRequest, MembersResponse};
 use sternpost_raft::peer::{Caller, GrpcTransport, PeerError, Purpose, Route, Transport as _};
 
-/// Asks the etcd members at some peer URLs. Returns the member list, and an error if this member
-/// can't join them.
-pub type AskEtcd<'a> =
-    &'a dyn Fn(&[String]) -> Result<(MembersResponse, Result<(), String>), String>;
+/// Asks the etcd members at some peer URLs. Returns their member list if one answers, and an error
+/// if this member can't join them.
+pub type AskEtcd<'a> = &'a dyn Fn(&[String]) -> Result<Option<MembersResponse>, String>;
 
 /// Whether the server that has caused `error` may be etcd. Over TLS, etcd 3.5 just closes the
 /// connection.

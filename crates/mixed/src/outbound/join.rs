@@ -17,28 +17,27 @@ use tokio::time::timeout;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the longest member list that the servers at `urls` report: a member may not have applied
-/// the addition yet. The inner error says that one of them runs an unsupported version.
+/// the addition yet. Fails if one of them runs an unsupported version.
 pub async fn ask_for_members(
     dial: &Arc<dyn Dial>,
     urls: &[String],
-) -> Result<(MembersResponse, Result<(), String>), String> {
+) -> Result<Option<MembersResponse>, String> {
     let asked = urls.iter().map(|url| async move {
         let http = Http::new(dial.clone(), std::slice::from_ref(url), None);
         (url, timeout(ANSWER_TIMEOUT, ask(&http)).await)
     });
-    let (mut lists, mut may_join) = (Vec::new(), Ok(()));
+    let mut lists = Vec::new();
     for (url, answer) in join_all(asked).await {
         match answer.unwrap_or_else(|elapsed| Err(elapsed.to_string())) {
             Ok((version, list)) => {
                 let checked = probe::check_version(&version, false);
-                may_join = may_join.and(checked.map_err(|why| format!("can't join {url}: {why}")));
+                checked.map_err(|why| format!("can't join {url}: {why}"))?;
                 lists.push(list);
             }
             Err(error) => tracing::warn!(address = url, error, "failed to get cluster response"),
         }
     }
-    let longest = lists.into_iter().max_by_key(|list| list.members.len());
-    Ok((longest.ok_or("no member has answered as etcd")?, may_join))
+    Ok(lists.into_iter().max_by_key(|list| list.members.len()))
 }
 
 async fn ask(http: &Http) -> Result<(String, MembersResponse), String> {
