@@ -142,6 +142,7 @@ impl Replacement {
             }
             Way::ByAdding => self.exchange(old, Kind::Sternpost).await,
         };
+        self.clients.note_switched(&self.cluster, new).await;
         self.sternposts.push(new);
         self.check_step().await;
     }

@@ -65,6 +65,11 @@ impl Clients {
         }
     }
 
+    /// Holds the member's new watches to Sternpost's guarantees, which are stricter than etcd's.
+    pub async fn note_switched(&self, cluster: &Cluster, nth: usize) {
+        self.record.note_switched(cluster.id(nth).await);
+    }
+
     /// Waits until more operations have been answered.
     pub async fn wait_progress(&self) {
         let enough = self.record.answered() + MIN_OPS;

@@ -5,6 +5,7 @@ use super::operation::Operation;
 use super::watch::{Watch, WatchOptions};
 use crate::environment::values::Values;
 use crate::history::progress::CombinedProgress;
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Instant;
@@ -28,8 +29,10 @@ pub struct Record {
     together: Mutex<CombinedProgress>,
     /// Set at the end of a run. The clients then stop.
     pub stop: AtomicBool,
-    /// Set if members run etcd. Its watches keep fewer guarantees.
+    /// Set if the members have started as etcd.
     pub has_etcd: AtomicBool,
+    /// The IDs of the members that have been switched to Sternpost since.
+    switched: Mutex<BTreeSet<u64>>,
     /// Set if members run etcd before 3.7. They diverge if a write reads at a compacted revision.
     pub has_older_etcd: AtomicBool,
 }
@@ -47,6 +50,7 @@ impl Default for Record {
             together: Mutex::default(),
             stop: AtomicBool::new(false),
             has_etcd: AtomicBool::new(false),
+            switched: Mutex::default(),
             has_older_etcd: AtomicBool::new(false),
         }
     }
@@ -95,6 +99,19 @@ impl Record {
         self.together.lock().expect("no holder panics").last()
     }
 
+    /// Notes that a member runs Sternpost from now on.
+    ///
+    /// # Panics
+    /// Never.
+    pub fn note_switched(&self, id: u64) {
+        self.switched.lock().expect("no holder panics").insert(id);
+    }
+
+    fn may_run_etcd(&self, id: u64) -> bool {
+        let switched = self.switched.lock().expect("no holder panics");
+        self.has_etcd.load(Ordering::Relaxed) && !switched.contains(&id)
+    }
+
     /// Adds a watch and returns its index.
     pub fn begin(&self, who: &str, options: &WatchOptions) -> usize {
         let mut watches = self.watches();
@@ -114,6 +131,9 @@ impl Record {
         let now = self.now();
         let mut watches = self.watches();
         let watch = &mut watches[number];
+        if let Some(header) = answer.header.filter(|_| answer.created) {
+            watch.is_from_etcd = self.may_run_etcd(header.member_id);
+        }
         let before = watch.responses.len();
         watch.take_in(answer, now);
         if watch.options.is_whole() {

@@ -75,6 +75,7 @@ pub async fn run(settings: &RunSettings<'_>, seed: u64) -> Result<RunStats, Vec<
     for nth in 0..settings.switched {
         cluster.kill(nth);
         cluster.switch_in_place(nth);
+        clients.note_switched(&cluster, nth).await;
     }
     for fault in &settings.faults {
         let disks = (settings.disk, settings.power);

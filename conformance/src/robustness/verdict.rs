@@ -6,7 +6,6 @@ use super::linearizable;
 use super::operation::Outcome;
 use super::record::Record;
 use std::path::Path;
-use std::sync::atomic::Ordering;
 
 /// Statistics of a successful run.
 #[derive(Debug, Default)]
@@ -59,9 +58,7 @@ pub fn judge(
         operations: &operations,
         compactions: &compactions,
     };
-    let has_etcd = record.has_etcd.load(Ordering::Relaxed);
-    let is_promised = |violation: &String| !has_etcd || !is_known_of_etcd(violation);
-    wrong.extend(history.check().into_iter().filter(is_promised));
+    wrong.extend(history.check());
     let mut seen = seen(&history);
     match linearizable::check(checker, &operations, &change_log, dir) {
         Ok(verdict) => seen.verdict = verdict,
@@ -72,13 +69,6 @@ pub fn judge(
     }
     dump_history(&history, dir);
     Err(wrong)
-}
-
-/// In etcd, the header of a watch response may be ahead of its events. Events lack `prev_kv` if the
-/// watch is cancelled or the member stops while they are sent.
-fn is_known_of_etcd(violation: &str) -> bool {
-    violation.starts_with("headers:")
-        || violation.starts_with("previous:") && violation.ends_with("prev_kv: None }")
 }
 
 /// Writes everything that was recorded to `record.txt`, one item per line, for debugging.

@@ -76,6 +76,8 @@ pub struct Watch {
     pub responses: Vec<Response>,
     /// Set if a compaction cancelled the watch.
     pub behind: Option<Cancellation>,
+    /// Whether the member may have run etcd, whose watches keep fewer guarantees.
+    pub is_from_etcd: bool,
 }
 
 impl Watch {

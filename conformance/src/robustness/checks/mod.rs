@@ -66,7 +66,10 @@ impl History<'_> {
             add("resumable", resumable::check(watch, change_log));
             add("reliable", reliable::check(watch, change_log));
             add("bookmarkable", bookmarkable::check(watch, change_log));
-            add("headers", headers::check(watch, change_log));
+            // In etcd, the header of a response may be ahead of its events.
+            if !watch.is_from_etcd {
+                add("headers", headers::check(watch, change_log));
+            }
             add("behind", behind::check(watch, &compactions));
         }
         let acknowledged = Acknowledged::new(operations, self.watches);

@@ -25,7 +25,9 @@ pub fn check(
                 let expected = before.get(&(at, key(event).to_vec()));
                 let actual = event.prev_kv.as_ref();
                 // A compaction at the event's revision removes the previous version of the key.
-                let gone = actual.is_none() && compactions.may_be(at, response.at);
+                // etcd also omits it while a watch is cancelled or the member stops.
+                let may_lack = || watch.is_from_etcd || compactions.may_be(at, response.at);
+                let gone = actual.is_none() && may_lack();
                 if actual != expected && !gone {
                     let who = &watch.who;
                     wrong.push(format!("{who}: expected prev_kv {expected:?}: {event:?}"));

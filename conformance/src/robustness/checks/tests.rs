@@ -83,7 +83,7 @@ fn watch(responses: Vec<(i64, Vec<Event>)>) -> Watch {
                 events,
             })
             .collect(),
-        behind: None,
+        ..Watch::default()
     }
 }
 
@@ -160,6 +160,16 @@ fn a_header_ahead_of_or_behind_its_events_is_detected() {
         let response = (header, happened()[..2].to_vec());
         assert_eq!(found(&watch(vec![response])), ["headers"]);
     }
+}
+
+#[test]
+fn only_etcd_may_send_an_early_header_or_omit_prev_kv() {
+    let mut events = happened();
+    events[2].prev_kv = None;
+    let mut watch = watch(vec![(6, events)]);
+    assert_eq!(found(&watch), ["headers", "previous"]);
+    watch.is_from_etcd = true;
+    assert_eq!(found(&watch), [""; 0]);
 }
 
 #[test]
