@@ -13,7 +13,7 @@ use sternpost_conformance::usage;
 
 const MEMBERS: usize = 3;
 /// The arguments with which etcd's `benchmark` tool fills the store before the workloads.
-const FILL: &str = "--conns=50 --clients=200 put --key-size=8 --sequential-keys --key-space-size=10000 --total=10000 --val-size=256";
+pub(super) const FILL: &str = "--conns=50 --clients=200 put --key-size=8 --sequential-keys --key-space-size=10000 --total=10000 --val-size=256";
 
 /// A workload of the benchmark tool.
 struct ClusterWorkload {
@@ -98,15 +98,30 @@ fn measure(cluster: &Cluster, leader: usize, line: &ClusterWorkload) -> Sample {
     let all = 0..cluster.size();
     let targets = all.filter(|nth| !(line.followers && *nth == leader));
     let endpoints: Vec<&str> = targets.map(|nth| cluster.endpoint(nth)).collect();
+    run_tool(
+        cluster,
+        &endpoints.join(","),
+        line.arguments,
+        line.operations,
+    )
+}
+
+/// Runs the benchmark tool. CPU time and memory are those of all members.
+pub(super) fn run_tool(
+    cluster: &Cluster,
+    endpoints: &str,
+    arguments: &str,
+    operations: u32,
+) -> Sample {
     let pids: Vec<u32> = (0..cluster.size())
         .map(|nth| cluster.member(nth).pid())
         .collect();
     let cpu = || -> f64 { pids.iter().map(|pid| usage::cpu_secs(*pid)).sum() };
     let before = cpu();
-    let text = benchmark_tool::load(&endpoints.join(","), line.arguments);
+    let text = benchmark_tool::load(endpoints, arguments);
     let cpu = cpu() - before;
     Sample {
-        cpu_us: cpu * 1e6 / f64::from(line.operations),
+        cpu_us: cpu * 1e6 / f64::from(operations),
         rss_mib: pids.iter().map(|pid| usage::rss_mib(*pid)).sum(),
         ..benchmark_tool::read(&text)
     }

@@ -27,6 +27,7 @@ mod lease_expiry;
 mod load;
 mod machine;
 mod many_watches;
+mod mixed;
 mod noisy_neighbours;
 mod null_server;
 mod object_writes;
@@ -119,6 +120,7 @@ fn measure(run: &mut Run<'_>, options: &Options) {
     run.asynchronous("many-watches", || many_watches::section(options));
     run.asynchronous("snapshot", || snapshot::section(options));
     run.asynchronous("cluster", || cluster::section(options));
+    run.asynchronous("mixed", || mixed::section(options));
     run.asynchronous("catch-up", || catch_up::section(options));
     run.asynchronous("archive", || archive::section(options));
     run.asynchronous("restore", || restore::section(options));
