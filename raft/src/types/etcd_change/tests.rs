@@ -1,47 +1,95 @@
 //! An exhaustive search of a small model of raft, in which some members count voters as etcd does,
 //! and the others as openraft does with [`while_uncommitted`]. Elections and replication are atomic
 //! steps. A log holds only the first entries of leaders, membership changes, and the entries that
-//! end a joint configuration.
+//! end a joint configuration. `STERNPOST_TERMS` (default 2) is the number of terms.
 
 use super::*;
 use std::collections::HashSet;
 
-/// With a third term, the search takes many minutes in a debug build.
-const TERMS: u8 = 2;
+const MEMBERS: usize = 4;
 /// A set of members, as bits. Member `n` has the ID `n + 1`.
 type Set = u8;
+type State = [Member; MEMBERS];
 
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy)]
 enum Kind {
     Blank,
     Change,
     JointEnd,
 }
 
-#[derive(Clone, PartialEq, Eq, Hash)]
+/// Up to eight entries of one byte each: the term, and the kind in the lowest two bits.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Log(u64);
+
+impl Log {
+    /// The lowest bit of each entry.
+    const ONES: u64 = u64::MAX / 255;
+
+    fn len(self) -> u8 {
+        (self.0.ilog2() / 8 + 1) as u8
+    }
+
+    fn term(self, at: u8) -> u8 {
+        (self.0 >> (8 * at)) as u8 >> 2
+    }
+
+    fn prefix(self, len: u8) -> Self {
+        Self(self.0 & u64::MAX >> (64 - 8 * len))
+    }
+
+    fn count(self, kind: Kind) -> usize {
+        (self.0 & (Self::ONES * kind as u64)).count_ones() as usize
+    }
+
+    /// Whether a change comes after the last end of a joint configuration.
+    fn is_joint(self) -> bool {
+        self.0 & Self::ONES > self.0 & (Self::ONES << 1)
+    }
+
+    fn position(self) -> (u8, u8) {
+        (self.term(self.len() - 1), self.len())
+    }
+}
+
+#[derive(Clone, Copy)]
 struct Member {
     term: u8,
     leads: bool,
-    log: Vec<(u8, Kind)>,
-    committed: usize,
+    log: Log,
+    committed: u8,
+}
+
+impl Member {
+    fn with(self, kind: Kind) -> Self {
+        let entry = u64::from(self.term << 2 | kind as u8);
+        let log = Log(self.log.0 | entry << (8 * self.log.len()));
+        Self { log, ..self }
+    }
+
+    fn has_committed(self, other: Self) -> bool {
+        self.log.prefix(other.committed) == other.log.prefix(other.committed)
+    }
+
+    fn packed(self) -> (u64, u8) {
+        let rest = self.committed << 4 | self.term << 1 | u8::from(self.leads);
+        (self.log.0, rest)
+    }
 }
 
 struct Model {
-    size: usize,
+    terms: u8,
     etcd: Set,
     /// The voters before the first change, and after each one.
-    voters: Vec<Set>,
-    /// What openraft sees in the entry of each change.
-    in_log: Vec<Membership>,
+    voters: [Set; 3],
+    /// For the entry of each change, before and after it is applied: whether openraft takes each
+    /// set for a quorum.
+    quorums: [[[bool; 1 << MEMBERS]; 2]; 2],
 }
 
 fn uniform(voters: Set) -> Membership {
     let ids = (0..8).filter(|n| voters >> n & 1 == 1).map(|n| n + 1);
     Membership::new_with_defaults(vec![ids.collect()], [])
-}
-
-fn changes(log: &[(u8, Kind)]) -> usize {
-    log.iter().filter(|(_, kind)| *kind == Kind::Change).count()
 }
 
 fn is_majority(group: Set, voters: Set) -> bool {
@@ -57,32 +105,26 @@ fn is_quorum(membership: &Membership, group: Set, witness_votes: bool) -> bool {
     sets.all(|set| 2 * set.iter().filter(votes).count() > set.len())
 }
 
-impl Member {
-    fn is_joint(&self) -> bool {
-        let last = self.log.iter().rfind(|(_, kind)| *kind != Kind::Blank);
-        last.is_some_and(|(_, kind)| *kind == Kind::Change)
-    }
-
-    fn position(&self) -> (u8, usize) {
-        (self.log[self.log.len() - 1].0, self.log.len())
-    }
-
-    fn with(&self, kind: Kind) -> Self {
-        let mut next = self.clone();
-        next.log.push((self.term, kind));
-        next
-    }
+fn set_of(state: &State, is_in: impl Fn(Member) -> bool) -> Set {
+    let members = (0..MEMBERS).filter(|nth| is_in(state[*nth]));
+    members.map(|nth| 1 << nth).sum()
 }
 
 impl Model {
-    fn new(etcd: Set, voters: &[Set], rule: fn(&Membership, Membership) -> Membership) -> Self {
-        let steps = voters.windows(2);
-        let in_log = steps.map(|pair| rule(&uniform(pair[0]), uniform(pair[1])));
+    fn new(etcd: Set, voters: [Set; 3], rule: fn(&Membership, Membership) -> Membership) -> Self {
+        let quorums = [0, 1].map(|change| {
+            let entry = rule(&uniform(voters[change]), uniform(voters[change + 1]));
+            [false, true].map(|is_applied| {
+                std::array::from_fn(|group| is_quorum(&entry, group as Set, is_applied))
+            })
+        });
+        let terms = std::env::var("STERNPOST_TERMS").map_or(2, |it| it.parse().unwrap());
+        assert!(terms <= 4, "the entries of more terms don't fit in a log");
         Self {
-            size: voters.iter().fold(0, |all, set| all | set).count_ones() as usize,
+            terms,
             etcd,
-            voters: voters.to_vec(),
-            in_log: in_log.collect(),
+            voters,
+            quorums,
         }
     }
 
@@ -91,75 +133,68 @@ impl Model {
     }
 
     /// Whether member `nth` takes `group` for a quorum.
-    fn counts(&self, nth: usize, own: &Member, group: Set) -> bool {
-        let (applied, appended) = (changes(&own.log[..own.committed]), changes(&own.log));
-        match (self.runs_etcd(nth), own.is_joint()) {
+    fn counts(&self, nth: usize, own: Member, group: Set) -> bool {
+        let applied = own.log.prefix(own.committed).count(Kind::Change);
+        let appended = own.log.count(Kind::Change);
+        match (self.runs_etcd(nth), own.log.is_joint()) {
             (true, _) => is_majority(group, self.voters[applied]),
-            (false, true) => is_quorum(&self.in_log[appended - 1], group, applied == appended),
+            (false, true) => {
+                self.quorums[appended - 1][usize::from(applied == appended)][usize::from(group)]
+            }
             (false, false) => is_majority(group, self.voters[appended]),
         }
     }
 
-    fn elections(&self, state: &[Member], nth: usize, next: &mut Vec<Vec<Member>>) {
-        let own = &state[nth];
-        let groups = (0..1 << self.size).filter(|group: &Set| group >> nth & 1 == 1);
-        for group in groups.filter(|group| self.counts(nth, own, *group)) {
-            let members = || (0..self.size).filter(|other| group >> other & 1 == 1);
-            if members().any(|other| state[other].position() > own.position()) {
-                continue;
-            }
-            let newest = members().map(|other| state[other].term).max().unwrap();
-            for term in newest + 1..=TERMS {
-                let mut after = state.to_vec();
-                for other in members() {
+    fn elections(&self, state: &State, nth: usize, reach: &mut impl FnMut(State)) {
+        let own = state[nth];
+        for term in own.term + 1..=self.terms {
+            let grants = |it: Member| it.term < term && it.log.position() <= own.log.position();
+            let willing = set_of(state, grants);
+            let groups = (0..=willing).filter(|it| it & !willing == 0 && it >> nth & 1 == 1);
+            for group in groups.filter(|group| self.counts(nth, own, *group)) {
+                let mut after = *state;
+                for other in (0..MEMBERS).filter(|other| group >> other & 1 == 1) {
                     (after[other].term, after[other].leads) = (term, other == nth);
                 }
                 after[nth] = after[nth].with(Kind::Blank);
-                next.push(after);
+                reach(after);
             }
         }
     }
 
-    fn leader_steps(&self, state: &[Member], nth: usize, next: &mut Vec<Vec<Member>>) {
-        let own = &state[nth];
+    fn leader_steps(&self, state: &State, nth: usize, reach: &mut impl FnMut(State)) {
+        let own = state[nth];
         let mut step = |at: usize, member| {
-            next.push(state.to_vec());
-            next.last_mut().unwrap()[at] = member;
+            let mut after = *state;
+            after[at] = member;
+            reach(after);
         };
-        let first = own.log.iter().position(|it| it.0 == own.term).unwrap();
-        let is_etcd = self.runs_etcd(nth);
-        let pending = &own.log[own.committed..];
-        if pending.iter().all(|(_, kind)| *kind == Kind::Blank)
-            && own.committed >= first + usize::from(!is_etcd)
+        let first = (0..8).find(|at| own.log.term(*at) == own.term).unwrap();
+        let (is_etcd, committed) = (self.runs_etcd(nth), own.log.prefix(own.committed));
+        let is_settled = |kind| committed.count(kind) == own.log.count(kind);
+        if is_settled(Kind::Change)
+            && is_settled(Kind::JointEnd)
+            && own.committed >= first + u8::from(!is_etcd)
         {
-            if !is_etcd && own.is_joint() {
+            if !is_etcd && own.log.is_joint() {
                 step(nth, own.with(Kind::JointEnd));
-            } else if changes(&own.log) < self.in_log.len() {
+            } else if own.log.count(Kind::Change) < self.quorums.len() {
                 step(nth, own.with(Kind::Change));
             }
         }
-        for other in (0..self.size).filter(|it| *it != nth && state[*it].term <= own.term) {
+        for other in (0..MEMBERS).filter(|it| *it != nth && state[*it].term <= own.term) {
             let copy = Member {
                 leads: false,
                 committed: own.committed.max(state[other].committed),
-                ..own.clone()
+                ..own
             };
             step(other, copy);
         }
         for committed in own.committed.max(first) + 1..=own.log.len() {
-            let holds =
-                |it: &Member| it.term == own.term && it.log.starts_with(&own.log[..committed]);
-            let group = (0..self.size).filter(|other| holds(&state[*other]));
-            if self.counts(nth, own, group.map(|other| 1 << other).sum()) {
-                let log = own.log.clone();
-                step(
-                    nth,
-                    Member {
-                        log,
-                        committed,
-                        ..*own
-                    },
-                );
+            let after = Member { committed, ..own };
+            let group = set_of(state, |it| it.term == own.term && it.has_committed(after));
+            if self.counts(nth, own, group) {
+                step(nth, after);
             }
         }
     }
@@ -168,30 +203,30 @@ impl Model {
     /// entry.
     fn is_safe(&self) -> bool {
         let begin = |leader| {
-            let member = |nth| Member {
+            std::array::from_fn(|nth| Member {
                 term: 1,
                 leads: nth == leader,
-                log: vec![(1, Kind::Blank)],
+                log: Log(1 << 2),
                 committed: 1,
-            };
-            (0..self.size).map(member).collect::<Vec<_>>()
+            })
         };
-        let leaders = (0..self.size).filter(|nth| self.voters[0] >> nth & 1 == 1);
-        let (mut open, mut seen): (Vec<_>, _) = (leaders.map(begin).collect(), HashSet::new());
+        let leaders = (0..MEMBERS).filter(|nth| self.voters[0] >> nth & 1 == 1);
+        let (mut open, mut seen): (Vec<State>, _) = (leaders.map(begin).collect(), HashSet::new());
         while let Some(state) = open.pop() {
-            if !seen.insert(state.clone()) {
-                continue;
-            }
-            for (nth, own) in state.iter().enumerate() {
-                let conflicts = |(at, other): (usize, &Member)| {
-                    let lacks = !own.log.starts_with(&other.log[..other.committed]);
-                    at != nth && other.leads && other.term == own.term
-                        || other.term <= own.term && lacks
+            let mut reach = |next: State| {
+                if seen.insert(next.map(Member::packed)) {
+                    open.push(next);
+                }
+            };
+            for (nth, own) in state.into_iter().enumerate() {
+                let conflicts = |other: Member| {
+                    other.leads && other.term == own.term
+                        || other.term <= own.term && !own.has_committed(other)
                 };
                 match own.leads {
-                    true if state.iter().enumerate().any(conflicts) => return false,
-                    true => self.leader_steps(&state, nth, &mut open),
-                    false => self.elections(&state, nth, &mut open),
+                    true if set_of(&state, conflicts) != 1 << nth => return false,
+                    true => self.leader_steps(&state, nth, &mut reach),
+                    false => self.elections(&state, nth, &mut reach),
                 }
             }
         }
@@ -210,7 +245,7 @@ const SEQUENCES: [[Set; 3]; 3] = [
 fn no_mixture_elects_two_leaders_or_loses_a_committed_entry() {
     for voters in SEQUENCES {
         for etcd in 0..16 {
-            let is_safe = Model::new(etcd, &voters, while_uncommitted).is_safe();
+            let is_safe = Model::new(etcd, voters, while_uncommitted).is_safe();
             assert!(is_safe, "voters {voters:?}, etcd members {etcd:04b}");
         }
     }
@@ -218,7 +253,7 @@ fn no_mixture_elects_two_leaders_or_loses_a_committed_entry() {
 
 #[test]
 fn the_model_finds_the_hazard_of_counting_a_change_once_it_is_appended() {
-    assert!(!Model::new(0b0011, &SEQUENCES[0], |_, next| next).is_safe());
+    assert!(!Model::new(0b0011, SEQUENCES[0], |_, next| next).is_safe());
 }
 
 #[test]
