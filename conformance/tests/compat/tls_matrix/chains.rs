@@ -89,12 +89,7 @@ fn chains_are_accepted_as_in_etcd() {
     let security = Security::by(&chains.files, flags, good);
     let start = |kind| Plan::new(kind).without_fsync().secured(&security).start();
     let targets = [start(Kind::Etcd), start(Kind::Sternpost)];
-    let callers = chains.presented.iter().map(|(name, presented)| {
-        let credentials = Credentials::with_any_chain(presented.clone());
-        let both = targets.each_ref().map(|target| ports(target, &credentials));
-        (*name, both)
-    });
-    let callers: Vec<_> = callers.collect();
+    let callers = accepted_incoming(&chains, &targets);
     drop(targets);
     let called = chains
         .presented
@@ -110,10 +105,31 @@ fn chains_are_accepted_as_in_etcd() {
     assert!(differences.is_empty(), "{differences}");
 }
 
-/// Whether the client port and the peer port accept these credentials.
-fn ports(target: &Target, credentials: &Credentials) -> [bool; 2] {
-    let ports = [target.endpoint().to_owned(), target.peer_endpoint()];
-    ports.map(|port| credentials.get(&port, "/version").is_ok())
+/// For each chain and target: whether the client port and the peer port accept it. The chains are
+/// tried in parallel, because etcd rejects some by never responding.
+fn accepted_incoming(
+    chains: &Chains,
+    targets: &[Target; 2],
+) -> Vec<(&'static str, [[bool; 2]; 2])> {
+    let ports = targets
+        .each_ref()
+        .map(|it| [it.endpoint().to_owned(), it.peer_endpoint()]);
+    let call = |presented: &CertifiedKey| {
+        let credentials = Credentials::with_any_chain(presented.clone());
+        let is_accepted = |port: &String| credentials.get(port, "/version").is_ok();
+        ports
+            .each_ref()
+            .map(|both| both.each_ref().map(is_accepted))
+    };
+    std::thread::scope(|scope| {
+        let callers = chains.presented.iter();
+        let callers = callers.map(|(name, presented)| (*name, scope.spawn(|| call(presented))));
+        let callers: Vec<_> = callers.collect();
+        let joined = callers.into_iter();
+        joined
+            .map(|(name, one)| (name, one.join().expect("a caller never panics")))
+            .collect()
+    })
 }
 
 /// Starts a member whose peers each present one of the chains. Returns which chains the member
