@@ -3,8 +3,13 @@
 use super::{Cluster, START_LIMIT};
 use crate::target::Kind;
 use crate::{metrics, wait};
+use std::time::Duration;
 use sternpost_proto::etcdserverpb as pb;
+use tokio::time::timeout;
 use tonic::Code;
+
+/// If the leader drops a membership change, etcd never responds. This is etcdctl's time limit.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Cluster {
     /// Makes one member run this server when it is next started.
@@ -37,7 +42,7 @@ impl Cluster {
                 is_learner: true,
             };
             // The list shows whether this request, or an earlier one, was executed.
-            let _ = client.member_add(request).await;
+            let _ = timeout(CHANGE_TIMEOUT, client.member_add(request)).await;
             let list = client.member_list(pb::MemberListRequest { linearizable: true });
             let mut members = list.await.ok()?.into_inner().members.into_iter();
             members.find_map(|member| member.peer_ur_ls.contains(&url).then_some(member.id))
@@ -76,7 +81,8 @@ impl Cluster {
             let member = self.member(nth);
             assert!(!member.has_ended(), "it exited:\n{}", member.log_tail());
             let mut client = self.client(self.asked(nth)).cluster;
-            let _ = client.member_promote(pb::MemberPromoteRequest { id }).await;
+            let promoted = client.member_promote(pb::MemberPromoteRequest { id });
+            let _ = timeout(CHANGE_TIMEOUT, promoted).await;
             (!self.status(nth).await?.is_learner).then_some(())
         })
         .await;
@@ -91,8 +97,10 @@ impl Cluster {
         let id = self.id(nth).await;
         wait::until_async("a member is removed", START_LIMIT, || async {
             let mut client = self.client(self.asked(nth)).cluster;
-            let removed = client.member_remove(pb::MemberRemoveRequest { id }).await;
-            removed
+            let removed = client.member_remove(pb::MemberRemoveRequest { id });
+            timeout(CHANGE_TIMEOUT, removed)
+                .await
+                .ok()?
                 .err()
                 .is_none_or(|it| it.code() == Code::NotFound)
                 .then_some(())

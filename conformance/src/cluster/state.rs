@@ -213,7 +213,11 @@ async fn digest(client: &mut Client) -> Result<Digest, Status> {
     request.set_timeout(REQUEST_TIMEOUT * 5);
     let reply = client.maintenance.hash_kv(request).await?.into_inner();
     Ok(Digest {
-        revision: reply.hash_revision,
+        // etcd 3.5 has no `hash_revision`.
+        revision: match reply.hash_revision {
+            0 => reply.header.unwrap_or_default().revision,
+            revision => revision,
+        },
         compacted: reply.compact_revision,
         hash: reply.hash,
     })

@@ -109,16 +109,15 @@ impl ChangeLog {
         found
     }
 
-    /// Iterates over the revisions in order, starting from the empty store, and yields the keys at
-    /// each one.
-    pub fn states(&self) -> impl Iterator<Item = (i64, Keys)> {
+    /// Shows `visit` the keys at each revision in order, starting with the empty store.
+    pub fn replay(&self, mut visit: impl FnMut(i64, &Keys)) {
         let mut keys = Keys::new();
-        let changed = self.revisions.iter().map(move |(at, events)| {
+        visit(1, &keys);
+        for (at, events) in &self.revisions {
             for event in events {
                 apply(&mut keys, event);
             }
-            (*at, keys.clone())
-        });
-        std::iter::once((1, Keys::new())).chain(changed)
+            visit(*at, &keys);
+        }
     }
 }

@@ -11,7 +11,7 @@ use crate::history::event::revision;
 pub fn check(watch: &Watch, change_log: &ChangeLog) -> Vec<String> {
     let mut wrong = Vec::new();
     let (mut received, mut notified) = (0, 0);
-    let last = watch.first() - 1;
+    let mut due = 0;
     for response in &watch.responses {
         if let Some(event) = response.events.first() {
             if revision(event) <= notified {
@@ -31,9 +31,9 @@ pub fn check(watch: &Watch, change_log: &ChangeLog) -> Vec<String> {
                 watch.who
             ));
         }
+        let more = change_log.between(watch.first().max(notified + 1), response.revision);
+        due += more.filter(|event| watch.options.wants(event)).count();
         notified = notified.max(response.revision);
-        let due = change_log.between(last + 1, response.revision);
-        let due = due.filter(|event| watch.options.wants(event)).count();
         if due > received {
             wrong.push(format!(
                 "{}: notification for revision {notified} after only {received} of {due} events",

@@ -16,17 +16,17 @@ pub fn check(operations: &[Operation], change_log: &ChangeLog) -> Vec<String> {
         by_revision.entry(one.told.revision).or_default().push(one);
     }
     let mut wrong = Vec::new();
-    for (revision, keys) in change_log.states() {
+    change_log.replay(|revision, keys| {
         for one in by_revision.remove(&revision).into_iter().flatten() {
             let OpRequest::Read { key, prefix } = &one.ask else {
                 continue;
             };
-            let rows = rows(&keys, key, *prefix);
+            let rows = rows(keys, key, *prefix);
             if rows != one.told.rows {
                 wrong.push(format!("expected {rows:?}: {one:?}"));
             }
         }
-    }
+    });
     let invented = by_revision.into_values().flatten();
     wrong.extend(invented.map(|one| format!("the revision does not exist: {one:?}")));
     wrong
@@ -34,7 +34,8 @@ pub fn check(operations: &[Operation], change_log: &ChangeLog) -> Vec<String> {
 
 /// The result that a read of `key` must return when the store contains `keys`.
 pub(super) fn rows(keys: &Keys, key: &str, prefix: bool) -> Vec<Row> {
-    let meant = keys.values().filter(|kv| match prefix {
+    let from_key = keys.range(key.as_bytes().to_vec()..).map(|(_, kv)| kv);
+    let meant = from_key.take_while(|kv| match prefix {
         true => kv.key.starts_with(key.as_bytes()),
         false => kv.key == key.as_bytes(),
     });

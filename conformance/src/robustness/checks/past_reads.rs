@@ -31,14 +31,14 @@ pub fn check(
         };
         wrong.extend(why.map(|why| format!("{why}: {one:?}")));
     }
-    for (revision, keys) in change_log.states() {
+    change_log.replay(|revision, keys| {
         for one in by_revision.remove(&revision).into_iter().flatten() {
-            let rows = rows(&keys, PREFIX, true);
+            let rows = rows(keys, PREFIX, true);
             if rows != one.told.rows {
                 wrong.push(format!("expected {rows:?}: {one:?}"));
             }
         }
-    }
+    });
     let invented = by_revision.into_values().flatten();
     wrong.extend(invented.map(|one| format!("the revision does not exist: {one:?}")));
     wrong
