@@ -164,9 +164,9 @@ fn a_header_ahead_of_or_behind_its_events_is_detected() {
 
 #[test]
 fn only_etcd_may_send_an_early_header_or_omit_prev_kv() {
-    let mut events = happened();
+    let mut events = happened()[..4].to_vec();
     events[2].prev_kv = None;
-    let mut watch = watch(vec![(6, events)]);
+    let mut watch = watch(vec![(5, events)]);
     assert_eq!(found(&watch), ["headers", "previous"]);
     watch.is_from_etcd = true;
     assert_eq!(found(&watch), [""; 0]);
