@@ -67,9 +67,12 @@ impl World {
             "member {target} is asked for a membership change: {change:?}"
         ));
         self.changed_at = self.now;
-        let net = self.net.clone();
+        let (net, is_mixed) = (self.net.clone(), self.plan.is_mixed);
         runtime.spawn(async move {
-            let made = node.change_membership(change.clone()).await;
+            let made = match is_mixed {
+                true => node.change_as_etcd(change.clone(), "change".into()).await,
+                false => node.change_membership(change.clone()).await,
+            };
             net.with(|inner| inner.note(format_args!("{change:?} on {target}: {made:?}")));
         });
     }

@@ -8,6 +8,8 @@ use std::sync::{Arc, atomic::AtomicBool};
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub members: u64,
+    /// Whether members join and leave as in a cluster that may have etcd members.
+    pub is_mixed: bool,
     pub clients: usize,
     pub keys: u64,
     /// How long faults are injected.
@@ -56,11 +58,12 @@ pub struct Disk {
 }
 
 impl Plan {
-    pub fn of(chance: &mut Chance) -> Self {
+    pub fn of(seed: u64, chance: &mut Chance) -> Self {
         let calm = chance.permille(150);
         let fault = |chance: &mut Chance, max: u64| if calm { 0 } else { chance.between(0, max) };
         Self {
             members: chance.pick(&[3, 3, 3, 5, 4]),
+            is_mixed: seed.is_multiple_of(4),
             clients: chance.between(2, 6) as usize,
             keys: chance.between(1, 5),
             faults_for: chance.between(20, 60) * 1_000_000,

@@ -73,7 +73,7 @@ pub struct Outcome {
 impl World {
     pub fn new(seed: u64, verbosity: Verbosity) -> Self {
         let mut chance = Chance::new(seed);
-        let plan = Plan::of(&mut chance);
+        let plan = Plan::of(seed, &mut chance);
         let net = Net::new(chance.fork(), plan.wire.clone(), Trace::new(verbosity));
         net.with(|inner| inner.note(format_args!("seed {seed}: {plan:?}")));
         let founders: Vec<u64> = (1..=plan.members).collect();

@@ -31,6 +31,22 @@ fn content(entry: &Entry) -> Vec<u8> {
     }
 }
 
+/// The membership that `entry` results in, if it changes members.
+pub fn membership_of(entry: &Entry) -> Option<Membership> {
+    let joint = match &entry.payload {
+        EntryPayload::Membership(membership) => return Some(membership.clone()),
+        EntryPayload::EtcdChange(change) => &change.membership,
+        EntryPayload::Blank | EntryPayload::Normal(_) => return None,
+    };
+    let sets = joint.get_joint_config();
+    let (old, new) = (sets.first()?, sets.last()?);
+    let kept = joint
+        .nodes()
+        .filter(|(id, _)| new.contains(id) || !old.contains(id));
+    let kept: BTreeMap<_, _> = kept.map(|(id, node)| (*id, node.clone())).collect();
+    Some(Membership::new(vec![new.clone()], kept).unwrap())
+}
+
 impl Committed {
     pub fn entries(&self) -> &[CommittedEntry] {
         &self.log
@@ -90,8 +106,8 @@ impl Committed {
         };
         match self.log.get(index as usize) {
             None => {
-                if let EntryPayload::Membership(membership) = &entry.payload {
-                    self.memberships.insert(index, membership.clone());
+                if let Some(membership) = membership_of(entry) {
+                    self.memberships.insert(index, membership);
                 }
                 self.log.push(found);
                 Ok(())

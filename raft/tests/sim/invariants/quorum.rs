@@ -1,9 +1,12 @@
 //! A committed entry is durable on a majority of the voters.
 
-use super::{Checked, committed::Committed};
+use super::{
+    Checked,
+    committed::{Committed, membership_of},
+};
 use crate::member::{Members, entries};
 use std::{collections::BTreeSet, ops::Range};
-use sternpost_raft::types::{EntryPayload, Membership};
+use sternpost_raft::types::Membership;
 
 /// Checks the entries that have just been committed.
 pub fn check(members: &Members, committed: &Committed, fresh: Range<u64>) -> Checked {
@@ -42,9 +45,5 @@ fn uncommitted_memberships(members: &Members, committed: &Committed) -> Vec<Memb
         .filter_map(|member| member.process.as_ref());
     let end = committed.entries().len() as u64;
     let tails = logs.flat_map(|process| entries(process.log.log(), end..u64::MAX));
-    let memberships = tails.filter_map(|entry| match entry.payload {
-        EntryPayload::Membership(membership) => Some(membership),
-        _ => None,
-    });
-    memberships.collect()
+    tails.filter_map(|entry| membership_of(&entry)).collect()
 }
