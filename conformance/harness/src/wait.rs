@@ -40,7 +40,8 @@ pub fn block_on<F: Future<Output: Send>>(work: impl FnOnce() -> F + Send) -> F::
     })
 }
 
-/// Like [`until`], for an asynchronous check.
+/// Like [`until`], for an asynchronous check. A single check that takes longer than `limit` counts
+/// as failed.
 ///
 /// # Panics
 /// When the condition is not met within `limit`.
@@ -50,7 +51,7 @@ where
 {
     let deadline = Instant::now() + limit;
     loop {
-        if let Some(found) = check().await {
+        if let Ok(Some(found)) = tokio::time::timeout(limit, check()).await {
             return found;
         }
         assert!(Instant::now() < deadline, "not within {limit:?}: {what}");

@@ -17,6 +17,7 @@ mod addresses;
 pub mod failover;
 mod leases;
 pub mod member;
+mod membership;
 mod mixed;
 pub mod older;
 mod operator;

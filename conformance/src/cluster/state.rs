@@ -1,5 +1,5 @@
 //! Queries the state of a cluster: its status, leader, member list and hashes. Leadership transfers
-//! and member replacement are also here, because they build on these queries.
+//! are also here, because they build on these queries.
 
 use super::{Cluster, START_LIMIT};
 use crate::client::Client;
@@ -128,44 +128,6 @@ impl Cluster {
             None
         })
         .await;
-    }
-
-    /// Replaces a member that has lost its data, as an operator does: removes it by its ID, adds it
-    /// again, and starts it.
-    ///
-    /// # Panics
-    /// When the other members reject one of the changes for too long.
-    pub async fn replace(&mut self, nth: usize, id: u64) {
-        let url = self.urls(nth).0;
-        let asked = self.client(self.wait_leader().await);
-        wait::until_async("the removal of a member", START_LIMIT, || {
-            let mut client = asked.cluster.clone();
-            async move {
-                let request = pb::MemberRemoveRequest { id };
-                match client.member_remove(request).await {
-                    Ok(_) => Some(()),
-                    Err(status) => (status.code() == tonic::Code::NotFound).then_some(()),
-                }
-            }
-        })
-        .await;
-        wait::until_async("the addition of a member", START_LIMIT, || {
-            let (mut client, url) = (asked.cluster.clone(), url.clone());
-            async move {
-                let request = pb::MemberAddRequest {
-                    peer_ur_ls: vec![url],
-                    is_learner: false,
-                };
-                match client.member_add(request).await {
-                    Ok(_) => Some(()),
-                    // An earlier request was executed, but its response was lost.
-                    Err(status) => status.message().contains("already exist").then_some(()),
-                }
-            }
-        })
-        .await;
-        self.prepare_rejoin(nth).await;
-        self.spawn(nth);
     }
 
     /// Waits until all running members have the same revision and hash.

@@ -4,6 +4,7 @@ use super::operation::Deletion;
 use super::operation::{LAST_PREFIX, PREFIX};
 use crate::history::event::{Keys, apply, is_put, key, revision, without_previous};
 use std::collections::BTreeMap;
+use std::mem;
 use sternpost_proto::mvccpb::Event;
 
 /// All changes by revision. Every watcher must have received the same ones.
@@ -87,9 +88,8 @@ impl ChangeLog {
     /// expiry may have caused it.
     #[must_use]
     pub fn deletions(&self) -> Vec<Deletion> {
-        let mut keys = Keys::new();
         let mut found = Vec::new();
-        for (revision, events) in &self.revisions {
+        self.replay_changes(|revision, keys, events| {
             let gone: Vec<&[u8]> = events.iter().map(key).collect();
             if !events.iter().any(is_put) {
                 let lease = keys.get(gone[0]).map_or(0, |kv| kv.lease);
@@ -97,27 +97,32 @@ impl ChangeLog {
                 let whole = lease != 0 && held.map(|kv| &kv.key[..]).eq(gone.iter().copied());
                 let text = |key: &&[u8]| String::from_utf8_lossy(key).into_owned();
                 found.push(Deletion {
-                    revision: *revision,
+                    revision,
                     keys: gone.iter().map(text).collect(),
                     lease: if whole { lease } else { 0 },
                 });
             }
-            for event in events {
-                apply(&mut keys, event);
-            }
-        }
+        });
         found
     }
 
     /// Shows `visit` the keys at each revision in order, starting with the empty store.
     pub fn replay(&self, mut visit: impl FnMut(i64, &Keys)) {
+        let mut last = 1;
+        let keys = self.replay_changes(|at, before, _| visit(mem::replace(&mut last, at), before));
+        visit(last, &keys);
+    }
+
+    /// Shows `visit` each revision in order, with the keys before it and its events. Returns the
+    /// keys after the last one.
+    pub fn replay_changes(&self, mut visit: impl FnMut(i64, &Keys, &[Event])) -> Keys {
         let mut keys = Keys::new();
-        visit(1, &keys);
         for (at, events) in &self.revisions {
+            visit(*at, &keys, events);
             for event in events {
                 apply(&mut keys, event);
             }
-            visit(*at, &keys);
         }
+        keys
     }
 }

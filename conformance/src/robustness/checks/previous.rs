@@ -4,7 +4,7 @@
 use super::super::change_log::ChangeLog;
 use super::super::watch::Watch;
 use super::compactions::Compactions;
-use crate::history::event::{Keys, apply, is_put, key, revision};
+use crate::history::event::{key, revision};
 use std::collections::BTreeMap;
 use sternpost_proto::mvccpb::KeyValue;
 
@@ -40,14 +40,10 @@ pub fn check(
 
 /// The previous version of the key for every event, by revision and key.
 fn all_before(change_log: &ChangeLog) -> BTreeMap<(i64, Vec<u8>), KeyValue> {
-    let mut keys = Keys::new();
     let mut before = BTreeMap::new();
-    for event in change_log.between(2, change_log.last()) {
-        if let Some(was) = keys.get(key(event)) {
-            before.insert((revision(event), key(event).to_vec()), was.clone());
-        }
-        debug_assert!(is_put(event) || keys.contains_key(key(event)));
-        apply(&mut keys, event);
-    }
+    change_log.replay_changes(|at, keys, events| {
+        let versions = events.iter().filter_map(|event| keys.get(key(event)));
+        before.extend(versions.map(|was| ((at, was.key.to_vec()), was.clone())));
+    });
     before
 }
