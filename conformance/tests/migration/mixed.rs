@@ -333,10 +333,9 @@ async fn a_malformed_peer_message_gets_an_error() {
     ctl(&cluster, OURS, "put a 1");
 }
 
-#[test]
-fn joining_an_unsupported_etcd_writes_nothing() {
-    let etcd = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = etcd.local_addr().unwrap();
+/// Answers as etcd 3.4 does, at this peer URL.
+fn serve_as_old_etcd(url: &str) {
+    let etcd = TcpListener::bind(url.trim_start_matches("http://")).unwrap();
     std::thread::spawn(move || {
         for mut connection in etcd.incoming().flatten() {
             let mut lines = BufReader::new(&connection).lines().map_while(Result::ok);
@@ -353,18 +352,21 @@ fn joining_an_unsupported_etcd_writes_nothing() {
             );
         }
     });
-    let plan = Plan::new(Kind::Sternpost, 1);
-    let mut cluster = plan.prepare();
-    let own = cluster.member(0).peer_url();
-    cluster.join_by(0, format!("m1={own},old=http://{address}"));
-    cluster.spawn(0);
-    let (_, line) = cluster.wait_end(0);
-    assert!(line.contains("only etcd 3.5 to 3.7"), "{line}");
-    assert!(
-        !cluster
-            .member(0)
-            .data_dir()
-            .join("member/state/CURRENT")
-            .exists()
-    );
+}
+
+#[test]
+fn a_start_beside_an_unsupported_etcd_writes_nothing() {
+    for joins in [true, false] {
+        let mut cluster = Plan::new(Kind::Sternpost, 2).prepare();
+        let [own, old] = [0, 1].map(|nth| cluster.member(nth).peer_url());
+        serve_as_old_etcd(&old);
+        if joins {
+            cluster.join_by(0, format!("m1={own},old={old}"));
+        }
+        cluster.spawn(0);
+        let (_, line) = cluster.wait_end(0);
+        assert!(line.contains("only etcd 3.5 to 3.7"), "{joins}: {line}");
+        let store = cluster.member(0).data_dir().join("member/state/CURRENT");
+        assert!(!store.exists(), "{joins}");
+    }
 }
