@@ -26,7 +26,7 @@ const ROUNDS: usize = 3;
 pub async fn section(options: &Options) -> Section {
     let keys = options.keys.unwrap_or(KEYS);
     let mut target = Plan::new(Kind::Sternpost).flag(load::QUOTA_FLAG).start();
-    load::in_transactions(&target, keys, put).await;
+    load::in_transactions(&target.client().await, keys, put).await;
     load::settle(&target).await;
     let (page_ms, count_secs) = read(&target, keys).await;
     let window = Duration::from_secs(options.secs.unwrap_or(WINDOW_SECS));

@@ -1,9 +1,9 @@
 //! Simulates a large Kubernetes cluster with 20 GB of objects and 2,000 changes a second. Clients
 //! list objects and hold 5,000 watches, and a compaction runs every five minutes.
 
-mod objects;
+pub mod objects;
 mod overload;
-mod readers;
+pub mod readers;
 
 use crate::budget::{Check, Limit, number};
 use crate::load;
@@ -12,7 +12,6 @@ use crate::options::Options;
 use crate::report::{Row, Section, compare};
 use crate::stats::ReadValue;
 use futures_util::FutureExt as _;
-use objects::RESOURCES;
 use readers::Recorded;
 use std::fmt::Write as _;
 use std::panic::AssertUnwindSafe;
@@ -124,14 +123,11 @@ async fn measure(kind: Kind, options: &Options) -> Figures {
     let plan = Plan::new(kind).flag(QUOTA_FLAG).start_limit(START_LIMIT);
     let mut target = plan.start();
     let (all, begun) = (options.keys.unwrap_or(OBJECTS), Instant::now());
-    let mut figures = Figures::default();
-    for resource in RESOURCES {
-        let make = move |object| resource.put(object, u64::MAX);
-        let bytes = load::in_transactions(&target, resource.count(all), make).await;
-        figures.loaded_gb += bytes as f64 / 1e9;
-        println!("{}: {:.1} GB loaded", kind.name(), figures.loaded_gb);
-    }
-    figures.load_secs = begun.elapsed().as_secs_f64();
+    let mut figures = Figures {
+        loaded_gb: objects::load_all(&target.client().await, all).await,
+        load_secs: begun.elapsed().as_secs_f64(),
+        ..Figures::default()
+    };
     load::settle(&target).await;
     let sampler = Sampler::start(target.pid());
     let traffic = AssertUnwindSafe(run_traffic(&target, options, &mut figures));

@@ -87,11 +87,10 @@ pub async fn fill(target: &Target, content: Content, keys: Range<u64>) -> LoadRe
 /// # Panics
 /// When a transaction fails.
 pub async fn in_transactions(
-    target: &Target,
+    client: &Client,
     count: u64,
     make: impl Fn(u64) -> pb::PutRequest + Copy + Send + 'static,
 ) -> usize {
-    let client = target.client().await;
     let (mut running, mut bytes) = (JoinSet::new(), 0);
     for first in (0..count).step_by(TXN_PUTS as usize) {
         let mut kv = client.kv.clone();
@@ -111,7 +110,7 @@ pub async fn in_transactions(
             bytes += written.expect("no transaction fails");
         }
         if first > 0 && first.is_multiple_of(1_000_000) {
-            println!("{}: {first} of {count} puts", target.name());
+            println!("{first} of {count} puts");
         }
     }
     bytes + running.join_all().await.iter().sum::<usize>()
@@ -124,7 +123,7 @@ pub async fn prepare(target: &Target, content: Content, keys: u64, puts: u64) {
         value: content.value(number).into(),
         ..Default::default()
     };
-    in_transactions(target, puts, make).await;
+    in_transactions(&target.client().await, puts, make).await;
 }
 
 /// Sends all puts, roughly in the order of their numbers.

@@ -22,6 +22,7 @@ mod console;
 mod cost;
 mod housekeeping;
 mod large_cluster;
+mod large_store;
 mod large_values;
 mod lease_expiry;
 mod load;
@@ -126,6 +127,8 @@ fn measure(run: &mut Run<'_>, options: &Options) {
     run.asynchronous("restore", || restore::section(options));
     run.asynchronous("console", || console::section(options));
     run.asynchronous("large-cluster", || large_cluster::section(options));
+    run.asynchronous("large-store", || large_store::store(options));
+    run.asynchronous("large-backup", || large_store::backup(options));
 }
 
 /// The results so far.

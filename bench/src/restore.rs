@@ -9,6 +9,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 use sternpost_conformance::backup_tool::BackupTool;
+use sternpost_conformance::client::Client;
 use sternpost_conformance::metrics::samples;
 use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::work::content::{Content, Kind as Values};
@@ -23,7 +24,7 @@ const CONTENT: Content = Content {
     bytes: 1024,
     seed: 9,
 };
-const LIMIT: Duration = Duration::from_secs(1800);
+const LIMIT: Duration = Duration::from_secs(7200);
 
 /// Measures Sternpost; etcd has no archive.
 pub async fn section(options: &Options) -> Section {
@@ -35,7 +36,7 @@ pub async fn section(options: &Options) -> Section {
         .flag(load::QUOTA_FLAG)
         .data_dir(&dir.path().join("data"))
         .start();
-    assert_eq!(hash(&restored).await, expected);
+    assert_eq!(hash(restored.client().await).await, expected);
     Section {
         title: "A restore from a backup and its archive".to_owned(),
         text: format!(
@@ -66,21 +67,26 @@ async fn back_up(url: &Path, keys: u64) -> pb::HashKvResponse {
     let mut target = plan.flag("--sternpost-backup-schedule=@yearly").start();
     load::prepare(&target, CONTENT, keys, keys).await;
     compact(&target).await;
+    begin_backups(&mut target, url).await;
+    load::fill(&target, CONTENT, 0..keys / 2).await;
+    wait_archived(&target).await;
+    compact(&target).await;
+    let expected = hash(target.client().await).await;
+    target.stop();
+    let names = BackupTool::default().names(&url.display().to_string());
+    assert_eq!(names.len(), 1, "a later backup would replace the archive");
+    expected
+}
+
+/// Restarts the server with backups to `url`, and waits for the first one.
+pub async fn begin_backups(target: &mut Target, url: &Path) {
     target.stop();
     target.set_environment(vec![(
         "ETCD_STERNPOST_BACKUP_URL".to_owned(),
         url.to_owned(),
     )]);
     target.restart();
-    wait_archived(&target).await;
-    load::fill(&target, CONTENT, 0..keys / 2).await;
-    wait_archived(&target).await;
-    compact(&target).await;
-    let expected = hash(&target).await;
-    target.stop();
-    let names = BackupTool::default().names(&url.display().to_string());
-    assert_eq!(names.len(), 1, "a later backup would replace the archive");
-    expected
+    wait_archived(target).await;
 }
 
 async fn compact(target: &Target) {
@@ -102,10 +108,9 @@ async fn wait_archived(target: &Target) {
     });
 }
 
-async fn hash(target: &Target) -> pb::HashKvResponse {
-    let hash = target
-        .client()
-        .await
+/// The hash of the history, without the header that differs between members.
+pub async fn hash(mut client: Client) -> pb::HashKvResponse {
+    let hash = client
         .maintenance
         .hash_kv(pb::HashKvRequest { revision: 0 })
         .await;
@@ -115,8 +120,9 @@ async fn hash(target: &Target) -> pb::HashKvResponse {
     }
 }
 
-/// Returns the seconds and the peak of the resident memory in MiB.
-fn restore(dir: &Path) -> (f64, f64) {
+/// Restores `backups` in `dir` to `data`. Returns the seconds and the peak of the resident memory in
+/// MiB.
+pub fn restore(dir: &Path) -> (f64, f64) {
     let mut command = Command::new(binaries::sternpost());
     command
         .args(["snapshot", "restore"])

@@ -3,11 +3,37 @@
 //! The proportions and sizes of the objects are estimates for a cluster of 5,000 nodes. Each node
 //! renews its lease every ten seconds, which accounts for a quarter of the 2,000 changes a second.
 
+use crate::load;
+use std::collections::HashMap;
+use std::sync::{LazyLock, OnceLock};
+use sternpost_conformance::client::Client;
 use sternpost_conformance::work::content::{Content, Kind};
 use sternpost_proto::etcdserverpb as pb;
 
 /// Number of namespaces. The benchmark opens one watch on each namespace's pods.
 pub const NAMESPACES: u64 = 5000;
+
+/// The values of each size repeat after this many bytes, which is more than any compression looks at.
+/// Generating each value would take more CPU time than the server needs to store it.
+const DISTINCT_BYTES: usize = 16 << 20;
+
+/// The values, by their size. Each is generated on first use.
+static VALUES: LazyLock<HashMap<usize, Vec<OnceLock<Vec<u8>>>>> = LazyLock::new(|| {
+    let sizes = RESOURCES.iter().flat_map(|resource| resource.sizes);
+    let slots = |&bytes| (bytes, vec![OnceLock::new(); DISTINCT_BYTES / bytes]);
+    sizes.map(slots).collect()
+});
+
+fn value(bytes: usize, number: u64) -> &'static [u8] {
+    let content = Content {
+        kind: Kind::Json,
+        bytes,
+        seed: bytes as u64,
+    };
+    let values = &VALUES[&bytes];
+    let nth = number % values.len() as u64;
+    values[nth as usize].get_or_init(|| content.value(nth))
+}
 
 /// A kind of object.
 pub struct Resource {
@@ -68,20 +94,26 @@ impl Resource {
     /// watcher computes when the put was scheduled to be sent.
     pub fn put(&self, object: u64, change: u64) -> pb::PutRequest {
         let (namespace, nth) = (object % NAMESPACES, object / NAMESPACES);
-        let content = Content {
-            kind: Kind::Json,
-            bytes: self.sizes[(namespace + nth) as usize % self.sizes.len()],
-            seed: change,
-        };
+        let bytes = self.sizes[(namespace + nth) as usize % self.sizes.len()];
+        let value = value(bytes, object.wrapping_add(change));
         let key = format!("/registry/{}/team-{namespace:04}/app-{nth:07}", self.name);
         pb::PutRequest {
             key: key.into(),
-            value: [&change.to_be_bytes()[..], &content.value(object)]
-                .concat()
-                .into(),
+            value: [&change.to_be_bytes()[..], value].concat().into(),
             ..Default::default()
         }
     }
+}
+
+/// Writes all objects of a cluster with `all` objects. Returns their size in GB.
+pub async fn load_all(client: &Client, all: u64) -> f64 {
+    let mut loaded_gb = 0.0;
+    for resource in RESOURCES {
+        let make = move |object| resource.put(object, u64::MAX);
+        loaded_gb += load::in_transactions(client, resource.count(all), make).await as f64 / 1e9;
+        println!("{loaded_gb:.1} GB loaded");
+    }
+    loaded_gb
 }
 
 /// Builds change number `number`: a put to a pseudo-random object.
