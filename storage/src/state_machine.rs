@@ -349,6 +349,12 @@ impl Flusher {
         Ok(())
     }
 
+    /// Tells the store whether a compaction is about to delete many more rows, so that it rewrites
+    /// their files only once. Must be called again after each flush.
+    pub fn defer_rewrites(&self, is_wanted: bool) {
+        self.shared.backend().defer_rewrites(is_wanted);
+    }
+
     /// Rewrites files to reclaim the space of deleted rows. Reads and writes
     /// continue. Should be called after the MVCC compaction has finished and
     /// old views have been dropped.

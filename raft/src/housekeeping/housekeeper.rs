@@ -61,7 +61,8 @@ const OLD_VIEWS_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// A compaction that doesn't fit into one step of this many rows begins with a flush. Otherwise the
 /// newest rows of the history would share a file with the tombstones of the oldest, and RocksDB
 /// would rewrite all files in between, although most of their rows are about to be deleted. It also
-/// ends with a flush, so that the space is freed without waiting for further writes.
+/// ends with a flush, so that the space is freed without waiting for further writes. Between the two,
+/// the store defers its rewrites of the history.
 const LARGE_COMPACTION_ROWS: usize = 10_000;
 
 /// The capacity of the queue of defragmentation requests. Further callers wait for a free slot.
@@ -271,6 +272,8 @@ impl HousekeeperLoop {
         let must_retry = matches!(flushed, Err(Fault::DiskFull(_)));
         self.flush_retry = must_retry.then(|| Instant::now() + FULL_DISK_RETRY);
         flushed?;
+        let flusher = &self.housekeeper.flusher;
+        flusher.defer_rewrites(self.is_compaction_large);
         self.housekeeper.faults.state_flushed(started.elapsed());
         self.blob_check = Some(started);
         let mut flushed = self.housekeeper.positions.flushed.lock();

@@ -52,6 +52,11 @@ pub(crate) trait Read: Send + Sync {
         self.get(Family::Log, key, found)
     }
 
+    /// The cache of [`Self::get_referenced`], if there is one.
+    fn prefetcher(&self) -> Option<&dyn Prefetch> {
+        None
+    }
+
     /// The header (revisions, version and lease) of a key's current version, if it is cached.
     /// `None` means that the caller has to look the key up.
     fn cached_header(&self, _key: &[u8]) -> Option<Header> {
@@ -100,6 +105,13 @@ pub(crate) trait Read: Send + Sync {
     fn verify_files(&self) -> Result<(), Fault> {
         Ok(())
     }
+}
+
+/// A cache of rows of `log`.
+pub(crate) trait Prefetch {
+    /// Reads these rows concurrently, or as many of the first ones as are likely to stay cached.
+    /// Errors are left for the read that needs the row.
+    fn prefetch(&self, keys: &[[u8; LOG_KEY_BYTES]]);
 }
 
 /// A state whose scans all use [`Read::scan_uncached`].
@@ -157,6 +169,10 @@ pub(crate) trait Backend: Read {
     fn flush(&self) -> Result<(), Fault> {
         self.flush_at(FlushPace::Full)
     }
+
+    /// Tells the engine whether more rows of the history are about to be deleted, so that it needn't
+    /// rewrite their files yet. Must be called again after each flush.
+    fn defer_rewrites(&self, _is_wanted: bool) {}
 
     /// Rewrites the files that contain deleted rows, to reclaim their space.
     fn compact_files(&self) -> Result<(), Fault>;

@@ -6,12 +6,13 @@
 
 #![expect(unsafe_code, reason = "the rocksdb crate lacks a safe interface")]
 
+mod deferral;
 mod defragment;
 mod history_size;
 mod value_cache;
 
 use super::{
-    Backend, EngineSizes, FlushPace, Read, Scan, WriteBatch,
+    Backend, EngineSizes, FlushPace, Prefetch, Read, Scan, WriteBatch,
     disk_rate::DiskRate,
     rocks_fault::{check_current, fault, fault_in, fault_of_text},
     rocks_options,
@@ -60,6 +61,8 @@ struct Database {
     is_history_dense: AtomicBool,
     /// Whether the history has become dense since the blob files were last rewritten.
     has_become_dense: AtomicBool,
+    /// Whether the automatic compactions of `log` and `ver` may be off.
+    defers_rewrites: AtomicBool,
     quota_bytes: Option<u64>,
 }
 
@@ -111,6 +114,7 @@ impl Rocks {
             is_history_small: AtomicBool::new(false),
             is_history_dense: AtomicBool::new(false),
             has_become_dense: AtomicBool::new(false),
+            defers_rewrites: AtomicBool::new(false),
             quota_bytes: options.quota_bytes,
         };
         Ok(Self {
@@ -196,10 +200,10 @@ impl Database {
         Ok(Box::new(scan))
     }
 
-    /// Changes options of `log`. RocksDB writes and syncs a file on every call.
-    fn set_log_options(&self, options: &[(&str, &str)]) -> Result<(), Fault> {
+    /// Changes options of a family. RocksDB writes and syncs a file on every call.
+    fn set_options(&self, family: Family, options: &[(&str, &str)]) -> Result<(), Fault> {
         self.db
-            .set_options_cf(self.family(Family::Log), options)
+            .set_options_cf(self.family(family), options)
             .map_err(|error| self.fault(error))
     }
 
@@ -345,6 +349,11 @@ impl Backend for Rocks {
         Ok(())
     }
 
+    fn defer_rewrites(&self, is_wanted: bool) {
+        // This affects only speed and space.
+        let _ = self.database.defer_rewrites(is_wanted);
+    }
+
     fn compact_files(&self) -> Result<(), Fault> {
         self.database.defragment()
     }
@@ -452,6 +461,10 @@ impl Read for RocksSnapshot {
             cache.insert(*key, row.into());
             found(row);
         })
+    }
+
+    fn prefetcher(&self) -> Option<&dyn Prefetch> {
+        Some(self)
     }
 
     fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, Fault> {

@@ -70,6 +70,12 @@ const TRASH_RATIO_MAX: f64 = 2.0;
 /// small, and each merge rewrites this whole level.
 const LEVEL_BASE_BYTES: u64 = 16 << 20;
 const LOG_LEVEL_BASE_BYTES: u64 = 128 << 20;
+/// In the other families, the files of the two highest levels have this size, and those of each
+/// further level are twice as large. Tombstones then cause short rewrites, yet a large store has few
+/// files.
+const FIRST_FILE_BYTES: u64 = 4 << 20;
+/// One flush and one compaction.
+pub(super) const BACKGROUND_JOBS: i32 = 2;
 const BYTES_PER_SYNC: u64 = 1 << 20;
 const INFO_LOG_BYTES_MAX: usize = 1 << 20;
 const INFO_LOGS_KEPT: usize = 2;
@@ -84,7 +90,7 @@ pub(super) fn database(storage: &StorageOptions, cache: &Cache, rate: &DiskRate)
     options.set_atomic_flush(true);
     options.set_paranoid_checks(true);
     options.set_max_open_files(storage.open_files_max);
-    options.set_max_background_jobs(2);
+    options.set_max_background_jobs(BACKGROUND_JOBS);
     options.set_max_subcompactions(1);
     options.set_bytes_per_sync(BYTES_PER_SYNC);
     // Let the kernel read ahead. Long scans open a new iterator for each step, so RocksDB's
@@ -188,7 +194,8 @@ fn one_family(family: Family, options: &StorageOptions, cache: &Cache) -> Option
     });
     family_options.set_level_compaction_dynamic_level_bytes(true);
     family_options.set_max_bytes_for_level_base(LEVEL_BASE_BYTES);
-    family_options.set_target_file_size_base(TARGET_FILE_BYTES);
+    family_options.set_target_file_size_base(FIRST_FILE_BYTES);
+    family_options.set_target_file_size_multiplier(2);
     family_options.set_compression_type(DBCompressionType::Lz4);
     family_options.add_compact_on_deletion_collector_factory(
         DELETION_WINDOW,
@@ -198,6 +205,8 @@ fn one_family(family: Family, options: &StorageOptions, cache: &Cache) -> Option
     match family {
         Family::Log => {
             family_options.set_max_bytes_for_level_base(LOG_LEVEL_BASE_BYTES);
+            family_options.set_target_file_size_base(TARGET_FILE_BYTES);
+            family_options.set_target_file_size_multiplier(1);
             // `history_size` enables these settings.
             family_options.set_bottommost_compression_options(
                 WINDOW_BITS,

@@ -5,7 +5,7 @@ mod counting;
 use super::{
     bookmarks::Bookmarks,
     count::CountTable,
-    current, versions,
+    current, read_ahead, versions,
     visit::{Values, Version, Visit, key_value},
 };
 use crate::{
@@ -126,24 +126,32 @@ impl Source<'_> {
         let (mut kept, mut exhausted) = (0, true);
         // The last key of a full page, and the number of keys before it.
         let mut last = None;
-        self.walk(span, revision, plan.values, &mut |version| {
-            if plan.kept_max.is_some_and(|max| kept >= max) {
-                exhausted = false;
-                return Ok(ControlFlow::Break(()));
-            }
-            counted.record(version.key);
-            if plan.filter.matches(&version) {
-                kept += 1;
-                if plan.limit == Some(kept) {
-                    last = Some((version.key.to_vec(), counted.all - 1));
+        let keys_max = plan.kept_max.unwrap_or(usize::MAX);
+        read_ahead::walk(
+            *self,
+            span,
+            revision,
+            plan.values,
+            keys_max,
+            &mut |version| {
+                if plan.kept_max.is_some_and(|max| kept >= max) {
+                    exhausted = false;
+                    return Ok(ControlFlow::Break(()));
                 }
-                // The first key beyond the limit isn't returned; it is read only to set `more`.
-                if plan.limit.is_none_or(|limit| kept <= limit) {
-                    sink.push(plan.project(version));
+                counted.record(version.key);
+                if plan.filter.matches(&version) {
+                    kept += 1;
+                    if plan.limit == Some(kept) {
+                        last = Some((version.key.to_vec(), counted.all - 1));
+                    }
+                    // The first key beyond the limit isn't returned; it is read only to set `more`.
+                    if plan.limit.is_none_or(|limit| kept <= limit) {
+                        sink.push(plan.project(version));
+                    }
                 }
-            }
-            Ok(sink.proceed(0))
-        })?;
+                Ok(sink.proceed(0))
+            },
+        )?;
         let count = if exhausted {
             counted.all
         } else {

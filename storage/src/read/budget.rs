@@ -3,7 +3,7 @@
 
 use super::view::ReadView;
 use crate::{
-    backend::{Read, Scan},
+    backend::{Prefetch, Read, Scan},
     error::Fault,
     schema::{Family, rows::LOG_KEY_BYTES},
 };
@@ -143,6 +143,10 @@ impl Read for BoundedRead {
             self.remaining.take_row(row.len());
             found(row);
         })
+    }
+
+    fn prefetcher(&self) -> Option<&dyn Prefetch> {
+        self.read.prefetcher()
     }
 
     fn scan<'a>(

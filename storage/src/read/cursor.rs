@@ -3,7 +3,7 @@
 use super::view::ReadView;
 use crate::{
     error::{Fault, ReadError},
-    mvcc::{range::Copier, visit::Values},
+    mvcc::{range::Copier, read_ahead, visit::Values},
     span::KeySpan,
 };
 use bytes::Bytes;
@@ -71,9 +71,8 @@ impl RangeCursor {
         keys_max: usize,
         bytes_max: usize,
     ) -> Result<Vec<mvccpb::KeyValue>, Fault> {
-        let keys_max = usize::try_from(self.left)
-            .unwrap_or(usize::MAX)
-            .min(keys_max.max(1));
+        let left = usize::try_from(self.left).unwrap_or(usize::MAX);
+        let keys_max = left.min(keys_max.max(1));
         if self.left == 0 {
             return Ok(Vec::new());
         }
@@ -89,22 +88,21 @@ impl RangeCursor {
         let mut copier = Copier::default();
         let mut kvs = Vec::new();
         let mut bytes = 0;
-        self.view
-            .source()
-            .walk(span, self.revision, values, &mut |version| {
-                let mut kv = copier.copy(&version, values);
-                if values == Values::Skip {
-                    kv.lease = 0;
-                }
-                bytes += kv.key.len() + kv.value.len();
-                kvs.push(kv);
-                let full = kvs.len() >= keys_max || bytes >= bytes_max;
-                Ok(if full {
-                    ControlFlow::Break(())
-                } else {
-                    ControlFlow::Continue(())
-                })
-            })?;
+        let source = self.view.source();
+        read_ahead::walk(source, span, self.revision, values, left, &mut |version| {
+            let mut kv = copier.copy(&version, values);
+            if values == Values::Skip {
+                kv.lease = 0;
+            }
+            bytes += kv.key.len() + kv.value.len();
+            kvs.push(kv);
+            let full = kvs.len() >= keys_max || bytes >= bytes_max;
+            Ok(if full {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            })
+        })?;
         match kvs.last() {
             None => self.left = 0,
             Some(last) => {

@@ -10,10 +10,15 @@
 #![expect(unsafe_code, reason = "the rocksdb crate lacks a safe interface")]
 
 use super::{Database, fault};
-use crate::{error::Fault, schema::Family};
+use crate::{backend::rocks_options::BACKGROUND_JOBS, error::Fault, schema::Family};
 use librocksdb_sys as ffi;
 use rocksdb::{AsColumnFamilyRef as _, AsRawPtr as _, BottommostLevelCompaction, properties};
-use std::{ffi::CStr, ptr::null, sync::atomic::Ordering, thread};
+use std::{
+    ffi::{CStr, CString},
+    ptr::{null, null_mut},
+    sync::atomic::Ordering,
+    thread,
+};
 
 /// `cur` is rewritten if at least 1/N of its bytes are in files that overlap older files, where N
 /// is this constant. After automatic compactions, that share is about 1/10.
@@ -46,7 +51,7 @@ impl Database {
     /// Rewrites the files that contain garbage.
     pub(super) fn defragment(&self) -> Result<(), Fault> {
         let bytes = self.sum(&Family::ALL, properties::LIVE_SST_FILES_SIZE)? + self.blobs()?.0;
-        self.reporting_errors(|| {
+        self.run_rewrite(|| {
             if bytes <= UNTHROTTLED_BYTES_MAX {
                 return self.disk_rate.lifted(|| self.defragment_in_parallel());
             }
@@ -99,12 +104,15 @@ impl Database {
 
     /// Rewrites `log`, including the blob files that hold its large values.
     pub(super) fn reclaim_large_values(&self) -> Result<(), Fault> {
-        self.reporting_errors(|| self.rewrite_large_values(1))
+        self.run_rewrite(|| self.rewrite_large_values(1))
     }
 
     /// Runs `compact`, and fails if RocksDB has counted a background error in the meantime. This
     /// check is needed because manual compactions don't return their errors.
-    fn reporting_errors(&self, compact: impl FnOnce() -> Result<(), Fault>) -> Result<(), Fault> {
+    pub(super) fn run_rewrite(
+        &self,
+        compact: impl FnOnce() -> Result<(), Fault>,
+    ) -> Result<(), Fault> {
         // RocksDB counts background errors for the whole database, under its default family.
         let errors = || {
             self.db
@@ -112,13 +120,38 @@ impl Database {
                 .map_err(fault)
         };
         let errors_before = errors()?;
-        compact()?;
+        self.with_extra_job(compact)?;
         if errors()? > errors_before {
             let log = self.db.path().join("LOG");
             let text = format!("compaction of the data files failed; see {}", log.display());
             return Err(Fault::Backend(text));
         }
         Ok(())
+    }
+
+    /// Lets RocksDB run one more compaction during `compact`. It counts manual compactions towards
+    /// its limit, and one of them can take minutes. Without automatic ones, flushed files would pile
+    /// up until RocksDB stalls all writes.
+    fn with_extra_job<T>(&self, compact: impl FnOnce() -> T) -> T {
+        self.set_background_jobs(BACKGROUND_JOBS + 1);
+        let result = compact();
+        self.set_background_jobs(BACKGROUND_JOBS);
+        result
+    }
+
+    /// The `rocksdb` crate has no method for this. Errors are ignored, because RocksDB applies the
+    /// option even if it then fails to save it.
+    fn set_background_jobs(&self, jobs: i32) {
+        let jobs = CString::new(jobs.to_string()).expect("digits aren't zero bytes");
+        let (names, values) = ([c"max_background_jobs".as_ptr()], [jobs.as_ptr()]);
+        let mut error = null_mut();
+        // SAFETY: `self` keeps the database open, and each array has one string that outlives the
+        // call. The call sets `error` to a string that the caller must free, or leaves it null.
+        unsafe {
+            let db = self.db.as_raw_ptr();
+            ffi::rocksdb_set_db_options(db, 1, names.as_ptr(), values.as_ptr(), &raw mut error);
+            ffi::rocksdb_free(error.cast());
+        }
     }
 
     fn cur_needs_rewrite(&self) -> Result<bool, Fault> {
@@ -152,10 +185,13 @@ impl Database {
     }
 
     fn set_blob_collection(&self, enabled: &str) -> Result<(), Fault> {
-        self.set_log_options(&[
-            ("enable_blob_garbage_collection", enabled),
-            ("blob_garbage_collection_age_cutoff", "1.0"),
-        ])
+        self.set_options(
+            Family::Log,
+            &[
+                ("enable_blob_garbage_collection", enabled),
+                ("blob_garbage_collection_age_cutoff", "1.0"),
+            ],
+        )
     }
 
     /// Rewrites all files of a family.

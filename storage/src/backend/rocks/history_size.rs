@@ -71,13 +71,16 @@ impl Database {
             true => ("kZSTD", LARGE_VALUE_BYTES),
             false => ("kDisableCompressionOption", BLOB_BYTES_MIN),
         };
-        self.set_log_options(&[
-            ("bottommost_compression", compression),
-            ("bottommost_compression_opts.enabled", &is_dense.to_string()),
-            ("min_blob_size", &blob_bytes_min.to_string()),
-            ("target_file_size_base", &file_bytes.to_string()),
-            (REWRITE_DELAY_OPTION, &delay_secs.to_string()),
-        ])?;
+        self.set_options(
+            Family::Log,
+            &[
+                ("bottommost_compression", compression),
+                ("bottommost_compression_opts.enabled", &is_dense.to_string()),
+                ("min_blob_size", &blob_bytes_min.to_string()),
+                ("target_file_size_base", &file_bytes.to_string()),
+                (REWRITE_DELAY_OPTION, &delay_secs.to_string()),
+            ],
+        )?;
         self.is_history_small.store(is_small, Ordering::Relaxed);
         if self.is_history_dense.swap(is_dense, Ordering::Relaxed) != is_dense {
             self.has_become_dense.store(is_dense, Ordering::Relaxed);

@@ -1,6 +1,7 @@
 //! Tests that control RocksDB's compactions or read its statistics.
 
 use super::{
+    deferral::FLUSHED_FILES_MAX,
     defragment::{DEAD_BLOBS_MIN, SMALL_BLOB_FILES_MAX},
     rocks_options::BLOB_BYTES_MIN,
     *,
@@ -12,7 +13,13 @@ use crate::{
     schema::rows::LARGE_VALUE_BYTES,
     state_machine::Flusher,
 };
-use std::collections::BTreeSet;
+use rocksdb::CompactionDecision;
+use std::{
+    collections::BTreeSet,
+    sync::mpsc,
+    thread,
+    time::{Duration, Instant},
+};
 use tempfile::TempDir;
 
 /// A database without automatic compactions, so that only the test rewrites files.
@@ -44,11 +51,7 @@ impl Manual {
 
     fn set(&self, family: Family, option: &str, value: &str) {
         let database = &self.rocks.database;
-        let family = database.family(family);
-        database
-            .db
-            .set_options_cf(family, &[(option, value)])
-            .unwrap();
+        database.set_options(family, &[(option, value)]).unwrap();
     }
 
     /// Writes and flushes rows that all have `value`. Deletes the rows if `value` is `None`.
@@ -522,4 +525,102 @@ fn only_a_small_history_rewrites_a_new_file_when_its_view_is_released() {
 
     database.adapt_to_history_size(0).unwrap();
     assert_eq!(pending().unwrap(), 0);
+}
+
+fn flushed_files(rocks: &Rocks, family: Family) -> u64 {
+    rocks.database.flushed_files(family).unwrap()
+}
+
+/// Whether RocksDB's background threads make `condition` true in time.
+fn becomes_true(condition: impl Fn() -> bool) -> bool {
+    let begun = Instant::now();
+    while !condition() && begun.elapsed() < Duration::from_secs(30) {
+        thread::sleep(Duration::from_millis(5));
+    }
+    condition()
+}
+
+#[test]
+fn flushed_files_are_compacted_during_a_long_rewrite() {
+    rocks_options::start_engine_threads();
+    let directory = TempDir::new().unwrap();
+    let ((begin, begun), (end, ended)) = (mpsc::channel(), mpsc::channel::<()>());
+    let mut slow = Options::default();
+    slow.set_compaction_filter("slow", move |_, _: &[u8], _: &[u8]| {
+        let _ = (begin.send(()), ended.recv());
+        CompactionDecision::Keep
+    });
+    let rocks = Rocks::open_with(&options(directory.path()), |options, mut families| {
+        families.push(ColumnFamilyDescriptor::new("slow", slow));
+        DB::open_cf_descriptors(options, directory.path(), families)
+    });
+    let rocks = rocks.unwrap();
+    let db = &rocks.database.db;
+    db.put_cf(db.cf_handle("slow").unwrap(), "key", "").unwrap();
+    let rewrite = || {
+        let mut options = rocksdb::CompactOptions::default();
+        options.set_exclusive_manual_compaction(false);
+        let slow = db.cf_handle("slow").unwrap();
+        db.compact_range_cf_opt(slow, None::<&[u8]>, None::<&[u8]>, &options);
+        Ok(())
+    };
+    let were_compacted = thread::scope(|scope| {
+        scope.spawn(|| rocks.database.run_rewrite(rewrite).unwrap());
+        begun.recv().unwrap();
+        for _ in 0..12 {
+            rocks.write(&row(Family::Cur, 0, Some(b"v"))).unwrap();
+            rocks.flush().unwrap();
+        }
+        let were_compacted = becomes_true(|| flushed_files(&rocks, Family::Cur) < 12);
+        drop(end);
+        were_compacted
+    });
+    assert!(were_compacted);
+}
+
+/// Returns a database that has flushed `files` files of tombstones while it was asked to defer.
+fn deferring(files: u32) -> Manual {
+    let manual = Manual::new();
+    manual.write_file(Family::Log, 0..10_000, Some(b"value"));
+    manual.merge(Family::Log);
+    manual.set(Family::Log, "disable_auto_compactions", "false");
+    manual.flusher.defer_rewrites(true);
+    for file in 0..files {
+        manual.write_file(Family::Log, (file..10_000).step_by(20), None);
+        manual.flusher.defer_rewrites(true);
+    }
+    manual
+}
+
+#[test]
+fn a_deferred_rewrite_begins_when_the_last_rows_are_deleted() {
+    let manual = deferring(FLUSHED_FILES_MAX as u32 - 1);
+    let flushed = || flushed_files(&manual.rocks, Family::Log);
+    assert_eq!(flushed(), FLUSHED_FILES_MAX - 1);
+    manual.flusher.defer_rewrites(false);
+    assert!(becomes_true(|| flushed() == 0));
+}
+
+#[test]
+fn a_rewrite_is_not_deferred_once_many_files_slow_down_lookups() {
+    let manual = deferring(FLUSHED_FILES_MAX as u32);
+    assert!(becomes_true(
+        || flushed_files(&manual.rocks, Family::Log) == 0
+    ));
+}
+
+#[test]
+fn a_prefetch_caches_the_first_rows_up_to_its_limit() {
+    let manual = Manual::new();
+    let keys: Vec<_> = (0..512_u128).map(u128::to_be_bytes).collect();
+    let mut batch = WriteBatch::default();
+    for key in &keys {
+        batch.put(Family::Log, key, &[7; 16 << 10]);
+    }
+    manual.rocks.write(&batch).unwrap();
+    let snapshot = manual.rocks.snapshot();
+    snapshot.prefetcher().unwrap().prefetch(&keys);
+    let is_cached = |key| manual.rocks.database.values.contains_key(key);
+    assert!(keys[..200].iter().all(is_cached));
+    assert!(!keys[300..].iter().any(is_cached));
 }

@@ -4,14 +4,30 @@
 //! cached. A row of the history never changes, so one cache can serve all snapshots. The rows of
 //! compacted versions are no longer requested, and get evicted.
 
-use crate::schema::rows::LOG_KEY_BYTES;
+use super::RocksSnapshot;
+use crate::{
+    backend::{Prefetch, Read as _},
+    schema::rows::LOG_KEY_BYTES,
+};
 use quick_cache::{Weighter, sync::Cache};
-use std::sync::Arc;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    thread,
+};
 
 /// The cache's own memory for each row, including the allocator's rounding.
 const OVERHEAD_BYTES: usize = 128;
 const OVERHEAD_DIVISOR: usize = 4;
 const TYPICAL_ROW_BYTES: usize = 4 << 10;
+/// A prefetch uses a thread for this many rows, up to `PREFETCH_THREADS_MAX`.
+const ROWS_PER_THREAD: usize = 32;
+const PREFETCH_THREADS_MAX: usize = 8;
+/// A prefetch ends after this size, or after the cache's size divided by `PREFETCH_DIVISOR`.
+const PREFETCH_BYTES_MAX: usize = 4 << 20;
+const PREFETCH_DIVISOR: u64 = 8;
 
 pub(super) type ValueCache = Cache<[u8; LOG_KEY_BYTES], Arc<[u8]>, RowBytes>;
 
@@ -26,4 +42,27 @@ impl Weighter<[u8; LOG_KEY_BYTES], Arc<[u8]>> for RowBytes {
 
 pub(super) fn new(bytes: usize) -> ValueCache {
     Cache::with_weighter(bytes / TYPICAL_ROW_BYTES, bytes as u64, RowBytes)
+}
+
+impl Prefetch for RocksSnapshot {
+    fn prefetch(&self, keys: &[[u8; LOG_KEY_BYTES]]) {
+        let share = (self.database.values.capacity() / PREFETCH_DIVISOR) as usize;
+        let (next, bytes) = (AtomicUsize::new(0), AtomicUsize::new(0));
+        let read = || {
+            while bytes.load(Ordering::Relaxed) < share.min(PREFETCH_BYTES_MAX)
+                && let Some(key) = keys.get(next.fetch_add(1, Ordering::Relaxed))
+            {
+                let _ = self.get_referenced(key, &mut |row| {
+                    bytes.fetch_add(row.len(), Ordering::Relaxed);
+                });
+            }
+        };
+        thread::scope(|scope| {
+            for _ in 1..(keys.len() / ROWS_PER_THREAD).min(PREFETCH_THREADS_MAX) {
+                // If a thread can't be started, the others do its work.
+                let _ = thread::Builder::new().spawn_scoped(scope, read);
+            }
+            read();
+        });
+    }
 }

@@ -1,0 +1,37 @@
+//! Defers RocksDB's compactions of `log` and `ver` while an MVCC compaction deletes their rows.
+//!
+//! The deleted rows are spread over the whole history. Each flush of their tombstones would make
+//! RocksDB rewrite all of it, so one MVCC compaction would cause many rewrites.
+
+use super::Database;
+use crate::{error::Fault, schema::Family};
+use rocksdb::properties;
+use std::sync::atomic::Ordering;
+
+/// A lookup searches every flushed file that has tombstones. So from this number of flushed files on,
+/// RocksDB compacts until the next flush.
+pub(super) const FLUSHED_FILES_MAX: u64 = 6;
+
+impl Database {
+    /// Implements [`crate::backend::Backend::defer_rewrites`].
+    pub(super) fn defer_rewrites(&self, is_wanted: bool) -> Result<(), Fault> {
+        let has_few_files = |files| files < FLUSHED_FILES_MAX;
+        let defers = is_wanted && self.flushed_files(Family::Log).is_some_and(has_few_files);
+        // A call that fails may have applied the option. So the flag is set before the call and
+        // cleared after it, and compactions never stay off unnoticed.
+        if self.defers_rewrites.fetch_or(defers, Ordering::Relaxed) != defers {
+            for family in [Family::Log, Family::Ver] {
+                self.set_options(family, &[("disable_auto_compactions", &defers.to_string())])?;
+            }
+            self.defers_rewrites.store(defers, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// The number of flushed files that no compaction has merged yet.
+    pub(super) fn flushed_files(&self, family: Family) -> Option<u64> {
+        let name = properties::num_files_at_level(0);
+        let text = self.db.property_value_cf(self.family(family), &name);
+        text.ok()??.parse().ok()
+    }
+}

@@ -1,0 +1,244 @@
+//! Reads the values of a long range ahead while they come from disk.
+//!
+//! Neighbouring keys have their values all over the history, so a page of 500 keys can take 500 disk
+//! reads. Once several lookups in a row have been slow, the next values are fetched into the cache
+//! concurrently. That changes only the speed of a read, never its result.
+
+use super::{
+    range::Source,
+    visit::{Values, Visit},
+};
+use crate::{
+    backend::{Prefetch, Read, Scan},
+    error::Fault,
+    schema::{
+        Family,
+        rows::{self, LOG_KEY_BYTES},
+    },
+    span::KeySpan,
+};
+use std::{
+    ops::ControlFlow,
+    sync::atomic::{AtomicUsize, Ordering},
+    time::{Duration, Instant},
+};
+
+/// A lookup that takes this long has waited for the disk. One in the page cache takes a fifth of it.
+const SLOW_LOOKUP: Duration = Duration::from_micros(100);
+/// Reading ahead begins after this many slow lookups in a row. A single one may have been preempted.
+const SLOW_LOOKUPS_MIN: usize = 4;
+/// Fewer keys aren't worth the threads. No read on an RPC thread has this many.
+const KEYS_MIN: usize = 128;
+const KEYS_MAX: usize = 512;
+
+/// Like [`Source::walk`], for a caller that visits about `keys_max` keys at most.
+pub(crate) fn walk(
+    source: Source<'_>,
+    span: KeySpan<'_>,
+    revision: i64,
+    values: Values,
+    keys_max: usize,
+    visit: &mut Visit<'_>,
+) -> Result<(), Fault> {
+    let is_worthwhile = values == Values::Load && keys_max > KEYS_MIN;
+    let (true, KeySpan::Range { until, .. }, Some(cache)) =
+        (is_worthwhile, span, source.read.prefetcher())
+    else {
+        return source.walk(span, revision, values, visit);
+    };
+    let timed = Timed {
+        read: source.read,
+        slow_lookups: AtomicUsize::new(0),
+    };
+    let timed_source = Source {
+        read: &timed,
+        ..source
+    };
+    let mut left = keys_max;
+    timed_source.walk(span, revision, values, &mut |version| {
+        if left >= KEYS_MIN && timed.slow_lookups.load(Ordering::Relaxed) >= SLOW_LOOKUPS_MIN {
+            timed.slow_lookups.store(0, Ordering::Relaxed);
+            let from = version.key;
+            let rest = KeySpan::Range { from, until };
+            left = left.min(fetch(source, cache, rest, revision, left.min(KEYS_MAX))?);
+        }
+        left = left.saturating_sub(1);
+        visit(version)
+    })
+}
+
+/// Fetches the values of the first `keys_max` keys of a span. Returns an upper bound on the number
+/// of keys in the span.
+fn fetch(
+    source: Source<'_>,
+    cache: &dyn Prefetch,
+    span: KeySpan<'_>,
+    revision: i64,
+    keys_max: usize,
+) -> Result<usize, Fault> {
+    let (mut log_keys, mut seen) = (Vec::new(), 0);
+    source.walk(span, revision, Values::Skip, &mut |version| {
+        // A value that is stored next to its key is never skipped.
+        if version.value.is_empty() {
+            log_keys.push(rows::log_key(version.header.modified));
+        }
+        seen += 1;
+        Ok(match seen < keys_max {
+            true => ControlFlow::Continue(()),
+            false => ControlFlow::Break(()),
+        })
+    })?;
+    if seen >= KEYS_MIN && !source.read.has_skipped_rows() {
+        cache.prefetch(&log_keys);
+    }
+    Ok(if seen < keys_max { seen } else { usize::MAX })
+}
+
+/// A state that counts how many lookups of values in a row have been slow.
+struct Timed<'r> {
+    read: &'r dyn Read,
+    slow_lookups: AtomicUsize,
+}
+
+impl Read for Timed<'_> {
+    fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, Fault> {
+        self.read.get(family, key, found)
+    }
+
+    fn get_referenced(
+        &self,
+        key: &[u8; LOG_KEY_BYTES],
+        found: &mut dyn FnMut(&[u8]),
+    ) -> Result<bool, Fault> {
+        let begun = Instant::now();
+        self.read.get_referenced(key, &mut |row| {
+            let slow_lookups = match begun.elapsed() < SLOW_LOOKUP {
+                true => 0,
+                false => self.slow_lookups.load(Ordering::Relaxed) + 1,
+            };
+            self.slow_lookups.store(slow_lookups, Ordering::Relaxed);
+            found(row);
+        })
+    }
+
+    fn scan<'a>(
+        &'a self,
+        family: Family,
+        from: &[u8],
+        until: Option<&[u8]>,
+    ) -> Result<Box<dyn Scan + 'a>, Fault> {
+        self.read.scan(family, from, until)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        ReadView,
+        fixture::{Store, put_op, success},
+    };
+    use std::{collections::HashSet, sync::Mutex};
+    use sternpost_proto::etcdserverpb as pb;
+
+    /// A state whose values take `delay` to read, unless they were prefetched.
+    struct Disk<'r> {
+        read: &'r dyn Read,
+        delay: Duration,
+        prefetched: Mutex<HashSet<[u8; LOG_KEY_BYTES]>>,
+        waits: AtomicUsize,
+    }
+
+    impl Prefetch for Disk<'_> {
+        fn prefetch(&self, keys: &[[u8; LOG_KEY_BYTES]]) {
+            self.prefetched.lock().unwrap().extend(keys);
+        }
+    }
+
+    impl Read for Disk<'_> {
+        fn get(
+            &self,
+            family: Family,
+            key: &[u8],
+            found: &mut dyn FnMut(&[u8]),
+        ) -> Result<bool, Fault> {
+            if family == Family::Log && !self.prefetched.lock().unwrap().contains(key) {
+                self.waits.fetch_add(1, Ordering::Relaxed);
+                std::thread::sleep(self.delay);
+            }
+            self.read.get(family, key, found)
+        }
+
+        fn prefetcher(&self) -> Option<&dyn Prefetch> {
+            Some(self)
+        }
+
+        fn scan<'a>(
+            &'a self,
+            family: Family,
+            from: &[u8],
+            until: Option<&[u8]>,
+        ) -> Result<Box<dyn Scan + 'a>, Fault> {
+            self.read.scan(family, from, until)
+        }
+    }
+
+    /// 2,000 keys with values that only the history has, written at revision 2 and again at 3.
+    fn store() -> Store {
+        let mut store = Store::memory();
+        for letter in ["a", "b"] {
+            let put = |number| put_op(&format!("k{number:04}"), &letter.repeat(600));
+            store.txn(success((0..2000).map(put).collect())).unwrap();
+        }
+        store
+    }
+
+    /// Reads a page. Returns the number of values that it waited for, and that it prefetched.
+    fn page(view: &ReadView, delay: Duration, end: &str, limit: i64, revision: i64) -> [usize; 2] {
+        let request = pb::RangeRequest {
+            key: "k".into(),
+            range_end: end.to_owned().into(),
+            limit,
+            revision,
+            ..Default::default()
+        };
+        let disk = Disk {
+            read: view.snapshot(),
+            delay,
+            prefetched: Mutex::default(),
+            waits: AtomicUsize::new(0),
+        };
+        let source = Source {
+            read: &disk,
+            counts: None,
+            bookmarks: None,
+            ..view.source()
+        };
+        let expected = view.range(&request).unwrap();
+        assert_eq!(source.range(&request).unwrap(), expected);
+        let prefetched = disk.prefetched.into_inner().unwrap().len();
+        [disk.waits.into_inner(), prefetched]
+    }
+
+    #[test]
+    fn a_page_on_a_slow_disk_waits_for_few_values_and_fetches_no_others() {
+        let view = store().view();
+        for revision in [2, 3] {
+            for (end, limit, keys) in [("l", 500, 501), ("k1500", 0, 1500)] {
+                let [waits, prefetched] = page(&view, SLOW_LOOKUP, end, limit, revision);
+                assert!(
+                    waits <= keys / 100 && prefetched <= keys,
+                    "{waits}, {prefetched}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn short_ranges_and_fast_disks_need_no_prefetch() {
+        let view = store().view();
+        assert_eq!(page(&view, SLOW_LOOKUP, "l", 100, 0)[1], 0);
+        assert_eq!(page(&view, SLOW_LOOKUP, "k0100", 0, 0)[1], 0);
+        assert_eq!(page(&view, Duration::ZERO, "l", 500, 0)[1], 0);
+    }
+}
