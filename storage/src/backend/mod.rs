@@ -14,6 +14,7 @@ mod open;
 mod rocks;
 mod rocks_fault;
 mod rocks_options;
+mod timed;
 
 pub(crate) use batch::WriteBatch;
 pub use disk_rate::FlushPace;
@@ -27,6 +28,7 @@ pub(crate) use open::{open, open_read_only};
 #[cfg(test)]
 pub(crate) use rocks::Rocks;
 pub use rocks_options::start_engine_threads;
+pub(crate) use timed::Timed;
 
 use crate::{
     error::Fault,

@@ -9,24 +9,13 @@ use super::{
     visit::{Values, Visit},
 };
 use crate::{
-    backend::{Prefetch, Read, Scan},
+    backend::{Prefetch, Timed},
     error::Fault,
-    schema::{
-        Family,
-        rows::{self, LOG_KEY_BYTES},
-    },
+    schema::rows,
     span::KeySpan,
 };
-use std::{
-    ops::ControlFlow,
-    sync::atomic::{AtomicUsize, Ordering},
-    time::{Duration, Instant},
-};
+use std::ops::ControlFlow;
 
-/// A lookup that takes this long has waited for the disk. One in the page cache takes a fifth of it.
-const SLOW_LOOKUP: Duration = Duration::from_micros(100);
-/// Reading ahead begins after this many slow lookups in a row. A single one may have been preempted.
-const SLOW_LOOKUPS_MIN: usize = 4;
 /// Fewer keys aren't worth the threads. No read on an RPC thread has this many.
 const KEYS_MIN: usize = 128;
 const KEYS_MAX: usize = 512;
@@ -46,18 +35,14 @@ pub(crate) fn walk(
     else {
         return source.walk(span, revision, values, visit);
     };
-    let timed = Timed {
-        read: source.read,
-        slow_lookups: AtomicUsize::new(0),
-    };
+    let timed = Timed::new(source.read);
     let timed_source = Source {
         read: &timed,
         ..source
     };
     let mut left = keys_max;
     timed_source.walk(span, revision, values, &mut |version| {
-        if left >= KEYS_MIN && timed.slow_lookups.load(Ordering::Relaxed) >= SLOW_LOOKUPS_MIN {
-            timed.slow_lookups.store(0, Ordering::Relaxed);
+        if left >= KEYS_MIN && timed.take_slowness() {
             let from = version.key;
             let rest = KeySpan::Range { from, until };
             left = left.min(fetch(source, cache, rest, revision, left.min(KEYS_MAX))?);
@@ -94,52 +79,26 @@ fn fetch(
     Ok(if seen < keys_max { seen } else { usize::MAX })
 }
 
-/// A state that counts how many lookups of values in a row have been slow.
-struct Timed<'r> {
-    read: &'r dyn Read,
-    slow_lookups: AtomicUsize,
-}
-
-impl Read for Timed<'_> {
-    fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, Fault> {
-        self.read.get(family, key, found)
-    }
-
-    fn get_referenced(
-        &self,
-        key: &[u8; LOG_KEY_BYTES],
-        found: &mut dyn FnMut(&[u8]),
-    ) -> Result<bool, Fault> {
-        let begun = Instant::now();
-        self.read.get_referenced(key, &mut |row| {
-            let slow_lookups = match begun.elapsed() < SLOW_LOOKUP {
-                true => 0,
-                false => self.slow_lookups.load(Ordering::Relaxed) + 1,
-            };
-            self.slow_lookups.store(slow_lookups, Ordering::Relaxed);
-            found(row);
-        })
-    }
-
-    fn scan<'a>(
-        &'a self,
-        family: Family,
-        from: &[u8],
-        until: Option<&[u8]>,
-    ) -> Result<Box<dyn Scan + 'a>, Fault> {
-        self.read.scan(family, from, until)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::{
         ReadView,
+        backend::{Read, Scan},
         fixture::{Store, put_op, success},
+        schema::{Family, rows::LOG_KEY_BYTES},
     };
-    use std::{collections::HashSet, sync::Mutex};
+    use std::{
+        collections::HashSet,
+        sync::{
+            Mutex,
+            atomic::{AtomicUsize, Ordering},
+        },
+        time::Duration,
+    };
     use sternpost_proto::etcdserverpb as pb;
+
+    const SLOW_LOOKUP: Duration = Duration::from_micros(200);
 
     /// A state whose values take `delay` to read, unless they were prefetched.
     struct Disk<'r> {
