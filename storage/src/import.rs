@@ -50,6 +50,9 @@ use sternpost_proto::{
 const BATCH_BYTES_MAX: usize = 4 << 20;
 /// The store is flushed after this many bytes, which lets it adapt its options to its size.
 const UNFLUSHED_BYTES_MAX: u64 = 1 << 30;
+/// RocksDB moves the first few files of a store to the last level without compressing them again. Up
+/// to this size of the store, that matters enough to rewrite the whole history.
+const REWRITTEN_BYTES_MAX: u64 = 128 << 20;
 
 /// A store that is being built.
 pub struct Importer {
@@ -64,6 +67,8 @@ pub struct Importer {
     /// The revision of the last row without a key. A revision bump (see `bump`) writes such a row.
     /// HashKV treats these rows as versions of an empty key.
     bumped: Option<Revision>,
+    /// Whether the finished store has to fit a quota, so that all its files need compression.
+    has_quota: bool,
 }
 
 impl Importer {
@@ -89,12 +94,11 @@ impl Importer {
         Ok((!is_finished).then_some(importer))
     }
 
-    /// The member that runs the store decides by its quota how hard the history is compressed.
     fn open(options: &StorageOptions) -> Result<Self, Fault> {
-        Self::on(backend::open(&StorageOptions {
-            quota_bytes: None,
-            ..options.clone()
-        })?)
+        Ok(Self {
+            has_quota: options.quota_bytes.is_some(),
+            ..Self::on(backend::open(options)?)?
+        })
     }
 
     pub(crate) fn on(backend: Arc<dyn Backend>) -> Result<Self, Fault> {
@@ -105,6 +109,7 @@ impl Importer {
             auth: BTreeSet::new(),
             last: None,
             bumped: None,
+            has_quota: false,
         })
     }
 
@@ -375,7 +380,19 @@ impl Importer {
             DigestRecord::Membership(&record),
         );
         self.flush()?;
+        if self.has_quota {
+            self.compress()?;
+        }
         Ok(self.writer.state.digest)
+    }
+
+    /// Compresses the newest files of the history like the others.
+    fn compress(&self) -> Result<(), Fault> {
+        let backend = &self.writer.backend;
+        match backend.sizes()?.data_bytes <= REWRITTEN_BYTES_MAX {
+            true => backend.compact_values(),
+            false => backend.compact_files(),
+        }
     }
 
     fn write_if_full(&mut self) -> Result<(), Fault> {

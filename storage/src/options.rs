@@ -36,9 +36,13 @@ pub enum Durability {
 }
 
 impl StorageOptions {
-    /// Returns the options for a store that is only being built, and so needs less cache.
+    /// Returns the options for a store that is only being built, and so needs less cache. They have no
+    /// quota, which makes the import quick.
     pub fn for_import(path: impl Into<PathBuf>) -> Self {
-        Self::with_cache(path, 64 << 20)
+        Self {
+            quota_bytes: None,
+            ..Self::with_cache(path, 64 << 20)
+        }
     }
 
     /// Returns the default options for a store at `path`.

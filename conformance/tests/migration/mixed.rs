@@ -335,7 +335,7 @@ async fn a_malformed_peer_message_gets_an_error() {
 
 /// Answers as etcd 3.4 does, at this peer URL.
 fn serve_as_old_etcd(url: &str) {
-    let etcd = TcpListener::bind(url.trim_start_matches("http://")).unwrap();
+    let etcd = TcpListener::bind(url.trim_start_matches("http://")).expect("the port is free");
     std::thread::spawn(move || {
         for mut connection in etcd.incoming().flatten() {
             let mut lines = BufReader::new(&connection).lines().map_while(Result::ok);

@@ -11,6 +11,7 @@ use sternpost_conformance::ledger::restarts::number;
 use sternpost_conformance::snapshots::{answer, compare, restore, save, tool, work::work};
 use sternpost_conformance::target::{self, Kind};
 use sternpost_conformance::wait;
+use sternpost_conformance::work::content::{self, Content};
 use sternpost_proto::etcdserverpb as pb;
 use tempfile::TempDir;
 
@@ -417,4 +418,32 @@ async fn damaged_snapshots_and_interrupted_restores_are_refused() {
     assert_eq!(restored(&whole, &[]).code, 0);
     let again = plan().start();
     compare::check_history(&mut ours.client(0), &mut again.client().await).await;
+}
+
+/// These values shrink only in the dense layout, because they resemble each other and not themselves.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_store_fits_the_quota_that_its_dense_history_fits() {
+    let source = start(Kind::Sternpost);
+    let content = Content {
+        kind: content::Kind::Random,
+        bytes: 4000,
+        seed: 1,
+    };
+    let put = |number| pb::PutRequest {
+        key: content.key(number).into(),
+        value: content.value(0).into(),
+        ..Default::default()
+    };
+    let mut kv = source.client(0).kv;
+    for number in 0..1500 {
+        kv.put(put(number)).await.unwrap();
+    }
+    let dir = dir();
+    let file = dir.path().join("snapshot");
+    save(source.endpoint(0), &file);
+    let plan = Plan::new(Kind::Sternpost, 1).flag("--quota-backend-bytes=2097152");
+    let mut copy = plan.prepare();
+    restore(&copy, 0..1, &file, &[]);
+    copy.start(0);
+    copy.client(0).kv.put(put(0)).await.unwrap();
 }

@@ -120,7 +120,7 @@ impl Housekeeper {
                 self.rules.compaction_sleep,
             ),
             flush_retry: None,
-            blob_check: None,
+            blob_check: Some(Instant::now()),
             flushed_at: None,
             flush_wanted: false,
             is_compaction_large: false,

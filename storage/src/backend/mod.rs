@@ -183,7 +183,7 @@ pub(crate) trait Backend: Read {
     /// should run automatically.
     fn needs_blob_gc(&self) -> Result<bool, Fault>;
 
-    /// Rewrites the blob files to reclaim the space of deleted large values.
+    /// Rewrites the history and its blob files, which reclaims the space of deleted large values.
     fn compact_values(&self) -> Result<(), Fault>;
 
     /// Cancels all file rewrites and rejects new ones.
@@ -211,7 +211,7 @@ pub(crate) trait Backend: Read {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct EngineSizes {
     /// Live bytes of the column families `log` (the history of events), `ver` (the index of older
-    /// versions) and `meta`, including memtables.
+    /// versions) and `meta`, including the memtables of `log` and `meta`.
     pub data_bytes: u64,
     /// An estimate of `data_bytes` without the deleted rows.
     pub data_in_use_bytes: u64,

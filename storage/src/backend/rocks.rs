@@ -25,8 +25,8 @@ use crate::{
 use librocksdb_sys as ffi;
 use rocksdb::{
     AsRawPtr as _, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBPinnableSlice, DBRawIterator,
-    ErrorKind, FlushOptions, Options, ReadOptions, Snapshot, WriteOptions, checkpoint::Checkpoint,
-    properties,
+    DEFAULT_COLUMN_FAMILY_NAME, ErrorKind, FlushOptions, Options, ReadOptions, Snapshot,
+    WriteOptions, checkpoint::Checkpoint, properties,
 };
 use std::{
     ffi::CStr,
@@ -59,8 +59,8 @@ struct Database {
     is_history_small: AtomicBool,
     /// Whether the last level of `log` is compressed with zstd.
     is_history_dense: AtomicBool,
-    /// Whether the history has become dense since the blob files were last rewritten.
-    has_become_dense: AtomicBool,
+    /// Whether manual compactions are cancelled.
+    has_stopped_compacting: AtomicBool,
     /// Whether the automatic compactions of `log` and `ver` may be off.
     defers_rewrites: AtomicBool,
     quota_bytes: Option<u64>,
@@ -113,7 +113,7 @@ impl Rocks {
             unflushed_bytes: AtomicU64::new(0),
             is_history_small: AtomicBool::new(false),
             is_history_dense: AtomicBool::new(false),
-            has_become_dense: AtomicBool::new(false),
+            has_stopped_compacting: AtomicBool::new(false),
             defers_rewrites: AtomicBool::new(false),
             quota_bytes: options.quota_bytes,
         };
@@ -300,6 +300,9 @@ const TOTAL_BLOB_FILE_SIZE: &CStr = c"rocksdb.total-blob-file-size";
 
 /// The families that count towards the quota.
 const DATA: [Family; 3] = [Family::Log, Family::Ver, Family::Meta];
+/// The families whose memtables count too. Rows of `ver` are several times larger in a memtable than
+/// in a file, so a range deletion would exceed a quota that it fits in etcd.
+const DATA_IN_MEMORY: [Family; 2] = [Family::Log, Family::Meta];
 
 impl Backend for Rocks {
     fn snapshot(&self) -> Arc<dyn Read> {
@@ -331,7 +334,8 @@ impl Backend for Rocks {
         let mut options = FlushOptions::default();
         options.set_wait(true);
         let families = Family::ALL.map(|family| self.database.family(family));
-        let families: Vec<&&ColumnFamily> = families.iter().collect();
+        let default = self.database.db.cf_handle(DEFAULT_COLUMN_FAMILY_NAME);
+        let families: Vec<&&ColumnFamily> = families.iter().chain(&default).collect();
         let before = self.unflushed_bytes();
         let flush = || self.database.db.flush_cfs_opt(&families, &options);
         let flushed = self.database.disk_rate.paced(pace, flush);
@@ -367,13 +371,15 @@ impl Backend for Rocks {
     }
 
     fn stop_compacting(&self) {
+        let has_stopped = &self.database.has_stopped_compacting;
+        has_stopped.store(true, Ordering::SeqCst);
         // SAFETY: the database is open for as long as `self` is borrowed.
         unsafe { ffi::rocksdb_disable_manual_compaction(self.database.db.as_raw_ptr()) };
     }
 
     fn sizes(&self) -> Result<EngineSizes, Fault> {
         let database = &self.database;
-        let memtables = database.sum(&DATA, properties::CUR_SIZE_ALL_MEM_TABLES)?;
+        let memtables = database.sum(&DATA_IN_MEMORY, properties::CUR_SIZE_ALL_MEM_TABLES)?;
         // Count only live files, because the total size would include files that are kept only for
         // old snapshots. Garbage in blob files isn't counted, because it is reclaimed
         // automatically.

@@ -164,7 +164,7 @@ pub(super) fn families(options: &StorageOptions, cache: &Cache) -> Vec<ColumnFam
             ColumnFamilyDescriptor::new(family.name(), one_family(family, options, cache))
         })
         .collect();
-    // RocksDB requires the default family. It stays empty.
+    // RocksDB requires the default family. It has no part of the state.
     all.push(ColumnFamilyDescriptor::new(
         rocksdb::DEFAULT_COLUMN_FAMILY_NAME,
         Options::default(),

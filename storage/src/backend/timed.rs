@@ -1,6 +1,12 @@
 //! Tells by their duration whether lookups wait for the disk. RocksDB doesn't know what the page
 //! cache holds.
 
+#![expect(
+    clippy::disallowed_types,
+    clippy::disallowed_methods,
+    reason = "the time decides only what is cached"
+)]
+
 use super::{Read, Scan};
 use crate::{
     error::Fault,

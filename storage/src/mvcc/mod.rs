@@ -9,6 +9,7 @@ pub(crate) mod compaction;
 pub(crate) mod compare;
 pub(crate) mod count;
 pub(crate) mod current;
+mod current_scan;
 pub(crate) mod digest;
 pub(crate) mod hash;
 mod header_cache;

@@ -66,7 +66,7 @@ impl Source<'_> {
         if revision >= self.revision {
             current::walk(self.read, self.counts, span, values, visit)
         } else {
-            versions::walk(self.read, span, revision, values, visit)
+            versions::walk(self.read, self.counts, span, revision, values, visit)
         }
     }
 

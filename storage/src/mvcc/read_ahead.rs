@@ -89,7 +89,7 @@ mod tests {
         schema::{Family, rows::LOG_KEY_BYTES},
     };
     use std::{
-        collections::HashSet,
+        collections::BTreeSet,
         sync::{
             Mutex,
             atomic::{AtomicUsize, Ordering},
@@ -104,7 +104,7 @@ mod tests {
     struct Disk<'r> {
         read: &'r dyn Read,
         delay: Duration,
-        prefetched: Mutex<HashSet<[u8; LOG_KEY_BYTES]>>,
+        prefetched: Mutex<BTreeSet<[u8; LOG_KEY_BYTES]>>,
         waits: AtomicUsize,
     }
 

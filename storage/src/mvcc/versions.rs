@@ -3,7 +3,10 @@
 //! (the index of older versions), and its value in `log` (the history).
 
 use super::{
-    current, history,
+    count::CountTable,
+    current,
+    current_scan::CurrentScan,
+    history,
     visit::{Values, Version, Visit},
 };
 use crate::{
@@ -21,9 +24,11 @@ use std::{cmp::Ordering, ops::ControlFlow};
 /// The scan steps over at most this many versions of a key. If there are more, it seeks.
 const STEPS_MAX: usize = 8;
 
-/// Passes the keys of a span, as they were at `revision`, to `visit`, in order.
+/// Passes the keys of a span, as they were at `revision`, to `visit`, in order. `counts` is used
+/// as in [`current::walk`].
 pub(crate) fn walk(
     read: &dyn Read,
+    counts: Option<&CountTable>,
     span: KeySpan<'_>,
     revision: i64,
     values: Values,
@@ -38,7 +43,7 @@ pub(crate) fn walk(
         }
         KeySpan::Range { from, until } => (from, until),
     };
-    let mut currents = read.scan(Family::Cur, from, until)?;
+    let mut currents = CurrentScan::new(read, counts, from, until)?;
     let mut versions = VersionScan::new(read, from, until)?;
     loop {
         let order = match (currents.item(), versions.key()) {

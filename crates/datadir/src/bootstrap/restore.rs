@@ -50,6 +50,8 @@ pub fn restore(
     let text = |error: sternpost_storage::Fault| error.to_string();
     let storage = StorageOptions {
         open_files_max: descriptors::tables_max(),
+        // The member's quota is unknown, and the data may fit it only in the dense layout.
+        quota_bytes: Some(0),
         ..StorageOptions::for_import(&state)
     };
     let mut store = Importer::create(&storage).map_err(text)?;

@@ -81,7 +81,8 @@ impl Database {
 
     fn defragment_others(&self, threads: i32) -> Result<(), Fault> {
         let (blobs, dead_blobs) = self.blobs()?;
-        if dead_blobs > 0 || blobs > 0 && self.row_counts(Family::Log)?.tombstones > 0 {
+        let has_tombstones = || Ok::<_, Fault>(self.row_counts(Family::Log)?.tombstones > 0);
+        if dead_blobs > 0 || blobs > 0 && (self.needs_dense_rewrite()? || has_tombstones()?) {
             self.rewrite_large_values(threads)?;
         } else {
             self.drop_tombstones(Family::Log, threads)?;
@@ -99,7 +100,7 @@ impl Database {
         let history = total + self.property(Family::Log, properties::LIVE_SST_FILES_SIZE)?;
         Ok(dead >= DEAD_BLOBS_MIN && dead >= total / 2
             || files > SMALL_BLOB_FILES_MAX.max(history / REWRITTEN_BYTES_PER_FILE)
-            || total > 0 && self.has_become_dense.load(Ordering::Relaxed))
+            || total > 0 && self.needs_dense_rewrite()?)
     }
 
     /// Rewrites `log`, including the blob files that hold its large values.
@@ -113,20 +114,20 @@ impl Database {
         &self,
         compact: impl FnOnce() -> Result<(), Fault>,
     ) -> Result<(), Fault> {
-        // RocksDB counts background errors for the whole database, under its default family.
-        let errors = || {
-            self.db
-                .property_int_value(properties::BACKGROUND_ERRORS)
-                .map_err(fault)
-        };
-        let errors_before = errors()?;
+        let errors_before = self.background_errors()?;
         self.with_extra_job(compact)?;
-        if errors()? > errors_before {
+        if self.background_errors()? > errors_before {
             let log = self.db.path().join("LOG");
             let text = format!("compaction of the data files failed; see {}", log.display());
             return Err(Fault::Backend(text));
         }
         Ok(())
+    }
+
+    /// RocksDB counts background errors for the whole database, under its default family.
+    fn background_errors(&self) -> Result<Option<u64>, Fault> {
+        let errors = self.db.property_int_value(properties::BACKGROUND_ERRORS);
+        errors.map_err(fault)
     }
 
     /// Lets RocksDB run one more compaction during `compact`. It counts manual compactions towards
@@ -176,12 +177,20 @@ impl Database {
 
     /// Copies the live large values to new files, so that files with garbage can be deleted.
     fn rewrite_large_values(&self, threads: i32) -> Result<(), Fault> {
+        let is_dense = || self.is_history_dense.load(Ordering::Relaxed);
+        let (was_dense, errors_before) = (is_dense(), self.background_errors()?);
         self.set_blob_collection("true")?;
-        self.has_become_dense.store(false, Ordering::Relaxed);
         self.rewrite(Family::Log, threads);
         // Turn blob garbage collection off again. Otherwise every compaction would copy all the
         // large values that it comes across.
-        self.set_blob_collection("false")
+        self.set_blob_collection("false")?;
+        let is_complete = !self.has_stopped_compacting.load(Ordering::SeqCst)
+            && self.background_errors()? == errors_before;
+        if is_complete && was_dense && is_dense() {
+            // If this fails, the rewrite is merely repeated.
+            let _ = self.mark_blobs_dense(true);
+        }
+        Ok(())
     }
 
     fn set_blob_collection(&self, enabled: &str) -> Result<(), Fault> {
@@ -239,9 +248,11 @@ impl Database {
 
 #[cfg(test)]
 impl super::Rocks {
-    /// The names of the live data files.
+    /// The names of the live files that hold the state.
     pub(crate) fn file_names(&self) -> std::collections::BTreeSet<String> {
         let files = self.database.db.live_files().unwrap();
-        files.into_iter().map(|file| file.name).collect()
+        let has_state = |file: &rocksdb::LiveFile| file.column_family_name != "default";
+        let files = files.into_iter().filter(has_state);
+        files.map(|file| file.name).collect()
     }
 }

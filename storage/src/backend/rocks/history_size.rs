@@ -34,16 +34,38 @@ const DENSE_QUOTA_DIVISOR: u64 = 4;
 /// A history is also dense while its tables alone take this fraction of that size. Otherwise it would
 /// stop being dense as soon as zstd had shrunk it.
 const DENSE_TABLES_DIVISOR: u64 = 4;
+/// The only row of RocksDB's default family; see [`Database::mark_blobs_dense`].
+const DENSE_BLOBS: &str = "dense-blobs";
 
 impl Database {
     /// Continues with the options of a dense history, if it is one. Other options can wait for the
     /// first flush, which keeps the start short.
     pub(super) fn resume_dense_history(&self) -> Result<(), Fault> {
-        if self.should_be_dense()? {
-            self.adapt_to_history_size(SMALL_HISTORY_BYTES_MAX)?;
-            self.has_become_dense.store(false, Ordering::Relaxed);
+        match self.should_be_dense()? {
+            true => self.adapt_to_history_size(SMALL_HISTORY_BYTES_MAX),
+            false => self.mark_blobs_dense(false),
         }
-        Ok(())
+    }
+
+    /// Whether the history is dense, but its blob files may still have values of a few kilobytes.
+    pub(super) fn needs_dense_rewrite(&self) -> Result<bool, Fault> {
+        Ok(self.is_history_dense.load(Ordering::Relaxed) && !self.are_blobs_dense()?)
+    }
+
+    fn are_blobs_dense(&self) -> Result<bool, Fault> {
+        let mark = self.db.get_pinned(DENSE_BLOBS);
+        Ok(mark.map_err(|error| self.fault(error))?.is_some())
+    }
+
+    /// Records whether all blob files were written for a dense history. The next flush saves that.
+    pub(super) fn mark_blobs_dense(&self, are_dense: bool) -> Result<(), Fault> {
+        let options = &self.try_write_options;
+        let written = match (self.are_blobs_dense()?, are_dense) {
+            (false, true) => self.db.put_opt(DENSE_BLOBS, [], options),
+            (true, false) => self.db.delete_opt(DENSE_BLOBS, options),
+            _ => Ok(()),
+        };
+        written.map_err(|error| self.fault(error))
     }
 
     fn should_be_dense(&self) -> Result<bool, Fault> {
@@ -58,11 +80,18 @@ impl Database {
     pub(super) fn adapt_to_history_size(&self, small_bytes_max: u64) -> Result<(), Fault> {
         let tables = self.property(Family::Log, properties::LIVE_SST_FILES_SIZE)?;
         let (is_small, is_dense) = (tables <= small_bytes_max, self.should_be_dense()?);
-        if self.is_history_small.load(Ordering::Relaxed) == is_small
-            && self.is_history_dense.load(Ordering::Relaxed) == is_dense
+        if self.is_history_small.load(Ordering::Relaxed) != is_small
+            || self.is_history_dense.load(Ordering::Relaxed) != is_dense
         {
-            return Ok(());
+            self.set_layout(is_small, is_dense)?;
         }
+        if !is_dense || self.blobs()?.0 == 0 {
+            self.mark_blobs_dense(is_dense)?;
+        }
+        Ok(())
+    }
+
+    fn set_layout(&self, is_small: bool, is_dense: bool) -> Result<(), Fault> {
         let (file_bytes, delay_secs) = match is_small {
             true => (SMALL_FILE_BYTES, 0),
             false => (TARGET_FILE_BYTES, REWRITE_DELAY_SECS),
@@ -82,9 +111,7 @@ impl Database {
             ],
         )?;
         self.is_history_small.store(is_small, Ordering::Relaxed);
-        if self.is_history_dense.swap(is_dense, Ordering::Relaxed) != is_dense {
-            self.has_become_dense.store(is_dense, Ordering::Relaxed);
-        }
+        self.is_history_dense.store(is_dense, Ordering::Relaxed);
         Ok(())
     }
 }

@@ -9,17 +9,12 @@ use super::{
 use crate::{
     StateMachine,
     backend::get_owned,
-    fixture::{noise, options},
+    fixture::{Store, noise, options, put_op, success},
     schema::rows::LARGE_VALUE_BYTES,
     state_machine::Flusher,
 };
 use rocksdb::CompactionDecision;
-use std::{
-    collections::BTreeSet,
-    sync::mpsc,
-    thread,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeSet, sync::mpsc, thread, time::Duration};
 use tempfile::TempDir;
 
 /// A database without automatic compactions, so that only the test rewrites files.
@@ -533,11 +528,10 @@ fn flushed_files(rocks: &Rocks, family: Family) -> u64 {
 
 /// Whether RocksDB's background threads make `condition` true in time.
 fn becomes_true(condition: impl Fn() -> bool) -> bool {
-    let begun = Instant::now();
-    while !condition() && begun.elapsed() < Duration::from_secs(30) {
+    (0..6000).any(|_| {
         thread::sleep(Duration::from_millis(5));
-    }
-    condition()
+        condition()
+    })
 }
 
 #[test]
@@ -623,4 +617,54 @@ fn a_prefetch_caches_the_first_rows_up_to_its_limit() {
     let is_cached = |key| manual.rocks.database.values.contains_key(key);
     assert!(keys[..200].iter().all(is_cached));
     assert!(!keys[300..].iter().any(is_cached));
+}
+
+#[test]
+fn a_history_is_made_dense_once_whenever_its_quota_is_lowered() {
+    let directory = TempDir::new().unwrap();
+    let open = |quota_bytes| {
+        let options = options(directory.path());
+        Rocks::open(&StorageOptions {
+            quota_bytes,
+            ..options
+        })
+        .unwrap()
+    };
+    for first in [0, 1000] {
+        let rocks = open(None);
+        for number in first..first + 400 {
+            // The first value stays in a blob file.
+            let repeats = if number == first { 10 } else { 1 };
+            let value = [noise(3000 * repeats, 1), noise(1000, number.into())].concat();
+            rocks
+                .write(&row(Family::Log, number, Some(&value)))
+                .unwrap();
+        }
+        rocks.flush().unwrap();
+        let fast = rocks.sizes().unwrap().data_bytes;
+        drop(rocks);
+
+        let interrupted = open(Some(1 << 20));
+        interrupted.stop_compacting();
+        interrupted.compact_values().unwrap();
+        drop(interrupted);
+
+        let rocks = open(Some(1 << 20));
+        assert!(rocks.needs_blob_gc().unwrap());
+        rocks.compact_files().unwrap();
+        assert!(rocks.sizes().unwrap().data_bytes < fast * 2 / 3);
+        drop(rocks);
+        assert!(!open(Some(1 << 20)).needs_blob_gc().unwrap());
+    }
+}
+
+#[test]
+fn a_range_deletion_adds_about_as_much_to_the_size_as_in_etcd() {
+    let mut store = Store::rocks();
+    let puts = (0..10_000).map(|number| put_op(&format!("/registry/events/e{number:06}"), "v"));
+    store.txn(success(puts.collect())).unwrap();
+    store.machine.flusher().flush().unwrap();
+    store.delete("/", "0");
+    let sizes = store.machine.read_handle().sizes();
+    assert!(sizes.db_bytes < 10_000 * 120, "{sizes:?}");
 }

@@ -126,3 +126,19 @@ fn pages_match_a_model_while_runs_of_keys_come_and_go() {
         }
     }
 }
+
+#[test]
+fn a_page_of_keys_that_were_deleted_since_does_not_pass_all_their_tombstones() {
+    let mut store = Store::rocks();
+    let puts = (0..5000).map(|number| put_op(&key(number), ""));
+    store.txn(success(puts.collect())).unwrap();
+    store.delete("k", "l");
+    let budget = ReadBudget {
+        rows: u64::MAX,
+        bytes: u64::MAX,
+    };
+    let bounded = store.view().with_budget(budget);
+    let first = bounded.range(&page("k", 10, 2)).unwrap();
+    assert!(!bounded.hit_tombstones());
+    assert_eq!((first.kvs.len(), first.count), (10, 5000));
+}
