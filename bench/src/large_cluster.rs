@@ -1,5 +1,5 @@
-//! Simulates a large Kubernetes cluster with 20 GB of objects and 2,000 changes a second. Clients
-//! list objects and hold 5,000 watches, and a compaction runs every five minutes.
+//! Simulates a large Kubernetes cluster whose objects change at a fixed rate. Clients list objects
+//! and hold 5,000 watches, and compactions run regularly.
 
 pub mod objects;
 mod overload;
@@ -24,14 +24,38 @@ use sternpost_proto::etcdserverpb as pb;
 use tokio::task::JoinSet;
 use tonic::Code;
 
-/// The number of objects. Their average size is 3.6 kB.
-const OBJECTS: u64 = 5_500_000;
-const RATE: u64 = 2000;
-/// Length of the measurement window. Compactions run at 5/11 and 10/11 of the window. As in the
-/// Kubernetes API server, each compaction goes up to the revision that was current one compaction
-/// interval earlier. At the first compaction, that revision is from the start of the window, so
-/// only the second compaction removes a full interval of history.
-const WINDOW_SECS: u64 = 660;
+/// The size of a run.
+#[derive(Clone, Copy)]
+pub struct Size {
+    /// The name for `--only`.
+    pub name: &'static str,
+    /// The number of objects. Their average size is 3.6 kB.
+    objects: u64,
+    /// Changes per second.
+    rate: u64,
+    /// Length of the measurement window. Compactions run at 5/11 and 10/11 of the window. As in the
+    /// Kubernetes API server, each compaction goes up to the revision that was current one compaction
+    /// interval earlier. At the first compaction, that revision is from the start of the window, so
+    /// only the second compaction removes a full interval of history.
+    window_secs: u64,
+}
+
+/// A cluster of 20 GB, and one that etcd survives on two cores.
+pub const SIZES: [Size; 2] = [
+    Size {
+        name: "large-cluster",
+        objects: 5_500_000,
+        rate: 2000,
+        window_secs: 660,
+    },
+    Size {
+        name: "medium-cluster",
+        objects: 1_100_000,
+        rate: 500,
+        window_secs: 220,
+    },
+];
+
 const QUOTA_FLAG: &str = "--quota-backend-bytes=68719476736";
 /// The time limit for etcd's restart, which reads the whole store.
 const START_LIMIT: Duration = Duration::from_secs(900);
@@ -66,31 +90,36 @@ const FIGURES: [(&str, ReadValue<Figures>, f64); 9] = [
 ];
 
 /// Measures both servers in turn.
-pub async fn section(options: &Options) -> Section {
+pub async fn section(size: Size, options: &Options) -> Section {
+    let size = Size {
+        objects: options.keys.unwrap_or(size.objects),
+        rate: options.rate.unwrap_or(size.rate),
+        window_secs: options.secs.unwrap_or(size.window_secs),
+        ..size
+    };
     let etcd = match options.reference {
-        true => Some(measure(Kind::Etcd, options).await),
+        true => Some(measure(Kind::Etcd, size).await),
         false => None,
     };
-    let ours = measure(Kind::Sternpost, options).await;
+    let ours = measure(Kind::Sternpost, size).await;
     let theirs = |of: ReadValue<Figures>| etcd.as_ref().map_or(f64::NAN, of);
     let both = |of, unit| compare(theirs(of), of(&ours), unit);
     let mut text = "| | etcd → Sternpost |\n|---|---|\n".to_owned();
-    let restart = "large cluster: restart";
     let mut checks = vec![Check::absolute(
-        restart,
+        &format!("{}: restart", size.name),
         ours.restart_secs,
         " s",
         Limit::AtMost(1.0),
     )];
     for (name, of, limit) in FIGURES {
         let _ = writeln!(text, "| {name} | {} |", both(of, ""));
-        let (what, limit) = (format!("large cluster: {name}"), Limit::AtMost(limit));
+        let (what, limit) = (format!("{}: {name}", size.name), Limit::AtMost(limit));
         checks.extend(etcd.map(|etcd| Check::ratio(&what, of(&ours), of(&etcd), limit)));
     }
-    let (size, rate) = (number(ours.loaded_gb), options.rate.unwrap_or(RATE));
+    let (gb, rate) = (number(ours.loaded_gb), size.rate);
     let changes = Row {
-        name: "large-cluster",
-        load: format!("{size} GB of Kubernetes objects, {rate} changes a second; p99 of puts"),
+        name: size.name,
+        load: format!("{gb} GB of Kubernetes objects, {rate} changes a second; p99 of puts"),
         cpu: both(|it| it.cpu_us, " µs"),
         throughput: both(|it| it.restart_secs, " s for a restart"),
         p99: both(|it| it.put_p99, " ms"),
@@ -101,7 +130,7 @@ pub async fn section(options: &Options) -> Section {
         ),
     };
     let reads = Row {
-        name: "large-cluster",
+        name: size.name,
         load: "Meanwhile: events of 5,000 watches; pages of 500 pods; lists as a stream".to_owned(),
         p99: [
             both(|it| it.event_p99, " ms"),
@@ -119,18 +148,18 @@ pub async fn section(options: &Options) -> Section {
     }
 }
 
-async fn measure(kind: Kind, options: &Options) -> Figures {
+async fn measure(kind: Kind, size: Size) -> Figures {
     let plan = Plan::new(kind).flag(QUOTA_FLAG).start_limit(START_LIMIT);
     let mut target = plan.start();
-    let (all, begun) = (options.keys.unwrap_or(OBJECTS), Instant::now());
+    let begun = Instant::now();
     let mut figures = Figures {
-        loaded_gb: objects::load_all(&target.client().await, all).await,
+        loaded_gb: objects::load_all(&target.client().await, size.objects).await,
         load_secs: begun.elapsed().as_secs_f64(),
         ..Figures::default()
     };
     load::settle(&target).await;
     let sampler = Sampler::start(target.pid());
-    let traffic = AssertUnwindSafe(run_traffic(&target, options, &mut figures));
+    let traffic = AssertUnwindSafe(run_traffic(&target, size, &mut figures));
     if traffic.catch_unwind().await.is_err() {
         // On a small machine, etcd may fall so far behind that requests fail. Its memory, disk use
         // and restart can still be measured.
@@ -151,13 +180,14 @@ async fn measure(kind: Kind, options: &Options) -> Figures {
     figures
 }
 
-async fn run_traffic(target: &Target, options: &Options, figures: &mut Figures) {
-    let all = options.keys.unwrap_or(OBJECTS);
-    let window = Duration::from_secs(options.secs.unwrap_or(WINDOW_SECS));
+async fn run_traffic(target: &Target, size: Size, figures: &mut Figures) {
+    let window = Duration::from_secs(size.window_secs);
     let watches = readers::watch(target.client().await).await;
     let cpu = usage::cpu_secs(target.pid());
-    let calls = Calls::Puts(Arc::new(move |number| objects::change(all, number)));
-    let changes = OpenLoopLoad::start(target, options.rate.unwrap_or(RATE), calls).await;
+    let calls = Calls::Puts(Arc::new(move |number| {
+        objects::change(size.objects, number)
+    }));
+    let changes = OpenLoopLoad::start(target, size.rate, calls).await;
     let [events, pages, streams]: [Recorded; 3] = Default::default();
     let mut tasks = JoinSet::new();
     tasks.spawn(readers::receive(watches, changes.clock(), events.clone()));

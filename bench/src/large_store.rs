@@ -17,8 +17,8 @@ use tempfile::TempDir;
 
 /// 40 GB of objects. Two members need about as much disk space.
 const STORE_OBJECTS: u64 = 11_000_000;
-/// 11 GB of objects. The backup, its downloaded copy and the restored store need four times as much
-/// disk space.
+/// 11 GB of objects. The backup, its downloaded copy and the restored store need almost three times
+/// as much disk space.
 const BACKUP_OBJECTS: u64 = 3_000_000;
 /// Changes per second while a member catches up.
 const RATE: u64 = 500;

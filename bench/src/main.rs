@@ -126,7 +126,9 @@ fn measure(run: &mut Run<'_>, options: &Options) {
     run.asynchronous("archive", || archive::section(options));
     run.asynchronous("restore", || restore::section(options));
     run.asynchronous("console", || console::section(options));
-    run.asynchronous("large-cluster", || large_cluster::section(options));
+    for size in large_cluster::SIZES {
+        run.asynchronous(size.name, || large_cluster::section(size, options));
+    }
     run.asynchronous("large-store", || large_store::store(options));
     run.asynchronous("large-backup", || large_store::backup(options));
 }
