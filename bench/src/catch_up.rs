@@ -10,7 +10,6 @@ use sternpost_conformance::cluster::{Cluster, Plan};
 use sternpost_conformance::metrics;
 use sternpost_conformance::target::Kind;
 use sternpost_conformance::usage::{self, Sampler};
-use sternpost_conformance::wait;
 use sternpost_conformance::work::fill::{VALUE, fill, writes};
 
 /// Writes that the follower misses.
@@ -142,7 +141,7 @@ async fn measure(kind: Kind, kept_entries: u64, options: &Options) -> Sample {
     let begun = Instant::now();
     cluster.spawn(follower);
     let follower_sampler = Sampler::start(cluster.member(follower).pid());
-    wait_caught_up(&cluster, leader, follower).await;
+    cluster.wait_caught_up(follower, leader, LIMIT).await;
     let took = begun.elapsed();
     // If the catch-up was shorter than the window, keep measuring until the window ends, so that
     // there are enough latency samples.
@@ -171,15 +170,4 @@ fn mode_used(cluster: &Cluster, follower: usize) -> &'static str {
         true => "snapshot",
         false => "log",
     }
-}
-
-/// Waits until the follower has applied everything that the leader had committed at the time of the
-/// status request.
-async fn wait_caught_up(cluster: &Cluster, leader: usize, follower: usize) {
-    wait::until_async("the follower to catch up", LIMIT, || async {
-        let committed = cluster.status(leader).await?.raft_index;
-        let applied = cluster.status(follower).await?.raft_applied_index;
-        (applied >= committed).then_some(())
-    })
-    .await;
 }

@@ -11,8 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use sternpost_conformance::cluster::{self, Cluster};
 use sternpost_conformance::target::{self, Kind};
-use sternpost_conformance::{usage, wait};
-use sternpost_proto::etcdserverpb as pb;
+use sternpost_conformance::usage;
 use tempfile::TempDir;
 
 /// 40 GB of objects. Two members need about as much disk space.
@@ -78,22 +77,10 @@ async fn join_under_load(cluster: &mut Cluster, all: u64, rate: u64) -> (f64, f6
     let changes = OpenLoopLoad::over(Kind::Sternpost, vec![cluster.client(0)], rate, calls);
     let list = readers::list_pages(Kind::Sternpost, cluster.client(0), Arc::default());
     let (begun, lister) = (Instant::now(), tokio::spawn(list));
-    let request = pb::MemberAddRequest {
-        peer_ur_ls: vec![cluster.urls(1).0],
-        is_learner: true,
-    };
-    let added = cluster.client(0).cluster.member_add(request).await;
-    let added = added.expect("a learner is added").into_inner().member;
-    let id = added.expect("the response has the member").id;
+    let id = cluster.request_addition(1, true).await;
     let nth = cluster.join().await;
     cluster.spawn(nth);
-    wait::until_async("the learner has caught up", CATCH_UP_LIMIT, || async {
-        let learner = cluster.member(nth);
-        assert!(!learner.has_ended(), "it exited:\n{}", learner.log_tail());
-        let committed = cluster.status(0).await?.raft_index;
-        (cluster.status(nth).await?.raft_applied_index >= committed).then_some(())
-    })
-    .await;
+    cluster.wait_caught_up(nth, 0, CATCH_UP_LIMIT).await;
     cluster.promote(nth, id).await;
     let took = begun.elapsed();
     println!("the new member votes after {took:.0?}");

@@ -1,10 +1,10 @@
 //! Compares the performance of Sternpost and etcd.
 //!
-//! `bench [--only NAME,NAME] [--rounds N] [--keys N] [--secs N] [--rate N] [--ours] [--assert]
-//! [--out FILE] [--details FILE]`
+//! `bench [--only NAME,NAME] [--rounds N] [--runs N] [--keys N] [--secs N] [--rate N] [--ours]
+//! [--assert] [--out FILE] [--details FILE]`
 //!
 //! `--only` selects sections by name; `conformance/README.md` lists them. `--keys`, `--secs`, `--rate`
-//! and `--rounds` change the size of a run. `--ours` skips etcd.
+//! and `--rounds` change the size of a run. `--runs` repeats the data sets. `--ours` skips etcd.
 //!
 //! As soon as a section is measured, its detailed report is printed and appended to the `--details`
 //! file. The section's summary rows replace its old rows in the table of the `--out` page. Results

@@ -10,6 +10,8 @@ pub struct Options {
     /// How many rounds to run for each workload, or how many pairs of windows to measure for each
     /// operation.
     pub rounds: Option<usize>,
+    /// How often a data set is measured from the start. Each figure is the median.
+    pub runs: Option<u64>,
     /// Keys to load, instead of the section's default.
     pub keys: Option<u64>,
     /// Length of a window in seconds, instead of the section's default.
@@ -36,6 +38,7 @@ impl Options {
         let mut options = Self {
             only: None,
             rounds: None,
+            runs: None,
             keys: None,
             secs: None,
             rate: None,
@@ -67,6 +70,7 @@ impl Options {
             match name.as_str() {
                 "--only" => options.only = Some(value.split(',').map(str::to_owned).collect()),
                 "--rounds" => options.rounds = usize::try_from(number()?).ok(),
+                "--runs" => options.runs = Some(number()?),
                 "--keys" => options.keys = Some(number()?),
                 "--secs" => options.secs = Some(number()?),
                 "--rate" => options.rate = Some(number()?),
@@ -90,6 +94,7 @@ impl Options {
     pub fn sizes(&self) -> String {
         let sizes = [
             ("--rounds", self.rounds.map(|rounds| rounds as u64)),
+            ("--runs", self.runs),
             ("--keys", self.keys),
             ("--secs", self.secs),
             ("--rate", self.rate),
@@ -113,12 +118,12 @@ mod tests {
 
     #[test]
     fn valid_options_are_parsed_and_invalid_ones_rejected() {
-        let line = "--only put-1,lease --rounds 5 --keys 9 --ours --assert --details file";
+        let line = "--only put-1,lease --rounds 5 --runs 3 --keys 9 --ours --assert --details file";
         let options = read(line).expect("all options are valid");
         assert!(options.wants("lease") && !options.wants("put-1000"));
         assert_eq!((options.rounds, options.reference), (Some(5), false));
         assert!(options.assert && options.details.is_some());
-        assert_eq!(options.sizes(), ", --rounds 5, --keys 9");
+        assert_eq!(options.sizes(), ", --rounds 5, --runs 3, --keys 9");
         assert!(read("").expect("no option is required").wants("anything"));
         for line in ["--only", "--rounds x", "--fast 1"] {
             assert!(read(line).is_err(), "{line}");

@@ -8,6 +8,7 @@ use crate::budget::{Check, Limit};
 use crate::cost::Cost;
 use crate::options::Options;
 use crate::report::{Row, Section, compare};
+use crate::stats::median_of;
 use std::sync::Arc;
 use sternpost_conformance::environment::security::Security;
 use sternpost_conformance::target::{Kind, Plan};
@@ -84,17 +85,35 @@ const UNMEASURED: Figures = Figures {
     disk_mib: f64::NAN,
 };
 
+impl Figures {
+    /// The median of each figure. Without a run, all are NaN.
+    fn median(runs: &[Self]) -> Self {
+        let cost = |work: usize| Cost {
+            cpu_secs: median_of(runs, |run| run.costs[work].cpu_secs),
+            secs: median_of(runs, |run| run.costs[work].secs),
+        };
+        Self {
+            costs: std::array::from_fn(cost),
+            peak_mib: median_of(runs, |run| run.peak_mib),
+            disk_mib: median_of(runs, |run| run.disk_mib),
+        }
+    }
+}
+
 impl DataSet {
     /// Measures the servers in turn. The set `pods` also renews the chart next to the `--out` page.
     pub async fn section(&self, options: &Options) -> Section {
         let keys = options.keys.unwrap_or(self.keys);
         let rounds = options.rounds.unwrap_or(3);
         let has_etcd = options.reference && keys * self.value_bytes as u64 <= ETCD_BYTES_MAX;
-        let etcd = match has_etcd {
-            true => self.measure(Kind::Etcd, keys, rounds).await,
-            false => UNMEASURED,
-        };
-        let ours = self.measure(Kind::Sternpost, keys, rounds).await;
+        let (mut etcd, mut ours) = (Vec::new(), Vec::new());
+        for _ in 0..options.runs.unwrap_or(1) {
+            if has_etcd {
+                etcd.push(self.measure(Kind::Etcd, keys, rounds).await);
+            }
+            ours.push(self.measure(Kind::Sternpost, keys, rounds).await);
+        }
+        let (etcd, ours) = (Figures::median(&etcd), Figures::median(&ours));
         let title = format!("{keys} keys with values of {} bytes", self.value_bytes);
         let disk = compare(etcd.disk_mib, ours.disk_mib, " MiB");
         let mut rows = vec![Row {

@@ -42,6 +42,20 @@ impl Cluster {
         }
     }
 
+    /// Waits until a member has applied all entries that `leader` has committed.
+    ///
+    /// # Panics
+    /// When the member exits, or takes longer than `limit`.
+    pub async fn wait_caught_up(&self, nth: usize, leader: usize, limit: Duration) {
+        wait::until_async("a member has caught up", limit, || async {
+            let member = self.member(nth);
+            assert!(!member.has_ended(), "it exited:\n{}", member.log_tail());
+            let committed = self.status(leader).await?.raft_index;
+            (self.status(nth).await?.raft_applied_index >= committed).then_some(())
+        })
+        .await;
+    }
+
     /// Promotes a learner once it has caught up, and waits until it is healthy.
     ///
     /// # Panics
@@ -90,8 +104,11 @@ impl Cluster {
         self.spawn(nth);
     }
 
-    /// Returns the ID of the new member.
-    async fn request_addition(&self, nth: usize, is_learner: bool) -> u64 {
+    /// Adds a member to the list without starting it. Returns its ID.
+    ///
+    /// # Panics
+    /// When the cluster refuses for too long.
+    pub async fn request_addition(&self, nth: usize, is_learner: bool) -> u64 {
         let url = self.urls(nth).0;
         wait::until_async("a member is added", START_LIMIT, || async {
             let mut client = self.client(self.asked(nth)).cluster;
@@ -124,8 +141,8 @@ impl Cluster {
 
     /// The member that is asked for a change of `nth`: the next one that runs.
     fn asked(&self, nth: usize) -> usize {
-        let mut next = (1..self.size()).map(|step| (nth + step) % self.size());
-        let found = next.find(|other| self.members[*other].is_running());
+        let mut next = (1..=self.size()).map(|step| (nth + step) % self.size());
+        let found = next.find(|&other| other != nth && self.members[other].is_running());
         found.expect("another member runs")
     }
 }
