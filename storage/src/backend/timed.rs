@@ -19,28 +19,31 @@ use std::{
 
 /// A lookup that takes this long has waited for the disk. One in the page cache takes a fifth of it.
 const SLOW_LOOKUP: Duration = Duration::from_micros(100);
-/// This many lookups in a row must be slow. A single one may have been preempted.
-const SLOW_LOOKUPS_MIN: usize = 4;
+/// A slow lookup adds this much to the score, and a fast one subtracts one. So the score grows if more
+/// than one value in this many comes from disk.
+const SLOW_SCORE: usize = 16;
+/// It takes at least four slow lookups to exceed this. A single one may have been preempted.
+const SCORE_MAX: usize = 3 * SLOW_SCORE;
 
-/// A state that counts how many lookups of values in a row have been slow.
+/// A state that keeps a score of how slow the recent lookups of values have been.
 pub(crate) struct Timed<'r> {
     read: &'r dyn Read,
-    slow_lookups: AtomicUsize,
+    score: AtomicUsize,
 }
 
 impl<'r> Timed<'r> {
     pub(crate) fn new(read: &'r dyn Read) -> Self {
         Self {
             read,
-            slow_lookups: AtomicUsize::new(0),
+            score: AtomicUsize::new(0),
         }
     }
 
-    /// Whether the last lookups have waited for the disk. If so, the count starts again.
+    /// Whether the last lookups have waited for the disk. If so, the score starts again.
     pub(crate) fn take_slowness(&self) -> bool {
-        let is_slow = self.slow_lookups.load(Ordering::Relaxed) >= SLOW_LOOKUPS_MIN;
+        let is_slow = self.score.load(Ordering::Relaxed) > SCORE_MAX;
         if is_slow {
-            self.slow_lookups.store(0, Ordering::Relaxed);
+            self.score.store(0, Ordering::Relaxed);
         }
         is_slow
     }
@@ -58,11 +61,12 @@ impl Read for Timed<'_> {
     ) -> Result<bool, Fault> {
         let begun = Instant::now();
         self.read.get_referenced(key, &mut |row| {
-            let slow_lookups = match begun.elapsed() < SLOW_LOOKUP {
-                true => 0,
-                false => self.slow_lookups.load(Ordering::Relaxed) + 1,
+            let score = self.score.load(Ordering::Relaxed);
+            let score = match begun.elapsed() < SLOW_LOOKUP {
+                true => score.saturating_sub(1),
+                false => score + SLOW_SCORE,
             };
-            self.slow_lookups.store(slow_lookups, Ordering::Relaxed);
+            self.score.store(score, Ordering::Relaxed);
             found(row);
         })
     }

@@ -2,6 +2,7 @@
 
 use super::{
     count::CountTable,
+    current_scan::CurrentScan,
     history,
     visit::{Values, Version, Visit},
 };
@@ -113,36 +114,13 @@ pub(crate) fn walk(
         _ if span.is_empty() => return Ok(()),
         KeySpan::Range { from, until } => (from, until),
     };
-    let Some(counts) = counts else {
-        return walk_part(read, (from, until), values, visit).map(|_| ());
-    };
-    let mut from = from;
-    while let Some((begin, end)) = counts.next_nonempty(from, until) {
-        if walk_part(read, (begin, end), values, visit)?.is_break() {
-            break;
-        }
-        match end {
-            Some(end) => from = end,
-            None => break,
-        }
-    }
-    Ok(())
-}
-
-fn walk_part(
-    read: &dyn Read,
-    (from, until): (&[u8], Option<&[u8]>),
-    values: Values,
-    visit: &mut Visit<'_>,
-) -> Result<ControlFlow<()>, Fault> {
-    let mut scan = read.scan(Family::Cur, from, until)?;
-    while let Some((key, row)) = scan.item() {
-        if visit_row(read, key, row, values, visit)?.is_break() {
-            return Ok(ControlFlow::Break(()));
-        }
+    let mut scan = CurrentScan::new(read, counts, from, until)?;
+    while let Some((key, row)) = scan.item()
+        && visit_row(read, key, row, values, visit)?.is_continue()
+    {
         scan.advance()?;
     }
-    Ok(ControlFlow::Continue(()))
+    Ok(())
 }
 
 /// Whether a version with the mod revision `modified` was written at or before `revision`.

@@ -127,31 +127,25 @@ impl Source<'_> {
         // The last key of a full page, and the number of keys before it.
         let mut last = None;
         let keys_max = plan.kept_max.unwrap_or(usize::MAX);
-        read_ahead::walk(
-            *self,
-            span,
-            revision,
-            plan.values,
-            keys_max,
-            &mut |version| {
-                if plan.kept_max.is_some_and(|max| kept >= max) {
-                    exhausted = false;
-                    return Ok(ControlFlow::Break(()));
+        let mut visit = |version: Version<'_>| {
+            if plan.kept_max.is_some_and(|max| kept >= max) {
+                exhausted = false;
+                return Ok(ControlFlow::Break(()));
+            }
+            counted.record(version.key);
+            if plan.filter.matches(&version) {
+                kept += 1;
+                if plan.limit == Some(kept) {
+                    last = Some((version.key.to_vec(), counted.all - 1));
                 }
-                counted.record(version.key);
-                if plan.filter.matches(&version) {
-                    kept += 1;
-                    if plan.limit == Some(kept) {
-                        last = Some((version.key.to_vec(), counted.all - 1));
-                    }
-                    // The first key beyond the limit isn't returned; it is read only to set `more`.
-                    if plan.limit.is_none_or(|limit| kept <= limit) {
-                        sink.push(plan.project(version));
-                    }
+                // The first key beyond the limit isn't returned; it is read only to set `more`.
+                if plan.limit.is_none_or(|limit| kept <= limit) {
+                    sink.push(plan.project(version));
                 }
-                Ok(sink.proceed(0))
-            },
-        )?;
+            }
+            Ok(sink.proceed(0))
+        };
+        read_ahead::walk(*self, span, revision, plan.values, keys_max, &mut visit)?;
         let count = if exhausted {
             counted.all
         } else {

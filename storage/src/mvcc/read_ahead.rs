@@ -1,7 +1,7 @@
 //! Reads the values of a long range ahead while they come from disk.
 //!
 //! Neighbouring keys have their values all over the history, so a page of 500 keys can take 500 disk
-//! reads. Once several lookups in a row have been slow, the next values are fetched into the cache
+//! reads. Once several recent lookups have been slow, the next values are fetched into the cache
 //! concurrently. That changes only the speed of a read, never its result.
 
 use super::{
@@ -100,10 +100,11 @@ mod tests {
 
     const SLOW_LOOKUP: Duration = Duration::from_micros(200);
 
-    /// A state whose values take `delay` to read, unless they were prefetched.
+    /// A state in which one lookup in `period` waits for the disk, unless its value was prefetched.
     struct Disk<'r> {
         read: &'r dyn Read,
-        delay: Duration,
+        period: usize,
+        lookups: AtomicUsize,
         prefetched: Mutex<BTreeSet<[u8; LOG_KEY_BYTES]>>,
         waits: AtomicUsize,
     }
@@ -121,9 +122,12 @@ mod tests {
             key: &[u8],
             found: &mut dyn FnMut(&[u8]),
         ) -> Result<bool, Fault> {
-            if family == Family::Log && !self.prefetched.lock().unwrap().contains(key) {
+            if family == Family::Log
+                && (self.lookups.fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(self.period)
+                && !self.prefetched.lock().unwrap().contains(key)
+            {
                 self.waits.fetch_add(1, Ordering::Relaxed);
-                std::thread::sleep(self.delay);
+                std::thread::sleep(SLOW_LOOKUP);
             }
             self.read.get(family, key, found)
         }
@@ -153,7 +157,7 @@ mod tests {
     }
 
     /// Reads a page. Returns the number of values that it waited for, and that it prefetched.
-    fn page(view: &ReadView, delay: Duration, end: &str, limit: i64, revision: i64) -> [usize; 2] {
+    fn page(view: &ReadView, period: usize, end: &str, limit: i64, revision: i64) -> [usize; 2] {
         let request = pb::RangeRequest {
             key: "k".into(),
             range_end: end.to_owned().into(),
@@ -163,7 +167,8 @@ mod tests {
         };
         let disk = Disk {
             read: view.snapshot(),
-            delay,
+            period,
+            lookups: AtomicUsize::new(0),
             prefetched: Mutex::default(),
             waits: AtomicUsize::new(0),
         };
@@ -182,9 +187,9 @@ mod tests {
     #[test]
     fn a_page_on_a_slow_disk_waits_for_few_values_and_fetches_no_others() {
         let view = store().view();
-        for revision in [2, 3] {
+        for (revision, period) in [(2, 1), (3, 1), (3, 5)] {
             for (end, limit, keys) in [("l", 500, 501), ("k1500", 0, 1500)] {
-                let [waits, prefetched] = page(&view, SLOW_LOOKUP, end, limit, revision);
+                let [waits, prefetched] = page(&view, period, end, limit, revision);
                 assert!(
                     waits <= keys / 100 && prefetched <= keys,
                     "{waits}, {prefetched}"
@@ -196,8 +201,8 @@ mod tests {
     #[test]
     fn short_ranges_and_fast_disks_need_no_prefetch() {
         let view = store().view();
-        assert_eq!(page(&view, SLOW_LOOKUP, "l", 100, 0)[1], 0);
-        assert_eq!(page(&view, SLOW_LOOKUP, "k0100", 0, 0)[1], 0);
-        assert_eq!(page(&view, Duration::ZERO, "l", 500, 0)[1], 0);
+        assert_eq!(page(&view, 1, "l", 100, 0)[1], 0);
+        assert_eq!(page(&view, 1, "k0100", 0, 0)[1], 0);
+        assert_eq!(page(&view, usize::MAX, "l", 500, 0)[1], 0);
     }
 }
