@@ -16,7 +16,7 @@ use sternpost_proto::{
     },
 };
 use sternpost_raft::peer::MemberConnection;
-use sternpost_storage::{HashKv, ReadView};
+use sternpost_storage::{HashKv, ReadView, Rejection};
 use tokio::time::{interval, timeout};
 
 /// How long a member may take to hash all its data. A gigabyte takes a few seconds.
@@ -225,7 +225,7 @@ impl ConsistencyChecker {
                 }
             };
             match answer {
-                Err(text) if text.ends_with("is a future revision") => {}
+                Err(text) if text.ends_with(&Rejection::FutureRevision.to_string()) => {}
                 answer => return answer.ok(),
             }
             tokio::time::sleep(LAG_INTERVAL).await;
