@@ -1,11 +1,16 @@
-//! Compiles the rate limiter that RocksDB's C interface lacks.
+//! Compiles the rate limiter and the listener that RocksDB's C interface lacks.
 
-const SOURCE: &str = "src/backend/disk_rate.cc";
+const SOURCES: [&str; 2] = [
+    "src/backend/disk_rate.cc",
+    "src/backend/rocks/incomplete_blobs.cc",
+];
 
 fn main() {
     let rocksdb = std::env::var("DEP_ROCKSDB_CARGO_MANIFEST_DIR");
     let rocksdb = rocksdb.expect("librocksdb-sys exports its directory");
-    println!("cargo::rerun-if-changed={SOURCE}");
+    for source in SOURCES {
+        println!("cargo::rerun-if-changed={source}");
+    }
     cc::Build::new()
         .cpp(true)
         .std("c++20")
@@ -14,6 +19,6 @@ fn main() {
         .flag("-fno-rtti")
         .define("NDEBUG", None)
         .include(format!("{rocksdb}/rocksdb/include"))
-        .file(SOURCE)
-        .compile("disk_rate");
+        .files(SOURCES)
+        .compile("rocksdb_extensions");
 }

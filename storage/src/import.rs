@@ -389,9 +389,14 @@ impl Importer {
     /// Compresses the newest files of the history like the others.
     fn compress(&self) -> Result<(), Fault> {
         let backend = &self.writer.backend;
-        match backend.sizes()?.data_bytes <= REWRITTEN_BYTES_MAX {
+        let compressed = match backend.sizes()?.data_bytes <= REWRITTEN_BYTES_MAX {
             true => backend.compact_values(),
             false => backend.compact_files(),
+        };
+        match compressed {
+            // The store is complete without it.
+            Err(Fault::DiskFull(_)) => Ok(()),
+            result => result,
         }
     }
 

@@ -44,7 +44,7 @@ pub mod testing;
 
 pub use apply::{Applied, Entry, EntryPayload, Response};
 pub use auth::{AuthInfo, AuthStore, Rights};
-pub use backend::{FlushPace, start_engine_threads};
+pub use backend::{FlushPace, free_bytes, read_on_threads, start_engine_threads};
 pub use error::{Fault, ReadError, Rejection};
 pub use event::{Change, Event, RevisionEvents, StateChange};
 pub use ids::{LeaseId, LogMark, MemberId, Revision};

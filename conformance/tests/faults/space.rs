@@ -3,7 +3,7 @@
 //!
 //! The tests need root to mount volumes. Without root they are skipped.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use sternpost_conformance::client::Client;
 use sternpost_conformance::ledger::full_disk::{RESUME_LIMIT, wait_until_writable};
 use sternpost_conformance::ledger::round::Rounds;
@@ -11,6 +11,8 @@ use sternpost_conformance::ledger::{check, load};
 use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::volume::power::Disk;
 use sternpost_conformance::volume::space::Space;
+use sternpost_conformance::work::content::{self, Content};
+use sternpost_conformance::{usage, wait};
 use sternpost_proto::etcdserverpb as pb;
 use tonic::Status;
 
@@ -20,6 +22,8 @@ const MIB: u64 = 1 << 20;
 const LOG_SPACE: u64 = 100 * MIB;
 const STATE_SPACE: u64 = 200 * MIB;
 const MORE: u64 = 1000 * MIB;
+/// Time limit for the next attempts to rewrite the blob files.
+const RETRY_LIMIT: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_can_exceed_the_size_of_the_log_volume() {
@@ -95,6 +99,53 @@ async fn a_full_state_volume_only_delays_writes() {
     recover(&mut target, &mut run).await;
 }
 
+/// A rewrite of the blob files needs space for the values that it keeps. If it began without that
+/// space, it would fill the volume and block writes.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn blob_files_are_rewritten_only_once_the_volume_has_space() {
+    let Some(space) = ok_or_skip(Space::create(2 * STATE_SPACE)) else {
+        return;
+    };
+    let log = tempfile::tempdir().expect("the temporary directory is writable");
+    let target = Plan::new(Kind::Sternpost)
+        .data_dir(&space.path().join("data"))
+        .flag(&format!("--wal-dir={}", log.path().join("wal").display()))
+        .start();
+    let mut client = target.client().await;
+    let defragment = async |client: &mut Client| {
+        let request = pb::DefragmentRequest {};
+        client.maintenance.defragment(request).await.map(drop)
+    };
+    // Two thirds of each blob file become garbage.
+    let mut revision = 0;
+    for key in (0..100).flat_map(|key| [key; 3]) {
+        revision = put_random(&mut client, key).await;
+    }
+    defragment(&mut client).await.expect("it flushes the store");
+    space.fill_except(30 * MIB);
+    let request = pb::CompactionRequest {
+        revision,
+        physical: true,
+    };
+    client.kv.compact(request).await.expect("it is answered");
+    let status = defragment(&mut client).await.expect_err("50 MiB are kept");
+    assert!(status.message().contains("needs 63 MiB"), "{status}");
+    let refusals = || target.log_text().matches("MiB of free space, but").count();
+    wait::until("the member tries by itself", RETRY_LIMIT, || {
+        (refusals() >= 2).then_some(())
+    });
+    for key in 100..140 {
+        put_random(&mut client, key).await;
+    }
+    assert!(!target.log_text().contains("No space left on device"));
+
+    space.release();
+    wait::until("the garbage is gone", RETRY_LIMIT, || {
+        (usage::disk_mib(target.data_dir()) < 90.0).then_some(())
+    });
+    assert_eq!(count(&mut client).await, 140);
+}
+
 /// The device that holds the file system runs out of space, although the file system reports free
 /// space. The file system then can't store a write that it has accepted, and the next fsync fails
 /// with an I/O error.
@@ -145,6 +196,22 @@ async fn put(client: &mut Client, value: u8) -> Result<(), Status> {
         ..Default::default()
     };
     client.kv.put(request).await.map(|_| ())
+}
+
+/// Puts 512 KiB that can't be compressed. Returns the revision.
+async fn put_random(client: &mut Client, key: u8) -> i64 {
+    let content = Content {
+        kind: content::Kind::Random,
+        bytes: 512 << 10,
+        seed: SEED,
+    };
+    let request = pb::PutRequest {
+        key: vec![key].into(),
+        value: content.value(key.into()).into(),
+        ..Default::default()
+    };
+    let reply = client.kv.put(request).await.expect("writes go on");
+    reply.into_inner().header.expect("it has one").revision
 }
 
 async fn count(client: &mut Client) -> usize {

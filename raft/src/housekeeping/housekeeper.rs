@@ -44,6 +44,9 @@ const TOMBSTONE_FLUSH_INTERVAL: Duration = Duration::from_secs(5);
 /// entries are being applied, it checks on every wake-up.
 const IDLE_TICK: Duration = Duration::from_secs(1);
 
+/// How long after a failed rewrite of the files the housekeeper may begin one by itself.
+const REWRITE_RETRY: Duration = Duration::from_secs(10);
+
 /// How long a defragmentation waits for readers of older views (point-in-time snapshots) of the
 /// store. If a read takes longer, the rows that it pins keep their space until the next
 /// defragmentation.
@@ -145,7 +148,7 @@ pub(crate) struct HousekeeperLoop {
     /// When to repeat a flush that has failed because the disk was full.
     flush_retry: Option<Instant>,
     /// When to check whether the blob files need a rewrite. Their garbage shows only some time after a
-    /// flush. `None` from a rewrite until the next flush, so that a failed rewrite isn't repeated.
+    /// flush. `None` from a rewrite until the next flush, so that one without effect isn't repeated.
     blob_check: Option<Instant>,
     /// When the last flush began.
     flushed_at: Option<Instant>,
@@ -275,7 +278,7 @@ impl HousekeeperLoop {
         let flusher = &self.housekeeper.flusher;
         flusher.defer_rewrites(self.is_compaction_large);
         self.housekeeper.faults.state_flushed(started.elapsed());
-        self.blob_check = Some(started);
+        self.blob_check.get_or_insert(started);
         let mut flushed = self.housekeeper.positions.flushed.lock();
         // A snapshot with a later position may have been installed meanwhile.
         if flushed.mark < applied.mark {
@@ -453,6 +456,7 @@ impl HousekeeperLoop {
             Ok(()) => tracing::info!(?took, "defragmented"),
             Err(error) => {
                 tracing::warn!(?took, %error, "defragmentation failed; space was not reclaimed");
+                self.blob_check = Some(Instant::now() + REWRITE_RETRY);
             }
         }
         answer(waiters, &result);
@@ -504,6 +508,8 @@ fn answer(waiters: Vec<DefragmentWaiter>, result: &Result<(), Fault>) {
     for waiter in waiters {
         let result = match result {
             Ok(()) => Ok(()),
+            Err(Fault::DiskFull(text)) => Err(Fault::DiskFull(text.clone())),
+            Err(Fault::Backend(text)) => Err(Fault::Backend(text.clone())),
             Err(fault) => Err(Fault::Backend(fault.to_string())),
         };
         let _ = waiter.send(result);

@@ -6,11 +6,12 @@
 
 use super::counters::NodeCounters;
 use std::{
-    path::{Path, PathBuf},
+    path::PathBuf,
     sync::Arc,
     time::{Duration, Instant},
 };
 use sternpost_storage::Fault;
+use sternpost_storage::free_bytes;
 
 /// The retry interval on a full disk. While the disk is full, reads continue and proposals wait.
 /// New proposals are refused once too many are waiting.
@@ -73,12 +74,6 @@ impl FullDisk {
     }
 }
 
-/// The free space of the file system that holds `dir`.
-pub(crate) fn free_bytes(dir: &Path) -> Option<u64> {
-    let stat = rustix::fs::statvfs(dir).ok()?;
-    Some(stat.f_bavail * stat.f_frsize)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -98,7 +93,5 @@ mod tests {
         assert!((701..719).all(|second| disk.should_wait(Some(FREE_BYTES_MIN), at(second))));
         assert!(disk.should_wait(Some(0), at(719)));
         assert!(disk.should_wait(Some(FREE_BYTES_MIN), at(720)));
-        assert!(free_bytes(Path::new("/")).is_some());
-        assert_eq!(free_bytes(Path::new("/no/such")), None);
     }
 }

@@ -1,10 +1,7 @@
 //! Writes the files of a snapshot that is being received. They are kept if the transfer is
 //! interrupted, and verified as a whole before they are used. All functions here are blocking.
 
-use crate::{
-    state::{ReceivedSnapshot, Slot, stores},
-    status::free_bytes,
-};
+use crate::state::{ReceivedSnapshot, Slot, stores};
 use std::{
     collections::BTreeMap,
     fs::{self, File},
@@ -13,7 +10,7 @@ use std::{
     path::{Path, PathBuf},
 };
 use sternpost_proto::internal::{self as pb, SnapshotProgress, snapshot_progress::Step};
-use sternpost_storage::{SnapshotFile, StoreSummary, failpoint, snapshot};
+use sternpost_storage::{SnapshotFile, StoreSummary, failpoint, free_bytes, snapshot};
 use tokio::sync::mpsc;
 
 /// The maximum size of a file chunk.

@@ -160,7 +160,7 @@ impl Files for Directory {
     }
 
     fn free_bytes(&self) -> Option<u64> {
-        crate::status::free_bytes(&self.path)
+        sternpost_storage::free_bytes(&self.path)
     }
 }
 

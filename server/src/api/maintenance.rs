@@ -20,7 +20,7 @@ use sternpost_proto::{
     internal::{AlarmChange, command::Verb},
 };
 use sternpost_raft::TransferError;
-use sternpost_storage::{MemberId, Response as Answer};
+use sternpost_storage::{Fault, MemberId, Response as Answer};
 use tonic::Status;
 
 #[tonic::async_trait]
@@ -230,7 +230,11 @@ async fn defragment(
     let _done = Decrement(&metrics.defrag_inflight);
     tracing::info!(by = %actor, "starting defragment");
     let done = services.member.node.defragment().await;
-    done.map_err(ApiError::from)?;
+    done.map_err(|fault| match fault {
+        // As in etcd, the operator gets the cause.
+        Fault::DiskFull(_) => Status::unknown(fault.to_string()),
+        _ => ApiError::from(fault).into(),
+    })?;
     metrics
         .backend_defrag
         .observe(started.elapsed().as_secs_f64());

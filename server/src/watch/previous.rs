@@ -5,11 +5,7 @@
 
 use super::encode::Encodings;
 use parking_lot::Mutex;
-use std::thread;
-use sternpost_storage::{Event, ReadView};
-
-/// Starting a thread pays only for at least this many reads.
-const READS_PER_THREAD_MIN: usize = 32;
+use sternpost_storage::{Event, ReadView, read_on_threads};
 
 /// The limits of one call of [`read`].
 #[derive(Clone, Copy, Debug)]
@@ -38,17 +34,8 @@ struct Progress {
 pub fn read(lookups: &[Lookup<'_>], limits: PreviousLimits) -> Vec<Encodings> {
     let progress = Mutex::default();
     let read = || read_share(lookups, &progress, limits.bytes);
-    let mut found = thread::scope(|scope| {
-        let threads = (lookups.len() / READS_PER_THREAD_MIN).min(limits.threads);
-        // If a thread can't be started, the others do its work.
-        let start = |_| thread::Builder::new().spawn_scoped(scope, read).ok();
-        let helpers: Vec<_> = (1..threads).filter_map(start).collect();
-        let mut found = read();
-        for helper in helpers {
-            found.extend(helper.join().expect("a read of history does not panic"));
-        }
-        found
-    });
+    let shares = read_on_threads(lookups.len(), limits.threads, read);
+    let mut found: Vec<_> = shares.into_iter().flatten().collect();
     found.sort_unstable_by_key(|(index, _)| *index);
     found.into_iter().map(|(_, encodings)| encodings).collect()
 }

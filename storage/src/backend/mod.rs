@@ -6,6 +6,7 @@
 
 mod batch;
 mod disk_rate;
+mod free_space;
 #[cfg(test)]
 mod instrumented;
 #[cfg(feature = "testing")]
@@ -14,10 +15,12 @@ mod open;
 mod rocks;
 mod rocks_fault;
 mod rocks_options;
+mod threads;
 mod timed;
 
 pub(crate) use batch::WriteBatch;
 pub use disk_rate::FlushPace;
+pub use free_space::free_bytes;
 #[cfg(test)]
 pub(crate) use instrumented::Instrumented;
 #[cfg(feature = "testing")]
@@ -28,6 +31,7 @@ pub(crate) use open::{open, open_read_only};
 #[cfg(test)]
 pub(crate) use rocks::Rocks;
 pub use rocks_options::start_engine_threads;
+pub use threads::read_on_threads;
 pub(crate) use timed::Timed;
 
 use crate::{
@@ -184,6 +188,7 @@ pub(crate) trait Backend: Read {
     fn needs_blob_gc(&self) -> Result<bool, Fault>;
 
     /// Rewrites the history and its blob files, which reclaims the space of deleted large values.
+    /// Returns [`Fault::DiskFull`] without beginning if the disk lacks the space for that.
     fn compact_values(&self) -> Result<(), Fault>;
 
     /// Cancels all file rewrites and rejects new ones.

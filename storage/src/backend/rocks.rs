@@ -9,6 +9,7 @@
 mod deferral;
 mod defragment;
 mod history_size;
+mod incomplete_blobs;
 mod value_cache;
 
 use super::{
@@ -22,6 +23,7 @@ use crate::{
     options::StorageOptions,
     schema::{Family, rows::LOG_KEY_BYTES},
 };
+use incomplete_blobs::EarlierBlobs;
 use librocksdb_sys as ffi;
 use rocksdb::{
     AsRawPtr as _, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBPinnableSlice, DBRawIterator,
@@ -73,9 +75,11 @@ impl Rocks {
             Fault::Backend(format!("creating {}: {error}", options.path.display()))
         })?;
         check_current(&options.path)?;
+        let earlier_blobs = EarlierBlobs::list(&options.path);
         let rocks = Self::open_with(options, |db_options, families| {
             DB::open_cf_descriptors(db_options, &options.path, families)
         })?;
+        earlier_blobs.delete_unused(&rocks.database.db);
         // These options affect only speed and space, and each flush tries again.
         let _ = rocks.database.resume_dense_history();
         Ok(rocks)
@@ -94,7 +98,8 @@ impl Rocks {
     ) -> Result<Self, Fault> {
         let cache = Cache::new_lru_cache(options.block_cache_bytes);
         let disk_rate = DiskRate::new();
-        let db_options = rocks_options::database(options, &cache, &disk_rate);
+        let mut db_options = rocks_options::database(options, &cache, &disk_rate);
+        incomplete_blobs::delete_when_abandoned(&mut db_options);
         let db = open(&db_options, rocks_options::families(options, &cache))
             .map_err(|error| fault_in(&options.path, error))?;
         let [write_options, try_write_options] = [false, true].map(|fails| {

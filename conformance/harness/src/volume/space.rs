@@ -55,6 +55,17 @@ impl Space {
         }
     }
 
+    /// Like [`Self::fill`], but leaves `free_bytes`.
+    ///
+    /// # Panics
+    /// When less than that is free.
+    pub fn fill_except(&self, free_bytes: u64) {
+        self.fill();
+        let ballast = File::options().write(true).open(self.ballast());
+        let shrunk = ballast.and_then(|it| it.set_len(it.metadata()?.len() - free_bytes));
+        shrunk.expect("the file can be truncated");
+    }
+
     /// Frees the space that [`Self::fill`] has taken.
     ///
     /// # Panics

@@ -10,7 +10,14 @@
 #![expect(unsafe_code, reason = "the rocksdb crate lacks a safe interface")]
 
 use super::{Database, fault};
-use crate::{backend::rocks_options::BACKGROUND_JOBS, error::Fault, schema::Family};
+use crate::{
+    backend::{
+        free_bytes,
+        rocks_options::{BACKGROUND_JOBS, TARGET_FILE_BYTES},
+    },
+    error::Fault,
+    schema::Family,
+};
 use librocksdb_sys as ffi;
 use rocksdb::{AsColumnFamilyRef as _, AsRawPtr as _, BottommostLevelCompaction, properties};
 use std::{
@@ -41,6 +48,11 @@ pub(super) const SMALL_BLOB_FILES_MAX: u64 = 512;
 const REWRITTEN_BYTES_PER_FILE: u64 = 1 << 20;
 const NUM_BLOB_FILES: &CStr = c"rocksdb.num-blob-files";
 
+/// RocksDB's limit for the tables that one compaction reads.
+const COMPACTED_TABLE_BYTES_MAX: u64 = 25 * TARGET_FILE_BYTES;
+/// A rewrite of the blob files leaves this fraction of its own size free for writes.
+const SPARE_SPACE_DIVISOR: u64 = 4;
+
 /// The number of rows in the files of a family.
 struct RowCounts {
     all: u64,
@@ -51,13 +63,14 @@ impl Database {
     /// Rewrites the files that contain garbage.
     pub(super) fn defragment(&self) -> Result<(), Fault> {
         let bytes = self.sum(&Family::ALL, properties::LIVE_SST_FILES_SIZE)? + self.blobs()?.0;
-        self.run_rewrite(|| {
+        let defragment = || {
             if bytes <= UNTHROTTLED_BYTES_MAX {
                 return self.disk_rate.lifted(|| self.defragment_in_parallel());
             }
             self.defragment_cur(1)?;
             self.defragment_others(1)
-        })
+        };
+        self.with_extra_job(|| self.checked(defragment))
     }
 
     fn defragment_in_parallel(&self) -> Result<(), Fault> {
@@ -80,16 +93,43 @@ impl Database {
     }
 
     fn defragment_others(&self, threads: i32) -> Result<(), Fault> {
-        let (blobs, dead_blobs) = self.blobs()?;
-        let has_tombstones = || Ok::<_, Fault>(self.row_counts(Family::Log)?.tombstones > 0);
-        if dead_blobs > 0 || blobs > 0 && (self.needs_dense_rewrite()? || has_tombstones()?) {
-            self.rewrite_large_values(threads)?;
-        } else {
-            self.drop_tombstones(Family::Log, threads)?;
-        }
         self.drop_tombstones(Family::Ver, threads)?;
         self.rewrite(Family::Meta, threads);
+        self.defragment_log(threads)
+    }
+
+    fn defragment_log(&self, threads: i32) -> Result<(), Fault> {
+        let (blobs, dead_blobs) = self.blobs()?;
+        let may_have_garbage = dead_blobs > 0 || self.row_counts(Family::Log)?.tombstones > 0;
+        let is_wanted = blobs > 0 && (may_have_garbage || self.needs_dense_rewrite()?);
+        if is_wanted && self.check_space_for_rewrite().is_ok() {
+            return self.rewrite_large_values(threads);
+        }
+        // This needs little space. Afterwards, deleted values no longer count as live.
+        self.drop_tombstones(Family::Log, threads)?;
+        if self.blobs()?.1 > 0 {
+            self.check_space_for_rewrite()?;
+            self.rewrite_large_values(threads)?;
+        }
         Ok(())
+    }
+
+    /// Fails unless the disk has space for a copy of all live large values. The old files may be
+    /// deleted only at the end, and a rewrite that filled the disk would block writes.
+    fn check_space_for_rewrite(&self) -> Result<(), Fault> {
+        let (blobs, dead_blobs) = self.blobs()?;
+        let tables = self.property(Family::Log, properties::LIVE_SST_FILES_SIZE)?;
+        let copied = blobs - dead_blobs + tables.min(COMPACTED_TABLE_BYTES_MAX);
+        let needed = copied + copied / SPARE_SPACE_DIVISOR;
+        match free_bytes(self.db.path()) {
+            Some(free) if free < needed => Err(Fault::DiskFull(format!(
+                "rewriting the .blob files needs {} MiB of free space, but {} has {} MiB",
+                needed.div_ceil(1 << 20),
+                self.db.path().display(),
+                free >> 20
+            ))),
+            _ => Ok(()),
+        }
     }
 
     /// Whether the blob files should be rewritten: half of their content is garbage, there are many
@@ -105,17 +145,15 @@ impl Database {
 
     /// Rewrites `log`, including the blob files that hold its large values.
     pub(super) fn reclaim_large_values(&self) -> Result<(), Fault> {
-        self.run_rewrite(|| self.rewrite_large_values(1))
+        self.check_space_for_rewrite()?;
+        self.with_extra_job(|| self.rewrite_large_values(1))
     }
 
     /// Runs `compact`, and fails if RocksDB has counted a background error in the meantime. This
     /// check is needed because manual compactions don't return their errors.
-    pub(super) fn run_rewrite(
-        &self,
-        compact: impl FnOnce() -> Result<(), Fault>,
-    ) -> Result<(), Fault> {
+    fn checked(&self, compact: impl FnOnce() -> Result<(), Fault>) -> Result<(), Fault> {
         let errors_before = self.background_errors()?;
-        self.with_extra_job(compact)?;
+        compact()?;
         if self.background_errors()? > errors_before {
             let log = self.db.path().join("LOG");
             let text = format!("compaction of the data files failed; see {}", log.display());
@@ -133,7 +171,7 @@ impl Database {
     /// Lets RocksDB run one more compaction during `compact`. It counts manual compactions towards
     /// its limit, and one of them can take minutes. Without automatic ones, flushed files would pile
     /// up until RocksDB stalls all writes.
-    fn with_extra_job<T>(&self, compact: impl FnOnce() -> T) -> T {
+    pub(super) fn with_extra_job<T>(&self, compact: impl FnOnce() -> T) -> T {
         self.set_background_jobs(BACKGROUND_JOBS + 1);
         let result = compact();
         self.set_background_jobs(BACKGROUND_JOBS);
@@ -178,15 +216,16 @@ impl Database {
     /// Copies the live large values to new files, so that files with garbage can be deleted.
     fn rewrite_large_values(&self, threads: i32) -> Result<(), Fault> {
         let is_dense = || self.is_history_dense.load(Ordering::Relaxed);
-        let (was_dense, errors_before) = (is_dense(), self.background_errors()?);
-        self.set_blob_collection("true")?;
-        self.rewrite(Family::Log, threads);
-        // Turn blob garbage collection off again. Otherwise every compaction would copy all the
-        // large values that it comes across.
-        self.set_blob_collection("false")?;
-        let is_complete = !self.has_stopped_compacting.load(Ordering::SeqCst)
-            && self.background_errors()? == errors_before;
-        if is_complete && was_dense && is_dense() {
+        let was_dense = is_dense();
+        let rewritten = self.checked(|| {
+            self.set_blob_collection("true")?;
+            self.rewrite(Family::Log, threads);
+            Ok(())
+        });
+        // Turn blob garbage collection off again, also after an error. Otherwise every compaction
+        // would copy all the large values that it comes across.
+        rewritten.and(self.set_blob_collection("false"))?;
+        if was_dense && is_dense() && !self.has_stopped_compacting.load(Ordering::SeqCst) {
             // If this fails, the rewrite is merely repeated.
             let _ = self.mark_blobs_dense(true);
         }

@@ -556,10 +556,9 @@ fn flushed_files_are_compacted_during_a_long_rewrite() {
         options.set_exclusive_manual_compaction(false);
         let slow = db.cf_handle("slow").unwrap();
         db.compact_range_cf_opt(slow, None::<&[u8]>, None::<&[u8]>, &options);
-        Ok(())
     };
     let were_compacted = thread::scope(|scope| {
-        scope.spawn(|| rocks.database.run_rewrite(rewrite).unwrap());
+        scope.spawn(|| rocks.database.with_extra_job(rewrite));
         begun.recv().unwrap();
         for _ in 0..12 {
             rocks.write(&row(Family::Cur, 0, Some(b"v"))).unwrap();

@@ -6,24 +6,19 @@
 
 use super::RocksSnapshot;
 use crate::{
-    backend::{Prefetch, Read as _},
+    backend::{Prefetch, Read as _, read_on_threads},
     schema::rows::LOG_KEY_BYTES,
 };
 use quick_cache::{Weighter, sync::Cache};
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering},
-    },
-    thread,
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering},
 };
 
 /// The cache's own memory for each row, including the allocator's rounding.
 const OVERHEAD_BYTES: usize = 128;
 const OVERHEAD_DIVISOR: usize = 4;
 const TYPICAL_ROW_BYTES: usize = 4 << 10;
-/// A prefetch uses a thread for this many rows, up to `PREFETCH_THREADS_MAX`.
-const ROWS_PER_THREAD: usize = 32;
 const PREFETCH_THREADS_MAX: usize = 8;
 /// A prefetch ends after this size, or after the cache's size divided by `PREFETCH_DIVISOR`.
 const PREFETCH_BYTES_MAX: usize = 4 << 20;
@@ -57,12 +52,6 @@ impl Prefetch for RocksSnapshot {
                 });
             }
         };
-        thread::scope(|scope| {
-            for _ in 1..(keys.len() / ROWS_PER_THREAD).min(PREFETCH_THREADS_MAX) {
-                // If a thread can't be started, the others do its work.
-                let _ = thread::Builder::new().spawn_scoped(scope, read);
-            }
-            read();
-        });
+        read_on_threads(keys.len(), PREFETCH_THREADS_MAX, read);
     }
 }
