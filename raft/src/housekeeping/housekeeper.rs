@@ -424,7 +424,8 @@ impl HousekeeperLoop {
         let Some(running) = &self.defragmenting else {
             return;
         };
-        if wait && running.waiters.is_empty() {
+        let is_cancelled = wait && running.waiters.is_empty();
+        if is_cancelled {
             self.housekeeper.flusher.stop_compacting();
         }
         let result = match wait {
@@ -451,13 +452,11 @@ impl HousekeeperLoop {
             return;
         };
         let _ = thread.join();
-        let took = begun.elapsed();
-        match &result {
-            Ok(()) => tracing::info!(?took, "defragmented"),
-            Err(error) => {
-                tracing::warn!(?took, %error, "defragmentation failed; space was not reclaimed");
-                self.blob_check = Some(Instant::now() + REWRITE_RETRY);
-            }
+        if result.is_err() {
+            self.blob_check = Some(Instant::now() + REWRITE_RETRY);
+        }
+        if !is_cancelled {
+            log_rewrite(!waiters.is_empty(), begun.elapsed(), &result);
         }
         answer(waiters, &result);
     }
@@ -501,6 +500,19 @@ impl HousekeeperLoop {
 
     fn is_ending(&self) -> bool {
         self.housekeeper.wakes.is_stopping() || self.housekeeper.counters.has_failed()
+    }
+}
+
+fn log_rewrite(was_requested: bool, took: Duration, result: &Result<(), Fault>) {
+    match (was_requested, result) {
+        (true, Ok(())) => tracing::info!(?took, "defragmented"),
+        (true, Err(error)) => {
+            tracing::warn!(?took, %error, "defragmentation failed; space was not reclaimed");
+        }
+        (false, Ok(())) => tracing::info!(?took, "rewrote the .blob files"),
+        (false, Err(error)) => {
+            tracing::warn!(?took, %error, "cannot rewrite the .blob files; trying again later");
+        }
     }
 }
 

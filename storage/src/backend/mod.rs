@@ -20,6 +20,7 @@ mod timed;
 
 pub(crate) use batch::WriteBatch;
 pub use disk_rate::FlushPace;
+pub(crate) use free_space::empty_trash;
 pub use free_space::free_bytes;
 #[cfg(test)]
 pub(crate) use instrumented::Instrumented;

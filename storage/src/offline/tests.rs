@@ -121,3 +121,16 @@ fn defragmenting_reclaims_the_space_of_compacted_rows() {
     assert_eq!((found.applied, found.keys), (intact.applied, intact.keys));
     defragment(&options).unwrap();
 }
+
+#[test]
+fn defragmenting_leaves_no_replaced_files() {
+    let (_directory, options) = store();
+    // At RocksDB's pace, deleting each of these takes 16 seconds.
+    let replaced = ["000900.blob.trash", "000901.sst.trash"].map(|name| options.path.join(name));
+    for path in &replaced {
+        let file = std::fs::File::create(path).unwrap();
+        file.set_len(1 << 30).unwrap();
+    }
+    defragment(&options).unwrap();
+    assert!(!replaced.iter().any(|path| path.exists()));
+}
