@@ -10,8 +10,7 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use sternpost_storage::Fault;
-use sternpost_storage::free_bytes;
+use sternpost_storage::{Fault, free_bytes};
 
 /// The retry interval on a full disk. While the disk is full, reads continue and proposals wait.
 /// New proposals are refused once too many are waiting.

@@ -5,7 +5,7 @@ use std::{fs, path::Path};
 /// The free space of the file system that holds `dir`.
 pub fn free_bytes(dir: &Path) -> Option<u64> {
     let stat = rustix::fs::statvfs(dir).ok()?;
-    Some(stat.f_bavail * stat.f_frsize)
+    Some(stat.f_bavail.saturating_mul(stat.f_frsize))
 }
 
 /// Deletes the replaced files of a closed store. RocksDB renames them and deletes them slowly, so some

@@ -154,8 +154,7 @@ fn disks(facts: &Facts<'_>) -> Vec<Finding> {
 
 /// A finding if the file system of a directory is nearly full.
 pub fn disk_space(subject: &str, dir: &Path) -> Option<Finding> {
-    let status = rustix::fs::statvfs(dir).ok()?;
-    let free = status.f_bavail.saturating_mul(status.f_frsize);
+    let free = sternpost_storage::free_bytes(dir)?;
     let problem = format!("Only {} MiB are free in {}.", free >> 20, dir.display());
     (free < FREE_BYTES_MIN).then(|| {
         critical(
