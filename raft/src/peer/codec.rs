@@ -100,7 +100,7 @@ impl Convert<pb::AppendRequest> for AppendEntriesRequest<TypeConfig> {
 }
 
 impl Convert<pb::AppendResponse> for AppendResult<TypeConfig> {
-    /// The caller has to set `is_stuck`.
+    /// The caller has to set `is_stuck` and `status`.
     fn to_message(&self) -> pb::AppendResponse {
         use append_response::Outcome;
         pb::AppendResponse {
@@ -111,7 +111,7 @@ impl Convert<pb::AppendResponse> for AppendResult<TypeConfig> {
                 }
                 Err(AppendError::HigherVote(vote)) => Outcome::HigherVote(vote_to_message(vote)),
             }),
-            is_stuck: false,
+            ..pb::AppendResponse::default()
         }
     }
 
@@ -170,8 +170,10 @@ impl Convert<pb::VoteResponse> for VoteResponse<TypeConfig> {
 }
 
 impl Convert<pb::TransferLeaderRequest> for TransferLeaderRequest<TypeConfig> {
+    /// The caller has to set `is_automatic`.
     fn to_message(&self) -> pb::TransferLeaderRequest {
         pb::TransferLeaderRequest {
+            is_automatic: false,
             from: Some(vote_to_message(self.from_leader())),
             to: *self.to_node_id(),
             last: position(self.last_log_id()),

@@ -83,7 +83,7 @@ mod tests {
             outcome: Some(pb::append_response::Outcome::Matched(pb::Matched {
                 log_id,
             })),
-            is_stuck: false,
+            ..pb::AppendResponse::default()
         }
     }
 

@@ -9,6 +9,7 @@ use super::{
     leader_contact::LeaderContact,
     permit::ConsensusPermit,
     propose::{ProposalContext, Proposals},
+    reach::reachable,
     read_index::read_position,
     takeover::{self, TakeoverCheck},
     transport::{Incoming, PeerError, Transport},
@@ -354,6 +355,17 @@ impl Endpoint {
             TransferLeaderRequest::<TypeConfig>::from_message(request).map_err(invalid)?;
         let answer = self.parts.raft.handle_transfer_leader(request).await;
         Ok(transfer_to_message(&answer.map_err(fatal)?))
+    }
+
+    /// Calls the given members, and reports which of them have responded.
+    pub async fn reach(
+        &self,
+        caller: &Caller,
+        request: pb::ReachRequest,
+    ) -> Result<pb::ReachResponse, PeerError> {
+        self.admit(caller)?;
+        let reached = reachable(&self.parts, &request.members).await;
+        Ok(pb::ReachResponse { reached })
     }
 
     /// Receives a snapshot.

@@ -30,6 +30,7 @@ mod leader_contact;
 mod network;
 mod permit;
 mod propose;
+mod reach;
 mod read_index;
 mod recording;
 mod redial;

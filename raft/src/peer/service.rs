@@ -85,6 +85,15 @@ impl Peer for PeerService {
         Ok(Response::new(answer))
     }
 
+    async fn reach(
+        &self,
+        request: Request<pb::ReachRequest>,
+    ) -> Result<Response<pb::ReachResponse>, Status> {
+        let (caller, request) = open(request)?;
+        let answer = self.endpoint.reach(&caller, request).await?;
+        Ok(Response::new(answer))
+    }
+
     async fn snapshot(
         &self,
         request: Request<Streaming<pb::SnapshotUpload>>,

@@ -27,7 +27,7 @@ fn matched(request: &pb::AppendRequest) -> pb::AppendResponse {
     let log_id = last.map_or(request.previous, |entry| entry.log_id);
     pb::AppendResponse {
         outcome: Some(Outcome::Matched(pb::Matched { log_id })),
-        is_stuck: false,
+        ..pb::AppendResponse::default()
     }
 }
 

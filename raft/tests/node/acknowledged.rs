@@ -72,7 +72,7 @@ impl PeerState {
         };
         pb::AppendResponse {
             outcome: Some(outcome),
-            is_stuck: false,
+            ..pb::AppendResponse::default()
         }
     }
 }

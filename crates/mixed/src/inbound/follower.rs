@@ -115,7 +115,7 @@ impl Follower {
                 let transfer = pb::TransferLeaderRequest {
                     from: request(&message).vote,
                     to: caller.to,
-                    last: None,
+                    ..pb::TransferLeaderRequest::default()
                 };
                 let asked = self
                     .local

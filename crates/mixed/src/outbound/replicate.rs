@@ -151,7 +151,7 @@ impl Pending {
         };
         Some(Ok(pb::AppendResponse {
             outcome: Some(outcome),
-            is_stuck: false,
+            ..pb::AppendResponse::default()
         }))
     }
 

@@ -1,0 +1,39 @@
+//! Finds out which members this member can reach. The leader's own connections don't show whether
+//! a follower could lead the cluster.
+
+use super::{
+    caller::Caller,
+    endpoint::EndpointParts,
+    transport::{Purpose, Route},
+};
+use futures_util::future::join_all;
+use sternpost_proto::internal as pb;
+use tokio::time::timeout;
+
+/// Returns those of `members` that respond on a new connection within half an election timeout.
+pub(super) async fn reachable(parts: &EndpointParts, members: &[u64]) -> Vec<u64> {
+    let limit = parts.disks.election_timeout / 2;
+    let mut calls = Vec::new();
+    for route in routes(parts, members) {
+        let id = route.caller.to;
+        let channel = parts.transport.channel(route);
+        calls.push(async move {
+            let answer = timeout(limit, channel.members(pb::MembersRequest {})).await;
+            matches!(answer, Ok(Ok(_))).then_some(id)
+        });
+    }
+    join_all(calls).await.into_iter().flatten().collect()
+}
+
+/// The routes to those of `members` that are in this member's member list.
+fn routes(parts: &EndpointParts, members: &[u64]) -> Vec<Route> {
+    let (own, view) = (parts.identity, parts.reads.view());
+    let listed = view.members().iter();
+    let asked = listed.filter(|(id, _)| members.contains(&id.0));
+    let routes = asked.map(|(id, record)| Route {
+        caller: Caller::new(own.cluster_id, own.member_id, id.0),
+        urls: record.peer_urls.clone(),
+        purpose: Purpose::Control,
+    });
+    routes.collect()
+}
