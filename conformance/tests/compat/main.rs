@@ -12,6 +12,7 @@ mod etcdctl_cluster;
 mod etcdutl;
 mod gateway;
 mod go_client;
+mod hash;
 mod http;
 mod logins;
 mod nospace;

@@ -20,7 +20,7 @@ use crate::{
     },
     schema::{
         Family,
-        meta::{StateRow, TakeoverTerms},
+        meta::{self, StateRow, TakeoverTerms},
     },
     span::KeySpan,
 };
@@ -350,17 +350,22 @@ impl ReadView {
         }
     }
 
-    /// The hash of all rows on this member (etcd's Hash RPC). It can't be compared with the hashes
+    /// The hash of all data on this member (etcd's Hash RPC). It leaves out the member's
+    /// bookkeeping, so restarts and elections don't change it. It can't be compared with the hashes
     /// of other members. Calls `pause` after every `step_rows` rows, so that the caller can
     /// throttle the work.
     pub fn hash_all(&self, step_rows: usize, pause: &mut dyn FnMut()) -> Result<u32, Fault> {
-        let (mut sum, mut rows) = (0, 0);
+        let revisions = [self.state().revision, self.state().compact_revision];
+        let mut sum = crc32c::crc32c(revisions.map(i64::to_be_bytes).as_flattened());
+        let mut rows = 0;
         for family in Family::ALL {
             sum = crc32c::crc32c_append(sum, family.name().as_bytes());
             let mut scan = self.snapshot.scan(family, &[], None)?;
             while let Some((key, value)) = scan.item() {
-                sum = crc32c::crc32c_append(sum, key);
-                sum = crc32c::crc32c_append(sum, value);
+                if family != Family::Meta || !meta::is_bookkeeping(key) {
+                    sum = crc32c::crc32c_append(sum, key);
+                    sum = crc32c::crc32c_append(sum, value);
+                }
                 scan.advance()?;
                 rows += 1;
                 if rows % step_rows.max(1) == 0 {
@@ -507,6 +512,34 @@ mod tests {
         assert!(rows >= 8, "each key has a row in `cur` and in `log`");
         assert_eq!(hash(3), (sum, rows / 3));
         assert_eq!(hash(usize::MAX), (sum, 0));
+    }
+
+    /// After a restart, a member applies entries of a new term that repeat what it has stored.
+    #[test]
+    fn the_hash_of_all_rows_changes_only_with_the_data() {
+        let mut store = Store::memory();
+        let hash = |store: &Store| store.view().hash_all(usize::MAX, &mut || {}).unwrap();
+        let publish = |store: &mut Store| {
+            let version = "3.7.0".to_owned();
+            store.run(internal::command::Verb::ClusterVersion(
+                internal::ClusterVersion { version },
+            ));
+        };
+        publish(&mut store);
+        let revision = store.put("a", "v");
+        let mut hashes = vec![hash(&store)];
+        store.term += 1;
+        publish(&mut store);
+        assert_eq!(hashes, [hash(&store)]);
+
+        store.grant(7);
+        hashes.push(hash(&store));
+        store.compact(revision).unwrap();
+        hashes.push(hash(&store));
+        store.put("a", "v");
+        hashes.push(hash(&store));
+        hashes.dedup();
+        assert_eq!(hashes.len(), 4);
     }
 
     #[test]

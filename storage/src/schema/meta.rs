@@ -53,6 +53,20 @@ pub(crate) const ATTRIBUTES: u8 = b't';
 /// Prefix of user rows (`internal::UserRecord`), followed by the name.
 pub(crate) const USER: u8 = b'u';
 
+/// Whether a row can change without a change of the data: by an election, a restart, an upgrade or
+/// a received snapshot.
+pub(crate) fn is_bookkeeping(key: &[u8]) -> bool {
+    [
+        FORMAT,
+        STATE,
+        FEATURE_LEVEL,
+        INSTALLED,
+        LOCAL_DIGEST,
+        LINEAGE,
+    ]
+    .contains(&key)
+}
+
 /// For data migrated from etcd: the terms at which etcd's raft log ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TakeoverTerms {
