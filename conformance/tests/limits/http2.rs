@@ -35,7 +35,7 @@ const FRAMES_PER_WRITE: usize = 200;
 /// Sends frames that are more expensive to process than to send.
 type Flood = fn(&mut Http2Connection) -> std::io::Result<()>;
 
-const FLOODS: [(&str, Flood); 7] = [
+const FLOODS: [(&str, Flood); 8] = [
     ("calls that are cancelled immediately", |client| {
         let mut frames = Vec::new();
         for _ in 0..FRAMES_PER_WRITE {
@@ -66,9 +66,11 @@ const FLOODS: [(&str, Flood); 7] = [
     }),
     ("data without any bytes", |client| {
         let stream = client.begin("/etcdserverpb.Watch/Watch")?;
-        loop {
-            client.send(&frame(http2::DATA, 0, stream, &[]).repeat(FRAMES_PER_WRITE))?;
-        }
+        client.send(&frame(http2::DATA, 0, stream, &[]).repeat(100 * FRAMES_PER_WRITE))
+    }),
+    ("data for a call that is over", |client| {
+        let stream = client.begin("/nobody/answers")?;
+        client.send(&frame(http2::DATA, 0, stream, &[0]).repeat(100 * FRAMES_PER_WRITE))
     }),
     ("calls that are refused", |client| {
         let call = http2::call("/nobody/answers");

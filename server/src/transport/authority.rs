@@ -3,7 +3,7 @@
 //! Each header block goes to [`hpack`], which replaces an `:authority` value that h2 would reject.
 
 use super::{
-    frame::{HEAD_BYTES, Head, Next, PAYLOAD_MAX_BYTES},
+    frame::{END_STREAM, HEAD_BYTES, Head, Next, PADDED, PAYLOAD_MAX_BYTES},
     hpack,
 };
 use std::borrow::Cow;
@@ -14,9 +14,7 @@ const BLOCK_FRAMES_MAX: usize = 4;
 
 const CONTINUATION: u8 = 9;
 
-const END_STREAM: u8 = 0x1;
 const END_HEADERS: u8 = 0x4;
-const PADDED: u8 = 0x8;
 const PRIORITY: u8 = 0x20;
 /// Length of the fields that the `PRIORITY` flag adds.
 const PRIORITY_BYTES: usize = 5;
@@ -28,12 +26,15 @@ pub fn header_block(bytes: &[u8]) -> Next {
         let Some(head) = Head::read(&bytes[length..]) else {
             return Next::Wait;
         };
-        if (number > 0 && head.kind != CONTINUATION) || head.length > PAYLOAD_MAX_BYTES {
+        if head.length > PAYLOAD_MAX_BYTES {
             break;
         }
         length += HEAD_BYTES + head.length;
         if bytes.len() < length {
             return Next::Wait;
+        }
+        if number > 0 && head.kind != CONTINUATION {
+            break;
         }
         if head.flags & END_HEADERS != 0 {
             let replaced = repaired(&bytes[..length]);
@@ -174,7 +175,7 @@ mod tests {
             // An incomplete frame, a block interrupted by another frame, and an oversized frame.
             &[&headers[..12]][..],
             &[&unfinished, &data],
-            &[&long, &data],
+            &[&long, &frame(0, 0, b"data")],
         ] {
             assert_eq!(seen(frames), frames.concat());
         }

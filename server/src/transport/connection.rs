@@ -1,17 +1,9 @@
 //! Serves HTTP on one connection, from its first request until it is closed.
 
-use super::{
-    filter::FrameFilter,
-    http2,
-    io::DeferredIo,
-    limits::{HEADERS_MAX_BYTES, Limits},
-    linger::linger,
-};
+use super::{filter::FrameFilter, http1, http2, io::DeferredIo, limits::Limits, linger::linger};
 use crate::{listener_service::ConnectionService, memory::MemoryReservation};
 use axum::BoxError;
 use futures_util::future::{Either, select};
-use hyper::server::conn::http1;
-use hyper_util::rt::TokioIo;
 use std::{
     future::poll_fn,
     pin::{Pin, pin},
@@ -43,7 +35,7 @@ pub(super) struct StopTokens {
 
 impl StopTokens {
     /// Whether only this connection must be closed, while the server keeps running.
-    fn is_cut(&self) -> bool {
+    pub(super) fn is_cut(&self) -> bool {
         self.this.is_cancelled() && !self.all.is_cancelled()
     }
 }
@@ -70,7 +62,7 @@ pub(super) async fn serve(
             needs_linger = true;
             // Boxed, so that a connection has only the state of its own protocol.
             match is_http1 {
-                true => Box::pin(serve_http1(socket, served, stops)).await,
+                true => Box::pin(http1::serve(socket, served, stops)).await,
                 false => {
                     let ended = Box::pin(serve_http2(socket, served, limits, stops, streams)).await;
                     // After a protocol error, there is no response to protect.
@@ -144,29 +136,6 @@ fn push_after_polls(
     })
 }
 
-async fn serve_http1(
-    socket: impl Socket,
-    served: ConnectionService,
-    stops: &StopTokens,
-) -> Result<(), BoxError> {
-    let connection = http1::Builder::new()
-        // hyper's timeout also closes idle connections, which etcd keeps open.
-        .header_read_timeout(None)
-        .max_buf_size(HEADERS_MAX_BYTES as usize)
-        // Capitalizes header names as Go does, because some scripts search for `Content-Type`.
-        .title_case_headers(true)
-        .serve_connection(TokioIo::new(socket), served);
-    let mut connection = pin!(connection.with_upgrades());
-    if let Some(ended) = stops.this.run_until_cancelled(connection.as_mut()).await {
-        return Ok(ended?);
-    }
-    if !stops.is_cut() {
-        connection.as_mut().graceful_shutdown();
-        connection.await?;
-    }
-    Ok(())
-}
-
 async fn serve_http2(
     socket: FrameFilter<DeferredIo<impl Socket>>,
     served: ConnectionService,
@@ -175,6 +144,7 @@ async fn serve_http2(
     streams: Spawner,
 ) -> Result<(), BoxError> {
     let (io, token) = (socket.get_ref().clone(), stops.this.clone());
+    let mut bodies = http2::Bodies::new(socket.received());
     let mut connection = http2::handshake(socket, limits).await?;
     let pings = connection.ping_pong().expect("this is the first call");
     // The token and the timer have a separate future, so that requests don't cause polls of them.
@@ -187,13 +157,15 @@ async fn serve_http2(
         }
         let _ = stop.send(());
     });
-    let serving = poll_fn(|cx| http2::poll_serve(&mut connection, &served, &streams, cx));
+    let serving =
+        poll_fn(|cx| http2::poll_serve(&mut connection, &mut bodies, &served, &streams, cx));
     if let Either::Right((ended, _)) = select(stopped, serving).await {
         return Ok(ended?);
     }
     if !stops.is_cut() {
         connection.graceful_shutdown();
-        poll_fn(|cx| http2::poll_serve(&mut connection, &served, &streams, cx)).await?;
+        poll_fn(|cx| http2::poll_serve(&mut connection, &mut bodies, &served, &streams, cx))
+            .await?;
     }
     Ok(())
 }

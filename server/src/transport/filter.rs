@@ -1,12 +1,15 @@
 //! Filters the frames that an HTTP/2 client sends.
 //!
-//! [`FrameFilter`] sits between a socket and h2. It lets `authority` repair header blocks, and
-//! `probe` hold back bandwidth probes. All other bytes pass unchanged. HTTP/1 connections are
-//! recognised by their first bytes and aren't inspected further.
+//! [`FrameFilter`] sits between a socket and h2. It lets `authority` repair header blocks, `probe`
+//! hold back bandwidth probes, `empty_data` drop empty frames, and `backpressure` pause reading. All
+//! other bytes pass unchanged. HTTP/1 connections are recognised by their first bytes and aren't
+//! inspected further.
 
 use super::{
     authority::header_block,
-    frame::{HEAD_BYTES, HEADERS, Head, Next, PAYLOAD_MAX_BYTES},
+    backpressure::Backpressure,
+    empty_data,
+    frame::{FrameCount, HEAD_BYTES, HEADERS, Head, Next, PAYLOAD_MAX_BYTES},
     probe::{PROBE, Probes},
 };
 use bytes::{Buf as _, BytesMut};
@@ -27,6 +30,8 @@ struct Frames {
     /// How many of the next bytes pass without inspection.
     unread: usize,
     is_http1: bool,
+    /// A header block counts as one frame.
+    received: FrameCount,
 }
 
 impl Frames {
@@ -46,7 +51,14 @@ impl Frames {
                 return Next::Wait;
             };
             if head.kind == HEADERS && head.length <= PAYLOAD_MAX_BYTES {
-                return header_block(bytes);
+                let next = header_block(bytes);
+                if matches!(next, Next::Pass(_)) {
+                    self.received.increment();
+                }
+                return next;
+            }
+            if let Some(next) = empty_data::inspect(&head, bytes) {
+                return next;
             }
             if bytes.starts_with(&PROBE) {
                 return Next::Probe;
@@ -54,6 +66,7 @@ impl Frames {
             if PROBE.starts_with(bytes) {
                 return Next::Wait;
             }
+            self.received.increment();
             self.unread = HEAD_BYTES + head.length;
         }
         let length = self.unread.min(bytes.len());
@@ -62,11 +75,16 @@ impl Frames {
     }
 }
 
-/// A socket wrapper that filters the frames of an HTTP/2 client.
+/// A socket wrapper that filters the frames of an HTTP/2 client. The socket must accept a write
+/// completely or not at all, so that the filter's own frames stay whole.
 pub struct FrameFilter<S> {
     socket: S,
     frames: Frames,
     probes: Probes,
+    backpressure: Backpressure,
+    /// The filter's own frames for the client. They are sent when h2 flushes, which it does between
+    /// two frames.
+    answers: Vec<u8>,
     /// Bytes that can't be inspected yet.
     waiting: BytesMut,
     /// Inspected bytes, which are returned first.
@@ -80,11 +98,14 @@ impl<S> FrameFilter<S> {
             preface: 0,
             unread: 0,
             is_http1: false,
+            received: FrameCount::default(),
         };
         Self {
             socket,
             frames,
             probes: Probes::default(),
+            backpressure: Backpressure::default(),
+            answers: Vec::new(),
             waiting: BytesMut::new(),
             ready: BytesMut::new(),
         }
@@ -93,6 +114,11 @@ impl<S> FrameFilter<S> {
     /// The wrapped socket.
     pub fn get_ref(&self) -> &S {
         &self.socket
+    }
+
+    /// The number of frames that the client has sent, now and later.
+    pub fn received(&self) -> FrameCount {
+        self.frames.received.clone()
     }
 
     /// Waits until the client's first bytes show its protocol. Later reads still return these bytes.
@@ -129,7 +155,13 @@ impl<S> FrameFilter<S> {
                     length
                 }
                 Next::Replace(length, new) => {
+                    self.frames.received.increment();
                     self.ready.extend_from_slice(&new);
+                    length
+                }
+                Next::Answer(length, answer) => {
+                    self.frames.received.increment();
+                    self.answers.extend(answer);
                     length
                 }
                 Next::Probe => {
@@ -159,6 +191,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for FrameFilter<S> {
                 this.ready.extend_from_slice(&PROBE);
                 break;
             }
+            ready!(this.backpressure.poll_admit(this.frames.received.get(), cx));
             let before = buffer.filled().len();
             ready!(Pin::new(&mut this.socket).poll_read(cx, buffer))?;
             let new = &buffer.filled()[before..];
@@ -197,6 +230,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for FrameFilter<S> {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.socket).poll_write(cx, bytes);
+        self.backpressure.record_write(&written, cx);
         written.map_ok(|length| self.probes.count_sent(length))
     }
 
@@ -206,6 +240,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for FrameFilter<S> {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.socket).poll_write_vectored(cx, slices);
+        self.backpressure.record_write(&written, cx);
         written.map_ok(|length| self.probes.count_sent(length))
     }
 
@@ -214,7 +249,14 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for FrameFilter<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_flush(cx)
+        let this = &mut *self;
+        if !this.answers.is_empty() {
+            let written = Pin::new(&mut this.socket).poll_write(cx, &this.answers);
+            this.backpressure.record_write(&written, cx);
+            let length = ready!(written)?;
+            this.answers = this.answers.split_off(length);
+        }
+        Pin::new(&mut this.socket).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -1,5 +1,10 @@
 //! The parts of an HTTP/2 frame that the server inspects before h2 reads the frame.
 
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering::Relaxed},
+};
+
 /// Length of a frame header.
 pub const HEAD_BYTES: usize = 9;
 /// h2 closes connections that send longer frames.
@@ -7,6 +12,11 @@ pub const PAYLOAD_MAX_BYTES: usize = 16 << 10;
 
 /// The type of the frame that begins a header block.
 pub const HEADERS: u8 = 1;
+
+/// The flag of a client's last frame on a stream.
+pub const END_STREAM: u8 = 0x1;
+/// The flag of a frame with padding.
+pub const PADDED: u8 = 0x8;
 
 /// An HTTP/2 frame header.
 pub struct Head {
@@ -48,8 +58,26 @@ pub enum Next {
     Pass(usize),
     /// Replace this many bytes.
     Replace(usize, Vec<u8>),
+    /// Drop this many bytes, and send these frames to the client.
+    Answer(usize, Vec<u8>),
     /// The bytes begin with a bandwidth probe.
     Probe,
     /// Wait, because the decision depends on bytes that haven't arrived.
     Wait,
+}
+
+/// How many frames a client has sent. Clones share the number.
+#[derive(Clone, Default)]
+pub struct FrameCount(Arc<AtomicUsize>);
+
+impl FrameCount {
+    /// Counts a frame.
+    pub fn increment(&self) {
+        self.0.fetch_add(1, Relaxed);
+    }
+
+    /// The number of frames so far.
+    pub fn get(&self) -> usize {
+        self.0.load(Relaxed)
+    }
 }

@@ -39,8 +39,10 @@ pub fn passed(sent: &[u8], at_a_time: usize) -> Vec<u8> {
     let (mut read, mut piece) = (Vec::new(), [0; 4096]);
     loop {
         let mut buffer = ReadBuf::new(&mut piece);
-        let polled = Pin::new(&mut socket).poll_read(&mut cx, &mut buffer);
-        assert!(matches!(polled, Poll::Ready(Ok(()))));
+        let mut poll = || Pin::new(&mut socket).poll_read(&mut cx, &mut buffer);
+        // The filter pauses after many frames.
+        let polled = (0..=sent.len()).map(|_| poll()).find(Poll::is_ready);
+        assert!(matches!(polled, Some(Poll::Ready(Ok(())))));
         if buffer.filled().is_empty() {
             return read;
         }

@@ -74,6 +74,8 @@ struct WriteBuffer<S> {
     owner: Option<Waker>,
     /// The reading task, which `cut` wakes. Set only after `release`.
     reader: Option<Waker>,
+    /// A byte that `poll_end` has taken from the socket, and that the next read returns.
+    peeked: Option<u8>,
     /// The time of the first read in the current poll of the connection.
     first_read: Option<Instant>,
     /// The time of the latest read.
@@ -163,6 +165,7 @@ impl<S: AsyncWrite + Unpin> DeferredIo<S> {
             is_cut: false,
             owner: None,
             reader: None,
+            peeked: None,
             first_read: None,
             last_read: Instant::now(),
             moved: 0,
@@ -224,6 +227,25 @@ impl<S: AsyncWrite + Unpin> DeferredIo<S> {
     }
 }
 
+impl<S: AsyncRead + Unpin> DeferredIo<S> {
+    /// Ready when the client has stopped sending for good and all its bytes have been read. Call
+    /// this after each poll of the reader, in the reader's task.
+    pub fn poll_end(&self, cx: &mut Context<'_>) -> Poll<()> {
+        let mut buffered = self.0.lock();
+        if buffered.peeked.is_none() {
+            let mut byte = [0];
+            let mut byte = ReadBuf::new(&mut byte);
+            let read = ready!(Pin::new(&mut buffered.socket).poll_read(cx, &mut byte));
+            if read.is_err() || byte.filled().is_empty() {
+                return Poll::Ready(());
+            }
+            buffered.peeked = Some(byte.filled()[0]);
+            cx.waker().wake_by_ref();
+        }
+        Poll::Pending
+    }
+}
+
 impl<S: AsyncRead + Unpin> AsyncRead for DeferredIo<S> {
     fn poll_read(
         self: Pin<&mut Self>,
@@ -242,7 +264,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for DeferredIo<S> {
             return Poll::Pending;
         }
         let before = buffer.filled().len();
-        ready!(Pin::new(&mut buffered.socket).poll_read(cx, buffer))?;
+        match buffered.peeked.take_if(|_| buffer.remaining() > 0) {
+            Some(byte) => buffer.put_slice(&[byte]),
+            None => ready!(Pin::new(&mut buffered.socket).poll_read(cx, buffer))?,
+        }
         buffered.record_moved(buffer.filled().len() - before);
         let now = Instant::now();
         buffered.first_read.get_or_insert(now);

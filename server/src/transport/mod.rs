@@ -4,14 +4,15 @@
 //! Each listener has an accept thread, which hands every new connection to the RPC thread with the
 //! fewest connections. There is one RPC thread per core, each with a single-threaded Tokio runtime,
 //! so a request normally stays on one core. A connection and its streams share one task
-//! (`connection`). hyper serves HTTP/1, and h2 serves HTTP/2 (`http2`).
+//! (`connection`). hyper serves HTTP/1 (`http1`), and h2 serves HTTP/2 (`http2`).
 //!
 //! These layers sit between a socket and the HTTP library:
 //!
 //! - `handshakes`: the TLS handshake, if the listener uses TLS.
 //! - `io`: collects written data and sends it once for each poll of the connection.
-//! - `filter`: repairs `:authority` values that h2 rejects (`authority`), and holds back the
-//!   bandwidth probes of Go clients (`probe`).
+//! - `filter`: repairs `:authority` values that h2 rejects (`authority`), holds back the
+//!   bandwidth probes of Go clients (`probe`), drops empty frames (`empty_data`), and stops reading
+//!   from a client that doesn't read (`backpressure`).
 //! - `linger`: discards data that a client still sends after the last response.
 //!
 //! This module doesn't depend on what is served: the listener service (`ListenerService`) handles
@@ -19,13 +20,16 @@
 
 mod accept;
 mod authority;
+mod backpressure;
 mod connection;
+mod empty_data;
 mod filter;
 mod frame;
 #[cfg(test)]
 pub mod fuzz;
 mod handshakes;
 mod hpack;
+mod http1;
 mod http2;
 mod huffman;
 mod io;

@@ -1,4 +1,4 @@
-//! One request and its response on an HTTP/2 stream.
+//! The response on an HTTP/2 stream.
 //!
 //! A response is read only as fast as the client's flow control window allows, so its memory stays
 //! charged to the connection until then. If the client resets the stream, the response is dropped,
@@ -7,48 +7,14 @@
 use crate::rpc::{ResponseBody, ResponseFuture};
 use axum::BoxError;
 use bytes::Bytes;
-use h2::{Reason, RecvStream, SendStream, server::SendResponse};
+use h2::{Reason, SendStream, server::SendResponse};
 use http::{Response, header::CONTENT_LENGTH};
-use http_body::{Body, Frame};
+use http_body::Body;
 use std::{
     future::poll_fn,
     pin::Pin,
     task::{Context, Poll, ready},
 };
-
-/// The body of a request. Trailers are ignored.
-pub struct IncomingBody(RecvStream);
-
-impl IncomingBody {
-    /// Wraps the receiving half of a stream.
-    pub fn new(stream: RecvStream) -> Self {
-        Self(stream)
-    }
-}
-
-impl Body for IncomingBody {
-    type Data = Bytes;
-    type Error = h2::Error;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
-        Poll::Ready(match ready!(self.0.poll_data(cx)) {
-            Some(Ok(data)) => {
-                // If the stream is closed, h2 releases its share of the window.
-                let _ = self.0.flow_control().release_capacity(data.len());
-                Some(Ok(Frame::data(data)))
-            }
-            Some(Err(error)) if error.reason() != Some(Reason::NO_ERROR) => Some(Err(error)),
-            Some(Err(_)) | None => None,
-        })
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.0.is_end_stream()
-    }
-}
 
 /// Waits for a response and sends it.
 pub async fn respond(
@@ -108,7 +74,10 @@ impl OutgoingBody {
             }
             if let Some(data) = self.data.take() {
                 let is_last = self.body.is_end_stream();
-                self.stream.send_data(data, is_last)?;
+                // Clients that use h2 tolerate only a few empty frames on a connection.
+                if is_last || !data.is_empty() {
+                    self.stream.send_data(data, is_last)?;
+                }
                 if is_last {
                     return Poll::Ready(Ok(()));
                 }

@@ -7,6 +7,7 @@ use crate::{
     transport::{
         connection::{StopTokens, serve},
         filter::PREFACE,
+        http1::HALF_CLOSED_MAX,
     },
 };
 use axum::{Router, body::Body, routing::any};
@@ -34,14 +35,14 @@ use tokio_util::sync::CancellationToken;
 
 const INTERVAL: Duration = Duration::from_secs(60);
 const TIMEOUT: Duration = Duration::from_secs(7);
-const SETTINGS: &[u8] = &[0, 0, 0, 4, 0, 0, 0, 0, 0];
+pub(super) const SETTINGS: &[u8] = &[0, 0, 0, 4, 0, 0, 0, 0, 0];
 /// The default window of a client.
 const WINDOW_BYTES: usize = 65_535;
 const PIECE: &[u8] = &[7; 10_000];
 
 /// The server's side of one connection.
-struct Server {
-    task: JoinHandle<()>,
+pub(super) struct Server {
+    pub task: JoinHandle<()>,
     stopping: CancellationToken,
     /// The bytes that `/endless` has produced.
     produced: Arc<AtomicUsize>,
@@ -52,7 +53,8 @@ struct Server {
 fn pages(produced: Arc<AtomicUsize>, dropped: CancellationToken) -> Router {
     let unfinished = |request: Request<Body>| async move {
         let guard = dropped.drop_guard();
-        let pieces = match request.uri().path() {
+        let (request, _) = request.into_parts();
+        let pieces = match request.uri.path() {
             "/endless" => usize::MAX,
             "/no-data" => 0,
             _ => pending().await,
@@ -65,14 +67,23 @@ fn pages(produced: Arc<AtomicUsize>, dropped: CancellationToken) -> Router {
         }))
     };
     let broken = async || Body::from_stream(stream::iter([Ok(PIECE), Err("broken")]));
+    let gaps = async || Body::from_stream(stream::iter(["", "text"].map(io::Result::Ok)));
+    let count_later = async |body: Body| {
+        sleep(Duration::from_secs(1)).await;
+        let pieces = body.into_data_stream().map(|piece| piece.unwrap().len());
+        let pieces: Vec<usize> = pieces.collect().await;
+        format!("{} {}", pieces.len(), pieces.iter().sum::<usize>())
+    };
     Router::new()
+        .route("/gaps", any(gaps))
+        .route("/count-later", any(count_later))
         .route("/text", any("text"))
         .route("/echo", any(async |body: Body| body))
         .route("/broken", any(broken))
         .fallback(unfinished)
 }
 
-fn open() -> (Server, DuplexStream) {
+pub(super) fn open() -> (Server, DuplexStream) {
     let (client, socket) = duplex(64 << 10);
     let (produced, dropped) = (Arc::default(), CancellationToken::new());
     let service = ListenerService::router(pages(Arc::clone(&produced), dropped.clone()));
@@ -122,7 +133,7 @@ async fn read_all(mut body: RecvStream) -> Result<Vec<u8>, h2::Error> {
 }
 
 /// A paused clock advances only when no task can make progress.
-async fn until_idle() {
+pub(super) async fn until_idle() {
     sleep(Duration::from_millis(10)).await;
 }
 
@@ -265,4 +276,51 @@ async fn an_idle_http1_connection_stays_open() {
         }
         sleep(60 * INTERVAL).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_page_is_sent_to_a_client_that_has_closed_its_sending_side() {
+    for version in ["1.0", "1.1"] {
+        let (_server, mut socket) = open();
+        let fields = "Via: proxy\r\n".repeat(200);
+        let request = format!("GET /count-later HTTP/{version}\r\n{fields}\r\n");
+        socket.write_all(request.as_bytes()).await.unwrap();
+        socket.shutdown().await.unwrap();
+        let (begun, mut response) = (Instant::now(), String::new());
+        socket.read_to_string(&mut response).await.unwrap();
+        assert!(response.ends_with("\r\n0 0"), "{response}");
+        assert!(begun.elapsed() < HALF_CLOSED_MAX);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_page_outlasts_its_http1_client() {
+    for (request, outlasts) in [
+        ("POST /no-head", Duration::ZERO),
+        ("GET /no-data", Duration::ZERO),
+        ("GET /no-head", HALF_CLOSED_MAX),
+    ] {
+        let (server, mut socket) = open();
+        let request = format!("{request} HTTP/1.1\r\n\r\n");
+        socket.write_all(request.as_bytes()).await.unwrap();
+        until_idle().await;
+        drop(socket);
+        let begun = Instant::now();
+        server.dropped.cancelled().await;
+        assert_eq!(begun.elapsed(), outlasts, "{request}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_that_arrives_during_another_loses_no_byte() {
+    let (_server, mut socket) = open();
+    for request in ["GET /count-later", "GET /text"] {
+        let request = format!("{request} HTTP/1.1\r\n\r\n");
+        socket.write_all(request.as_bytes()).await.unwrap();
+        until_idle().await;
+    }
+    socket.shutdown().await.unwrap();
+    let mut responses = String::new();
+    socket.read_to_string(&mut responses).await.unwrap();
+    assert_eq!(responses.matches("200 OK").count(), 2, "{responses}");
 }
