@@ -1,5 +1,6 @@
 //! Data moves between etcd and Sternpost, and between versions of Sternpost, without loss.
 
+mod database_file;
 mod migrate;
 mod mixed;
 mod releases;

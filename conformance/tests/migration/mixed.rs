@@ -1,5 +1,6 @@
 //! Clusters in which some members run etcd and others Sternpost.
 
+use super::database_file::assert_etcd_is_locked_out;
 use futures_util::{StreamExt as _, stream};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
@@ -268,6 +269,9 @@ fn etcd_does_not_start_on_the_files_of_a_member_that_has_taken_part() {
     let dir = cluster.member(OURS).data_dir().display().to_string();
     let unlocked = tool(Kind::Sternpost, &["unlock-etcd", "--data-dir", &dir]);
     assert!(unlocked.errors.contains("remove"), "{}", unlocked.errors);
+    assert_etcd_is_locked_out(&mut cluster, OURS);
+    // The placeholder may be missing after a full disk. The names of etcd's log files suffice.
+    std::fs::remove_file(format!("{dir}/member/snap/db")).expect("it is there");
     cluster.run_as(OURS, Kind::Etcd);
     cluster.spawn(OURS);
     let (status, line) = cluster.wait_end(OURS);

@@ -132,7 +132,7 @@ impl Load {
     }
 }
 
-fn previous_release() -> PathBuf {
+pub fn previous_release() -> PathBuf {
     let path = std::env::var_os("STERNPOST_PREVIOUS_BIN");
     path.expect("set STERNPOST_PREVIOUS_BIN=$(scripts/previous-release.sh)")
         .into()

@@ -4,6 +4,7 @@
 //! `STERNPOST_SWITCHOVERS` (default 2) is the number of times that a three-member cluster switches to
 //! etcd and back under load.
 
+use super::database_file::assert_etcd_is_locked_out;
 use std::fs;
 use std::path::Path;
 use sternpost_conformance::cluster::{Cluster, Plan, START_LIMIT};
@@ -63,16 +64,6 @@ fn refusal(cluster: &mut Cluster) -> String {
 fn remove_marker(cluster: &Cluster) {
     let note = cluster.member(0).data_dir().join("member/handover");
     fs::remove_file(note).expect("each takeover leaves a note");
-}
-
-fn assert_etcd_is_locked_out(cluster: &mut Cluster, nth: usize) {
-    cluster.switch_to(Kind::Etcd);
-    cluster.spawn(nth);
-    let (status, line) = cluster.wait_end(nth);
-    assert!(
-        !status.success() && line.contains("wal: file not found"),
-        "{line}"
-    );
 }
 
 /// Runs `sternpost unlock-etcd` for the first member.
@@ -249,7 +240,7 @@ fn an_etcd_without_clients_changes_nothing() {
     }
 }
 
-/// If etcd finds none of its files in the directory, it starts a new cluster and deletes the log
+/// If etcd finds neither its files nor the placeholder, it starts a new cluster and deletes the log
 /// directory, including Sternpost's log. Sternpost must not replace its remaining data with the new
 /// cluster's.
 #[test]
@@ -262,6 +253,8 @@ fn a_new_etcd_on_the_same_directory_replaces_nothing() {
     serve(&mut cluster, Kind::Sternpost, |ours| {
         assert_eq!(value(ours, "a"), "1");
     });
+    assert_etcd_is_locked_out(&mut cluster, 0);
+    fs::remove_dir_all(member.join("snap")).expect("it is there again");
     serve(&mut cluster, Kind::Etcd, |etcd| {
         assert_eq!(value(etcd, "a"), "");
         ctl(etcd, "put a new");

@@ -10,7 +10,10 @@ use std::{
     path::{Path, PathBuf},
 };
 use sternpost_bolt::{Layout, Writer};
-use sternpost_datadir::snapshot::{self, File};
+use sternpost_datadir::{
+    snapshot::{self, File},
+    takeover::etcd_database,
+};
 use sternpost_raft::Stores;
 
 /// The copy is written in chunks of this size.
@@ -20,9 +23,10 @@ const PIECE_BYTES: usize = 1 << 20;
 /// if the directory already holds a Sternpost store.
 pub fn of_etcd(data_dir: &Path) -> io::Result<Option<PathBuf>> {
     let member = data_dir.join("member");
-    let database = member.join("snap").join("db");
-    let is_etcds = database.is_file() && !Stores::new(member.join("state")).exist()?;
-    Ok(is_etcds.then_some(database))
+    let Some(database) = etcd_database(&member).filter(|path| path.is_file()) else {
+        return Ok(None);
+    };
+    Ok((!Stores::new(member.join("state")).exist()?).then_some(database))
 }
 
 /// Rewrites a database; returns its file size before and after.

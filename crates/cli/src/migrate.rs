@@ -249,7 +249,7 @@ fn change_format(line: &Migrate) -> Result<String, Failure> {
         .exist()
         .map_err(|error| Failure::Work(format!("{dir}: {error}")))?;
     if !is_ours {
-        let why = match member.join("snap/db").exists() {
+        let why = match sternpost_datadir::takeover::etcd_database(&member).is_some() {
             true => "contains data of etcd: use etcd's own etcdutl",
             false => "contains no data",
         };

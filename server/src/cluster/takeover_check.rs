@@ -27,9 +27,9 @@ pub async fn run(
     let path = TakeoverNote::path_in(&member.config.data_dir.join("member"));
     // In mixed mode, no digest covers the changes since the takeover either.
     let is_due = |note: &TakeoverNote| !note.compared || member.mixed().is_some();
-    let Some(mut note) = TakeoverNote::read(&path).filter(is_due) else {
+    if !TakeoverNote::read(&path).as_ref().is_some_and(is_due) {
         return publish.await;
-    };
+    }
     let attempt = || async {
         while let Err(error) = reader.read_index().await {
             tracing::warn!(
@@ -50,8 +50,8 @@ pub async fn run(
             pause = PAUSE_MAX.min(2 * pause);
             has_matched = attempt().await;
         }
-        note.compared = true;
-        let written = tokio::task::spawn_blocking(move || note.write(&path)).await;
+        let record = move || TakeoverNote::update(&path, |note| note.compared = true);
+        let written = tokio::task::spawn_blocking(record).await;
         if let Ok(Err(error)) = written {
             tracing::warn!(%error, "takeover: failed to write the takeover note; the next start compares HashKV again");
         }

@@ -4,6 +4,7 @@
 //! <data-dir>/member/lock       locked while a process uses the directory
 //! <data-dir>/member/wal        raft log, unless --wal-dir names another directory
 //! <data-dir>/member/state      store; state.2 and so on after a snapshot from another member
+//! <data-dir>/member/snap/db    a placeholder, or etcd's database while etcd may start on it
 //! ```
 //!
 //! The store and the log form a pair: a member refuses to start if it has only one of them.

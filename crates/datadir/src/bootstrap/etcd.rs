@@ -12,7 +12,7 @@ use super::{
 };
 use crate::takeover::{
     self, Divergence, EtcdMember, ModeFile, ReplacedLog, StoredMode, TakeoverNote, Target,
-    WrittenEntries, lockout,
+    WrittenEntries, etcd_database, lockout, placeholder,
 };
 use std::{
     fs::{File, TryLockError},
@@ -49,14 +49,14 @@ pub(super) fn take_over(
         snap: member.join("snap"),
         wal: wal.to_owned(),
     };
-    let database = source.snap.join("db");
-    if !database.exists() {
+    let Some(database) = etcd_database(member) else {
         return match is_done {
             true => pending.remove().map_err(|error| path_error(member, &error)),
-            false => check_no_log(&source, &database),
+            false if placeholder::has_set_aside(member) => Err(outdated_error(&state)),
+            false => check_no_log(&source),
         }
         .map(|()| None);
-    }
+    };
     let etcd_lock = EtcdLock {
         _lock: lock(&database)?,
     };
@@ -118,24 +118,26 @@ pub fn unlock_etcd(data_dir: &Path, wal_dir: Option<&Path>) -> Result<bool, Stri
             wal.display()
         ));
     }
-    if !log.iter().any(|file| lockout::is_locked(file)) {
+    let is_set_aside = placeholder::has_set_aside(&member) && etcd_database(&member).is_none();
+    if !is_set_aside && !log.iter().any(|file| lockout::is_locked(file)) {
         return Ok(false);
     }
     let _stopped =
         directory::lock(&member).map_err(|error| format!("{error}: stop the member first"))?;
+    placeholder::remove(&member).map_err(|error| path_error(&member, &error))?;
     lockout::unlock(&wal).map_err(|error| path_error(&wal, &error))?;
     Ok(true)
 }
 
 /// Fails if there is an etcd log but no database. Such data is incomplete, and must not be mistaken
 /// for an empty directory.
-fn check_no_log(source: &EtcdMember, database: &Path) -> Result<(), String> {
+fn check_no_log(source: &EtcdMember) -> Result<(), String> {
     let log = takeover::log_files(&source.wal).map_err(|error| path_error(&source.wal, &error))?;
     match log.first() {
         Some(file) => Err(format!(
             "{} belongs to an etcd raft log, but its database {} is missing: restore it, or use another --data-dir",
             file.display(),
-            database.display()
+            source.snap.join("db").display()
         )),
         None => Ok(()),
     }
@@ -164,13 +166,18 @@ fn check_first(source: &EtcdMember, state: &Path, has_begun: bool) -> Result<(),
         ));
     }
     if log.iter().any(|file| lockout::is_locked(file)) {
-        return Err(format!(
-            "{} is missing, and the etcd data next to it lacks writes that Sternpost has accepted: remove this member from \
-             its cluster and add it again with an empty data directory, or give up those writes with `sternpost unlock-etcd`",
-            state.display()
-        ));
+        return Err(outdated_error(state));
     }
     Ok(())
+}
+
+/// The error for a member that has lost its store after it locked etcd out.
+fn outdated_error(state: &Path) -> String {
+    format!(
+        "{} is missing, and the etcd data next to it lacks writes that Sternpost has accepted: remove this member from \
+         its cluster and add it again with an empty data directory, or give up those writes with `sternpost unlock-etcd`",
+        state.display()
+    )
 }
 
 /// Checks whether etcd has written to its data since the takeover. If the data must be taken over

@@ -37,7 +37,7 @@ pub use restore::restore;
 pub use stopped::StoppedMember;
 pub use vacant::{VacantDir, retire};
 
-use crate::takeover::lockout::Lockout;
+use crate::takeover::{lockout::Lockout, placeholder};
 use std::sync::Arc;
 use sternpost_config::{ClusterState, Config};
 use sternpost_process::descriptors;
@@ -96,6 +96,7 @@ pub fn open_node(
         Durability::Synced
     };
     let lockout = Lockout::arm(&dir.member, &dir.wal)?;
+    let may_run_etcd = lockout.is_some();
     let options = NodeOptions {
         wal_dir: dir.wal.clone(),
         storage: StorageOptions {
@@ -120,5 +121,10 @@ pub fn open_node(
         transport,
         observer,
     };
-    RaftNode::open(options).map_err(|error| error.to_string())
+    let node = RaftNode::open(options).map_err(|error| error.to_string())?;
+    // Not earlier, because tools take the file as the sign of a member that has joined.
+    if !may_run_etcd {
+        placeholder::install(&dir.member, &dir.wal);
+    }
+    Ok(node)
 }

@@ -9,6 +9,7 @@ use super::{
     first::{initial_identity, nodes},
     ids::restored_cluster_id,
 };
+use crate::takeover::placeholder;
 use std::{
     fs::{self, File},
     io,
@@ -67,6 +68,7 @@ pub fn restore(
     make_dir(&wal)?;
     let made = origin.make_log(&wal, identity);
     made.map_err(|error| error.to_string())?;
+    placeholder::install(&staging, &wal);
     install(config, &staging, &wal).map_err(|error| path_error(&config.data_dir, &error))
 }
 

@@ -4,6 +4,7 @@ use super::{
     data_dir::RESTORING,
     directory::{lock, path_error},
 };
+use crate::takeover::etcd_database;
 use std::{
     fs::File,
     path::{Path, PathBuf},
@@ -43,8 +44,7 @@ impl StoppedMember {
         let store = Stores::new(member.join("state")).newest();
         let store = store.map_err(|error| path_error(&member, &error))?;
         if !store.join("CURRENT").exists() {
-            let etcd = member.join("snap").join("db").exists();
-            return Err(match etcd {
+            return Err(match etcd_database(&member).is_some() {
                 true => format!(
                     "{} contains data of etcd: use etcd's own etcdutl",
                     data_dir.display()

@@ -1,5 +1,6 @@
 //! Reads a snapshot file, or the database file of a stopped etcd member.
 
+use crate::takeover::placeholder::is_placeholder;
 use aws_lc_rs::digest;
 use std::{fs, io::Read as _, path::Path};
 use sternpost_bolt::{Reader, Value};
@@ -32,6 +33,11 @@ impl File {
         let found = file.metadata().map_err(|error| file_error(&error))?;
         if !found.is_file() {
             return Err(file_error(&"not a regular file"));
+        }
+        if is_placeholder(path) {
+            return Err(file_error(
+                &"a placeholder without data, from the directory of a Sternpost member: make backups with `etcdctl snapshot save`",
+            ));
         }
         let has_digest = found.len() % SECTOR_BYTES == DIGEST_BYTES;
         let bytes = match has_digest {

@@ -4,11 +4,13 @@
 //! form a quorum without it. So etcd's log files are renamed before the first write enters this
 //! member's log. The new names still end in `.wal`. etcd therefore knows that it has run before,
 //! finds no log that it can open, and exits. Without any `.wal` file, it would start a new cluster.
+//! Then a `placeholder` replaces etcd's database, which is about to become outdated.
 //!
 //! A received snapshot doesn't lock. Its writes are committed, so a majority is locked already.
 
 use super::{
     note::TakeoverNote,
+    placeholder,
     source::{EntryId, LOCKED, etcd_name, files},
     trace::Trace,
 };
@@ -23,6 +25,7 @@ use sternpost_raft::{AppendGuard, LogReader};
 
 /// Locks etcd out before the first write is appended.
 pub struct Lockout {
+    member: PathBuf,
     wal: PathBuf,
     /// The last entry that was taken over.
     last: EntryId,
@@ -39,6 +42,7 @@ impl Lockout {
         }
         let note = TakeoverNote::read(&TakeoverNote::path_in(member));
         let lockout = Self {
+            member: member.to_owned(),
             wal: wal.to_owned(),
             last: note.as_ref().map(|note| note.last).unwrap_or_default(),
             is_armed: AtomicBool::new(true),
@@ -49,7 +53,9 @@ impl Lockout {
             ours.range().start > lockout.last.index + 1 && !note.is_some_and(|note| note.locks_out);
         ours.each(&mut |entry| is_due = is_due || lockout.is_write(&entry))
             .map_err(|error| error.to_string())?;
-        if is_due || log.iter().any(|file| is_locked(file)) {
+        let is_partial =
+            log.iter().any(|file| is_locked(file)) || placeholder::etcd_database(member).is_none();
+        if is_due || is_partial {
             lockout.lock().map_err(|error| error.to_string())?;
         }
         Ok(Some(lockout))
@@ -64,6 +70,7 @@ impl Lockout {
 
     fn lock(&self) -> io::Result<()> {
         lock(&self.wal)?;
+        placeholder::install(&self.member, &self.wal);
         self.is_armed.store(false, Relaxed);
         tracing::info!(
             dir = %self.wal.display(),
@@ -149,6 +156,8 @@ mod tests {
         for name in NAMES {
             fs::write(dir.path().join(name), "old").unwrap();
         }
+        fs::create_dir(dir.path().join("snap")).unwrap();
+        fs::write(dir.path().join("snap/db"), "old").unwrap();
         let last = r#""last":{"term":2,"index":9,"checksum":0}"#;
         let note = format!(r#"{{"format":1,{last},"files":[]{note_fields}}}"#);
         fs::write(TakeoverNote::path_in(dir.path()), note).unwrap();
@@ -172,6 +181,7 @@ mod tests {
         ] {
             let dir = taken_over(purged, fields);
             assert_eq!(arm(&dir).unwrap().is_armed(), !locks);
+            assert_eq!(placeholder::etcd_database(dir.path()).is_some(), !locks);
             assert_eq!(visible(&dir), [!locks; 2]);
         }
     }

@@ -20,6 +20,7 @@
 //! - `note` records where a takeover ended.
 //! - `divergence` finds entries that etcd or Sternpost has written since the takeover.
 //! - `lockout` keeps etcd from starting on its files once a client has written.
+//! - `placeholder` puts a text in the place of etcd's database, also on members that never ran etcd.
 //! - `mode` records that other members may still run etcd. `received` builds stores from what they
 //!   send.
 //! - `trace` extracts the part of an entry that `divergence` needs.
@@ -35,6 +36,7 @@ mod log;
 mod members;
 mod mode;
 mod note;
+pub(crate) mod placeholder;
 mod positions;
 mod progress;
 pub(crate) mod received;
@@ -60,6 +62,7 @@ use sternpost_storage::{Importer, LogMark, StorageOptions, TakeoverTerms};
 pub use divergence::{Divergence, ReplacedLog, WrittenEntries, find_divergence};
 pub use mode::{ModeFile, StoredMode};
 pub use note::TakeoverNote;
+pub use placeholder::etcd_database;
 pub use received::build_received;
 pub use request::{Translator, decode_request};
 pub use source::{EntryId, EtcdMember, FileStamp, files as log_files, stamps};

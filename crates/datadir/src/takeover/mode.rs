@@ -1,6 +1,6 @@
 //! The file `member/mixed`, which says that the cluster may have etcd members.
 
-use super::lockout;
+use super::{lockout, placeholder};
 use std::{
     fs::{self, File},
     io::{self, Write as _},
@@ -54,7 +54,11 @@ impl ModeFile {
         };
         let dir = self.path.parent().unwrap_or(&self.path);
         let synced = written.and_then(|()| File::open(dir)?.sync_all());
-        synced.map_err(|error| self.error(&error))
+        synced.map_err(|error| self.error(&error))?;
+        if mode == Some(StoredMode::Mixed) {
+            placeholder::install(dir, &self.wal);
+        }
+        Ok(())
     }
 
     fn replace(&self, text: &str) -> io::Result<()> {

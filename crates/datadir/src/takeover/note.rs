@@ -4,6 +4,7 @@
 //! whether etcd has run since the takeover.
 
 use super::source::{EntryId, FileStamp};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::{
     fs::{self, File},
@@ -20,7 +21,7 @@ pub struct TakeoverNote {
     format: u32,
     /// The last entry that was taken over.
     pub last: EntryId,
-    files: Vec<FileStamp>,
+    pub(super) files: Vec<FileStamp>,
     /// Whether the takeover was made by a version that locks etcd out at the first write.
     #[serde(default)]
     pub locks_out: bool,
@@ -63,6 +64,21 @@ impl TakeoverNote {
         file.sync_all()?;
         fs::rename(&unfinished, path)?;
         File::open(path.parent().unwrap_or(path))?.sync_all()
+    }
+
+    /// Changes the note of a running member, if there is one.
+    pub fn update(path: &Path, change: impl FnOnce(&mut Self)) -> io::Result<()> {
+        static UPDATING: Mutex<()> = Mutex::new(());
+        let _updating = UPDATING.lock();
+        let Some(old) = Self::read(path) else {
+            return Ok(());
+        };
+        let mut new = old.clone();
+        change(&mut new);
+        match new == old {
+            true => Ok(()),
+            false => new.write(path),
+        }
     }
 
     /// Whether etcd's files are unchanged since the note was written.
