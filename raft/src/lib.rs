@@ -41,7 +41,7 @@ pub use node::{
 };
 pub use state::{Stores, is_older_copy};
 pub use types::{
-    AppendGuard, Bootstrap, Identity, Leadership, MembershipError, Observer, OpenError,
-    ProposeError, ReadIndexError, TransferDirection, TransferError,
+    AppendGuard, Bootstrap, Identity, LeaderPreference, Leadership, MembershipError, Observer,
+    OpenError, ProposeError, ReadIndexError, TransferDirection, TransferError,
 };
 pub use wal::{LogStore, Recovered, WalOptions};

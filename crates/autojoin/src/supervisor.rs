@@ -405,7 +405,7 @@ impl Supervisor {
         let taking = async {
             if let Step::Transfer(to) = step {
                 self.node
-                    .transfer_leader(*to)
+                    .hand_over(&[*to])
                     .await
                     .map_err(|it| it.to_string())?;
             } else if let Some(change) = step.change() {

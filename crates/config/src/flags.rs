@@ -280,6 +280,10 @@ flags! {
     sternpost_replace_lost_members: bool as Bool = "false" => Built;
     /// With --sternpost-join, let a rolling restart turn on peer TLS: a member that is listed with an http:// URL also accepts plaintext, until all members have TLS. Not in etcd.
     sternpost_peer_tls_rollout: bool as Bool = "false" => Built;
+    /// The leader transfers leadership to a healthy voter with a higher priority. May be negative. Not in etcd.
+    sternpost_leader_priority: i64 as Int = "0" => Built;
+    /// How long this member ignores leader priorities after move-leader has chosen it. Not in etcd.
+    sternpost_move_leader_hold: Duration as GoDuration = "5m0s" => Built;
     /// This member's client URLs, as advertised to clients.
     advertise_client_urls: Vec<Url> as Urls = "http://localhost:2379" => Built;
     /// Token of the new cluster in the discovery service.

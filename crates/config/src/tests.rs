@@ -268,6 +268,20 @@ fn unknown_keys_of_a_file_are_named() {
 }
 
 #[test]
+fn a_leader_priority_may_be_negative_in_each_source() {
+    let mut file = tempfile::NamedTempFile::new().unwrap();
+    writeln!(file, "sternpost-leader-priority: -1").unwrap();
+    let variable = [("ETCD_STERNPOST_LEADER_PRIORITY", "-1")];
+    for config in [
+        config("--sternpost-leader-priority -1"),
+        config(&format!("--config-file={}", file.path().display())),
+        given("", &variable).unwrap().config,
+    ] {
+        assert_eq!(config.sternpost_leader_priority, -1);
+    }
+}
+
+#[test]
 fn variables_set_flags_and_never_shadow_them() {
     let variables = [
         ("ETCD_NAME", "m2"),

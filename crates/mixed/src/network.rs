@@ -135,6 +135,10 @@ impl PeerChannel for Channel {
         Box::pin(async move { self.pick().await?.transfer_leader(request).await })
     }
 
+    fn reach(&self, request: pb::ReachRequest) -> Call<'_, pb::ReachResponse> {
+        Box::pin(async move { self.pick().await?.reach(request).await })
+    }
+
     fn snapshot(
         &self,
         upload: BoxStream<'static, pb::SnapshotUpload>,

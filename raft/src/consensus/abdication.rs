@@ -1,28 +1,29 @@
-//! Transfers leadership away from a leader whose disk writes are stalled.
+//! Decides when a leader gives up its leadership, and whether this member may campaign. `handover`
+//! chooses the successor.
 //!
-//! If the leader's log is stalled, the other members still commit the leader's entries, but the
-//! leader applies none of them and answers no request. If the leader's store is stalled, the leader
-//! accepts entries until its backlog is full. Neither case triggers an election, because the leader
-//! still sends heartbeats. openraft stops sending heartbeats when a transfer begins. So if the
-//! target does not take over, the other members time out and elect a new leader.
+//! **Lost quorum.** openraft's leader stays the leader of its term without a quorum. Here it steps
+//! down, as in etcd, so that the followers that it still reaches report that there is no leader.
 //!
-//! The leader keeps its leadership if a transfer would not help. That is the case if the other
-//! members have no quorum without the leader, or if every member's disk is full.
+//! **Stalled disk.** If the leader's log is stalled, the other members still commit the leader's
+//! entries, but the leader applies none of them and answers no request. If the leader's store is
+//! stalled, the leader accepts entries until its backlog is full. Neither case triggers an
+//! election, because the leader still sends heartbeats. openraft stops sending heartbeats when a
+//! transfer begins. So if the target does not take over, the other members time out and elect a new
+//! leader. The leader keeps its leadership if a transfer would not help. That is the case if the
+//! other members have no quorum without the leader, or if every member's disk is full.
+//!
+//! **Priority.** A voter with a higher priority takes over when `preference` finds it due.
 
-use super::leading::LeaderOps;
+use super::{leading::LeaderOps, preference::Preference};
 use crate::{
-    apply::Raft,
-    housekeeping::{Disks, StalledData},
-    peer::{ConsensusPermit, StuckMembers},
-    status::{FaultReporter, now_us, stopped},
-    types::{Leadership, Observer as _, membership::is_sole_voter},
+    housekeeping::StalledData,
+    status::{now_us, stopped},
+    types::{Observer as _, TransferError, membership::is_sole_voter},
 };
 use openraft::async_runtime::watch::WatchReceiver as _;
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
-use tokio::sync::watch;
+use std::time::Duration;
+use sternpost_proto::internal::FollowerStatus;
+use tokio::{sync::watch, task::JoinSet, time::Instant};
 
 /// The number of checks per election timeout.
 const CHECKS_PER_ELECTION: u32 = 8;
@@ -33,31 +34,36 @@ const CHECKS_PER_ELECTION: u32 = 8;
 /// has those entries.
 const LEADERLESS_ELECTIONS: u32 = 5;
 
-/// The task that transfers leadership away from a member that can't write.
+/// The task that ends this member's leadership.
 pub(crate) struct Abdication {
-    pub(crate) member: u64,
-    pub(crate) raft: Raft,
-    pub(crate) disks: Disks,
-    pub(crate) stuck: Arc<StuckMembers>,
-    pub(crate) permit: Arc<ConsensusPermit>,
-    pub(crate) faults: FaultReporter,
-    pub(crate) leadership: watch::Receiver<Leadership>,
+    pub(crate) lead: LeaderOps,
     pub(crate) stop: watch::Receiver<bool>,
 }
 
 /// The state that the task keeps between two checks.
-#[derive(Default)]
 struct AbdicationState {
     leaderless_since: Option<Instant>,
-    /// When a transfer was last requested.
-    asked: Option<Instant>,
+    /// The term that this member leads without a quorum, and since when.
+    unconfirmed: Option<(u64, Instant)>,
+    /// The last term in which this member has stepped down.
+    resigned_term: u64,
+    preference: Preference,
+    /// At most one transfer. Its result is the preferred member that failed to take over, if any.
+    transfer: JoinSet<Option<u64>>,
 }
 
 impl Abdication {
     /// Runs until stopped.
     pub(crate) async fn run(mut self) {
-        let mut state = AbdicationState::default();
-        let mut checks = tokio::time::interval(self.disks.election_timeout / CHECKS_PER_ELECTION);
+        let election_timeout = self.lead.context.election_timeout;
+        let mut state = AbdicationState {
+            leaderless_since: None,
+            unconfirmed: None,
+            resigned_term: 0,
+            preference: Preference::new(election_timeout),
+            transfer: JoinSet::new(),
+        };
+        let mut checks = tokio::time::interval(election_timeout / CHECKS_PER_ELECTION);
         checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             let due = tokio::select! {
@@ -66,75 +72,115 @@ impl Abdication {
                 due = checks.tick() => due,
             };
             self.compare_heartbeats(due.elapsed());
-            self.check(&mut state).await;
+            let stuck = self.lead.context.disks.stuck().map(|stuck| stuck.part);
+            self.allow_campaigns(&mut state, stuck);
+            self.check_quorum(&mut state).await;
+            self.check_priorities(&mut state);
+            self.check_disks(&mut state, stuck);
         }
     }
 
     /// Reports late heartbeats. openraft sends them on the same thread, so if this task is late,
     /// the heartbeats are late too.
     fn compare_heartbeats(&self, late: Duration) {
-        let interval = Duration::from_millis(self.raft.config().heartbeat_interval);
-        if late > 2 * interval && self.leadership.borrow().leads {
-            self.faults.heartbeats_late(late);
+        let interval = Duration::from_millis(self.lead.raft.config().heartbeat_interval);
+        if late > 2 * interval && self.lead.leadership.borrow().leads {
+            self.lead.context.faults.heartbeats_late(late);
         }
     }
 
-    async fn check(&self, state: &mut AbdicationState) {
+    fn allow_campaigns(&self, state: &mut AbdicationState, stuck: Option<StalledData>) {
+        let LeaderOps { context, raft, .. } = &self.lead;
         let is_sole = {
-            let metrics = self.raft.server_metrics();
+            let metrics = raft.server_metrics();
             let metrics = metrics.borrow_watched();
-            is_sole_voter(&metrics.membership_config, self.member)
+            is_sole_voter(&metrics.membership_config, self.lead.member())
         };
-        self.disks
+        context
             .counters
             .set_last_tick(if is_sole { 0 } else { now_us() });
         let now = Instant::now();
-        let is_leaderless = self.leadership.borrow().leader.is_none();
+        let is_leaderless = self.lead.leadership.borrow().leader.is_none();
         let since = state.leaderless_since.unwrap_or(now);
         state.leaderless_since = is_leaderless.then_some(since);
-        let election_timeout = self.disks.election_timeout;
-        let stuck = self.disks.stuck().map(|stuck| stuck.part);
-        let leaderless = now.duration_since(since);
-        let campaigns = is_sole || may_campaign(stuck, leaderless, election_timeout);
+        let campaigns = is_sole || may_campaign(stuck, now - since, context.election_timeout);
         // The startup check for stale data (`startup_check`) also disables elections through this
         // setting. So enable them only if both the disk's state and that check allow it.
-        let campaigns = campaigns && self.permit.may_campaign();
-        if self.raft.runtime_config().is_elect_enabled() != campaigns {
-            self.raft.runtime_config().elect(campaigns);
-        }
-        let Some(part) = stuck else { return };
-        let is_asked = |asked: Instant| now.duration_since(asked) < election_timeout / 2;
-        if state.asked.is_some_and(is_asked) {
-            return;
-        }
-        if let Some(transfer_target) = self.transfer_target(part) {
-            state.asked = Some(now);
-            tracing::warn!(
-                to = format!("{transfer_target:x}"),
-                "disk writes stalled; transferring leadership"
-            );
-            // An error means that openraft has stopped.
-            let _ = self.raft.trigger().transfer_leader(transfer_target).await;
+        let campaigns = campaigns && context.permit.may_campaign();
+        if raft.runtime_config().is_elect_enabled() != campaigns {
+            raft.runtime_config().elect(campaigns);
         }
     }
 
-    /// The member to transfer leadership to. `None` if this member is not the leader, or if a
-    /// transfer would not help.
-    fn transfer_target(&self, part: StalledData) -> Option<u64> {
+    /// Steps down an election timeout after the quorum was reported as lost. A new leader has that
+    /// long to get its first responses.
+    async fn check_quorum(&self, state: &mut AbdicationState) {
+        let is_unconfirmed = state.leaderless_since.is_some();
+        let Some(term) = self.lead.elected_term().filter(|_| is_unconfirmed) else {
+            state.unconfirmed = None;
+            return;
+        };
+        let known = state.unconfirmed.filter(|(known, _)| *known == term);
+        let (_, since) = *state
+            .unconfirmed
+            .insert(known.unwrap_or((term, Instant::now())));
+        if since.elapsed() >= self.lead.context.election_timeout && state.resigned_term < term {
+            state.resigned_term = term;
+            tracing::warn!(term, "stepped down to follower since quorum is not active");
+            self.lead.step_down().await;
+        }
+    }
+
+    fn check_priorities(&self, state: &mut AbdicationState) {
+        let (context, now) = (&self.lead.context, Instant::now());
+        if let Some(Ok(Some(failed))) = state.transfer.try_join_next() {
+            state.preference.note_setback(failed, now);
+        }
+        if let Some(leader) = self.lead.leadership.borrow().leader {
+            state.preference.note_leader(leader, now);
+        }
+        let committed = context.counters.committed();
+        if let Some(to) = state.preference.due(&self.preferred(), committed, now)
+            && state.transfer.is_empty()
+        {
+            let lead = self.lead.clone();
+            state.transfer.spawn(async move {
+                (lead.yield_to(to).await == Err(TransferError::TimedOut)).then_some(to)
+            });
+        }
+    }
+
+    /// The successors with intact data and a higher priority than this leader's, the best one
+    /// first. Empty while a client's choice of the leader overrides the priorities.
+    fn preferred(&self) -> Vec<(u64, FollowerStatus)> {
+        if self.lead.leads().is_none() || self.lead.context.candidacy.is_overridden() {
+            return Vec::new();
+        }
+        let (context, progress) = (&self.lead.context, self.lead.progress());
+        let successors = progress.successors(context.election_timeout).into_iter();
+        successors
+            .filter(|id| !progress.members[id].is_corrupt)
+            .filter_map(|id| Some((id, context.reports.of(id)?.status?)))
+            .filter(|(_, status)| status.priority > context.candidacy.priority())
+            .collect()
+    }
+
+    fn check_disks(&self, state: &mut AbdicationState, stuck: Option<StalledData>) {
+        let context = &self.lead.context;
         // A member with a stalled log can't vote, so a transfer works only if the others have a
         // quorum without it. They do if they have committed entries that are not durable here.
-        if part == StalledData::Log && !self.disks.cluster_is_ahead() {
-            return None;
+        let helps =
+            stuck.is_some_and(|it| it != StalledData::Log || context.disks.cluster_is_ahead());
+        let successors = || self.lead.progress().successors(context.election_timeout);
+        if helps && state.transfer.is_empty() && !successors().is_empty() {
+            tracing::warn!("disk writes stalled; transferring leadership");
+            let lead = self.lead.clone();
+            state.transfer.spawn(async move {
+                // After a failure, a later check tries again.
+                let _ = lead.hand_over(|_| true).await;
+                None
+            });
         }
-        let lead = LeaderOps {
-            member: self.member,
-            raft: &self.raft,
-            counters: &self.disks.counters,
-            stuck: &self.stuck,
-            leadership: self.leadership.clone(),
-            election_timeout: self.disks.election_timeout,
-        };
-        lead.progress().transfer_target(self.disks.election_timeout)
     }
 }
 

@@ -4,7 +4,8 @@ use crate::{
     apply::{Feed, HousekeeperSignal},
     housekeeping::Disks,
     peer::{
-        Acknowledgements, ConsensusPermit, LeaderContact, StuckMembers, TakeoverCheck, Transport,
+        Acknowledgements, Candidacy, ConsensusPermit, LeaderContact, Reports, TakeoverCheck,
+        Transport,
     },
     proposals::{CompletionChannels, Forwarded},
     state::{Positions, Snapshots},
@@ -35,7 +36,8 @@ pub(crate) struct Context {
     pub(crate) completions: Arc<CompletionChannels>,
     pub(crate) forwarded: Arc<Forwarded>,
     pub(crate) leader_contact: Arc<LeaderContact>,
-    pub(crate) stuck: Arc<StuckMembers>,
+    pub(crate) reports: Arc<Reports>,
+    pub(crate) candidacy: Arc<Candidacy>,
     /// The last term and entry that each other member has acknowledged.
     pub(crate) acknowledged: Arc<Acknowledgements>,
     pub(crate) permit: Arc<ConsensusPermit>,

@@ -1,26 +1,20 @@
-//! The leader's operations: report the followers' progress, confirm leadership, and transfer it.
+//! The leader's view of its followers: their progress, and their order as its successors.
 
+use super::context::Context;
 use crate::{
     apply::Raft,
-    peer::{StuckMembers, read_position},
-    status::NodeCounters,
-    types::{Leadership, ReadIndexError, TransferError, etcd_change::WITNESS},
+    peer::read_position,
+    types::{Leadership, ReadIndexError, etcd_change::WITNESS},
 };
-use openraft::{Instant as _, async_runtime::watch::WatchReceiver as _};
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use openraft::{Instant as _, ServerState, async_runtime::watch::WatchReceiver as _};
+use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
+use sternpost_proto::etcdserverpb::AlarmType;
 use tokio::sync::watch;
-
-/// The maximum lag of a transfer target, in entries. A target that lags more must catch up before
-/// the transfer begins, because no proposals are accepted during a transfer.
-const LAG_MAX: u64 = 1000;
 
 /// A member has caught up if it lags by at most this many entries. Sending that many takes about a
 /// tenth of a second. etcd's rule for promoting a learner is too lax on its own, because it accepts
 /// a lag of a tenth of the log.
 const CAUGHT_UP_LAG_MAX: u64 = 5000;
-
-/// How often an unsuccessful transfer is tried again.
-const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The progress of the other members, as the leader knows it. Indexes start at 1, as in etcd.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,6 +37,12 @@ pub struct MemberProgress {
     pub is_voter: bool,
     /// The member has reported that its disk writes are stalled.
     pub is_stuck: bool,
+    /// The member has reported that it is shutting down.
+    pub is_stopping: bool,
+    /// The member has a CORRUPT alarm.
+    pub is_corrupt: bool,
+    /// The member's leader priority; 0 if it reports none.
+    pub priority: i64,
 }
 
 impl MemberProgress {
@@ -60,37 +60,46 @@ impl Progress {
             .is_some_and(|it| self.last_index.saturating_sub(it.matched_index) <= CAUGHT_UP_LAG_MAX)
     }
 
-    /// Selects the target of a leadership transfer: the voter with the longest log among those that
-    /// are reachable and whose disk writes are not stalled.
-    pub(crate) fn transfer_target(&self, election_timeout: Duration) -> Option<u64> {
-        let is_eligible = |member: &MemberProgress| {
-            member.is_voter && !member.is_stuck && member.is_responsive(election_timeout)
+    /// The voters that can take over the leadership, the best one first: intact data counts most,
+    /// then the priority, the length of the log, and the age of the last response.
+    pub(super) fn successors(&self, election_timeout: Duration) -> Vec<u64> {
+        let is_fit = |it: &MemberProgress| {
+            it.is_voter && !it.is_stuck && !it.is_stopping && it.is_responsive(election_timeout)
         };
-        let candidates = self
-            .members
-            .iter()
-            .filter(|(_, member)| is_eligible(member));
-        candidates
-            .max_by_key(|(_, member)| member.matched_index)
-            .map(|(id, _)| *id)
+        let mut fit: Vec<_> = self.members.iter().filter(|(_, it)| is_fit(it)).collect();
+        fit.sort_by_key(|(_, it)| {
+            let merit = Reverse((it.priority, it.matched_index));
+            (it.is_corrupt, merit, it.heard_ago)
+        });
+        fit.into_iter().map(|(id, _)| *id).collect()
     }
 }
 
-/// The operations of a leader: report progress, confirm leadership, transfer leadership.
-pub(crate) struct LeaderOps<'a> {
-    pub(crate) member: u64,
-    pub(crate) raft: &'a Raft,
-    pub(crate) counters: &'a Arc<NodeCounters>,
-    pub(crate) stuck: &'a StuckMembers,
+/// The operations of a leader: report progress, confirm leadership, and transfer it (`handover`).
+#[derive(Clone)]
+pub(crate) struct LeaderOps {
+    pub(crate) context: Context,
+    pub(crate) raft: Raft,
     pub(crate) leadership: watch::Receiver<Leadership>,
-    pub(crate) election_timeout: Duration,
 }
 
-impl LeaderOps<'_> {
-    fn leads(&self) -> Option<u64> {
+impl LeaderOps {
+    pub(super) fn member(&self) -> u64 {
+        self.context.identity.member_id
+    }
+
+    /// The term, if this member is the leader, is confirmed by a quorum and is ready to serve.
+    pub(super) fn leads(&self) -> Option<u64> {
         let leadership = *self.leadership.borrow();
-        let own = leadership.leader == Some(self.member);
+        let own = leadership.leader == Some(self.member());
         (own && leadership.leads).then_some(leadership.term)
+    }
+
+    /// The term, if this member has won its election and knows of no later one.
+    pub(super) fn elected_term(&self) -> Option<u64> {
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        (metrics.state == ServerState::Leader).then_some(metrics.vote.leader_id.term)
     }
 
     /// The followers' progress. Empty if this member is not the leader.
@@ -104,14 +113,24 @@ impl LeaderOps<'_> {
         let voters: Vec<u64> = server.membership_config.membership().voter_ids().collect();
         let others = replication
             .iter()
-            .filter(|(id, _)| ![self.member, WITNESS].contains(id));
+            .filter(|(id, _)| ![self.member(), WITNESS].contains(id));
+        let view = self.context.reads.view();
+        let is_corrupt = |id: u64| {
+            let mut alarms = view.alarms().iter();
+            alarms.any(|alarm| alarm.member_id == id && alarm.alarm() == AlarmType::Corrupt)
+        };
         let members = others.map(|(id, matched)| {
             let acked = data.heartbeat.as_ref().and_then(|map| map.get(id).copied());
+            let report = self.context.reports.of(*id);
+            let status = report.and_then(|it| it.status).unwrap_or_default();
             let progress = MemberProgress {
                 matched_index: matched.as_ref().map_or(0, |matched| count(matched.index)),
                 heard_ago: acked.flatten().map(|acked| acked.elapsed()),
                 is_voter: voters.contains(id),
-                is_stuck: self.stuck.has(*id),
+                is_stuck: report.is_some_and(|it| it.is_stuck),
+                is_stopping: status.is_stopping,
+                is_corrupt: is_corrupt(*id),
+                priority: status.priority,
             };
             (*id, progress)
         });
@@ -124,65 +143,14 @@ impl LeaderOps<'_> {
     /// Confirms the leadership with a quorum, and returns the term.
     pub(crate) async fn confirm(&self) -> Result<u64, ReadIndexError> {
         let term = self.leads().ok_or(ReadIndexError::NoLeader)?;
-        if !self.counters.is_sole_leader() {
-            read_position(self.raft).await?;
+        if !self.context.counters.is_sole_leader() {
+            read_position(&self.raft).await?;
         }
         if self.leads() == Some(term) {
             Ok(term)
         } else {
             Err(ReadIndexError::LeaderChanged)
         }
-    }
-
-    /// Transfers leadership to `to`. Gives up after `limit`.
-    pub(crate) async fn transfer(&self, to: u64, limit: Duration) -> Result<(), TransferError> {
-        let term = self.leads().ok_or(TransferError::NotLeader)?;
-        if to == self.member {
-            return Ok(());
-        }
-        let target = self.progress().members.get(&to).copied();
-        if !target.is_some_and(|target| target.is_voter) {
-            return Err(TransferError::NotVoter);
-        }
-        tokio::time::timeout(limit, self.push(to, term))
-            .await
-            .map_err(|_elapsed| TransferError::TimedOut)?
-    }
-
-    /// Keeps requesting the transfer until the leader has changed. After a request, openraft
-    /// accepts no proposals until there is a new leader. So the request is only made once the
-    /// target is reachable and nearly caught up.
-    async fn push(&self, to: u64, term: u64) -> Result<(), TransferError> {
-        let mut leadership = self.leadership.clone();
-        loop {
-            let changed = leadership.borrow_and_update().term > term;
-            let leader = leadership.borrow().leader;
-            if changed && leader.is_some_and(|leader| leader != self.member) {
-                return Ok(());
-            }
-            if !changed && self.is_ready(to) {
-                let asked = self.raft.trigger().transfer_leader(to).await;
-                asked.map_err(|_| TransferError::Stopped)?;
-            }
-            let change = tokio::time::timeout(RETRY_INTERVAL, leadership.changed());
-            if let Ok(Err(_closed)) = change.await {
-                return Err(TransferError::Stopped);
-            }
-        }
-    }
-
-    fn is_ready(&self, to: u64) -> bool {
-        let progress = self.progress();
-        progress.members.get(&to).is_some_and(|target| {
-            let lag = progress.last_index.saturating_sub(target.matched_index);
-            lag <= LAG_MAX && !target.is_stuck && target.is_responsive(self.election_timeout)
-        })
-    }
-
-    /// Selects the member to transfer leadership to before a shutdown.
-    pub(crate) fn transfer_target(&self) -> Option<u64> {
-        self.leads()?;
-        self.progress().transfer_target(self.election_timeout)
     }
 }
 
@@ -192,46 +160,47 @@ mod tests {
 
     const ELECTION: Duration = Duration::from_secs(1);
 
-    fn member(matched_index: u64) -> MemberProgress {
-        MemberProgress {
+    fn member(matched_index: u64, change: impl FnOnce(&mut MemberProgress)) -> MemberProgress {
+        let mut member = MemberProgress {
             matched_index,
             heard_ago: Some(Duration::from_millis(100)),
             is_voter: true,
-            is_stuck: false,
-        }
+            ..MemberProgress::default()
+        };
+        change(&mut member);
+        member
     }
 
-    fn transfer_target(members: &[MemberProgress]) -> Option<u64> {
+    fn successors(members: &[MemberProgress]) -> Vec<u64> {
         let progress = Progress {
             last_index: 10,
             members: (1..).zip(members.iter().copied()).collect(),
         };
-        progress.transfer_target(ELECTION)
+        progress.successors(ELECTION)
     }
 
     #[test]
-    fn the_healthy_voter_with_the_longest_log_is_the_transfer_target() {
-        assert_eq!(transfer_target(&[]), None);
-        assert_eq!(
-            transfer_target(&[member(9), member(10), member(8)]),
-            Some(2)
-        );
-        let stuck = MemberProgress {
-            is_stuck: true,
-            ..member(10)
-        };
-        let silent = MemberProgress {
-            heard_ago: Some(ELECTION),
-            ..member(10)
-        };
-        let learner = MemberProgress {
-            is_voter: false,
-            ..member(10)
-        };
-        assert_eq!(
-            transfer_target(&[stuck, silent, learner, member(3)]),
-            Some(4)
-        );
-        assert_eq!(transfer_target(&[stuck, silent, learner]), None);
+    fn only_healthy_voters_are_successors() {
+        let members = [
+            member(10, |it| it.is_stuck = true),
+            member(10, |it| it.heard_ago = Some(ELECTION)),
+            member(10, |it| it.is_voter = false),
+            member(10, |it| it.is_stopping = true),
+            member(3, |_| ()),
+        ];
+        assert_eq!(successors(&members), [5]);
+    }
+
+    #[test]
+    fn successors_are_ordered_by_integrity_priority_log_and_last_response() {
+        let members = [
+            member(10, |it| (it.is_corrupt, it.priority) = (true, 9)),
+            member(10, |it| it.priority = -1),
+            member(9, |_| ()),
+            member(10, |it| it.heard_ago = Some(ELECTION / 2)),
+            member(10, |_| ()),
+            member(8, |it| it.priority = 1),
+        ];
+        assert_eq!(successors(&members), [6, 5, 4, 3, 2, 1]);
     }
 }

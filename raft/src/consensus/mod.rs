@@ -9,8 +9,9 @@
 //! - `read_rounds`: read indexes for linearizable reads.
 //! - `changer`: membership changes. `joint`: ends joint configurations.
 //! - `leadership_tracker`: publishes the leadership from openraft's metrics. `leading`: the
-//!   followers' progress, and leadership transfer. `abdication`: transfers leadership away from a
-//!   member whose disk writes are stalled.
+//!   followers' progress, and their order as successors. `handover`: transfers leadership.
+//! - `abdication`: decides when a leader gives up its leadership. `preference`: when a member with
+//!   a higher priority is due to lead.
 
 mod abdication;
 mod batcher;
@@ -18,9 +19,11 @@ mod changer;
 mod cluster_bootstrap;
 mod context;
 mod forwarder;
+mod handover;
 mod joint;
 mod leadership_tracker;
 mod leading;
+mod preference;
 mod read_rounds;
 pub mod roster;
 mod session;

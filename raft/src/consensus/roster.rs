@@ -129,8 +129,11 @@ impl Roster {
     fn release(&self) -> Option<Step> {
         let leaves = |id| self.phase(id) == Some(PeerPhase::Leaving) && self.surplus.contains(&id);
         if leaves(self.leader) {
-            let others = self.healthy_voters().filter(|id| !leaves(*id));
-            return others
+            let successors = self.progress.successors(self.election_timeout);
+            let is_healthy = |id| self.healthy_voters().any(|voter| voter == id);
+            return successors
+                .into_iter()
+                .filter(|id| is_healthy(*id) && !leaves(*id))
                 .min_by_key(|id| self.surplus.contains(id))
                 .map(Step::Transfer);
         }

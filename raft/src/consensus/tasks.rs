@@ -8,6 +8,7 @@ use super::{
     forwarder::{self, Forwarder},
     joint::JointEnd,
     leadership_tracker::LeadershipTracker,
+    leading::LeaderOps,
     read_rounds::ReadRounds,
     startup_check::StartupCheck,
 };
@@ -76,13 +77,11 @@ impl Tasks {
 
     fn abdication(&self) -> Abdication {
         Abdication {
-            permit: self.context.permit.clone(),
-            member: self.member,
-            raft: self.raft.clone(),
-            disks: self.context.disks.clone(),
-            stuck: self.context.stuck.clone(),
-            faults: self.context.faults.clone(),
-            leadership: self.leadership.clone(),
+            lead: LeaderOps {
+                context: self.context.clone(),
+                raft: self.raft.clone(),
+                leadership: self.leadership.clone(),
+            },
             stop: self.stop.clone(),
         }
     }

@@ -39,6 +39,7 @@ struct Inner {
     context: Context,
     callers: Callers,
     raft: Raft,
+    lead: LeaderOps,
     runtime: Handle,
     endpoint: Endpoint,
     /// Taken by the first call that stops the node.
@@ -104,13 +105,20 @@ impl RaftNode {
             window: context.window.clone(),
             faults: context.faults.clone(),
             leader_contact: context.leader_contact.clone(),
+            candidacy: context.candidacy.clone(),
             disks: context.disks.clone(),
             acknowledged: context.acknowledged.clone(),
             permit: context.permit.clone(),
             takeover: context.takeover_check(),
             transport: context.transport.clone(),
         });
+        let lead = LeaderOps {
+            context: context.clone(),
+            raft: opened.raft.clone(),
+            leadership: callers.leadership.clone(),
+        };
         let inner = Inner {
+            lead,
             context,
             callers,
             raft: opened.raft,
@@ -194,7 +202,7 @@ impl RaftNode {
         if !self.inner.context.counters.is_running() {
             return Err(ReadIndexError::Stopped);
         }
-        self.inner.lead().confirm().await
+        self.inner.lead.confirm().await
     }
 
     /// Whether the cluster may have etcd members.
@@ -227,7 +235,7 @@ impl RaftNode {
 
     /// The replication progress of the other members. Empty if this member is not the leader.
     pub fn progress(&self) -> Progress {
-        self.inner.lead().progress()
+        self.inner.lead.progress()
     }
 
     /// The last membership in the log, which is the one that raft uses. Its entry may not be
@@ -251,11 +259,17 @@ impl RaftNode {
         members.collect()
     }
 
-    /// Transfers leadership to another voter, and waits until there is a new leader, but not longer
-    /// than etcd's request timeout.
+    /// Transfers leadership to the voter that a client has chosen, which then ignores priorities
+    /// for a while. Waits until there is a new leader, but not longer than etcd's request timeout.
     pub async fn transfer_leader(&self, to: u64) -> Result<(), TransferError> {
-        let limit = self.inner.context.request_timeout();
-        self.inner.lead().transfer(to, limit).await
+        self.inner.lead.transfer(to).await
+    }
+
+    /// Transfers leadership to the best healthy voter among `candidates`. Waits until there is a
+    /// new leader, but not longer than two election timeouts.
+    pub async fn hand_over(&self, candidates: &[u64]) -> Result<(), TransferError> {
+        let accepts = |id| candidates.contains(&id);
+        self.inner.lead.hand_over(accepts).await
     }
 
     /// The half-open range of entries in the log, in openraft's indexes.
@@ -378,52 +392,29 @@ impl RaftNode {
         outcome.await.unwrap_or_else(|_| Err(stopped()))
     }
 
+    /// Tells the leader that this member is about to stop, so that it isn't chosen as a successor.
+    pub fn announce_shutdown(&self) {
+        self.inner.context.candidacy.withdraw();
+    }
+
     /// Transfers leadership to another member if one is ready, flushes the store and stops all
     /// threads. Proposals in flight fail with `OutcomeUnknown`.
     pub async fn shutdown(&self) {
+        self.announce_shutdown();
         if self.inner.context.counters.is_running() {
-            self.hand_over().await;
+            self.inner.lead.resign().await;
         }
         let mut stopped = self.inner.stopped.subscribe();
         self.inner.stop();
         let _ = stopped.wait_for(|stopped| *stopped).await;
     }
-}
 
-impl RaftNode {
     pub(super) fn raft(&self) -> &Raft {
         &self.inner.raft
-    }
-
-    /// Transfers leadership before a shutdown, so that the other members don't have to wait for an
-    /// election.
-    async fn hand_over(&self) {
-        let lead = self.inner.lead();
-        let Some(transfer_target) = lead.transfer_target() else {
-            return;
-        };
-        let limit = 2 * self.inner.context.election_timeout;
-        if let Err(error) = lead.transfer(transfer_target, limit).await {
-            tracing::warn!(
-                to = format!("{transfer_target:x}"),
-                "leadership transfer before shutdown failed: {error}"
-            );
-        }
     }
 }
 
 impl Inner {
-    fn lead(&self) -> LeaderOps<'_> {
-        LeaderOps {
-            member: self.context.identity.member_id,
-            raft: &self.raft,
-            counters: &self.context.counters,
-            stuck: &self.context.stuck,
-            leadership: self.callers.leadership.clone(),
-            election_timeout: self.context.election_timeout,
-        }
-    }
-
     /// Stops the threads; later calls do nothing. Joining the threads blocks, so that is done on a
     /// new thread.
     fn stop(&self) {

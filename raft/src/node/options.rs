@@ -2,7 +2,7 @@
 
 use crate::{
     peer::Transport,
-    types::{AppendGuard, Bootstrap, Observer},
+    types::{AppendGuard, Bootstrap, LeaderPreference, Observer},
 };
 use std::{path::PathBuf, sync::Arc, time::Duration};
 use sternpost_storage::StorageOptions;
@@ -22,6 +22,8 @@ pub struct NodeOptions {
     pub heartbeat_interval: Duration,
     /// etcd's `--election-timeout`.
     pub election_timeout: Duration,
+    /// How strongly this member is preferred as the leader.
+    pub leader_preference: LeaderPreference,
     /// etcd's `--snapshot-count`. Below 10,000, it is the number of entries between flushes of the store.
     /// Flushed entries can be purged from the log.
     pub snapshot_entries: u64,

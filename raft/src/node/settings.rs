@@ -20,6 +20,9 @@ const APPLIES_MAX: u64 = 2 * BACKLOG_MAX;
 /// How long a peer may take to install a snapshot.
 const INSTALL_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// An interval that doesn't end in practice, but can safely be added to an instant.
+const NEVER_MILLIS: u64 = u32::MAX as u64;
+
 /// openraft's configuration for these options.
 pub(crate) fn config(options: &NodeOptions) -> Config {
     let millis = |duration: Duration| {
@@ -46,9 +49,9 @@ pub(crate) fn config(options: &NodeOptions) -> Config {
         enable_elect: false,
         // A restarted leader must not campaign before `startup_check` allows it.
         enable_leader_restore: Some(false),
-        // A leader without a quorum must not keep followers from voting for another member, so it
-        // pauses its messages from time to time.
-        quorum_loss_probe_interval: Some(election_max * 3),
+        // A leader without a quorum goes silent, and `abdication` ends its term. Each message would
+        // make a follower report a leader, and keep it from voting for another member.
+        quorum_loss_probe_interval: Some(NEVER_MILLIS),
         // openraft must not schedule snapshots: the housekeeper thread decides when to flush the
         // store and purge the log. A snapshot only records the position of the last flush.
         snapshot_policy: SnapshotPolicy::Never,

@@ -211,6 +211,12 @@ impl PeerChannel for GrpcChannel {
         unary(async move { client.transfer_leader(request).await })
     }
 
+    fn reach(&self, request: pb::ReachRequest) -> Call<'_, pb::ReachResponse> {
+        let mut client = self.client.clone();
+        let request = self.request(request);
+        unary(async move { client.reach(request).await })
+    }
+
     fn snapshot(
         &self,
         upload: BoxStream<'static, pb::SnapshotUpload>,

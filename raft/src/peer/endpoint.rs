@@ -4,6 +4,7 @@
 use super::{
     acknowledged::{self, Acknowledgements},
     caller::{Caller, PROTOCOL_MAX, PROTOCOL_MIN},
+    candidacy::Candidacy,
     codec::{Convert, transfer_to_message},
     deferred_acks::{self, DeferrableAcks},
     leader_contact::LeaderContact,
@@ -58,6 +59,7 @@ pub(crate) struct EndpointParts {
     pub(crate) window: AppendWindow,
     pub(crate) faults: FaultReporter,
     pub(crate) leader_contact: Arc<LeaderContact>,
+    pub(crate) candidacy: Arc<Candidacy>,
     pub(crate) disks: Disks,
     pub(crate) acknowledged: Arc<Acknowledgements>,
     pub(crate) permit: Arc<ConsensusPermit>,
@@ -259,8 +261,10 @@ impl Endpoint {
         }
         self.parts.leader_contact.note(&result);
         failpoint!("raftBeforeFollowerSend");
+        let applied = self.parts.counters.applied();
         Ok(pb::AppendResponse {
             is_stuck: self.parts.disks.may_get_stuck(),
+            status: Some(self.parts.candidacy.status(applied)),
             ..result.to_message()
         })
     }
@@ -350,6 +354,12 @@ impl Endpoint {
             return Err(PeerError::Refused(
                 "the leadership transfer is addressed to another member".into(),
             ));
+        }
+        if !self.parts.counters.is_running() {
+            return Err(fatal("it can't take over the leadership"));
+        }
+        if !request.is_automatic {
+            self.parts.candidacy.note_chosen();
         }
         let request =
             TransferLeaderRequest::<TypeConfig>::from_message(request).map_err(invalid)?;

@@ -9,14 +9,17 @@
 //! - Server side: `service` and `endpoint`. `deferred_acks` defers some acknowledgements. `propose`
 //!   and `read_index` answer requests from followers.
 //! - Encoding: `codec`, `caller`, `errors`.
-//! - `leader_contact`: when the leader last sent a message. `stuck`: members whose disk writes are
-//!   stalled. `lag`: how far a member may lag before it gets a snapshot.
+//! - `leader_contact`: when the leader last sent a message. `lag`: how far a member may lag before
+//!   it gets a snapshot.
+//! - For leadership transfers: `candidacy` is this member's status, `reports` has that of the
+//!   followers, and `reach` tells which members this one can call.
 //! - `acknowledged`, `recording`: track what the other members have acknowledged. `permit`: whether
 //!   this member may take part in consensus after startup. `takeover`: whether its data is older
 //!   than etcd's. `witness`: the extra voter during a change in a cluster with etcd members.
 
 pub(crate) mod acknowledged;
 mod caller;
+mod candidacy;
 mod client;
 mod codec;
 mod deferred_acks;
@@ -34,17 +37,17 @@ mod reach;
 mod read_index;
 mod recording;
 mod redial;
+mod reports;
 mod service;
-mod stuck;
 mod takeover;
 mod transport;
 mod unanswered;
 mod witness;
 
 pub(crate) use self::{
-    acknowledged::Acknowledgements, endpoint::EndpointParts, lag::LagRule,
+    acknowledged::Acknowledgements, candidacy::Candidacy, endpoint::EndpointParts, lag::LagRule,
     leader_contact::LeaderContact, network::Peers, permit::ConsensusPermit,
-    read_index::read_position, recording::RecordingTransport, stuck::StuckMembers,
+    read_index::read_position, recording::RecordingTransport, reports::Reports,
     takeover::TakeoverCheck,
 };
 pub use self::{

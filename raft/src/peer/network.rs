@@ -6,9 +6,10 @@ mod append_stream;
 
 use super::{
     caller::Caller,
+    candidacy::Candidacy,
     codec::{Convert, transfer_from_message},
     lag::LagRule,
-    stuck::StuckMembers,
+    reports::{Report, Reports},
     takeover::TakeoverCheck,
     transport::{PeerChannel, PeerError, Purpose, Route, Transport},
     witness::Witness,
@@ -38,6 +39,7 @@ use parking_lot::Mutex;
 use std::{collections::BTreeMap, future::Future, pin::Pin, sync::Arc, time::Duration};
 use sternpost_proto::internal as pb;
 use sternpost_storage::{MemberId, ReadHandle, failpoint};
+use tokio::time::Instant;
 
 type Failure = RPCError<TypeConfig>;
 
@@ -54,7 +56,8 @@ pub(crate) struct Peers {
     /// committed, which may need the answer of a member that still listens at the old ones.
     pub(crate) reads: ReadHandle,
     pub(crate) observer: Arc<dyn Observer>,
-    pub(crate) stuck: Arc<StuckMembers>,
+    pub(crate) reports: Arc<Reports>,
+    pub(crate) candidacy: Arc<Candidacy>,
     pub(crate) takeover: TakeoverCheck,
     /// How far members may lag behind.
     pub(crate) lag: LagRule,
@@ -280,12 +283,18 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         failpoint!("raftBeforeLeaderSend");
         let mut message = request.to_message();
         self.peers.takeover.name_terms(&mut message);
+        let asked_at = Instant::now();
         let call = self.channel.append_one(message);
         // An answer that takes longer than the heartbeat interval still confirms the leadership.
         let answer = self
             .within(option.hard_ttl() * 2, RPCTypes::AppendEntries, call)
             .await?;
-        self.peers.stuck.note(self.id, answer.is_stuck);
+        let report = Report {
+            asked_at,
+            is_stuck: answer.is_stuck,
+            status: answer.status,
+        };
+        self.peers.reports.note(self.id, report);
         let result: AppendResult<TypeConfig> = self.read(answer)?;
         if matches!(result, Err(AppendError::Conflict { .. })) && request.prev_log_id.is_none() {
             let text = "the peer reported a conflict before the first log entry";
@@ -370,11 +379,20 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, Failure> {
+        // openraft tells all voters about a transfer, but members accept the request only if they
+        // are its target.
+        if *request.to_node_id() != self.id {
+            return Ok(Ok(()));
+        }
         self.refresh_urls();
-        let call = self.channel.transfer_leader(request.to_message());
+        let call = self.channel.transfer_leader(pb::TransferLeaderRequest {
+            is_automatic: !self.peers.candidacy.is_moving(),
+            ..request.to_message()
+        });
         let answer = self
             .within(option.soft_ttl(), RPCTypes::TransferLeader, call)
-            .await?;
+            .await
+            .inspect_err(|_| self.peers.reports.forget(self.id))?;
         Ok(transfer_from_message(&request, answer))
     }
 }

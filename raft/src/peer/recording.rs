@@ -191,6 +191,10 @@ impl PeerChannel for RecordingChannel {
         self.channel.transfer_leader(request)
     }
 
+    fn reach(&self, request: pb::ReachRequest) -> Call<'_, pb::ReachResponse> {
+        self.channel.reach(request)
+    }
+
     fn snapshot(
         &self,
         upload: BoxStream<'static, pb::SnapshotUpload>,

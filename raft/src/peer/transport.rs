@@ -76,6 +76,12 @@ pub trait PeerChannel: Send + Sync + 'static {
         request: pb::TransferLeaderRequest,
     ) -> Call<'_, pb::TransferLeaderResponse>;
 
+    /// Asks the member which members it can reach. Channels to etcd members refuse this.
+    fn reach(&self, _request: pb::ReachRequest) -> Call<'_, pb::ReachResponse> {
+        let error = PeerError::Refused("the member can't report its connections".into());
+        Box::pin(std::future::ready(Err(error)))
+    }
+
     /// Sends a snapshot.
     fn snapshot(
         &self,

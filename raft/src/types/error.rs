@@ -97,6 +97,9 @@ pub enum TransferError {
     /// The target is not a voter.
     #[error("not a voter")]
     NotVoter,
+    /// No voter is fit to take over.
+    #[error("no healthy voter can take over")]
+    NoSuccessor,
     /// No other member became the leader in time. The transfer may still succeed.
     #[error("timed out")]
     TimedOut,

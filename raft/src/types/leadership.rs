@@ -1,5 +1,7 @@
 //! Leadership, and the role of this member.
 
+use std::time::Duration;
+
 /// The current term and its leader, as seen by this member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
@@ -10,6 +12,15 @@ pub struct Leadership {
     pub leader: Option<u64>,
     /// This member is the leader, and it has applied the first entry of its term.
     pub leads: bool,
+}
+
+/// How strongly this member is preferred as the leader.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LeaderPreference {
+    /// A leader transfers leadership to a healthy voter with a higher priority.
+    pub priority: i64,
+    /// How long this member ignores priorities after a client has made it the leader.
+    pub move_leader_hold: Duration,
 }
 
 /// Leadership, and whether this member is a learner.

@@ -25,7 +25,7 @@ pub use self::{
     error::{MembershipError, OpenError, ProposeError, ReadIndexError, TransferError},
     etcd_change::EtcdChange,
     identity::{Bootstrap, Identity},
-    leadership::Leadership,
+    leadership::{LeaderPreference, Leadership},
     observer::{Observer, TransferDirection},
     payload::EntryPayload,
     proposal::{Data, Proposal},

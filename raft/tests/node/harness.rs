@@ -256,6 +256,7 @@ impl Cluster {
             },
             heartbeat_interval: HEARTBEAT,
             election_timeout: ELECTION,
+            leader_preference: Default::default(),
             snapshot_entries: 10_000,
             catchup_entries: 5_000,
             unsafe_no_fsync: false,

@@ -74,6 +74,7 @@ pub fn options(dir: &Path) -> NodeOptions {
         },
         heartbeat_interval: Duration::from_millis(100),
         election_timeout: Duration::from_millis(1000),
+        leader_preference: Default::default(),
         snapshot_entries: 10_000,
         catchup_entries: 5_000,
         unsafe_no_fsync: false,

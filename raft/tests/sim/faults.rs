@@ -178,7 +178,7 @@ impl World {
     }
 
     /// Cuts the links between the members for which `one` is true and the other members.
-    fn partition(&mut self, ids: &[u64], one: impl Fn(u64) -> bool) {
+    pub fn partition(&mut self, ids: &[u64], one: impl Fn(u64) -> bool) {
         let pairs = ids
             .iter()
             .flat_map(|from| ids.iter().map(move |to| (*from, *to)));

@@ -9,6 +9,7 @@
 //! - `cargo test -p sternpost-raft --test sim`: runs 60 seeds.
 //! - `SEEDS=1-2000 cargo test ...`: runs these seeds.
 //! - `make sim SEED=17`: runs one seed and prints its events.
+//! - `make sim SEED=1 SCENARIO=drain`: runs one of the `scenarios` instead of random faults.
 //!
 //! Each seed runs in a separate process, where random bytes and the time come from the simulation.
 //! So a seed is reproducible: two runs have the same trace (see
@@ -30,6 +31,8 @@ mod older;
 mod plan;
 mod replacement;
 mod runner;
+mod scenarios;
+mod script;
 mod trace;
 mod world;
 
@@ -44,7 +47,7 @@ fn one_seed() {
 #[test]
 fn seeds_keep_every_promise() {
     let seeds = seeds();
-    let runs = run_all(&seeds);
+    let runs = run_all(&seeds, None);
     let violation: Vec<&Run> = runs.iter().filter(|run| run.violation.is_some()).collect();
     for run in &violation {
         println!("{}", run.report());
@@ -64,9 +67,18 @@ fn seeds_keep_every_promise() {
 }
 
 #[test]
+fn scenarios_keep_every_promise() {
+    let runs = scenarios::ALL.iter();
+    let runs = runs.flat_map(|scenario| run_all(&[1, 2], Some(scenario.name)));
+    let failed = runs.filter(|run| run.violation.is_some());
+    let reports: Vec<String> = failed.map(|run| run.report()).collect();
+    assert!(reports.is_empty(), "{}", reports.join("\n"));
+}
+
+#[test]
 fn the_same_seed_gives_the_same_trace() {
     let seeds: Vec<u64> = vec![1, 1, 7, 7, 23, 23];
-    let runs = run_all(&seeds);
+    let runs = run_all(&seeds, None);
     for pair in runs.chunks(2) {
         let [first, second] = pair else { continue };
         assert_eq!(

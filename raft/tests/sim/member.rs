@@ -21,7 +21,7 @@ use std::{
 };
 use sternpost_proto::internal::Node;
 use sternpost_raft::{
-    Bootstrap, Identity, LogStore, NodeOptions, Observer, RaftNode, Recovered,
+    Bootstrap, Identity, LeaderPreference, LogStore, NodeOptions, Observer, RaftNode, Recovered,
     testing::turns::{self, ApplyTurns, HousekeeperTurns, LogTurns, SimSetup, Stop},
     types::{Entry, LogId},
 };
@@ -35,6 +35,7 @@ const CLUSTER: u64 = 7;
 const SEGMENT_BYTES: u64 = 64 << 10;
 const HOUSEKEEPING_EVERY: Duration = Duration::from_millis(50);
 const PURGE_ENTRIES_MIN: u64 = 8;
+pub const MOVE_LEADER_HOLD_SECS: u64 = 30;
 
 /// Fatal errors that a member has reported.
 #[derive(Default)]
@@ -148,6 +149,10 @@ impl Member {
             force_new_cluster: false,
             heartbeat_interval: Duration::from_millis(plan.heartbeat_ms),
             election_timeout: Duration::from_millis(plan.election_ms),
+            leader_preference: LeaderPreference {
+                priority: *plan.priorities.get(self.id as usize - 1).unwrap_or(&0),
+                move_leader_hold: Duration::from_secs(MOVE_LEADER_HOLD_SECS),
+            },
             snapshot_entries: plan.snapshot_entries,
             catchup_entries: plan.catchup_entries,
             unsafe_no_fsync: false,

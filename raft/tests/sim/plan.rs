@@ -10,6 +10,8 @@ pub struct Plan {
     pub members: u64,
     /// Whether members join and leave as in a cluster that may have etcd members.
     pub is_mixed: bool,
+    /// The leader priorities of the members 1, 2 and so on. Further members have 0.
+    pub priorities: &'static [i64],
     pub clients: usize,
     pub keys: u64,
     /// How long faults are injected.
@@ -64,6 +66,10 @@ impl Plan {
         Self {
             members: chance.pick(&[3, 3, 3, 5, 4]),
             is_mixed: seed.is_multiple_of(4),
+            priorities: match seed.is_multiple_of(3) {
+                true => &[1, -1, 2, 0, 2, 3],
+                false => &[],
+            },
             clients: chance.between(2, 6) as usize,
             keys: chance.between(1, 5),
             faults_for: chance.between(20, 60) * 1_000_000,
@@ -92,6 +98,35 @@ impl Plan {
             skew: chance.pick(&[0, 20, 100]),
             arrived: chance.pick(&[0, 0, 500, 1000]),
             crash_at_votes: chance.pick(&[0, 20, 150]),
+        }
+    }
+
+    /// The parameters of a scenario: one member for each priority, and no faults but the scripted
+    /// ones.
+    pub fn scripted(priorities: &'static [i64], seed: u64, chance: &mut Chance) -> Self {
+        Self {
+            members: priorities.len() as u64,
+            is_mixed: false,
+            priorities,
+            clients: 2,
+            think_max: 500_000,
+            wire: Wire {
+                delay_min: 0,
+                delay_max: 10_000,
+                lost: 0,
+                twice: 0,
+                breaks: 0,
+            },
+            disk: Disk {
+                write_max: 10,
+                apply_max: 5,
+                busy: 500,
+                stalls: 0,
+                calm: Arc::default(),
+            },
+            skew: 0,
+            crash_at_votes: 0,
+            ..Self::of(seed, chance)
         }
     }
 }

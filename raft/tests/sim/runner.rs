@@ -2,7 +2,7 @@
 //! the order of hash maps and tokio's first random numbers. In a fresh process these values depend
 //! only on the seed, not on the seeds that ran before.
 
-use crate::{host, trace::Verbosity, world::World};
+use crate::{host, scenarios, trace::Verbosity, world::World};
 use parking_lot::Mutex;
 use std::{
     env,
@@ -17,10 +17,14 @@ const SEEDS: std::ops::RangeInclusive<u64> = 1..=60;
 /// value is `messages`, the network messages are printed as well.
 const SHOW_VARIABLE: &str = "STERNPOST_SIMULATE_SHOW";
 
+/// The environment variable that names a scenario to run instead of random faults.
+const SCENARIO_VARIABLE: &str = "SCENARIO";
+
 /// The result of one seed.
 #[derive(Clone, Debug)]
 pub struct Run {
     pub seed: u64,
+    pub scenario: Option<&'static str>,
     pub trace: String,
     pub messages: u64,
     pub answers: u64,
@@ -31,7 +35,11 @@ impl Run {
     pub fn report(&self) -> String {
         let violation = self.violation.as_deref().unwrap_or_default();
         let seed = self.seed;
-        format!("seed {seed} wrong: {violation}\n  again: make sim SEED={seed}")
+        let scenario = self
+            .scenario
+            .map(|name| format!(" {SCENARIO_VARIABLE}={name}"));
+        let scenario = scenario.unwrap_or_default();
+        format!("seed {seed} wrong: {violation}\n  again: make sim SEED={seed}{scenario}")
     }
 }
 
@@ -63,7 +71,9 @@ pub fn child() {
     let seed: u64 = seed.parse().unwrap();
     host::seed_thread(seed);
     host::set_time(0);
-    let outcome = World::new(seed, verbosity()).run();
+    let scenario = env::var(SCENARIO_VARIABLE).ok();
+    let scenario = scenario.map(|name| scenarios::named(&name));
+    let outcome = World::new(seed, scenario, verbosity()).run();
     let violation = outcome.violation.unwrap_or_default().replace('\n', " ");
     println!(
         "\noutcome {:016x} {} {} {} {} {violation}",
@@ -73,7 +83,7 @@ pub fn child() {
 
 /// Runs all seeds, as many at a time as there are processors. Returns the results in the order of
 /// `seeds`.
-pub fn run_all(seeds: &[u64]) -> Vec<Run> {
+pub fn run_all(seeds: &[u64], scenario: Option<&'static str>) -> Vec<Run> {
     let next = Mutex::new(0);
     let runs = Mutex::new(vec![None; seeds.len()]);
     let lanes = thread::available_parallelism().map_or(1, usize::from);
@@ -89,7 +99,7 @@ pub fn run_all(seeds: &[u64]) -> Vec<Run> {
                     if at >= seeds.len() {
                         return;
                     }
-                    let run = run(seeds[at]);
+                    let run = run(seeds[at], scenario);
                     runs.lock()[at] = Some(run);
                 }
             });
@@ -101,10 +111,11 @@ pub fn run_all(seeds: &[u64]) -> Vec<Run> {
         .collect()
 }
 
-fn run(seed: u64) -> Run {
+fn run(seed: u64, scenario: Option<&'static str>) -> Run {
     let output = Command::new(env::current_exe().unwrap())
         .args(["one_seed", "--exact", "--nocapture", "--test-threads=1"])
         .env(host::SEED, seed.to_string())
+        .envs(scenario.map(|name| (SCENARIO_VARIABLE, name)))
         .stdin(Stdio::null())
         .stderr(Stdio::piped())
         .output()
@@ -123,6 +134,7 @@ fn run(seed: u64) -> Run {
             .collect();
         return Run {
             seed,
+            scenario,
             trace: String::new(),
             messages: 0,
             answers: 0,
@@ -135,6 +147,7 @@ fn run(seed: u64) -> Run {
     let violation = violation.trim();
     Run {
         seed,
+        scenario,
         trace: trace.to_owned(),
         messages: messages.parse().unwrap(),
         answers: answers.parse().unwrap(),

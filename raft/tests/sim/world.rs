@@ -15,6 +15,7 @@ use crate::{
     older::{Counts, Older},
     plan::{Plan, Wire},
     replacement::Replacement,
+    scenarios::Scenario,
     trace::{Trace, Verbosity},
 };
 use std::{collections::BTreeMap, sync::atomic::Ordering};
@@ -24,6 +25,8 @@ const STEP: u64 = 5000;
 const REPLACED_WITHIN: u64 = 30_000_000;
 
 pub struct World {
+    /// Replaces the random faults.
+    scenario: Option<&'static Scenario>,
     pub plan: Plan,
     pub chance: Chance,
     pub now: u64,
@@ -71,9 +74,12 @@ pub struct Outcome {
 }
 
 impl World {
-    pub fn new(seed: u64, verbosity: Verbosity) -> Self {
+    pub fn new(seed: u64, scenario: Option<&'static Scenario>, verbosity: Verbosity) -> Self {
         let mut chance = Chance::new(seed);
-        let plan = Plan::of(seed, &mut chance);
+        let plan = match scenario {
+            Some(scenario) => Plan::scripted(scenario.priorities, seed, &mut chance),
+            None => Plan::of(seed, &mut chance),
+        };
         let net = Net::new(chance.fork(), plan.wire.clone(), Trace::new(verbosity));
         net.with(|inner| inner.note(format_args!("seed {seed}: {plan:?}")));
         let founders: Vec<u64> = (1..=plan.members).collect();
@@ -86,6 +92,7 @@ impl World {
             .map(|number| Client::new(number, chance.fork()))
             .collect();
         Self {
+            scenario,
             now: 0,
             net,
             clients,
@@ -152,6 +159,9 @@ impl World {
     }
 
     fn faults_phase(&mut self) -> Checked {
+        if let Some(scenario) = self.scenario {
+            return (scenario.script)(self);
+        }
         while self.now < self.plan.faults_for || self.older.is_some() {
             self.inject_faults()?;
             self.step()?;
@@ -270,7 +280,7 @@ impl World {
     }
 
     /// Advances everything by one step.
-    fn step(&mut self) -> Checked {
+    pub fn step(&mut self) -> Checked {
         self.now += STEP;
         host::set_time(self.now);
         self.net.deliver(self.now);

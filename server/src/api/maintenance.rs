@@ -326,7 +326,9 @@ async fn move_leader(
         }
         Err(TransferError::NotLeader) => Err(ApiError::NotLeader.into()),
         Err(TransferError::NotVoter) => Err(ApiError::BadLeaderTransferee.into()),
-        Err(TransferError::TimedOut) => Err(ApiError::TimeoutLeaderTransfer.into()),
+        Err(TransferError::NoSuccessor | TransferError::TimedOut) => {
+            Err(ApiError::TimeoutLeaderTransfer.into())
+        }
         Err(TransferError::Stopped) => Err(ApiError::Stopped.into()),
     }
 }

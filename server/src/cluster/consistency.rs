@@ -301,8 +301,8 @@ impl ConsistencyChecker {
         }
         if verdict.divergent.contains(&member.identity.member_id)
             && member.leadership.leading_term().is_some()
-            && let Some(transfer_target) = verdict.majority.iter().find(|id| voters.contains(id))
-            && let Err(error) = member.node.transfer_leader(*transfer_target).await
+            && !verdict.majority.is_empty()
+            && let Err(error) = member.node.hand_over(&verdict.majority).await
         {
             tracing::warn!(%error, "leadership transfer failed; this corrupt member still leads");
         }

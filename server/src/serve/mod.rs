@@ -400,6 +400,7 @@ async fn close(
     leaving: Option<&Supervisor>,
 ) {
     let member = &services.member;
+    member.node.announce_shutdown();
     if let Some(supervisor) = leaving {
         supervisor.begin_shutdown();
     }

@@ -112,6 +112,10 @@ pub fn open_node(
         force_new_cluster: config.force_new_cluster,
         heartbeat_interval: config.heartbeat_interval,
         election_timeout: config.election_timeout,
+        leader_preference: sternpost_raft::LeaderPreference {
+            priority: config.sternpost_leader_priority,
+            move_leader_hold: config.sternpost_move_leader_hold,
+        },
         snapshot_entries: config.snapshot_count,
         catchup_entries: config.snapshot_catchup_entries,
         unsafe_no_fsync: config.unsafe_no_fsync,

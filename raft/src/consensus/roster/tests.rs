@@ -60,7 +60,10 @@ fn apply(roster: &mut Roster, step: &Step) {
             };
             roster.progress.members.insert(id, progress);
         }
-        Step::Promote(id) => members.find(|it| it.id == id).unwrap().is_voter = true,
+        Step::Promote(id) => {
+            members.find(|it| it.id == id).unwrap().is_voter = true;
+            roster.progress.members.get_mut(&id).unwrap().is_voter = true;
+        }
         Step::Update(id, urls) => members.find(|it| it.id == id).unwrap().peer_urls = urls,
         Step::Retire(id) | Step::Release(id) => roster.members.retain(|it| it.id != id),
         Step::Transfer(id) => roster.leader = id,
@@ -128,6 +131,15 @@ fn a_member_that_is_gone_stays_unless_it_is_surplus() {
     assert_eq!(steps(&mut roster), []);
     roster.surplus = vec![4];
     assert_eq!(steps(&mut roster), [Step::Retire(4)]);
+}
+
+#[test]
+fn a_leaving_leader_hands_over_to_the_voter_with_the_highest_priority() {
+    let mut roster = healthy(3);
+    roster.peers[0].phase = PeerPhase::Leaving;
+    roster.surplus = vec![1];
+    roster.progress.members.get_mut(&3).unwrap().priority = 1;
+    assert_eq!(roster.next_step(), Some(Step::Transfer(3)));
 }
 
 #[test]

@@ -214,6 +214,10 @@ impl PeerChannel for Channel {
         self.unary(Method::TransferLeader, &request)
     }
 
+    fn reach(&self, request: pb::ReachRequest) -> Call<'_, pb::ReachResponse> {
+        self.unary(Method::Reach, &request)
+    }
+
     fn snapshot(
         &self,
         _: BoxStream<'static, pb::SnapshotUpload>,

@@ -35,6 +35,7 @@ pub enum Method {
     AppendOne,
     Vote,
     TransferLeader,
+    Reach,
     Propose,
     ReadIndex,
     Members,

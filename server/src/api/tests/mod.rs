@@ -165,6 +165,7 @@ fn options(
         },
         heartbeat_interval: config.heartbeat_interval,
         election_timeout: config.election_timeout,
+        leader_preference: Default::default(),
         snapshot_entries: config.snapshot_count,
         catchup_entries: config.snapshot_catchup_entries,
         unsafe_no_fsync: true,
