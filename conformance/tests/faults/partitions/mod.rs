@@ -1,0 +1,111 @@
+//! During a partition, each member shows clients and probes the same signals as etcd does.
+//!
+//! `STERNPOST_PARTITIONS` selects the partitions: `all`, or their names with commas between them.
+
+mod shapes;
+mod signals;
+
+use shapes::Partition;
+use signals::Shown;
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
+use sternpost_conformance::cluster::{Addresses, Plan};
+use sternpost_conformance::network::{Network, Protocol, links::Rule};
+use sternpost_conformance::target::Kind;
+use sternpost_conformance::wait;
+
+/// The default of both servers.
+const ELECTION: Duration = Duration::from_secs(1);
+
+/// Streams end this many election timeouts after the leader is lost. The signals are watched for as
+/// long.
+const WATCHED_ELECTIONS: u32 = 3;
+
+/// A stalled process or a split vote changes a run. A difference counts if it shows in each attempt.
+const ATTEMPTS: usize = 3;
+
+#[test]
+fn three_members_show_what_etcd_shows() {
+    compare_all(3, "0|12,0<1,0>1>2");
+}
+
+#[test]
+fn five_members_show_what_etcd_shows() {
+    compare_all(5, "01|234,01>2>3>4,0|23 1|34 2|4");
+}
+
+fn compare_all(members: usize, default: &str) {
+    if let Err(why) = Network::run(Protocol::Ipv4, 1, 0, |_| ()) {
+        return Network::missing(&why);
+    }
+    let selected = std::env::var("STERNPOST_PARTITIONS").unwrap_or_else(|_| default.to_owned());
+    let mut partitions = shapes::selected(&selected);
+    partitions.retain(|partition| partition.size() == members);
+    partitions.retain(|partition| !(0..ATTEMPTS).any(|_| is_equal(partition)));
+    let names: Vec<&str> = partitions.iter().map(|it| it.name.as_str()).collect();
+    assert!(names.is_empty(), "the signals differ in {names:?}");
+}
+
+/// Runs a partition on both servers at the same time, and prints the differences.
+fn is_equal(partition: &Partition) -> bool {
+    let (ours, theirs) = thread::scope(|scope| {
+        let theirs = scope.spawn(|| run(Kind::Etcd, partition));
+        let ours = run(Kind::Sternpost, partition);
+        (ours, theirs.join().expect("etcd runs"))
+    });
+    let (name, mut is_equal) = (&partition.name, true);
+    for (role, (ours, theirs)) in ours.iter().zip(&theirs).enumerate() {
+        let Some(expected) = partition.has_leader(role) else {
+            continue;
+        };
+        if ours != theirs || !theirs.contains(&signals::has_leader(expected)) {
+            println!("{name}: member {role}, expected to have a leader: {expected}");
+            println!("  only Sternpost: {:?}", ours - theirs);
+            println!("  only etcd: {:?}", theirs - ours);
+            is_equal = false;
+        }
+    }
+    println!("{name}: {}", if is_equal { "equal" } else { "different" });
+    is_equal
+}
+
+/// The time after the cut from which the signals must be final. etcd's leader takes up to two
+/// election timeouts to step down, and its followers then take up to two to campaign.
+fn settling_time(kind: Kind) -> Duration {
+    ELECTION * if kind == Kind::Etcd { 5 } else { 3 }
+}
+
+/// Partitions a new cluster, and returns the signals of each member, beginning with the leader. The
+/// cluster must recover afterwards.
+fn run(kind: Kind, partition: &Partition) -> Vec<Shown> {
+    let size = partition.size();
+    let number = |count: usize| u8::try_from(count).expect("members are few");
+    let ran = Network::run(Protocol::Ipv4, number(size), 1, |network| {
+        let addresses = Addresses::Network(Arc::clone(network));
+        let mut cluster = Plan::new(kind, size).on(&addresses).without_fsync().start();
+        let shown = wait::block_on(|| async {
+            let leader = cluster.wait_leader().await;
+            let nth = |role: usize| (leader + role) % size;
+            let mut observers = Vec::new();
+            for role in 0..size {
+                observers.push(signals::Observer::new(&cluster, nth(role)).await);
+            }
+            for (from, to) in partition.cuts() {
+                let links = network.links();
+                links.set(number(nth(from) + 1), number(nth(to) + 1), Rule::CUT);
+            }
+            let from = Instant::now() + settling_time(kind);
+            let period = from..from + ELECTION * WATCHED_ELECTIONS;
+            let observed = observers.into_iter().map(|it| it.observe(period.clone()));
+            futures_util::future::join_all(observed).await
+        });
+        if kind == Kind::Sternpost {
+            network.links().heal();
+            cluster.wait_healthy_all();
+        }
+        cluster.kill_all();
+        shown
+    });
+    ran.expect("there is a test network")
+}
