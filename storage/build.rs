@@ -1,7 +1,8 @@
-//! Compiles the rate limiter and the listener that RocksDB's C interface lacks.
+//! Compiles the rate limiter, the listeners and the functions that RocksDB's C interface lacks.
 
-const SOURCES: [&str; 2] = [
+const SOURCES: [&str; 3] = [
     "src/backend/disk_rate.cc",
+    "src/backend/rocks/files.cc",
     "src/backend/rocks/incomplete_blobs.cc",
 ];
 

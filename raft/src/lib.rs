@@ -39,7 +39,7 @@ pub use node::{
     InitialCluster, Inspected, LogBuilder, LogReader, NodeOptions, NodeStatus, Prepared, RaftNode,
     Scrubber, inspect,
 };
-pub use state::{Stores, is_older_copy};
+pub use state::{Admitted, EXHAUSTED, Growth, NoRoom, Space, Stores, is_older_copy};
 pub use types::{
     AppendGuard, Bootstrap, Identity, LeaderPreference, Leadership, MembershipError, Observer,
     OpenError, ProposeError, ReadIndexError, TransferDirection, TransferError,

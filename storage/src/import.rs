@@ -15,7 +15,7 @@
 mod archive;
 
 use crate::{
-    backend::{self, Backend, Read},
+    backend::{self, Backend, FlushPace, Read, Reclaim},
     cluster,
     error::Fault,
     ids::{LeaseId, LogMark, MemberId, Revision},
@@ -26,7 +26,7 @@ use crate::{
         write_txn::WriteTxn,
         writer::Writer,
     },
-    options::StorageOptions,
+    options::{Compression, StorageOptions},
     read::ReadView,
     schema::{
         self, Family, etcd,
@@ -48,8 +48,6 @@ use sternpost_proto::{
 
 /// Pending rows are written when they reach this size.
 const BATCH_BYTES_MAX: usize = 4 << 20;
-/// The store is flushed after this many bytes, which lets it adapt its options to its size.
-const UNFLUSHED_BYTES_MAX: u64 = 1 << 30;
 /// RocksDB moves the first few files of a store to the last level without compressing them again. Up
 /// to this size of the store, that matters enough to rewrite the whole history.
 const REWRITTEN_BYTES_MAX: u64 = 128 << 20;
@@ -67,8 +65,8 @@ pub struct Importer {
     /// The revision of the last row without a key. A revision bump (see `bump`) writes such a row.
     /// HashKV treats these rows as versions of an empty key.
     bumped: Option<Revision>,
-    /// Whether the finished store has to fit a quota, so that all its files need compression.
-    has_quota: bool,
+    /// Whether the store uses zstd, which only the last level of its files gets.
+    uses_zstd: bool,
 }
 
 impl Importer {
@@ -96,7 +94,7 @@ impl Importer {
 
     fn open(options: &StorageOptions) -> Result<Self, Fault> {
         Ok(Self {
-            has_quota: options.quota_bytes.is_some(),
+            uses_zstd: options.compression == Some(Compression::Zstd),
             ..Self::on(backend::open(options)?)?
         })
     }
@@ -109,7 +107,7 @@ impl Importer {
             auth: BTreeSet::new(),
             last: None,
             bumped: None,
-            has_quota: false,
+            uses_zstd: false,
         })
     }
 
@@ -380,7 +378,7 @@ impl Importer {
             DigestRecord::Membership(&record),
         );
         self.flush()?;
-        if self.has_quota {
+        if self.uses_zstd {
             self.compress()?;
         }
         Ok(self.writer.state.digest)
@@ -389,11 +387,11 @@ impl Importer {
     /// Compresses the newest files of the history like the others.
     fn compress(&self) -> Result<(), Fault> {
         let backend = &self.writer.backend;
-        let compressed = match backend.sizes()?.data_bytes <= REWRITTEN_BYTES_MAX {
-            true => backend.compact_values(),
-            false => backend.compact_files(),
+        let goal = match backend.sizes()?.data_bytes <= REWRITTEN_BYTES_MAX {
+            true => Reclaim::Compress,
+            false => Reclaim::Garbage { tolerated_bytes: 0 },
         };
-        match compressed {
+        match backend.reclaim(goal, FlushPace::Full) {
             // The store is complete without it.
             Err(Fault::DiskFull(_)) => Ok(()),
             result => result,
@@ -404,10 +402,7 @@ impl Importer {
         if self.writer.overlay.changes().bytes() < BATCH_BYTES_MAX {
             return Ok(());
         }
-        match self.writer.backend.unflushed_bytes() >= UNFLUSHED_BYTES_MAX {
-            true => self.flush(),
-            false => self.writer.write_out(),
-        }
+        self.writer.write_out()
     }
 }
 

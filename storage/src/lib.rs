@@ -41,10 +41,11 @@ mod span;
 pub mod state_machine;
 #[cfg(feature = "testing")]
 pub mod testing;
+mod volume;
 
 pub use apply::{Applied, Entry, EntryPayload, Response};
 pub use auth::{AuthInfo, AuthStore, Rights};
-pub use backend::{FlushPace, free_bytes, read_on_threads, start_engine_threads};
+pub use backend::{DiskUse, FlushPace, read_on_threads, start_engine_threads};
 pub use error::{Fault, ReadError, Rejection};
 pub use event::{Change, Event, RevisionEvents, StateChange};
 pub use ids::{LeaseId, LogMark, MemberId, Revision};
@@ -52,11 +53,12 @@ pub use import::Importer;
 pub use journal::{Journal, JournalSlice, StatePoint};
 pub use lease::LeaseInfo;
 pub use mvcc::compaction::{CompactionPlan, CompactionProgress, ROWS_PER_VERSION};
-pub use options::{Durability, StorageOptions};
+pub use options::{Compression, Durability, StorageOptions};
 pub use read::{
     BoundedView, EncodedResponse, Grow, Growth, HashKv, HashTask, HistoryRows, RangeCursor,
-    ReadBudget, ReadHandle, ReadView, RowScrubber, Sizes, StateDigest,
+    ReadBudget, ReadHandle, ReadView, RowScrubber, Sizes, StateDigest, key_deletion_bytes,
 };
 pub use schema::meta::TakeoverTerms;
 pub use snapshot::{Checkpoint, SnapshotFile, StoreSummary};
 pub use state_machine::{AppliedBatch, Flusher, ReplacedStore, StateMachine};
+pub use volume::{Reserve, free_bytes};

@@ -12,6 +12,7 @@ use crate::{
         meta::{self, StateRow},
     },
     state_machine::StateMachine,
+    volume::Reserve,
 };
 
 /// The result of checking a store.
@@ -60,18 +61,13 @@ pub fn check(options: &StorageOptions, on_row: &mut dyn FnMut(u64)) -> Result<Ch
 /// Returns `dbSize` before and after. An interruption at any time leaves the
 /// store intact.
 pub fn defragment(options: &StorageOptions) -> Result<(u64, u64), Fault> {
-    let sizes = rewrite_files(options);
-    backend::empty_trash(&options.path);
-    sizes
-}
-
-fn rewrite_files(options: &StorageOptions) -> Result<(u64, u64), Fault> {
     let mut machine = StateMachine::open(options)?;
+    Reserve::of(&options.path).release(0);
     let before = machine.read_handle().sizes().db_bytes;
     while !machine.compaction_step(OFFLINE_STEP_ROWS)?.done {}
     let flusher = machine.flusher();
     flusher.flush()?;
-    flusher.compact_files()?;
+    flusher.defragment()?;
     Ok((before, machine.read_handle().sizes().db_bytes))
 }
 

@@ -14,15 +14,26 @@ pub struct StorageOptions {
     /// The memtable size of each of the column families `cur` (current key versions) and `log` (the
     /// history).
     pub write_buffer_bytes: usize,
-    /// The limit for `dbSize`, if there is one. The history is compressed harder as it gets closer.
-    /// The default of 0 is for commands that don't know the quota.
-    pub quota_bytes: Option<u64>,
+    /// The compression of the history. `None` keeps that of an existing store, and means LZ4 for a
+    /// new one.
+    pub compression: Option<Compression>,
     /// The maximum number of open table files, each of which takes a file descriptor.
     pub open_files_max: i32,
     /// Whether a flush is synced to the disk.
     pub durability: Durability,
     /// Whether entries are recorded in the [`crate::Journal`].
     pub keeps_journal: bool,
+}
+
+/// The compression of the history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Compression {
+    /// For speed. Values of a few kilobytes are in blob files, so that an MVCC compaction rewrites
+    /// only references.
+    Lz4,
+    /// For space. Such values are in the tables, where a dictionary at least halves their size. A
+    /// lookup takes twice as long, and each MVCC compaction rewrites most of the history.
+    Zstd,
 }
 
 /// Whether data survives a power failure.
@@ -36,13 +47,9 @@ pub enum Durability {
 }
 
 impl StorageOptions {
-    /// Returns the options for a store that is only being built, and so needs less cache. They have no
-    /// quota, which makes the import quick.
+    /// Returns the options for a store that is only being built, and so needs less cache.
     pub fn for_import(path: impl Into<PathBuf>) -> Self {
-        Self {
-            quota_bytes: None,
-            ..Self::with_cache(path, 64 << 20)
-        }
+        Self::with_cache(path, 64 << 20)
     }
 
     /// Returns the default options for a store at `path`.
@@ -57,7 +64,7 @@ impl StorageOptions {
             block_cache_bytes: cache_bytes,
             write_buffer_bytes: cache_bytes / 6,
             value_cache_bytes: cache_bytes / 3,
-            quota_bytes: Some(0),
+            compression: None,
             open_files_max: 1000,
             durability: Durability::Synced,
             keeps_journal: false,

@@ -11,7 +11,7 @@
 
 use crate::{
     apply::{self, Applied, Entry},
-    backend::{self, Backend, FlushPace, WriteBatch, get_owned},
+    backend::{self, Backend, DiskUse, FlushPace, Reclaim, WriteBatch, get_owned},
     error::Fault,
     failpoint,
     ids::LogMark,
@@ -148,6 +148,8 @@ impl StateMachine {
     pub fn switch_to(&mut self, other: Self) -> ReplacedStore {
         let wait_for_space = std::mem::replace(&mut self.writer.on_disk_full, Box::new(|_| false));
         let old = std::mem::replace(&mut self.writer, other.writer);
+        // A rewrite of the old files would only delay their removal.
+        old.backend.stop_compacting();
         self.writer.on_disk_full = wait_for_space;
         self.faulted = other.faulted;
         self.unmeasured_bytes = 0;
@@ -351,33 +353,41 @@ impl Flusher {
 
     /// Tells the store whether a compaction is about to delete many more rows, so that it rewrites
     /// their files only once. Must be called again after each flush.
-    pub fn defer_rewrites(&self, is_wanted: bool) {
-        self.shared.backend().defer_rewrites(is_wanted);
+    pub fn defer_rewrites(&self, is_wanted: bool) -> Result<(), Fault> {
+        self.shared.backend().defer_rewrites(is_wanted)
     }
 
-    /// Rewrites files to reclaim the space of deleted rows. Reads and writes
+    /// Rewrites files to reclaim the space of all deleted rows. Reads and writes
     /// continue. Should be called after the MVCC compaction has finished and
     /// old views have been dropped.
-    pub fn compact_files(&self) -> Result<(), Fault> {
+    pub fn defragment(&self) -> Result<(), Fault> {
         failpoint!("defragBeforeCopy", Fault::Backend);
-        self.shared.backend().compact_files()?;
+        self.drop_garbage(0, FlushPace::Full)?;
         failpoint!("defragAfterCopy");
-        self.shared.measure();
+        self.shared.forget_peak();
         Ok(())
     }
 
-    /// Whether deleted large values take so much space that
-    /// [`Self::compact_values`] should be called.
-    pub fn needs_blob_gc(&self) -> Result<bool, Fault> {
-        self.shared.backend().needs_blob_gc()
+    /// Does the work of [`Self::defragment`], but may leave this much garbage in blob files.
+    pub fn drop_garbage(&self, tolerated_bytes: u64, pace: FlushPace) -> Result<(), Fault> {
+        self.reclaim(Reclaim::Garbage { tolerated_bytes }, pace)
     }
 
-    /// Rewrites the blob files to reclaim the space of deleted large values.
-    /// Reads and writes continue.
-    pub fn compact_values(&self) -> Result<(), Fault> {
-        self.shared.backend().compact_values()?;
+    /// Rewrites the tables of the history that have flushed deletions. That makes `dbSize` exact,
+    /// although blob files keep the deleted values as garbage.
+    pub fn drop_deleted_history(&self, pace: FlushPace) -> Result<(), Fault> {
+        self.reclaim(Reclaim::History, pace)
+    }
+
+    fn reclaim(&self, goal: Reclaim, pace: FlushPace) -> Result<(), Fault> {
+        let result = self.shared.backend().reclaim(goal, pace);
         self.shared.measure();
-        Ok(())
+        result
+    }
+
+    /// Measures the files and their volume. `None` if there are none, or the free space is unknown.
+    pub fn disk_use(&self) -> Result<Option<DiskUse>, Fault> {
+        self.shared.backend().disk_use()
     }
 
     /// Cancels all file rewrites and rejects new ones. Called before the store is closed.

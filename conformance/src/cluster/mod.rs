@@ -472,6 +472,17 @@ impl Cluster {
         nth
     }
 
+    /// Puts the data directory of a member that hasn't started yet on a volume.
+    ///
+    /// # Panics
+    /// When the directory or the link to it can't be created.
+    pub fn place_data(&self, nth: usize, volume: &std::path::Path) {
+        let (member, data) = (&self.members[nth], volume.join("data"));
+        std::fs::create_dir_all(member.dir()).expect("the temporary directory is writable");
+        std::fs::create_dir(&data).expect("the volume is writable");
+        std::os::unix::fs::symlink(data, member.data_dir()).expect("nothing is there yet");
+    }
+
     /// Deletes the data of a member.
     ///
     /// # Panics

@@ -10,6 +10,7 @@ use sternpost_conformance::kubernetes::api_server::ApiServer;
 use sternpost_conformance::kubernetes::pod::{self, Pod};
 use sternpost_conformance::network::{self, Network};
 use sternpost_conformance::target::{Kind, Plan, Target};
+use sternpost_conformance::work::content::{self, Content};
 use sternpost_conformance::{binaries, usage};
 
 #[test]
@@ -78,6 +79,51 @@ fn users_of_kubernetes_see_no_difference() {
             );
         }
     }
+}
+
+/// The small quota makes the releases up to d6c36144 change the layout of their files.
+#[test]
+fn the_api_server_goes_on_with_the_store_of_the_previous_release() {
+    const OLD_OBJECTS: &str = "/api/v1/namespaces/old/configmaps";
+    let previous = std::env::var_os("STERNPOST_PREVIOUS_BIN");
+    let previous =
+        previous.expect("STERNPOST_PREVIOUS_BIN is the output of scripts/previous-release.sh");
+    let data = tempfile::tempdir().expect("the temporary directory is writable");
+    let plan = || {
+        Plan::new(Kind::Sternpost)
+            .data_dir(data.path())
+            .flag("--quota-backend-bytes=67108864")
+    };
+    let api_server =
+        |store: &Target| ApiServer::start(&[format!("--etcd-servers=http://{}", store.endpoint())]);
+    let objects = |server: &ApiServer| {
+        let list = server.get(OLD_OBJECTS).expect("the list is served");
+        serde_json::from_str::<serde_json::Value>(&list).expect("it is JSON")["items"].take()
+    };
+
+    let mut store = plan().program(previous.into()).start();
+    let server = api_server(&store);
+    server.create("/api/v1/namespaces", r#"{"metadata":{"name":"old"}}"#);
+    for number in 0..200 {
+        let content = Content {
+            kind: content::Kind::Json,
+            bytes: 1500 * (1 + number),
+            seed: 1,
+        };
+        let text = String::from_utf8(content.value(number as u64)).expect("JSON is text");
+        let object =
+            serde_json::json!({"metadata": {"name": format!("c{number}")}, "data": {"text": text}});
+        server.create(OLD_OBJECTS, &object.to_string());
+    }
+    let before = objects(&server);
+    assert_eq!(before.as_array().map(Vec::len), Some(200));
+    drop(server);
+    store.stop();
+
+    let store = plan().start();
+    let server = api_server(&store);
+    println!("{}", run_workload(&server, 1000));
+    assert!(objects(&server) == before, "the old objects have changed");
 }
 
 #[test]

@@ -12,9 +12,9 @@ use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::volume::power::Disk;
 use sternpost_conformance::volume::space::Space;
 use sternpost_conformance::work::content::{self, Content};
-use sternpost_conformance::{usage, wait};
+use sternpost_conformance::{cluster, http, usage, wait};
 use sternpost_proto::etcdserverpb as pb;
-use tonic::Status;
+use tonic::{Code, Status};
 
 const SEED: u64 = 7;
 const MIB: u64 = 1 << 20;
@@ -22,7 +22,7 @@ const MIB: u64 = 1 << 20;
 const LOG_SPACE: u64 = 100 * MIB;
 const STATE_SPACE: u64 = 200 * MIB;
 const MORE: u64 = 1000 * MIB;
-/// Time limit for the next attempts to rewrite the blob files.
+/// Time limit for a member to notice free space.
 const RETRY_LIMIT: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -56,7 +56,7 @@ async fn writes_can_exceed_the_size_of_the_log_volume() {
     }
 }
 
-/// A flush that finds the disk full must not end the process: writes wait until there is space.
+/// A full disk must not end the process: puts are refused until there is space.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_state_volume_only_delays_writes() {
     let Some(space) = ok_or_skip(Space::create(STATE_SPACE)) else {
@@ -84,25 +84,47 @@ async fn a_full_state_volume_only_delays_writes() {
         }
         count(&mut client).await;
         space.release();
-        if let Some(line) = wait_until_writable(target, &ledger).await {
-            assert!(line.contains("No space left on device"), "{line}");
-        }
-        // A server that starts on a full disk fails and logs the reason.
-        space.fill();
+        assert_eq!(wait_until_writable(target, &ledger).await, None);
         target.kill();
-        let log = target.try_restart().expect_err("the disk is full");
-        println!("{log}");
-        assert!(log.contains("No space left on device"), "{log}");
-        space.release();
     };
     run.load_and_crash(&mut target, crash).await;
     recover(&mut target, &mut run).await;
 }
 
-/// A rewrite of the blob files needs space for the values that it keeps. If it began without that
-/// space, it would fill the volume and block writes.
+/// The reserve lets a member start, and it accepts puts again as soon as a few MiB are free.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn blob_files_are_rewritten_only_once_the_volume_has_space() {
+async fn a_member_starts_on_a_full_volume_and_resumes_with_little_space() {
+    let Some(space) = ok_or_skip(Space::create(LOG_SPACE)) else {
+        return;
+    };
+    let mut target = Plan::new(Kind::Sternpost)
+        .data_dir(&space.path().join("data"))
+        .start();
+    put_random(&mut target.client().await, 0).await;
+    for is_killed in [true, false] {
+        match is_killed {
+            true => target.kill(),
+            false => assert!(target.stop().code().is_none_or(|code| code == 0)),
+        }
+        space.fill();
+        target.restart();
+        let mut client = target.client().await;
+        assert_eq!(count(&mut client).await, 1);
+        let refused = put(&mut client, 0).await.expect_err("the volume is full");
+        assert_eq!(
+            refused.message(),
+            "etcdserver: mvcc: database space exceeded"
+        );
+        space.fill_except(8 * MIB);
+        let accepted = || async { put(&mut client.clone(), 0).await.ok() };
+        wait::until_async("a put is accepted", RETRY_LIMIT, accepted).await;
+        space.release();
+    }
+}
+
+/// Blob files are rewritten a few at a time, so the free space may be less than their live values.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn blob_files_are_rewritten_with_less_space_than_they_keep() {
     let Some(space) = ok_or_skip(Space::create(2 * STATE_SPACE)) else {
         return;
     };
@@ -112,38 +134,137 @@ async fn blob_files_are_rewritten_only_once_the_volume_has_space() {
         .flag(&format!("--wal-dir={}", log.path().join("wal").display()))
         .start();
     let mut client = target.client().await;
-    let defragment = async |client: &mut Client| {
-        let request = pb::DefragmentRequest {};
-        client.maintenance.defragment(request).await.map(drop)
-    };
-    // Two thirds of each blob file become garbage.
+    // Half of each blob file becomes garbage.
     let mut revision = 0;
-    for key in (0..100).flat_map(|key| [key; 3]) {
+    for key in (0..120).flat_map(|key| [key; 2]) {
         revision = put_random(&mut client, key).await;
     }
-    defragment(&mut client).await.expect("it flushes the store");
+    let flushed = client
+        .maintenance
+        .defragment(pb::DefragmentRequest {})
+        .await;
+    flushed.expect("there is no garbage yet");
     space.fill_except(30 * MIB);
     let request = pb::CompactionRequest {
         revision,
         physical: true,
     };
     client.kv.compact(request).await.expect("it is answered");
-    let status = defragment(&mut client).await.expect_err("50 MiB are kept");
-    assert!(status.message().contains("needs 63 MiB"), "{status}");
-    let refusals = || target.log_text().matches("MiB of free space, but").count();
-    wait::until("the member tries by itself", RETRY_LIMIT, || {
-        (refusals() >= 2).then_some(())
-    });
-    for key in 100..140 {
+    let defragmented = client
+        .maintenance
+        .defragment(pb::DefragmentRequest {})
+        .await;
+    defragmented.expect("a step needs less than the 60 MiB that are kept");
+    let used = usage::disk_mib(target.data_dir());
+    assert!(used < 115.0, "{used} MiB, with a reserve of up to 50 MiB");
+    put_random(&mut client, 120).await;
+    assert_eq!(count(&mut client).await, 121);
+}
+
+/// A short request can write far more than the volume holds: by copying values, or by revoking a lease.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_short_request_fills_the_volume() {
+    let Some(space) = ok_or_skip(Space::create(LOG_SPACE)) else {
+        return;
+    };
+    let target = Plan::new(Kind::Sternpost)
+        .data_dir(&space.path().join("data"))
+        .start();
+    let mut client = target.client().await;
+    for key in 0..90 {
         put_random(&mut client, key).await;
     }
-    assert!(!target.log_text().contains("No space left on device"));
-
-    space.release();
-    wait::until("the garbage is gone", RETRY_LIMIT, || {
-        (usage::disk_mib(target.data_dir()) < 90.0).then_some(())
+    let copies = (0..90).map(|key| pb::PutRequest {
+        key: vec![key].into(),
+        ignore_value: true,
+        ..Default::default()
     });
-    assert_eq!(count(&mut client).await, 140);
+    let refused = put_all(&mut client, copies)
+        .await
+        .expect_err("45 MiB don't fit twice");
+    assert_eq!(refused.code(), Code::ResourceExhausted, "{refused}");
+
+    let lease = pb::LeaseGrantRequest { ttl: 1000, id: 1 };
+    client.lease.lease_grant(lease).await.expect("it fits");
+    let keys = Content {
+        kind: content::Kind::Random,
+        bytes: 1000,
+        seed: SEED,
+    };
+    let leased = |number| pb::PutRequest {
+        key: keys.value(number).into(),
+        lease: 1,
+        ..Default::default()
+    };
+    for first in (0..).step_by(100) {
+        match put_all(&mut client, (first..first + 100).map(leased)).await {
+            Err(status) if status.code() == Code::ResourceExhausted => break,
+            _ => assert!(first < 50_000, "never full"),
+        }
+    }
+    let revoked = client
+        .lease
+        .lease_revoke(pb::LeaseRevokeRequest { id: 1 })
+        .await;
+    let revision = revoked
+        .expect("it is applied")
+        .into_inner()
+        .header
+        .expect("it has one")
+        .revision;
+    let compacted = client
+        .kv
+        .compact(pb::CompactionRequest {
+            revision,
+            physical: true,
+        })
+        .await;
+    compacted.expect("it is answered");
+    let accepted = || async { put(&mut client.clone(), 0).await.ok() };
+    wait::until_async("a put is accepted", RETRY_LIMIT, accepted).await;
+    assert_eq!(count(&mut client).await, 90);
+    assert!(!target.log_text().contains("IO error: No space left"));
+}
+
+/// Entries that fit only on the leader would block the followers, and the deletions behind them.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_refuses_puts_that_fit_on_no_quorum() {
+    let spaces: Result<Vec<_>, _> = (0..3).map(|_| Space::create(STATE_SPACE)).collect();
+    let Some(spaces) = ok_or_skip(spaces) else {
+        return;
+    };
+    let mut cluster = cluster::Plan::new(Kind::Sternpost, 3).prepare();
+    for (nth, space) in spaces.iter().enumerate() {
+        cluster.place_data(nth, space.path());
+        cluster.spawn(nth);
+    }
+    cluster.wait_healthy_all();
+    let leader = cluster.wait_leader().await;
+    let [first, second] = [1, 2].map(|offset| &spaces[(leader + offset) % 3]);
+    let client = cluster.client(leader);
+    let answer = || async { put(&mut client.clone(), 0).await.err() };
+    first.fill();
+    second.fill();
+    let refused = wait::until_async("a refusal", RETRY_LIMIT, answer).await;
+    assert_eq!(
+        refused.message(),
+        "etcdserver: mvcc: database space exceeded"
+    );
+    let request = pb::DeleteRangeRequest {
+        key: vec![0].into(),
+        ..Default::default()
+    };
+    client
+        .clone()
+        .kv
+        .delete_range(request)
+        .await
+        .expect("deletions go on");
+    let ready = http::get(cluster.endpoint((leader + 1) % 3), "/readyz").expect("it answers");
+    assert_eq!(ready.status, 200, "{}", ready.body);
+    first.release();
+    let accepted = || async { answer().await.is_none().then_some(()) };
+    wait::until_async("one full member stops no put", RETRY_LIMIT, accepted).await;
 }
 
 /// The device that holds the file system runs out of space, although the file system reports free
@@ -196,6 +317,20 @@ async fn put(client: &mut Client, value: u8) -> Result<(), Status> {
         ..Default::default()
     };
     client.kv.put(request).await.map(|_| ())
+}
+
+async fn put_all(
+    client: &mut Client,
+    puts: impl Iterator<Item = pb::PutRequest>,
+) -> Result<(), Status> {
+    let operation = |put| pb::RequestOp {
+        request: Some(pb::request_op::Request::RequestPut(put)),
+    };
+    let txn = pb::TxnRequest {
+        success: puts.map(operation).collect(),
+        ..Default::default()
+    };
+    client.kv.txn(txn).await.map(drop)
 }
 
 /// Puts 512 KiB that can't be compressed. Returns the revision.

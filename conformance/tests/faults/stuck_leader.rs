@@ -7,7 +7,6 @@
 //! `STERNPOST_HANG_SECS` (default 8). The tests with a full disk need root to mount volumes.
 //! Without root they are skipped.
 
-use std::os::unix::fs::symlink;
 use std::time::{Duration, Instant};
 use sternpost_conformance::cluster::steady::SteadyLoad;
 use sternpost_conformance::cluster::{Cluster, Plan};
@@ -20,8 +19,7 @@ use sternpost_conformance::wait;
 use sternpost_proto::etcdserverpb as pb;
 
 const MIB: u64 = 1 << 20;
-/// Size of the store's volume. It must be large enough to have 128 MiB available after the test has
-/// freed space on it. With less, the server still treats the disk as full.
+/// Size of the store's volume.
 const STATE_SPACE: u64 = 400 * MIB;
 const VALUE: usize = 1 << 10;
 
@@ -41,11 +39,17 @@ const PROGRESS_WRITES: usize = 50;
 
 /// A disk that the test can fill.
 trait FillableDisk {
+    /// The probes that must fail, the reason that they give, and the line in the log.
+    const REPORT: (&[&str], &str, &str);
     fn fill(&self);
     fn release(&self);
 }
 
 impl FillableDisk for Space {
+    // The member is still ready, since it serves reads and deletions from its reserve.
+    const REPORT: (&[&str], &str, &str) =
+        (&["/health"], "space left on device", "puts are refused");
+
     fn fill(&self) {
         Self::fill(self);
     }
@@ -58,6 +62,12 @@ impl FillableDisk for Space {
 /// Makes every write to the log fail with ENOSPC. On a disk that is really full, log writes would
 /// still succeed, because the log reuses its segments.
 impl FillableDisk for Faults {
+    const REPORT: (&[&str], &str, &str) = (
+        &["/readyz", "/health"],
+        "No space left on device",
+        "disk writes stalled",
+    );
+
     fn fill(&self) {
         self.arm(Fault::Write(libc::ENOSPC), "/member/wal/");
     }
@@ -101,11 +111,7 @@ async fn a_leader_whose_state_is_full_is_replaced() {
     for (nth, (space, log)) in spaces.iter().zip(&logs).enumerate() {
         let wal = log.path().join("wal");
         cluster.set_environment(nth, vec![("ETCD_WAL_DIR".to_owned(), wal)]);
-        let data = cluster.member(nth).data_dir();
-        let parent = data.parent().expect("it is in the member's directory");
-        std::fs::create_dir_all(parent).expect("the temporary directory is writable");
-        std::fs::create_dir(space.path().join("data")).expect("the space is writable");
-        symlink(space.path().join("data"), data).expect("nothing is there yet");
+        cluster.place_data(nth, space.path());
     }
     start(&mut cluster);
     full(&mut cluster, &spaces).await;
@@ -140,7 +146,7 @@ async fn a_leader_whose_sync_hangs_is_replaced() {
 }
 
 /// Fills the leader's disk in each round.
-async fn full(cluster: &mut Cluster, disks: &[impl FillableDisk]) {
+async fn full<D: FillableDisk>(cluster: &mut Cluster, disks: &[D]) {
     let mut gaps = Vec::new();
     for round in 0..number("STERNPOST_STUCK_ROUNDS", 1) {
         let leader = cluster.wait_leader().await;
@@ -153,7 +159,7 @@ async fn full(cluster: &mut Cluster, disks: &[impl FillableDisk]) {
         is_replaced(cluster, leader).await;
         wait_for_writes(&load, leader).await;
         assert_serves_reads(cluster, leader).await;
-        assert_reports_reason(cluster, leader);
+        assert_reports_reason(cluster, leader, D::REPORT);
         disks[leader].release();
         if let Some(line) = cluster.wait_disk_recovery(leader) {
             println!("round {round}: the member was restarted: {line}");
@@ -223,17 +229,21 @@ async fn assert_serves_reads(cluster: &Cluster, nth: usize) {
 /// The health checks and the log must report the full disk. The function doesn't look for a
 /// leadership transfer, because on a busy machine the member may have lost the leadership before
 /// its disk was full.
-fn assert_reports_reason(cluster: &Cluster, nth: usize) {
-    for path in ["/readyz", "/health"] {
+fn assert_reports_reason(
+    cluster: &Cluster,
+    nth: usize,
+    (paths, reason, line): (&[&str], &str, &str),
+) {
+    for path in paths {
         wait::until("a probe that says why", REPLACED_WITHIN, || {
             let answer = http::get(cluster.endpoint(nth), path).expect("it answers");
-            let says = answer.body.contains("No space left on device");
+            let says = answer.body.contains(reason);
             (answer.status == 503 && says).then_some(())
         });
     }
     wait::until("a line that says why", REPLACED_WITHIN, || {
         let log = cluster.member(nth).log_text();
-        log.contains("disk writes stalled").then_some(())
+        log.contains(line).then_some(())
     });
 }
 

@@ -6,5 +6,6 @@ mod instructions;
 mod memory;
 mod readers;
 mod slow_follower;
+mod space_cycle;
 mod watch_reads;
 mod watchers;

@@ -22,16 +22,13 @@ use sternpost_conformance::volume::slow::SlowDisk;
 use sternpost_conformance::wait;
 use sternpost_proto::etcdserverpb as pb;
 use tokio::task::JoinSet;
-use tokio::time::MissedTickBehavior;
 
 /// Limit for the size of a log on disk.
 const LOG_MAX: u64 = 128 << 20;
 /// Write rate of the follower's disk, in bytes per second.
 const DISK_RATE: u64 = 1_800_000;
-/// Limit for the values of concurrent puts. After a stall they are written at once. Together with
-/// the steady 25 MiB in two seconds, they must stay below the 32 MiB that count as a heavy load,
-/// for which the log uses files of 64 MiB.
-const IN_FLIGHT_BYTES_MAX: usize = 2 << 20;
+/// Limit for the values of concurrent puts.
+const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
 /// Time limit for the default, short load on a busy machine.
 const LOAD_LIMIT: Duration = Duration::from_secs(120);
 /// Time limit until the follower has applied everything.
@@ -52,9 +49,9 @@ impl Load {
         match number("STERNPOST_SLOW_SECS", 0) {
             0 => Self {
                 value_bytes: 64 << 10,
-                per_sec: 200,
+                per_sec: 1000,
                 secs: 0,
-                bytes: LOG_MAX + (48 << 20),
+                bytes: 2 * LOG_MAX,
             },
             secs => Self {
                 value_bytes: 9_000,
@@ -125,7 +122,7 @@ async fn watch(cluster: &Cluster, members: &[usize], puts: &Puts, load: Load) ->
         }
         let limit = LOAD_LIMIT + Duration::from_secs(load.secs);
         assert!(elapsed < limit, "only {put} bytes were put");
-        tokio::time::sleep(Duration::from_millis(200)).await;
+        tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
@@ -175,8 +172,6 @@ impl Puts {
         let mut tasks = JoinSet::new();
         tasks.spawn(async move {
             let mut next = tokio::time::interval(Duration::from_secs(1) / load.per_sec);
-            // Catching up after a stall would count as a heavy load, for which the log uses larger files.
-            next.set_missed_tick_behavior(MissedTickBehavior::Skip);
             let mut puts = JoinSet::new();
             for number in 0usize.. {
                 next.tick().await;

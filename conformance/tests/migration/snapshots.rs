@@ -420,9 +420,9 @@ async fn damaged_snapshots_and_interrupted_restores_are_refused() {
     compare::check_history(&mut ours.client(0), &mut again.client().await).await;
 }
 
-/// These values shrink only in the dense layout, because they resemble each other and not themselves.
+/// These values shrink only with zstd, because they resemble each other and not themselves.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restored_store_fits_the_quota_that_its_dense_history_fits() {
+async fn a_restored_store_fits_the_quota_that_its_history_fits_with_zstd() {
     let source = start(Kind::Sternpost);
     let content = Content {
         kind: content::Kind::Random,

@@ -458,6 +458,8 @@ flags! {
     sternpost_memory_limit: u64 as MemorySize = "0" => Built;
     /// Rate of the daily scrub for damaged data, in bytes per second; 0: off. Not in etcd.
     sternpost_scrub_rate: u64 as Uint = "1048576" => Built;
+    /// Compression of the history: lz4 is faster, zstd smaller. A new store has lz4. Not in etcd.
+    sternpost_compression: Compression as Compression = "keep" => Built;
     /// Disarm a NOSPACE alarm automatically once a tenth of the quota is free. Not in etcd.
     sternpost_disarm_nospace: bool as Bool = "false" => Built;
     /// Promote learners automatically once they have caught up. Not in etcd.

@@ -42,8 +42,8 @@ pub use rotation::Rotation;
 pub use sources::{EarlyExit, Loaded, load};
 pub use urls::{Scheme, Url, join as join_urls};
 pub use values::{
-    AutoCompactionMode, ClusterState, ConsoleMode, IfBackupsExist, LogFormat, LogLevel,
-    MetricsLevel, Retention, duration as parse_duration,
+    AutoCompactionMode, ClusterState, Compression, ConsoleMode, IfBackupsExist, LogFormat,
+    LogLevel, MetricsLevel, Retention, duration as parse_duration,
 };
 
 use std::{

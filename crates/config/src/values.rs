@@ -310,6 +310,18 @@ choice!(
     late: true, else |text| Err(format!("unknown auto-compaction-mode {text:?}"))
 );
 choice!(
+    /// The compression of the history.
+    Compression {
+        /// That of the existing store, or LZ4 for a new one.
+        Keep = "keep",
+        /// Faster.
+        Lz4 = "lz4",
+        /// Smaller.
+        Zstd = "zstd",
+    }
+    late: false, else |_| Err("expected keep, lz4 or zstd".to_owned())
+);
+choice!(
     /// What a cluster without data does if it has backups.
     IfBackupsExist {
         /// It starts empty.

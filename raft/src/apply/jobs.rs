@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     state::ReceivedSnapshot,
-    status::{FaultReporter, FullDisk},
+    status::{FaultReporter, wait_for_space},
     types::{Entry, EntryPayload},
 };
 use parking_lot::Mutex;
@@ -150,8 +150,10 @@ impl JobSender {
 
 /// Creates the job queue of a worker: the sending side, and the loop that the apply thread runs.
 pub(crate) fn jobs_of(mut worker: ApplyWorker) -> (JobSender, ApplyLoop) {
-    let mut disk = FullDisk::new(worker.snapshots.parent().into(), worker.counters.clone());
-    worker.machine.on_disk_full(move |full| disk.wait(full));
+    let counters = worker.counters.clone();
+    worker
+        .machine
+        .on_disk_full(move |full| wait_for_space(&counters, full));
     let (jobs, receiver) = sync_channel(JOBS_MAX);
     let sender = JobSender {
         jobs,

@@ -124,6 +124,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
                 self.log.sync_committed().await?;
             }
             self.counters.applying().begin();
+            self.snapshots.space.wait_for_entries(ready.bytes).await;
             // The worker itself reports the fault that stopped it.
             let stopped = || io::Error::other("the state machine has stopped");
             match self.worker.try_apply_inline(&ready.entries, ready.bytes) {

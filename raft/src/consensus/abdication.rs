@@ -10,11 +10,15 @@
 //! election, because the leader still sends heartbeats. openraft stops sending heartbeats when a
 //! transfer begins. So if the target does not take over, the other members time out and elect a new
 //! leader. The leader keeps its leadership if a transfer would not help. That is the case if the
-//! other members have no quorum without the leader, or if every member's disk is full.
+//! other members have no quorum without the leader, or if every member's disk is full. A leader
+//! whose volume has no room for puts hands over too, if a follower has some.
 //!
 //! **Priority.** A voter with a higher priority takes over when `preference` finds it due.
 
-use super::{leading::LeaderOps, preference::Preference};
+use super::{
+    leading::{LeaderOps, MemberProgress},
+    preference::Preference,
+};
 use crate::{
     housekeeping::StalledData,
     status::{now_us, stopped},
@@ -77,6 +81,7 @@ impl Abdication {
             self.check_quorum(&mut state).await;
             self.check_priorities(&mut state);
             self.check_disks(&mut state, stuck);
+            self.note_rooms();
         }
     }
 
@@ -159,10 +164,26 @@ impl Abdication {
         let (context, progress) = (&self.lead.context, self.lead.progress());
         let successors = progress.successors(context.election_timeout).into_iter();
         successors
-            .filter(|id| !progress.members[id].is_corrupt)
+            .filter(|id| !progress.members[id].is_corrupt && !progress.members[id].is_full)
             .filter_map(|id| Some((id, context.reports.of(id)?.status?)))
             .filter(|(_, status)| status.priority > context.candidacy.priority())
             .collect()
+    }
+
+    /// Passes the reported disk space of the responsive voters on. Silent ones count as the worst of
+    /// those, since they are no help for a quorum.
+    fn note_rooms(&self) {
+        let (context, progress) = (&self.lead.context, self.lead.progress());
+        let voters = progress.members.iter().filter(|(_, it)| it.is_voter);
+        let room = |(id, it): (&u64, &MemberProgress)| {
+            let status = context.reports.of(*id)?.status.unwrap_or_default();
+            it.is_responsive(context.election_timeout)
+                .then(|| status.room())
+        };
+        let rooms: Vec<_> = voters.map(room).collect();
+        let worst = rooms.iter().flatten().max().copied().unwrap_or_default();
+        let rooms = rooms.into_iter().map(|room| room.unwrap_or(worst));
+        context.disks.space.set_followers(rooms.collect());
     }
 
     fn check_disks(&self, state: &mut AbdicationState, stuck: Option<StalledData>) {
@@ -171,13 +192,21 @@ impl Abdication {
         // quorum without it. They do if they have committed entries that are not durable here.
         let helps =
             stuck.is_some_and(|it| it != StalledData::Log || context.disks.cluster_is_ahead());
-        let successors = || self.lead.progress().successors(context.election_timeout);
-        if helps && state.transfer.is_empty() && !successors().is_empty() {
-            tracing::warn!("disk writes stalled; transferring leadership");
+        if !(helps || context.disks.space.is_exhausted()) || !state.transfer.is_empty() {
+            return;
+        }
+        let progress = self.lead.progress();
+        let mut successors = progress.successors(context.election_timeout);
+        successors.retain(|id| helps || !progress.members[id].is_full);
+        if !successors.is_empty() {
+            match helps {
+                true => tracing::warn!("disk writes stalled; transferring leadership"),
+                false => tracing::warn!("the volume is nearly full; transferring leadership"),
+            }
             let lead = self.lead.clone();
             state.transfer.spawn(async move {
                 // After a failure, a later check tries again.
-                let _ = lead.hand_over(|_| true).await;
+                let _ = lead.hand_over(|id| successors.contains(&id)).await;
                 None
             });
         }

@@ -122,7 +122,7 @@ impl Batcher {
             forward: self.forward.clone(),
             proposals: batch.clone().into_iter(),
         };
-        let (raft, reserved) = (self.raft.clone(), self.window.reserve(&batch));
+        let (raft, reserved) = (self.raft.clone(), self.window.reserve(&batch, &self.log));
         Some(async move {
             let _permit = reserved.await;
             match raft.client_write_many(batch, WriteOption::default()).await {

@@ -8,7 +8,7 @@ use crate::{
 };
 use openraft::{Instant as _, ServerState, async_runtime::watch::WatchReceiver as _};
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
-use sternpost_proto::etcdserverpb::AlarmType;
+use sternpost_proto::{etcdserverpb::AlarmType, internal::Room};
 use tokio::sync::watch;
 
 /// A member has caught up if it lags by at most this many entries. Sending that many takes about a
@@ -37,6 +37,8 @@ pub struct MemberProgress {
     pub is_voter: bool,
     /// The member has reported that its disk writes are stalled.
     pub is_stuck: bool,
+    /// The member has reported that its volume has no room for puts.
+    pub is_full: bool,
     /// The member has reported that it is shutting down.
     pub is_stopping: bool,
     /// The member has a CORRUPT alarm.
@@ -61,7 +63,7 @@ impl Progress {
     }
 
     /// The voters that can take over the leadership, the best one first: intact data counts most,
-    /// then the priority, the length of the log, and the age of the last response.
+    /// then disk space, the priority, the length of the log, and the age of the last response.
     pub(super) fn successors(&self, election_timeout: Duration) -> Vec<u64> {
         let is_fit = |it: &MemberProgress| {
             it.is_voter && !it.is_stuck && !it.is_stopping && it.is_responsive(election_timeout)
@@ -69,7 +71,7 @@ impl Progress {
         let mut fit: Vec<_> = self.members.iter().filter(|(_, it)| is_fit(it)).collect();
         fit.sort_by_key(|(_, it)| {
             let merit = Reverse((it.priority, it.matched_index));
-            (it.is_corrupt, merit, it.heard_ago)
+            (it.is_corrupt, it.is_full, merit, it.heard_ago)
         });
         fit.into_iter().map(|(id, _)| *id).collect()
     }
@@ -128,6 +130,7 @@ impl LeaderOps {
                 heard_ago: acked.flatten().map(|acked| acked.elapsed()),
                 is_voter: voters.contains(id),
                 is_stuck: report.is_some_and(|it| it.is_stuck),
+                is_full: status.room() != Room::Enough,
                 is_stopping: status.is_stopping,
                 is_corrupt: is_corrupt(*id),
                 priority: status.priority,

@@ -6,6 +6,7 @@
 //! the health check fails.
 
 use crate::{
+    state::Space,
     status::{NodeCounters, Wait},
     wal::LogStore,
 };
@@ -41,6 +42,7 @@ pub(crate) struct WriteStall {
 #[derive(Clone)]
 pub(crate) struct Disks {
     pub(crate) log: LogStore,
+    pub(crate) space: Arc<Space>,
     pub(crate) counters: Arc<NodeCounters>,
     pub(crate) election_timeout: Duration,
 }

@@ -9,25 +9,24 @@
 use super::{
     compaction_pace::{CompactionPace, StepCost},
     purger::Purger,
+    reclaim::{ReclaimRequest, Reclaims},
     retention::flush_entries,
+    volume::{Prospects, Volume},
 };
 use crate::{
-    apply::{Feed, HousekeeperSignal, HousekeeperWakeups, JobSender, OldView},
+    apply::{Feed, HousekeeperSignal, HousekeeperWakeups, JobSender},
     state::{Positions, Snapshots},
     status::{FULL_DISK_RETRY, FaultReporter, NodeCounters},
     types::Observer as _,
 };
 use std::{
     io,
-    sync::{
-        Arc,
-        mpsc::{Receiver, TryRecvError, sync_channel},
-    },
+    sync::Arc,
     thread::JoinHandle,
     time::{Duration, Instant},
 };
 use sternpost_storage::{Fault, FlushPace, Flusher, ReadHandle};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::mpsc;
 
 /// The memtable size that triggers a flush.
 const FLUSH_MEMTABLE_BYTES: u64 = 16 << 20;
@@ -44,22 +43,8 @@ const TOMBSTONE_FLUSH_INTERVAL: Duration = Duration::from_secs(5);
 /// entries are being applied, it checks on every wake-up.
 const IDLE_TICK: Duration = Duration::from_secs(1);
 
-/// How long after a failed rewrite of the files the housekeeper may begin one by itself.
-const REWRITE_RETRY: Duration = Duration::from_secs(10);
-
-/// How long a defragmentation waits for readers of older views (point-in-time snapshots) of the
-/// store. If a read takes longer, the rows that it pins keep their space until the next
-/// defragmentation.
-const OLD_VIEWS_WAIT: Duration = Duration::from_secs(10);
-
-/// How long a defragmentation lets readers of the change feed, such as watches, hold an older view.
-const FEED_READERS_WAIT: Duration = Duration::from_millis(500);
-
-/// How long a defragmentation waits for compacted rows to be archived.
-const ARCHIVE_WAIT: Duration = Duration::from_secs(2);
-
-/// How often the housekeeper checks whether the older views are released.
-const OLD_VIEWS_POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// The time between flushes while the log is at its limit.
+const LOG_LIMIT_FLUSH_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A compaction that doesn't fit into one step of this many rows begins with a flush. Otherwise the
 /// newest rows of the history would share a file with the tombstones of the oldest, and RocksDB
@@ -68,9 +53,6 @@ const OLD_VIEWS_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// the store defers its rewrites of the history.
 const LARGE_COMPACTION_ROWS: usize = 10_000;
 
-/// The capacity of the queue of defragmentation requests. Further callers wait for a free slot.
-pub(crate) const DEFRAGMENT_WAITERS_MAX: usize = 64;
-
 /// When to flush, and how fast to remove compacted rows.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rules {
@@ -78,9 +60,6 @@ pub(crate) struct Rules {
     pub(crate) compaction_batch: usize,
     pub(crate) compaction_sleep: Duration,
 }
-
-/// Receives the result of a defragmentation.
-pub(crate) type DefragmentWaiter = oneshot::Sender<Result<(), Fault>>;
 
 /// The handles and settings of the housekeeper.
 pub(crate) struct Housekeeper {
@@ -94,9 +73,7 @@ pub(crate) struct Housekeeper {
     pub(crate) purger: Purger,
     pub(crate) counters: Arc<NodeCounters>,
     pub(crate) faults: FaultReporter,
-    pub(crate) defragments: mpsc::Receiver<DefragmentWaiter>,
-    /// The compact revision up to which all dead rows are removed.
-    pub(crate) removed_up_to: watch::Sender<i64>,
+    pub(crate) reclaim_requests: mpsc::Receiver<ReclaimRequest>,
     pub(crate) housekeeper_signal: HousekeeperSignal,
     pub(crate) wakes: HousekeeperWakeups,
 }
@@ -123,39 +100,39 @@ impl Housekeeper {
                 self.rules.compaction_sleep,
             ),
             flush_retry: None,
-            blob_check: Some(Instant::now()),
             flushed_at: None,
             flush_wanted: false,
             is_compaction_large: false,
-            defragmenting: None,
+            removed_up_to: -1,
+            has_unflushed_deletions: false,
+            reclaims: Reclaims::new(),
+            volume: Volume::new(
+                self.snapshots.space.clone(),
+                self.flusher.clone(),
+                self.purger.log.clone(),
+                self.snapshots.parent().into(),
+            ),
             housekeeper: self,
         }
     }
 }
 
-/// A defragmentation in progress, and the callers that wait for it.
-struct Defragmenting {
-    begun: Instant,
-    /// The thread that rewrites the files. It sends the result before it wakes the housekeeper.
-    thread: JoinHandle<()>,
-    result: Receiver<Result<(), Fault>>,
-    waiters: Vec<DefragmentWaiter>,
-}
-
 pub(crate) struct HousekeeperLoop {
-    housekeeper: Housekeeper,
+    pub(super) housekeeper: Housekeeper,
     compaction: CompactionPace,
     /// When to repeat a flush that has failed because the disk was full.
     flush_retry: Option<Instant>,
-    /// When to check whether the blob files need a rewrite. Their garbage shows only some time after a
-    /// flush. `None` from a rewrite until the next flush, so that one without effect isn't repeated.
-    blob_check: Option<Instant>,
     /// When the last flush began.
     flushed_at: Option<Instant>,
     /// Whether a large compaction is about to begin or has ended; see `LARGE_COMPACTION_ROWS`.
     flush_wanted: bool,
     is_compaction_large: bool,
-    defragmenting: Option<Defragmenting>,
+    /// The compact revision up to which all dead rows are deleted; -1 if unknown.
+    pub(super) removed_up_to: i64,
+    /// Whether dead rows were deleted since the last flush.
+    pub(super) has_unflushed_deletions: bool,
+    pub(super) reclaims: Reclaims,
+    pub(super) volume: Volume,
 }
 
 impl HousekeeperLoop {
@@ -163,22 +140,37 @@ impl HousekeeperLoop {
         // Continue a compaction that a stop or a crash has interrupted.
         self.compaction.wanted_since =
             (!self.housekeeper.reads.view().compaction_finished()).then(Instant::now);
+        self.resume_reclaim();
         while !self.is_ending() {
             self.housekeeper
                 .counters
                 .set_stalled(self.housekeeper.flusher.write_stalled());
+            let is_space_wanted = self.volume.take_wanted();
             self.notice_compaction()?;
+            self.measure_volume()?;
+            self.flush_wanted |= self.volume.needs_flush(is_space_wanted);
             self.flush_if_due()?;
             self.housekeeper.purger.check();
-            if self.compaction_is_due() {
+            if self.next_compaction_step() == Some(Duration::ZERO) {
                 self.run_compaction_step()?;
             }
-            self.defragment()?;
+            self.measure_volume()?;
+            self.reclaim(is_space_wanted)?;
             self.clean_up();
             self.pause();
         }
-        self.finish_defragmenting(true);
+        self.reclaims.stop(&self.housekeeper.flusher);
         Ok(())
+    }
+
+    fn measure_volume(&mut self) -> Result<(), Fault> {
+        let prospects = Prospects {
+            is_busy: self.reclaims.is_busy() || self.compaction.wanted_since.is_some(),
+            is_rewriting: self.reclaims.is_rewriting(),
+            can_drop_garbage: !self.reclaims.garbage.has_failed(),
+        };
+        self.volume
+            .measure(self.housekeeper.purger.log_bytes_max(), prospects)
     }
 
     /// Checks once whether to flush and to purge, on the caller's thread.
@@ -190,24 +182,24 @@ impl HousekeeperLoop {
     }
 
     /// Cleans up after the installation of a snapshot.
-    fn clean_up(&self) {
+    fn clean_up(&mut self) {
         self.housekeeper.snapshots.clean_up();
         if self.housekeeper.snapshots.take_installed() {
-            // Reset the progress of compaction, because the installed state may contain dead rows.
-            // -1 means unknown, until a view of that state has been checked.
-            self.housekeeper.removed_up_to.send_replace(-1);
+            // The installed state may contain dead rows.
+            self.removed_up_to = -1;
+            self.reclaims.has_dead_rows = true;
+            self.volume.store_replaced();
         }
     }
 
-    /// Sleeps until a wake-up, or until the next compaction step is due.
+    /// Sleeps until a wake-up, or until the next step or check is due.
     fn pause(&self) {
-        let pause = match self.compaction.wanted_since {
-            Some(_) => self
-                .compaction
-                .due
-                .saturating_duration_since(Instant::now()),
-            None => IDLE_TICK,
-        };
+        let due = [
+            self.next_compaction_step(),
+            self.reclaims.poll_interval(),
+            self.volume.poll_interval(),
+        ];
+        let pause = due.into_iter().flatten().fold(IDLE_TICK, Duration::min);
         if !pause.is_zero() {
             self.housekeeper.wakes.sleep(pause);
         }
@@ -218,18 +210,28 @@ impl HousekeeperLoop {
             return Ok(());
         }
         // The steps of a compaction run on this thread, so they wait for the flush.
-        let is_urgent =
-            self.compaction.wanted_since.is_some() || self.housekeeper.purger.log.is_low_on_space();
+        let is_urgent = self.compaction.wanted_since.is_some()
+            || self.housekeeper.purger.log.is_low_on_space()
+            || self
+                .housekeeper
+                .purger
+                .needs_flush(self.housekeeper.wakes.unflushed().1)
+            || self.volume.is_short();
         let pace = match is_urgent {
             true => FlushPace::Full,
             false => FlushPace::Routine,
         };
+        if let Some(full) = self.try_flush(pace)? {
+            tracing::warn!(error = %full, "state directory: no space left on device; trying to flush again each second");
+        }
+        Ok(())
+    }
+
+    /// Flushes the store. Returns the error if the disk is full, which isn't fatal.
+    pub(super) fn try_flush(&mut self, pace: FlushPace) -> Result<Option<Fault>, Fault> {
         match self.flush(pace) {
-            Err(full @ Fault::DiskFull(_)) => {
-                tracing::warn!(error = %full, "state directory: no space left on device; trying to flush again each second");
-                Ok(())
-            }
-            result => result,
+            Err(full @ Fault::DiskFull(_)) => Ok(Some(full)),
+            result => result.map(|()| None),
         }
     }
 
@@ -243,13 +245,18 @@ impl HousekeeperLoop {
             || bytes >= FLUSH_LOG_BYTES
             || self.housekeeper.flusher.unflushed_bytes() >= FLUSH_MEMTABLE_BYTES
             || self.tombstones_slow_down_reads()
-            || entries > 0 && self.log_needs_space()
+            || entries > 0 && self.log_needs_space(bytes)
     }
 
-    /// Whether the disk has no space for the log, and a flush would allow a purge.
-    fn log_needs_space(&self) -> bool {
-        let is_recent = |flushed: Instant| flushed.elapsed() < FULL_DISK_RETRY;
-        self.housekeeper.purger.log.is_low_on_space() && !self.flushed_at.is_some_and(is_recent)
+    /// Whether the log can't grow, and a flush would allow a purge.
+    fn log_needs_space(&self, unflushed_bytes: u64) -> bool {
+        let purger = &self.housekeeper.purger;
+        let has_passed = |time| {
+            self.flushed_at
+                .is_none_or(|flushed| flushed.elapsed() >= time)
+        };
+        purger.log.is_low_on_space() && has_passed(FULL_DISK_RETRY)
+            || purger.needs_flush(unflushed_bytes) && has_passed(LOG_LIMIT_FLUSH_INTERVAL)
     }
 
     /// Whether a flush is due because reads have to skip tombstones. A flush is the first step in
@@ -268,6 +275,8 @@ impl HousekeeperLoop {
         let started = Instant::now();
         self.flushed_at = Some(started);
         self.flush_wanted = false;
+        self.volume.prepare_work();
+        let bytes = self.housekeeper.flusher.unflushed_bytes();
         self.housekeeper.wakes.begin_flush();
         // Read the position first: the flush covers it, and maybe more.
         let applied = self.housekeeper.positions.applied.lock().clone();
@@ -275,10 +284,14 @@ impl HousekeeperLoop {
         let must_retry = matches!(flushed, Err(Fault::DiskFull(_)));
         self.flush_retry = must_retry.then(|| Instant::now() + FULL_DISK_RETRY);
         flushed?;
-        let flusher = &self.housekeeper.flusher;
-        flusher.defer_rewrites(self.is_compaction_large);
+        self.has_unflushed_deletions = false;
+        self.volume.flushed(bytes);
+        // Flushed files that wait for their merge take space, and so does the larger merge.
+        let defers = self.is_compaction_large && !self.volume.is_short();
+        if let Err(error) = self.housekeeper.flusher.defer_rewrites(defers) {
+            tracing::warn!(%error, "can't change the options of the store; trying again after the next flush");
+        }
         self.housekeeper.faults.state_flushed(started.elapsed());
-        self.blob_check.get_or_insert(started);
         let mut flushed = self.housekeeper.positions.flushed.lock();
         // A snapshot with a later position may have been installed meanwhile.
         if flushed.mark < applied.mark {
@@ -299,8 +312,20 @@ impl HousekeeperLoop {
         Ok(())
     }
 
-    fn compaction_is_due(&self) -> bool {
-        self.compaction.wanted_since.is_some() && self.compaction.due <= Instant::now()
+    /// The time until the next compaction step, if one is pending and its deletions have room.
+    fn next_compaction_step(&self) -> Option<Duration> {
+        self.compaction.wanted_since?;
+        if self.volume.holds_deletions(self.reclaims.drops_garbage()) {
+            return None;
+        }
+        // A step takes only a millisecond on the apply thread, and committed entries have priority.
+        Some(match self.reclaims.hurries_compaction() {
+            true => Duration::ZERO,
+            false => self
+                .compaction
+                .due
+                .saturating_duration_since(Instant::now()),
+        })
     }
 
     /// Runs one compaction step. This thread finds the dead rows, so that no write waits while the
@@ -317,6 +342,8 @@ impl HousekeeperLoop {
         let Some(step) = self.housekeeper.worker.compaction_step(plan) else {
             return Ok(());
         };
+        self.has_unflushed_deletions |= step.progress.rows_deleted > 0;
+        self.reclaims.has_dead_rows |= step.progress.rows_deleted > 0;
         let cost = StepCost {
             reading,
             deleting: step.took,
@@ -327,9 +354,7 @@ impl HousekeeperLoop {
         if !step.progress.done {
             return Ok(());
         }
-        self.housekeeper
-            .removed_up_to
-            .send_replace(step.compact_revision);
+        self.removed_up_to = step.compact_revision;
         if self.housekeeper.reads.view().compaction_finished() {
             self.compaction.wanted_since = None;
             self.housekeeper.faults.compaction_finished(since.elapsed());
@@ -344,186 +369,7 @@ impl HousekeeperLoop {
         Ok(())
     }
 
-    /// Starts and completes defragmentations, one at a time. A separate thread rewrites the files,
-    /// while the housekeeper continues to flush and purge.
-    fn defragment(&mut self) -> Result<(), Fault> {
-        self.finish_defragmenting(false);
-        if self.defragmenting.is_some() {
-            return Ok(());
-        }
-        let mut waiters = Vec::new();
-        while let Ok(waiter) = self.housekeeper.defragments.try_recv() {
-            waiters.push(waiter);
-        }
-        if waiters.is_empty() {
-            if self.blob_gc_is_due()? {
-                self.rewrite(Instant::now(), waiters, Flusher::compact_values);
-            }
-            return Ok(());
-        }
-        let begun = Instant::now();
-        self.finish_compaction()?;
-        self.drop_old_views()?;
-        match self.flush(FlushPace::Full) {
-            Err(full @ Fault::DiskFull(_)) => {
-                answer(waiters, &Err(full));
-                return Ok(());
-            }
-            result => result?,
-        }
-        self.rewrite(begun, waiters, Flusher::compact_files);
-        Ok(())
-    }
-
-    fn blob_gc_is_due(&mut self) -> Result<bool, Fault> {
-        if self.blob_check.is_none_or(|due| Instant::now() < due) {
-            return Ok(false);
-        }
-        let is_due = self.housekeeper.flusher.needs_blob_gc()?;
-        self.blob_check = (!is_due).then(|| Instant::now() + IDLE_TICK);
-        Ok(is_due)
-    }
-
-    /// Starts a thread that rewrites files.
-    fn rewrite(
-        &mut self,
-        begun: Instant,
-        waiters: Vec<DefragmentWaiter>,
-        rewrite: fn(&Flusher) -> Result<(), Fault>,
-    ) {
-        let (flusher, housekeeper_signal) = (
-            self.housekeeper.flusher.clone(),
-            self.housekeeper.housekeeper_signal.clone(),
-        );
-        let (done, result) = sync_channel(1);
-        let thread = std::thread::Builder::new()
-            .name("defragment".into())
-            .spawn(move || {
-                let _ = done.send(rewrite(&flusher));
-                housekeeper_signal.wake();
-            });
-        match thread {
-            Ok(thread) => {
-                self.defragmenting = Some(Defragmenting {
-                    begun,
-                    thread,
-                    result,
-                    waiters,
-                })
-            }
-            Err(error) => answer(
-                waiters,
-                &Err(Fault::Backend(format!("can't start a thread: {error}"))),
-            ),
-        }
-    }
-
-    /// Answers the waiting callers if the files have been rewritten. If `wait` is true, as it is at
-    /// shutdown, first blocks until the rewrite has ended.
-    fn finish_defragmenting(&mut self, wait: bool) {
-        let Some(running) = &self.defragmenting else {
-            return;
-        };
-        let is_cancelled = wait && running.waiters.is_empty();
-        if is_cancelled {
-            self.housekeeper.flusher.stop_compacting();
-        }
-        let result = match wait {
-            true => running
-                .result
-                .recv()
-                .map_err(|_| TryRecvError::Disconnected),
-            false => running.result.try_recv(),
-        };
-        let result = match result {
-            Ok(result) => result,
-            Err(TryRecvError::Empty) => return,
-            Err(TryRecvError::Disconnected) => {
-                Err(Fault::Backend("the defragment thread panicked".into()))
-            }
-        };
-        let Some(Defragmenting {
-            begun,
-            thread,
-            waiters,
-            ..
-        }) = self.defragmenting.take()
-        else {
-            return;
-        };
-        let _ = thread.join();
-        if result.is_err() {
-            self.blob_check = Some(Instant::now() + REWRITE_RETRY);
-        }
-        if !is_cancelled {
-            log_rewrite(!waiters.is_empty(), begun.elapsed(), &result);
-        }
-        answer(waiters, &result);
-    }
-
-    /// Removes all rows that are dead at the current compact revision. No pauses are needed between
-    /// the steps, because a step takes only a millisecond on the apply thread, which gives committed
-    /// entries priority over steps.
-    fn finish_compaction(&mut self) -> Result<(), Fault> {
-        let target = self.housekeeper.reads.view().compact_revision();
-        while !self.housekeeper.reads.view().compaction_finished()
-            && *self.housekeeper.removed_up_to.borrow() < target
-            && !self.is_ending()
-        {
-            self.run_compaction_step()?;
-            self.flush_if_due()?;
-        }
-        Ok(())
-    }
-
-    /// Waits until no reader holds a view from before the dead rows were removed. After
-    /// `FEED_READERS_WAIT`, the change feed drops the changes that slow readers have not taken,
-    /// because those changes hold views. Such readers then catch up from the MVCC history.
-    fn drop_old_views(&mut self) -> Result<(), Fault> {
-        let Some(older) = self.housekeeper.worker.publish_view() else {
-            return Ok(());
-        };
-        let begun = Instant::now();
-        let is_held = |view: &OldView| view.strong_count() > 0;
-        while older.iter().any(is_held) && begun.elapsed() < OLD_VIEWS_WAIT && !self.is_ending() {
-            if begun.elapsed() >= FEED_READERS_WAIT {
-                self.housekeeper.feed.forget();
-            }
-            if begun.elapsed() >= ARCHIVE_WAIT {
-                self.housekeeper.reads.journal().release_views();
-            }
-            std::thread::sleep(OLD_VIEWS_POLL_INTERVAL);
-            self.flush_if_due()?;
-        }
-        Ok(())
-    }
-
     fn is_ending(&self) -> bool {
         self.housekeeper.wakes.is_stopping() || self.housekeeper.counters.has_failed()
-    }
-}
-
-fn log_rewrite(was_requested: bool, took: Duration, result: &Result<(), Fault>) {
-    match (was_requested, result) {
-        (true, Ok(())) => tracing::info!(?took, "defragmented"),
-        (true, Err(error)) => {
-            tracing::warn!(?took, %error, "defragmentation failed; space was not reclaimed");
-        }
-        (false, Ok(())) => tracing::info!(?took, "rewrote the .blob files"),
-        (false, Err(error)) => {
-            tracing::warn!(?took, %error, "cannot rewrite the .blob files; trying again later");
-        }
-    }
-}
-
-fn answer(waiters: Vec<DefragmentWaiter>, result: &Result<(), Fault>) {
-    for waiter in waiters {
-        let result = match result {
-            Ok(()) => Ok(()),
-            Err(Fault::DiskFull(text)) => Err(Fault::DiskFull(text.clone())),
-            Err(Fault::Backend(text)) => Err(Fault::Backend(text.clone())),
-            Err(fault) => Err(Fault::Backend(fault.to_string())),
-        };
-        let _ = waiter.send(result);
     }
 }

@@ -19,6 +19,10 @@ pub(crate) const PURGE_ENTRIES_MIN: u64 = 1024;
 /// limit matters when values are large.
 const PURGE_BYTES_MIN: u64 = SEGMENT_BYTES;
 
+/// The log may exceed the entries that it keeps for other members by this much. With the next segment,
+/// a log that keeps 64 MiB stays below 128 MiB.
+const UNPURGED_BYTES_MAX: u64 = 6 * SEGMENT_BYTES;
+
 /// How far the log may be purged, and the flush that allows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Purge {
@@ -57,7 +61,9 @@ impl Purger {
         };
         let should_purge = purgeable >= purged.saturating_add(self.entries_min)
             || purgeable > purged
-                && (is_low_on_space || self.bytes(purged, purgeable) >= PURGE_BYTES_MIN);
+                && (is_low_on_space
+                    || self.log.is_at_limit()
+                    || self.bytes(purged, purgeable) >= PURGE_BYTES_MIN);
         let purge = Purge {
             flushed,
             upto: if should_purge { purgeable } else { purged }.checked_sub(1),
@@ -70,6 +76,23 @@ impl Purger {
                 .log
                 .purge_if_blocked(log_id(flushed.term, flushed.index));
         }
+    }
+
+    /// The size of the log on a roomy volume.
+    pub(crate) fn log_bytes_max(&self) -> u64 {
+        let kept = self.retention.snapshot_bytes(self.reads.db_bytes());
+        kept.saturating_add(UNPURGED_BYTES_MAX)
+    }
+
+    /// Whether the log is at its limit because entries of this size are not flushed.
+    pub(crate) fn needs_flush(&self, unflushed_bytes: u64) -> bool {
+        unflushed_bytes > self.kept_bytes_max() && self.log.is_at_limit()
+    }
+
+    /// How much of the log may be kept for other members. Whole segments are purged, and new entries
+    /// need another one.
+    fn kept_bytes_max(&self) -> u64 {
+        self.log.bytes_max().saturating_sub(2 * SEGMENT_BYTES)
     }
 
     /// About how many bytes of the log lie between two entries.
@@ -87,8 +110,12 @@ impl Purger {
             .counters
             .applied()
             .saturating_sub(retention.catchup_entries());
-        let beyond_bytes = self.log.first_within(retention.bytes());
-        let held_max = retention.snapshot_bytes(self.reads.db_bytes());
+        let beyond_bytes = self
+            .log
+            .first_within(retention.bytes().min(self.kept_bytes_max()));
+        let held_max = retention
+            .snapshot_bytes(self.reads.db_bytes())
+            .min(self.kept_bytes_max());
         let limit = self
             .snapshots
             .purge_limit(|last| self.log.log_bytes_since(last + 1) <= held_max)

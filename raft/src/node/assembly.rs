@@ -9,12 +9,12 @@ use crate::{
     },
     consensus::{CHANGES_MAX, ChangeRequest, Context, Engine, Inboxes, Setup},
     housekeeping::{
-        DEFRAGMENT_WAITERS_MAX, DefragmentWaiter, Disks, Housekeeper, PURGE_ENTRIES_MIN, Purge,
-        Purger, Retention, Rules,
+        Disks, Housekeeper, PURGE_ENTRIES_MIN, Purge, Purger, RECLAIM_REQUESTS_MAX, ReclaimRequest,
+        Retention, Rules,
     },
     peer::{Candidacy, ConsensusPermit, LagRule, LeaderContact, Peers, RecordingTransport},
     proposals::{BATCHES_MAX, Forwarded, ProposalQueues},
-    state::{DataLocation, Positions, Snapshots},
+    state::{DataLocation, Positions, Snapshots, Space},
     status::FaultReporter,
     types::{Identity, Leadership, RaftStatus},
     wal::{AppendWindow, LogStore},
@@ -43,10 +43,9 @@ pub(crate) struct Assembly {
 pub(crate) struct Callers {
     pub(crate) proposal_queues: ProposalQueues,
     pub(crate) changes: mpsc::Sender<ChangeRequest>,
-    pub(crate) defragments: mpsc::Sender<DefragmentWaiter>,
+    pub(crate) reclaims: mpsc::Sender<ReclaimRequest>,
     pub(crate) raft_status: watch::Receiver<RaftStatus>,
     pub(crate) leadership: watch::Receiver<Leadership>,
-    pub(crate) removed_up_to: watch::Receiver<i64>,
 }
 
 /// Connects the parts of the member that owns `log` and `state`.
@@ -62,9 +61,8 @@ pub(crate) fn assemble(
     let (proposals, proposed) = mpsc::channel(BATCHES_MAX);
     let (reads, reading) = mpsc::channel(READ_GROUPS_MAX);
     let (changes, changing) = mpsc::channel(CHANGES_MAX);
-    let (defragments, defragmenting) = mpsc::channel(DEFRAGMENT_WAITERS_MAX);
+    let (reclaims, reclaim_requests) = mpsc::channel(RECLAIM_REQUESTS_MAX);
     let (purges, purging) = watch::channel(None);
-    let (removed_up_to, removal_progress) = watch::channel(-1);
     let (raft_status, following) = watch::channel(RaftStatus::default());
     let (leadership, leading) = watch::channel(Leadership::default());
     let retention = Retention::new(options.catchup_entries);
@@ -84,8 +82,7 @@ pub(crate) fn assemble(
         purger: purger(&context, retention, purges),
         counters: context.counters.clone(),
         faults: context.faults.clone(),
-        defragments: defragmenting,
-        removed_up_to,
+        reclaim_requests,
         housekeeper_signal: context.housekeeper_signal.clone(),
         wakes,
     };
@@ -103,10 +100,9 @@ pub(crate) fn assemble(
         callers: Callers {
             proposal_queues: ProposalQueues::new(counters, proposals, reads, completions),
             changes,
-            defragments,
+            reclaims,
             raft_status: following,
             leadership: leading,
-            removed_up_to: removal_progress,
         },
         setup: setup(options, &context, worker.clone(), lag, inboxes),
         context,
@@ -133,11 +129,18 @@ fn context(
     let observer = Arc::new(faults.clone());
     let place = DataLocation::new(identity.member_id, &options.wal_dir, &options.storage.path);
     let permit = ConsensusPermit::new(place, faults.clone());
-    let snapshots = Snapshots::new(state.stores.clone(), machine.flusher(), observer);
+    let space = Arc::new(Space::new(machine.flusher(), counters.clone()));
+    let snapshots = Snapshots::new(
+        state.stores.clone(),
+        machine.flusher(),
+        space.clone(),
+        observer,
+    );
     let context = Context {
         identity,
         election_timeout: options.election_timeout,
         disks: Disks {
+            space,
             log: log.clone(),
             counters: counters.clone(),
             election_timeout: options.election_timeout,

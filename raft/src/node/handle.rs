@@ -7,7 +7,9 @@ use crate::{
     consensus::{
         ChangeRequest, Context, LeaderOps, MembershipChange, Opened, Progress, roster::ListedMember,
     },
+    housekeeping::{ReclaimRequest, Waiter},
     peer::{Endpoint, EndpointParts, PeerService},
+    state::Space,
     status::now_us,
     types::{
         Data, Identity, Leadership, MembershipError, ProposeError, ReadIndexError, Reply,
@@ -364,32 +366,30 @@ impl RaftNode {
         outcome.await.unwrap_or(Err(MembershipError::Stopped))
     }
 
-    /// Waits until all rows that the current compact revision makes obsolete have been removed.
-    /// Returns early only if the node stops.
+    /// Waits until the rows that the current compact revision makes obsolete have been removed, and
+    /// no longer count in `dbSize`. Returns early if the node stops or the disk is full.
     pub async fn wait_compacted(&self) {
-        let target = self.inner.context.reads.view().compact_revision();
-        let mut removed_up_to = self.inner.callers.removed_up_to.clone();
-        while !self.inner.context.reads.view().compaction_finished()
-            && *removed_up_to.borrow_and_update() < target
-        {
-            if removed_up_to.changed().await.is_err() {
-                return;
-            }
-        }
+        // The compaction has taken effect anyway, and the housekeeper logs a failure.
+        let _ = self.reclaim(ReclaimRequest::Compaction).await;
     }
 
     /// Returns freed disk space to the file system while the node serves requests.
     pub async fn defragment(&self) -> Result<(), Fault> {
+        self.reclaim(ReclaimRequest::Defragmentation).await
+    }
+
+    async fn reclaim(&self, request: fn(Waiter) -> ReclaimRequest) -> Result<(), Fault> {
         let stopped = || Fault::Backend("the node has stopped".into());
         let (waiter, outcome) = oneshot::channel();
-        self.inner
-            .callers
-            .defragments
-            .send(waiter)
-            .await
-            .map_err(|_| stopped())?;
+        let sent = self.inner.callers.reclaims.send(request(waiter)).await;
+        sent.map_err(|_| stopped())?;
         self.inner.context.housekeeper_signal.wake();
         outcome.await.unwrap_or_else(|_| Err(stopped()))
+    }
+
+    /// The space on the store's volume.
+    pub fn space(&self) -> &Space {
+        &self.inner.context.snapshots.space
     }
 
     /// Tells the leader that this member is about to stop, so that it isn't chosen as a successor.

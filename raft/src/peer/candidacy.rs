@@ -37,13 +37,14 @@ impl Candidacy {
     }
 
     /// The status for the response to a heartbeat.
-    pub(crate) fn status(&self, applied: u64) -> pb::FollowerStatus {
+    pub(crate) fn status(&self, applied: u64, room: pb::Room) -> pb::FollowerStatus {
         let uptime = self.started.elapsed();
         pb::FollowerStatus {
             priority: self.preference.priority,
             is_stopping: self.is_stopping.load(Relaxed),
             uptime_millis: u64::try_from(uptime.as_millis()).unwrap_or(u64::MAX),
             applied,
+            room: room.into(),
         }
     }
 

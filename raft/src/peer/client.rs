@@ -28,8 +28,9 @@ use tonic::{
 
 /// The flow control window of a stream, in bytes.
 const STREAM_WINDOW: u32 = 4 << 20;
-/// The flow control window of a connection, in bytes.
-const CONNECTION_WINDOW: u32 = 8 << 20;
+/// The flow control window of a connection, in bytes. The streams' windows limit the memory. This one
+/// is large because h2 derives its budget for small frames from it.
+const CONNECTION_WINDOW: u32 = 1 << 30;
 
 /// The first bytes that an HTTP/2 client sends.
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -105,6 +106,10 @@ impl GrpcTransport {
             .http2_keep_alive_interval(self.silence_max / 2)
             .keep_alive_timeout(self.silence_max / 2)
             .keep_alive_while_idle(true)
+            // h2 counts late responses to cancelled calls over the lifetime of the connection: as
+            // resets if it has forgotten the stream, and otherwise against its budget for small frames.
+            .http2_max_local_error_reset_streams(None)
+            .http2_max_concurrent_reset_streams(0)
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW);
         let (dial, urls) = (self.dial.clone(), Arc::new(urls.to_vec()));

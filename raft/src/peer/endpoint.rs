@@ -264,7 +264,11 @@ impl Endpoint {
         let applied = self.parts.counters.applied();
         Ok(pb::AppendResponse {
             is_stuck: self.parts.disks.may_get_stuck(),
-            status: Some(self.parts.candidacy.status(applied)),
+            status: Some(
+                self.parts
+                    .candidacy
+                    .status(applied, self.parts.disks.space.room()),
+            ),
             ..result.to_message()
         })
     }
@@ -425,6 +429,7 @@ impl Endpoint {
         let context = ProposalContext {
             raft: self.parts.raft.clone(),
             log: self.parts.log.clone(),
+            space: self.parts.disks.space.clone(),
             window: self.parts.window.clone(),
             counters: self.parts.counters.clone(),
             leadership: self.parts.leadership.clone(),

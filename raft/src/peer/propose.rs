@@ -4,6 +4,7 @@
 use super::transport::{Incoming, PeerError};
 use crate::{
     apply::Raft,
+    state::Space,
     status::NodeCounters,
     types::{Data, Leadership},
     wal::{AppendWindow, LogStore, has_space_for},
@@ -14,8 +15,10 @@ use futures_util::{
 };
 use openraft::{errors::ClientWriteError, raft::WriteOption};
 use std::{future::Future, pin::Pin, sync::Arc};
+use sternpost_proto::etcdserverpb::{TxnRequest, request_op::Request};
 use sternpost_proto::internal::{
     ForwardedProposal, ForwardedProposals, ForwardedReason, ForwardedRefusal, ForwardedRefusals,
+    command::Verb,
 };
 use tokio::sync::watch;
 
@@ -29,6 +32,7 @@ type Settling = Pin<Box<dyn Future<Output = Vec<ForwardedRefusal>> + Send>>;
 pub(super) struct ProposalContext {
     pub(super) raft: Raft,
     pub(super) log: LogStore,
+    pub(super) space: Arc<Space>,
     pub(super) window: AppendWindow,
     pub(super) counters: Arc<NodeCounters>,
     pub(super) leadership: watch::Receiver<Leadership>,
@@ -120,6 +124,9 @@ async fn propose(
     let (mut accepted, mut refusals) = (Vec::new(), Vec::new());
     for ForwardedProposal { id, command } in batch.proposals {
         match Data::forwarded(command, batch.term) {
+            Some(data) if context.space.is_quorum_exhausted() && needs_room(&data) => {
+                refusals.extend(all([id].into_iter(), ForwardedReason::Overloaded));
+            }
             Some(data) => accepted.push((id, data)),
             None => refusals.extend(all([id].into_iter(), ForwardedReason::Invalid)),
         }
@@ -131,7 +138,7 @@ async fn propose(
         refusals.extend(all(ids, ForwardedReason::Overloaded));
         return refusals;
     }
-    let _permit = context.window.reserve(&commands).await;
+    let _permit = context.window.reserve(&commands, &context.log).await;
     let written = context
         .raft
         .client_write_many(commands, WriteOption::default());
@@ -174,4 +181,22 @@ impl Drop for InFlight {
     fn drop(&mut self) {
         self.counters.remove_in_flight(self.proposals, self.bytes);
     }
+}
+
+/// Whether a command may put a key or grant a lease.
+fn needs_room(data: &Data) -> bool {
+    data.command().is_ok_and(|command| match &command.verb {
+        Some(Verb::Put(_) | Verb::LeaseGrant(_)) => true,
+        Some(Verb::Txn(txn)) => has_put(txn),
+        _ => false,
+    })
+}
+
+fn has_put(txn: &TxnRequest) -> bool {
+    let mut operations = txn.success.iter().chain(&txn.failure);
+    operations.any(|operation| match &operation.request {
+        Some(Request::RequestPut(_)) => true,
+        Some(Request::RequestTxn(nested)) => has_put(nested),
+        _ => false,
+    })
 }

@@ -6,6 +6,7 @@ use super::{
     log_pins::{LogPin, LogPins, LogPurgedFlag},
     position::Position,
     slot::{Sessions, Slot},
+    space::Space,
     stores::{self, Stores},
 };
 use crate::types::Observer;
@@ -93,6 +94,8 @@ struct Retired {
 pub(crate) struct Snapshots {
     pub(crate) stores: Stores,
     pub(crate) flusher: Flusher,
+    /// The space on the volume of the stores.
+    pub(crate) space: Arc<Space>,
     observer: Arc<dyn Observer>,
     pins: Arc<LogPins>,
     next_send_id: AtomicU64,
@@ -106,10 +109,16 @@ pub(crate) struct Snapshots {
 
 impl Snapshots {
     /// The snapshots of the member that owns `stores`.
-    pub(crate) fn new(stores: Stores, flusher: Flusher, observer: Arc<dyn Observer>) -> Self {
+    pub(crate) fn new(
+        stores: Stores,
+        flusher: Flusher,
+        space: Arc<Space>,
+        observer: Arc<dyn Observer>,
+    ) -> Self {
         Self {
             stores,
             flusher,
+            space,
             observer,
             pins: Arc::default(),
             next_send_id: AtomicU64::new(0),

@@ -13,7 +13,7 @@ mod writing;
 pub(crate) use self::{
     counters::{BACKLOG_MAX, NodeCounters, now_us},
     faults::FaultReporter,
-    full_disk::{FULL_DISK_RETRY, FullDisk},
+    full_disk::{FULL_DISK_RETRY, wait_for_space},
     stop::stopped,
     writing::{Wait, WriteTracker},
 };

@@ -10,7 +10,7 @@ use std::{
     path::{Path, PathBuf},
 };
 use sternpost_proto::internal::{self as pb, SnapshotProgress, snapshot_progress::Step};
-use sternpost_storage::{SnapshotFile, StoreSummary, failpoint, free_bytes, snapshot};
+use sternpost_storage::{SnapshotFile, StoreSummary, failpoint, snapshot};
 use tokio::sync::mpsc;
 
 /// The maximum size of a file chunk.
@@ -18,9 +18,6 @@ const CHUNK_BYTES_MAX: usize = 1 << 20;
 
 /// The sender is notified each time this much has been received or verified.
 const REPORT_INTERVAL_BYTES: u64 = 1 << 20;
-
-/// Free space that must remain on the disk after the transfer.
-const FREE_BYTES_LEFT: u64 = 64 << 20;
 
 fn invalid(detail: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, detail.into())
@@ -126,7 +123,7 @@ impl IncomingState {
                 complete: false,
             });
         }
-        let incoming = Self {
+        Ok(Self {
             dir,
             slot,
             files,
@@ -134,22 +131,13 @@ impl IncomingState {
             open: None,
             unsynced: None,
             working,
-        };
-        incoming.check_free_space()?;
-        Ok(incoming)
+        })
     }
 
-    fn check_free_space(&self) -> io::Result<()> {
+    /// The size of the parts that have not been received.
+    pub(super) fn missing_bytes(&self) -> u64 {
         let wanted: u64 = self.files.iter().map(|file| file.bytes).sum();
-        let here: u64 = self.received.iter().map(|received| received.bytes).sum();
-        let wanted = wanted.saturating_sub(here).saturating_add(FREE_BYTES_LEFT);
-        match free_bytes(&self.dir) {
-            Some(free) if free < wanted => Err(io::Error::new(
-                io::ErrorKind::StorageFull,
-                format!("the snapshot needs {wanted} bytes, but the disk has {free} left"),
-            )),
-            _ => Ok(()),
-        }
+        wanted.saturating_sub(self.received.iter().map(|received| received.bytes).sum())
     }
 
     /// The parts of the files that have already been received.

@@ -81,10 +81,12 @@ where
         failure = failed(&mut upload) => Err(failure),
         outcome = follow(&mut steps, have) => outcome.map_err(SendError::from),
     };
+    let space = own.snapshots.space.clone();
     // Dropping `own` lets the log entries after the snapshot be purged again. Dropping `own` and
     // `steps` also ends the upload.
     drop((own, steps));
     if let Err(SendError::Failed(_)) = outcome {
+        space.snapshot_failed();
         tokio::time::sleep(RETRY_PAUSE).await;
     }
     outcome

@@ -3,8 +3,9 @@
 
 use crate::state::{LogPurgedFlag, Snapshots, stores};
 use std::{
-    fs::File,
+    fs::{self, File},
     io::{self, Read as _, Seek as _, SeekFrom},
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     sync::Arc,
     time::{Duration, Instant},
@@ -29,6 +30,8 @@ const BYTES_PER_SEC: u64 = 96 << 20;
 
 /// The error message for a snapshot that was sent completely but must not be installed.
 const LOG_PURGED: &str = "the log after the snapshot was purged; sending a newer snapshot next";
+const SPACE_NEEDED: &str =
+    "the volume needs the space of replaced files in the snapshot; sending a newer snapshot next";
 
 /// Sends the files of a store.
 pub(super) struct Upload {
@@ -82,6 +85,7 @@ impl Upload {
             uploads,
             have,
             purged_flag,
+            snapshots,
             ..
         } = self;
         let have = have.blocking_recv().map_err(gone)?;
@@ -93,7 +97,12 @@ impl Upload {
         for (number, file) in checkpoint.files.iter().enumerate() {
             let part = have.iter().find(|part| part.file as usize == number);
             let begin = part.filter(|part| part.bytes <= file.bytes);
-            pieces.file(number as u32, &copy.0.join(&file.name), begin)?;
+            let path = copy.0.join(&file.name);
+            pieces.file(number as u32, &path, begin)?;
+            fs::remove_file(path)?;
+            if snapshots.space.is_overdrawn() && holds_replaced_files(&copy.0) {
+                return Err(io::Error::new(io::ErrorKind::Interrupted, SPACE_NEEDED));
+            }
         }
         if purged_flag.is_set() {
             return Err(io::Error::new(io::ErrorKind::Interrupted, LOG_PURGED));
@@ -184,4 +193,16 @@ impl ChunkSender {
 fn is_prefix(path: &Path, part: &SnapshotPart) -> io::Result<bool> {
     let found = snapshot::checksum(path, part.bytes, &mut |_| Ok(()))?;
     Ok(found == (part.bytes, part.crc32c))
+}
+
+/// Whether a checkpoint has data files that the store has deleted since.
+fn holds_replaced_files(checkpoint: &Path) -> bool {
+    let mut entries = fs::read_dir(checkpoint).into_iter().flatten().flatten();
+    entries.any(|entry| {
+        let is_data = entry
+            .path()
+            .extension()
+            .is_some_and(|it| it == "sst" || it == "blob");
+        is_data && entry.metadata().is_ok_and(|file| file.nlink() == 1)
+    })
 }

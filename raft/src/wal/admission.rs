@@ -34,17 +34,25 @@ impl Default for AppendWindow {
 }
 
 impl AppendWindow {
-    /// Waits until `commands` fit. The caller keeps the permit until they are applied or discarded.
+    /// Waits until `commands` fit into the window and into `log`. The caller keeps the permit until
+    /// they are applied or discarded.
     pub(crate) fn reserve(
         &self,
         commands: &[Data],
+        log: &LogStore,
     ) -> impl Future<Output = OwnedSemaphorePermit> + use<> {
         let sizes = commands
             .iter()
             .map(|data| data.encoded().len() + RECORD_OVERHEAD);
         let bytes = sizes.sum::<usize>().min(WINDOW_BYTES as usize);
-        let reserved = self.0.clone().acquire_many_owned(bytes as u32);
-        async { reserved.await.expect("the semaphore is never closed") }
+        let (window, log) = (self.0.clone(), log.clone());
+        async move {
+            let permit = window.clone().acquire_many_owned(bytes as u32).await;
+            // The other holders of permits may not have reached the log yet.
+            let taken = WINDOW_BYTES as usize - window.available_permits();
+            log.wait_for_room(taken.max(bytes) as u64).await;
+            permit.expect("the semaphore is never closed")
+        }
     }
 }
 

@@ -8,24 +8,36 @@
 
 use super::{
     files::Files,
+    limit::Limit,
     segment::{self, SPARE, Segment},
-    writer::{Halt, Writer},
+    writer::{Halt, Writer, is_full},
 };
 use crate::{status::FULL_DISK_RETRY, types::LogId};
 use std::{io, sync::Arc, time::Instant};
 use sternpost_storage::failpoint;
-
-/// The size of new segments under heavy write load (large values). Creating a segment takes several
-/// file system journal commits, which delay all other writes. With the normal segment size, such a
-/// load would create ten segments a second.
-const LOADED_SEGMENT_BYTES: u64 = 64 << 20;
 
 impl Writer {
     /// Whether to prepare the next segment now. This is put off while the active segment is less
     /// than half full, because a purge may still free an old segment, and reusing that one is
     /// cheaper than creating a new one.
     pub(super) fn wants_spare(&self) -> bool {
-        self.spare.is_none() && self.active.remaining() < self.segment_bytes / 2
+        self.spare.is_none()
+            && self.active.remaining() < self.shared.segment_bytes / 2
+            && !self.would_exceed(|limit| limit.bytes_max)
+    }
+
+    /// Whether another segment would exceed one of the limits.
+    fn would_exceed(&self, bytes_max: fn(&Limit) -> u64) -> bool {
+        let inner = self.shared.inner.lock();
+        inner.would_exceed(bytes_max(&inner.limit), self.shared.segment_bytes)
+    }
+
+    /// Fails if another segment would exceed the log's share of the volume.
+    pub(super) fn check_share(&self) -> io::Result<()> {
+        match self.would_exceed(|limit| limit.share_bytes) {
+            true => Err(io::Error::other("the store needs the remaining space")),
+            false => Ok(()),
+        }
     }
 
     /// Whether the active segment is the log's only file. In that case, if other processes fill the
@@ -37,12 +49,7 @@ impl Writer {
     /// Prepares the next segment.
     pub(super) fn make_spare(&mut self) -> io::Result<()> {
         let files = &self.shared.files;
-        let large = self.load.is_heavy.then_some(LOADED_SEGMENT_BYTES);
-        // If a large segment does not fit on the disk, a segment of the normal size still may.
-        let created = large
-            .filter(|large| *large > self.segment_bytes)
-            .and_then(|large| files.create(SPARE, large).ok())
-            .map_or_else(|| files.create(SPARE, self.segment_bytes), Ok);
+        let created = files.create(SPARE, self.shared.segment_bytes);
         self.shared.inner.lock().is_low_on_space = created.is_err();
         match created {
             Ok(file) => {
@@ -75,7 +82,9 @@ impl Writer {
         if self.is_inline {
             return Err(Halt::Full);
         }
-        tracing::warn!(dir, %error, "raft log: no space left on device; appends are blocked");
+        if is_full(error) {
+            tracing::warn!(dir, %error, "raft log: no space left on device; appends are blocked");
+        }
         let mut inner = shared.inner.lock();
         // Ask for a purge even if a write has failed, and not the creation of a segment.
         inner.is_low_on_space = true;
@@ -156,42 +165,34 @@ impl Writer {
     /// another segment.
     pub(super) fn recheck_space(&self) -> bool {
         let mut inner = self.shared.inner.lock();
-        let is_enough = |free| free >= self.segment_bytes;
+        let is_enough = |free| free >= self.shared.segment_bytes;
         inner.is_low_on_space =
             inner.is_low_on_space && !self.shared.files.free_bytes().is_none_or(is_enough);
         inner.is_low_on_space
     }
 
-    /// Whether a large segment is worth reusing. Freeing one can keep the writer and the disk busy
-    /// for tens of milliseconds, and a heavy load would do that every second.
-    fn reuses_large(&self, segment: &Segment) -> bool {
-        self.load.is_heavy && segment.bytes == LOADED_SEGMENT_BYTES
+    /// Whether purged segments are kept for later. On a full disk, other processes would take any
+    /// space that is freed. But the store gets the space beyond the log's share.
+    fn keeps_purged(&self) -> bool {
+        self.spare.is_some() && self.recheck_space() && self.check_share().is_ok()
     }
 
-    /// Whether the only segment without entries after `upto` is kept, to be reused once the spare
-    /// segment has been taken.
-    fn keeps_for_reuse(&self, upto: u64) -> bool {
-        let index = &self.shared.inner.lock().index;
-        index.removable(upto) == 1 && self.reuses_large(&index.segments[0])
-    }
-
-    /// Removes the segments that contain no entries after `upto`, or reuses one as the next
-    /// segment. On a full disk the segments are kept until the log needs their space, because other
-    /// processes would take any space that is freed.
+    /// Removes the segments that contain no entries after `upto`, or reuses one as the next segment.
     fn free_segments(&mut self, upto: u64) -> Result<(), Halt> {
         let files = self.shared.files.clone();
-        while !(self.spare.is_some() && (self.recheck_space() || self.keeps_for_reuse(upto)))
-            && self.shared.inner.lock().index.removable(upto) > 0
-        {
+        while !self.keeps_purged() && self.shared.inner.lock().index.removable(upto) > 0 {
             failpoint!("raftBeforeWALRelease");
             let oldest = self.shared.inner.lock().index.segments.pop_front();
             let oldest = oldest.expect("a removable segment is there");
             let name = segment::name(oldest.sequence);
             // Don't recycle the file while a reader may still be using the segment.
-            let is_normal = || oldest.file.len().is_ok_and(|len| len == self.segment_bytes);
-            let reusable = self.spare.is_none()
-                && Arc::strong_count(&oldest) == 1
-                && (self.reuses_large(&oldest) || is_normal());
+            let is_normal = || {
+                oldest
+                    .file
+                    .len()
+                    .is_ok_and(|len| len == self.shared.segment_bytes)
+            };
+            let reusable = self.spare.is_none() && Arc::strong_count(&oldest) == 1 && is_normal();
             let released = if reusable {
                 files.rename(&name, SPARE)
             } else {

@@ -32,7 +32,7 @@ pub struct Index {
     positions: VecDeque<Position>,
     base: u64,
     /// Where the last record ends in its segment.
-    end: u64,
+    pub end: u64,
 }
 
 impl Index {

@@ -6,6 +6,7 @@ use super::{
     durable::{Durability, Durable},
     files::{self, Files},
     index::{EntryRun, Index},
+    limit::Limit,
     marks::{Marks, Op},
     record,
     recover::{self, RecoveredLog},
@@ -89,10 +90,12 @@ impl Wal {
                 follows: false,
                 inline_task: false,
                 is_low_on_space: false,
+                limit: Limit::NONE,
                 vote: marks.vote,
                 failed: None,
                 closing: false,
             }),
+            segment_bytes,
             wake: Condvar::new(),
             wake_inline: Notify::new(),
             durable: watch::Sender::new(durable),
@@ -101,7 +104,6 @@ impl Wal {
         let opened = Opened {
             active: found.active,
             spare,
-            segment_bytes,
             noted: found.noted,
             lock,
         };
@@ -278,9 +280,21 @@ impl Wal {
         entry.and_then(|entry| entry.read_id(&*self.shared.files).ok()) == Some(id)
     }
 
-    /// Whether the disk has no space for the next segment.
+    /// Whether the disk has no space for the next segment, or the log is stuck at its limit.
     pub fn is_low_on_space(&self) -> bool {
-        self.shared.inner.lock().is_low_on_space
+        let inner = self.shared.inner.lock();
+        inner.is_low_on_space || inner.limit.is_overdue()
+    }
+
+    /// Whether the log's limit leaves no room for another segment.
+    pub(super) fn is_at_limit(&self) -> bool {
+        let inner = self.shared.inner.lock();
+        inner.would_exceed(inner.limit.bytes_max, self.shared.segment_bytes)
+    }
+
+    /// Locks the state, for its limits.
+    pub(super) fn inner(&self) -> MutexGuard<'_, Inner> {
+        self.shared.inner.lock()
     }
 
     /// The free space of the log's volume, if it is known.

@@ -23,7 +23,7 @@
 //!   startup.
 //! - `log`: the operations for callers. `writer`: the thread. `batch`, `shared`, `durable`: the
 //!   state that callers and the writer share. `disk_space`: prepares the next segment and handles a
-//!   full disk. `load`: measures the write load. `admission`: limits the size of appends.
+//!   full disk. `limit`: the size of the log. `admission`: limits the size of appends.
 //! - `scrubber`: checks the files for corruption while the log is in use.
 //! - `store`: implements openraft's storage traits.
 //!
@@ -39,7 +39,7 @@ mod disk_space;
 mod durable;
 pub mod files;
 mod index;
-mod load;
+mod limit;
 mod log;
 mod marks;
 pub(crate) mod record;

@@ -5,6 +5,7 @@ use super::{
     durable::Durability,
     files::Files,
     index::Index,
+    limit::Limit,
     marks::Op,
     record,
     tail::{CACHE_BYTES_ALONE_MAX, Tail},
@@ -21,6 +22,8 @@ use tokio::sync::{Notify, watch};
 pub(super) struct Shared {
     pub(super) files: Arc<dyn Files>,
     pub(super) identity: Identity,
+    /// The size of new segments.
+    pub(super) segment_bytes: u64,
     pub(super) inner: Mutex<Inner>,
     pub(super) wake: Condvar,
     /// Wakes the task in `Wal::write_inline`, which writes the next batch instead of the writer
@@ -48,6 +51,7 @@ pub(super) struct Inner {
     pub(super) inline_task: bool,
     /// The disk has no space for the next segment.
     pub(super) is_low_on_space: bool,
+    pub(super) limit: Limit,
     /// The last vote known to be durable.
     pub(super) vote: Option<Vote>,
     /// The error that stopped the log. Nothing is accepted any more.

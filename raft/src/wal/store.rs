@@ -33,6 +33,7 @@ use std::{
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
+    time::Duration,
     vec,
 };
 use sternpost_storage::failpoint;
@@ -44,6 +45,10 @@ pub const SEGMENT_BYTES: u64 = 8 << 20;
 /// The maximum size of a read for replication or apply, unless a single entry is larger. This much
 /// fits into one message to a peer.
 const LIMITED_BYTES_MAX: usize = 1 << 20;
+
+/// How often, and how many times, held entries check for room in the log.
+const ROOM_POLL_INTERVAL: Duration = Duration::from_millis(5);
+const ROOM_POLLS: u32 = 1000;
 
 /// The options of a log.
 #[derive(Clone, Debug)]
@@ -203,7 +208,35 @@ impl LogStore {
         self.wal.first_within(bytes_max)
     }
 
-    /// Whether the disk has no space for the log's next segment.
+    /// Limits the log to `bytes_max`, or to its share of the volume if that is less.
+    pub(crate) fn set_limits(&self, bytes_max: u64, share_bytes: u64) {
+        let limit = &mut self.wal.inner().limit;
+        (limit.bytes_max, limit.share_bytes) = (bytes_max.min(share_bytes), share_bytes);
+    }
+
+    /// The limit for the size of the log.
+    pub(crate) fn bytes_max(&self) -> u64 {
+        self.wal.inner().limit.bytes_max
+    }
+
+    /// Whether the limit leaves no room for another segment.
+    pub(crate) fn is_at_limit(&self) -> bool {
+        self.wal.is_at_limit()
+    }
+
+    /// Waits until `bytes` of further entries keep the log within its limit. Gives up after a few
+    /// seconds, so that a store that can't be flushed still gets the entries that free space.
+    pub(super) async fn wait_for_room(&self, bytes: u64) {
+        for _ in 0..ROOM_POLLS {
+            if self.wal.inner().admits(bytes) {
+                return;
+            }
+            tokio::time::sleep(ROOM_POLL_INTERVAL).await;
+        }
+        self.wal.inner().stop_holding();
+    }
+
+    /// Whether the disk has no space for the log's next segment, or the log is stuck at its limit.
     pub(crate) fn is_low_on_space(&self) -> bool {
         self.wal.is_low_on_space()
     }
@@ -238,7 +271,7 @@ impl LogStore {
     }
 
     /// The path of a log file, for error messages.
-    pub(super) fn path_of(&self, name: &str) -> String {
+    pub(crate) fn path_of(&self, name: &str) -> String {
         self.wal.path_of(name)
     }
 

@@ -10,7 +10,6 @@
 use super::{
     batch::Batch,
     files::File,
-    load::Load,
     marks::Op,
     record::MARK_LEN,
     segment::{self, Active, SegmentStart},
@@ -93,8 +92,6 @@ pub struct Opened {
     pub active: Active,
     /// The spare segment: the next segment file, if it has been created in advance.
     pub spare: Option<Arc<dyn File>>,
-    /// The size of new segments.
-    pub segment_bytes: u64,
     /// Purges that are recorded in file names, because the disk was too full for a purge record.
     pub noted: Vec<LogId>,
     /// The directory lock that keeps other processes out.
@@ -109,8 +106,6 @@ pub struct Writer {
     pub(super) spare: Option<Arc<dyn File>>,
     /// When to try again to create a spare segment, after a failure.
     pub(super) spare_retry: Option<Instant>,
-    pub(super) segment_bytes: u64,
-    pub(super) load: Load,
     /// Purges that are recorded in file names, because the disk was too full for a purge record. A
     /// file with such a name is kept until its purge record is durable.
     pub(super) noted: Vec<LogId>,
@@ -136,8 +131,6 @@ impl Writer {
             active: opened.active,
             spare: opened.spare,
             spare_retry: None,
-            segment_bytes: opened.segment_bytes,
-            load: Load::new(),
             noted: opened.noted,
             tried: None,
             batch: Batch::default(),
@@ -258,12 +251,11 @@ impl Writer {
             self.batch.finish(Ok(()));
             self.retire()?;
         }
-        self.load.wrote(bytes, Instant::now());
         self.batch.clear();
         let inner = self.shared.inner.lock();
         self.shared.writing.done(inner.urgent);
         drop(inner);
-        if self.spare.is_none() && self.active.remaining() < self.segment_bytes / 4 {
+        if self.wants_spare() && self.active.remaining() < self.shared.segment_bytes / 4 {
             // The segment is nearly full, so prepare the next one even though the writer is busy.
             let _ = self.make_spare();
         }
@@ -367,7 +359,7 @@ impl Writer {
         failpoint!("walBeforeRotate");
         let next = loop {
             if self.spare.is_none()
-                && let Err(error) = self.make_spare()
+                && let Err(error) = self.check_share().and_then(|()| self.make_spare())
             {
                 self.wait_for_space(&error)?;
                 continue;
@@ -432,7 +424,7 @@ impl Writer {
 }
 
 /// Whether `error` means that the disk is full or a disk quota is exceeded.
-fn is_full(error: &io::Error) -> bool {
+pub(super) fn is_full(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded

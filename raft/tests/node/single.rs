@@ -260,7 +260,7 @@ impl Observer for Housekeeping {
 }
 
 #[tokio::test]
-async fn only_a_large_compaction_begins_and_ends_with_a_flush() {
+async fn a_compaction_ends_with_a_flush_and_a_large_one_also_begins_with_one() {
     for (revision, first) in [(100, "step"), (10_000, "flush")] {
         let dir = tempfile::tempdir().unwrap();
         let work = Arc::new(Housekeeping::default());
@@ -275,7 +275,7 @@ async fn only_a_large_compaction_begins_and_ends_with_a_flush() {
         node.propose(compact(revision)).await.unwrap();
         node.wait_compacted().await;
         assert_eq!(work.0.lock().first(), Some(&first));
-        nodes::until(|| work.0.lock().last() == Some(&first)).await;
+        assert_eq!(work.0.lock().last(), Some(&"flush"));
         node.shutdown().await;
     }
 }

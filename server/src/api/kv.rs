@@ -8,7 +8,7 @@ use crate::{
     read::of_write::returned_by_delete,
     rpc::{self, Reply, ReplyStream, decode},
     services::Services,
-    write::{compactor, quota},
+    write::{compactor, footprint::Footprint, quota},
 };
 use bytes::Bytes;
 use futures_util::StreamExt as _;
@@ -109,6 +109,17 @@ async fn put(
     // etcd checks the quota before it validates the request.
     services.quota.check(cost).await?;
     validate::put(&request)?;
+    let _space = match request.ignore_value {
+        true => {
+            Box::pin(
+                services
+                    .quota
+                    .admit(&services.reader, Footprint::of_put(&request)),
+            )
+            .await?
+        }
+        false => None,
+    };
     let _permit = match request.prev_kv {
         true => Some(services.proposer.acquire_response_permit(&actor).await?),
         false => None,
@@ -130,6 +141,10 @@ pub async fn delete_range(
     request: pb::DeleteRangeRequest,
 ) -> Result<pb::DeleteRangeResponse, Status> {
     validate::delete_range(&request)?;
+    let _space = services
+        .quota
+        .admit(&services.reader, Footprint::of(&request))
+        .await?;
     let returned = Vec::from_iter(returned_by_delete(&request));
     let _memory = services.reader.reserve_for_write(&actor, returned).await?;
     let _permit = match request.prev_kv {

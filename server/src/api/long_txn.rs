@@ -11,6 +11,7 @@ use crate::{
     rpc::{Reply, decode},
     services::Services,
     write::{
+        footprint::Footprint,
         propose::{Counted, Proposer},
         quota,
     },
@@ -37,8 +38,13 @@ const PUT_KEY: u8 = 2 << 3 | WireType::LengthDelimited as u8;
 enum Checked {
     /// Contains only ranges.
     Reads(pb::TxnRequest),
-    /// Contains writes, so it needs a log entry. Also lists the ranges that it may return.
-    Writes(Result<Counted<Prepared>, ApiError>, Vec<pb::RangeRequest>),
+    /// Contains writes, so it needs a log entry. Also lists the ranges that it may return, and its
+    /// footprint.
+    Writes(
+        Result<Counted<Prepared>, ApiError>,
+        Vec<pb::RangeRequest>,
+        Footprint,
+    ),
 }
 
 /// Whether an encoded transaction may hold very many operations. Values of puts don't count,
@@ -82,10 +88,11 @@ pub async fn answer(
     let pool = &services.reader.pool;
     let (cost, checked, actor) = pool.run(ReadClass::Short, read).await??;
     services.quota.check(cost).await?;
-    let (prepared, returned) = match checked? {
+    let (prepared, returned, footprint) = match checked? {
         Checked::Reads(request) => return txn::read(services, &actor, request).await,
-        Checked::Writes(prepared, returned) => (prepared, returned),
+        Checked::Writes(prepared, returned, footprint) => (prepared, returned, footprint),
     };
+    let _space = services.quota.admit(&services.reader, footprint).await?;
     let _memory = services.reader.reserve_for_write(&actor, returned).await?;
     let outcome = services.proposer.propose_prepared(prepared).await?;
     let answer = txn::applied(services, outcome, cost).await?;
@@ -100,9 +107,9 @@ fn check(proposer: &Proposer, actor: &Actor, request: pb::TxnRequest) -> Result<
     if is_read_only(&request) {
         return Ok(Checked::Reads(request));
     }
-    let returned = returned_by_txn(&request);
+    let (returned, footprint) = (returned_by_txn(&request), Footprint::of_txn(&request));
     let prepared = proposer.prepare(actor, Verb::Txn(request));
-    Ok(Checked::Writes(prepared, returned))
+    Ok(Checked::Writes(prepared, returned, footprint))
 }
 
 #[cfg(test)]

@@ -110,13 +110,16 @@ fn status_of(member: &Member) -> pb::StatusResponse {
         errors.push(ApiError::NoLeader.text().to_owned());
     }
     errors.extend(view.alarms().iter().map(alarm_text));
+    if member.node.space().is_exhausted() {
+        errors.push(sternpost_raft::EXHAUSTED.to_owned());
+    }
     // A log that began in etcd has no entry 0. Tools compare the indexes of members.
     let as_etcd = |index: u64| index.saturating_sub(member.mixed().is_some().into());
     pb::StatusResponse {
         header: Some(member.header(view.revision())),
         version: ETCD_VERSION.to_owned(),
         // Never 0: etcdctl divides by it.
-        db_size: i64::try_from(sizes.db_bytes.max(1)).unwrap_or(i64::MAX),
+        db_size: i64::try_from(sizes.db_reported_bytes).unwrap_or(i64::MAX),
         leader: node.leadership.leader.unwrap_or(0),
         raft_index: as_etcd(node.committed_index),
         raft_term: node.leadership.term,

@@ -8,7 +8,7 @@ use crate::{
     read::of_write::returned_by_txn,
     rpc::Reply,
     services::Services,
-    write::{propose::Outcome, quota},
+    write::{footprint::Footprint, propose::Outcome, quota},
 };
 use std::time::Instant;
 use sternpost_metrics::RequestKind;
@@ -56,6 +56,10 @@ pub async fn write(
     request: pb::TxnRequest,
     cost: u64,
 ) -> Result<pb::TxnResponse, ApiError> {
+    let _space = services
+        .quota
+        .admit(&services.reader, Footprint::of_txn(&request))
+        .await?;
     let returned = returned_by_txn(&request);
     let _memory = services.reader.reserve_for_write(actor, returned).await?;
     let _permit = match returns_values(&request) {

@@ -223,6 +223,9 @@ async fn failure_reason(member: &Member, uri_query: Option<&str>) -> Option<Stri
             AlarmType::None => "ALARM UNKNOWN".to_owned(),
         });
     }
+    if member.node.space().is_exhausted() && !excluded.iter().any(|name| name == "NOSPACE") {
+        return Some(format!("NOSPACE:{}", sternpost_raft::EXHAUSTED));
+    }
     if !serializable {
         if let Some(why) = write_blocked_reason(member) {
             return Some(format!("RANGE ERROR:this member can't write: {why}"));

@@ -126,7 +126,7 @@ fn update_gauges(services: &Services) {
     }
 
     let sizes = member.node.reads().sizes();
-    mvcc.db_total_size.set(signed(sizes.db_bytes));
+    mvcc.db_total_size.set(signed(sizes.db_reported_bytes));
     mvcc.db_total_size_in_use.set(signed(sizes.db_in_use_bytes));
     mvcc.db_open_read_transactions
         .set(signed(sizes.pinned_views));

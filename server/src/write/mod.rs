@@ -4,6 +4,7 @@
 
 mod auto_disarm;
 pub mod compactor;
+pub mod footprint;
 mod mixed;
 pub mod propose;
 pub mod quota;

@@ -4,6 +4,12 @@
 //! differs between members. So each member checks the quota here: before it proposes a command, and
 //! again after the command is applied. The second check can't undo the write. It can only replace
 //! the response with an error.
+//!
+//! etcd reuses the space of compacted versions at once, but here they count until their files are
+//! rewritten. So a write at the quota waits for that before it raises the alarm.
+//!
+//! A write must also fit on this member's volume. One that doesn't gets the same error, but raises no
+//! alarm, because the other members may have space.
 
 use super::propose::Proposer;
 use crate::{actor::Actor, error::ApiError};
@@ -15,6 +21,8 @@ use sternpost_proto::{
     etcdserverpb::{self as pb, AlarmType, request_op::Request},
     internal::{AlarmChange, command::Verb},
 };
+use sternpost_raft::{Growth, NoRoom};
+use tokio::time::timeout;
 
 /// The estimated overhead of a put besides its key and value.
 const PUT_OVERHEAD_BYTES: u64 = 256;
@@ -77,15 +85,20 @@ impl Quota {
         self.limit.0
     }
 
-    /// Rejects a request that would exceed the quota. In that case, also raises the NOSPACE alarm,
-    /// which makes every member reject requests that need space.
+    /// Rejects a request that doesn't fit on the volume, or would exceed the quota. In the second case,
+    /// also raises the NOSPACE alarm, which makes every member reject requests that need space.
     pub async fn check(&self, cost: u64) -> Result<(), ApiError> {
-        if cost == 0 || !self.exceeds(cost) {
+        if cost == 0
+            || !self.exceeds(cost) && self.proposer.member.node.space().fits(Growth::Put(cost))
+        {
             return Ok(());
         }
         // Boxed, so that this rare case doesn't enlarge the future of every request.
-        Box::pin(self.raise_no_space()).await;
-        Err(ApiError::NoSpace)
+        Box::pin(async {
+            self.enforce_limit(cost).await?;
+            self.wait_until_fits(Growth::Put(cost)).await
+        })
+        .await
     }
 
     /// Checks the quota after a request of this size was applied. If the store is full, the client
@@ -94,8 +107,40 @@ impl Quota {
         if cost == 0 || !self.exceeds(0) {
             return Ok(());
         }
-        Box::pin(self.raise_no_space()).await;
+        match Box::pin(self.enforce_limit(0)).await {
+            // That error would tell the client that nothing was written.
+            Err(ApiError::RequestTooManyRequests) => Ok(()),
+            result => result,
+        }
+    }
+
+    /// Raises the alarm if `cost` exceeds the quota even without the compacted versions.
+    async fn enforce_limit(&self, cost: u64) -> Result<(), ApiError> {
+        if self.exceeds(cost) && !self.has_raised_no_space() {
+            self.in_time(self.proposer.member.node.wait_compacted())
+                .await?;
+        }
+        if !self.exceeds(cost) {
+            return Ok(());
+        }
+        self.raise_no_space().await;
         Err(ApiError::NoSpace)
+    }
+
+    /// Waits until a write fits on the volume.
+    pub(super) async fn wait_until_fits(&self, growth: Growth) -> Result<(), ApiError> {
+        let fits = self.proposer.member.node.space().wait_until_fits(growth);
+        self.in_time(fits)
+            .await?
+            .map_err(|NoRoom| ApiError::NoSpace)
+    }
+
+    /// Waits for space to be freed, at most for the request timeout.
+    async fn in_time<T>(&self, freed: impl Future<Output = T>) -> Result<T, ApiError> {
+        let freed = timeout(self.proposer.member.config.request_timeout(), freed);
+        freed
+            .await
+            .map_err(|_elapsed| ApiError::RequestTooManyRequests)
     }
 
     fn exceeds(&self, cost: u64) -> bool {

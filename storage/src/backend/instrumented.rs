@@ -65,20 +65,6 @@ impl Backend for Instrumented {
         self.memory.flush_at(pace)
     }
 
-    fn needs_blob_gc(&self) -> Result<bool, Fault> {
-        self.memory.needs_blob_gc()
-    }
-
-    fn compact_values(&self) -> Result<(), Fault> {
-        self.memory.compact_values()
-    }
-
-    fn stop_compacting(&self) {}
-
-    fn compact_files(&self) -> Result<(), Fault> {
-        self.memory.compact_files()
-    }
-
     fn sizes(&self) -> Result<EngineSizes, Fault> {
         self.memory.sizes()
     }

@@ -237,20 +237,6 @@ impl Backend for Memory {
         Ok(())
     }
 
-    fn compact_files(&self) -> Result<(), Fault> {
-        Ok(())
-    }
-
-    fn needs_blob_gc(&self) -> Result<bool, Fault> {
-        Ok(false)
-    }
-
-    fn compact_values(&self) -> Result<(), Fault> {
-        Ok(())
-    }
-
-    fn stop_compacting(&self) {}
-
     fn sizes(&self) -> Result<EngineSizes, Fault> {
         let state = self.state();
         let bytes = |family: Family| -> u64 {

@@ -5,8 +5,8 @@
 //! To the engine, keys and values are opaque bytes. `schema` defines their meaning.
 
 mod batch;
+mod compression;
 mod disk_rate;
-mod free_space;
 #[cfg(test)]
 mod instrumented;
 #[cfg(feature = "testing")]
@@ -20,8 +20,6 @@ mod timed;
 
 pub(crate) use batch::WriteBatch;
 pub use disk_rate::FlushPace;
-pub(crate) use free_space::empty_trash;
-pub use free_space::free_bytes;
 #[cfg(test)]
 pub(crate) use instrumented::Instrumented;
 #[cfg(feature = "testing")]
@@ -41,6 +39,7 @@ use crate::{
         Family,
         rows::{Header, LOG_KEY_BYTES},
     },
+    volume::Reserve,
 };
 use std::{path::Path, sync::Arc};
 
@@ -179,21 +178,22 @@ pub(crate) trait Backend: Read {
 
     /// Tells the engine whether more rows of the history are about to be deleted, so that it needn't
     /// rewrite their files yet. Must be called again after each flush.
-    fn defer_rewrites(&self, _is_wanted: bool) {}
+    fn defer_rewrites(&self, _is_wanted: bool) -> Result<(), Fault> {
+        Ok(())
+    }
 
-    /// Rewrites the files that contain deleted rows, to reclaim their space.
-    fn compact_files(&self) -> Result<(), Fault>;
-
-    /// Whether the files contain so much garbage that [`Self::compact_values`]
-    /// should run automatically.
-    fn needs_blob_gc(&self) -> Result<bool, Fault>;
-
-    /// Rewrites the history and its blob files, which reclaims the space of deleted large values.
-    /// Returns [`Fault::DiskFull`] without beginning if the disk lacks the space for that.
-    fn compact_values(&self) -> Result<(), Fault>;
+    /// Rewrites files, a few at a time. Returns [`Fault::DiskFull`] if a step doesn't fit.
+    fn reclaim(&self, _goal: Reclaim, _pace: FlushPace) -> Result<(), Fault> {
+        Ok(())
+    }
 
     /// Cancels all file rewrites and rejects new ones.
-    fn stop_compacting(&self);
+    fn stop_compacting(&self) {}
+
+    /// Measures the files and their volume. `None` if there are none, or the free space is unknown.
+    fn disk_use(&self) -> Result<Option<DiskUse>, Fault> {
+        Ok(None)
+    }
 
     /// Returns the sizes of the data and the files.
     fn sizes(&self) -> Result<EngineSizes, Fault>;
@@ -213,11 +213,45 @@ pub(crate) trait Backend: Read {
     fn snapshots_held(&self) -> usize;
 }
 
+/// The purpose of a rewrite of files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reclaim {
+    /// Drop the deleted rows of the history, so that they no longer count as data.
+    History,
+    /// Free the space of all deleted and replaced rows. Blob files may keep this much garbage.
+    Garbage { tolerated_bytes: u64 },
+    /// Give all files of the history the store's compression.
+    Compress,
+}
+
+/// The disk space of a store, and the space that its background work needs.
+#[derive(Clone, Debug)]
+pub struct DiskUse {
+    /// The free space of the volume, without the reserve.
+    pub free_bytes: u64,
+    /// The store's reserve.
+    pub reserve: Reserve,
+    /// The size of the live files.
+    pub file_bytes: u64,
+    /// The part of `file_bytes` that deleted values take in blob files.
+    pub garbage_bytes: u64,
+    /// The size of the steps in which files are rewritten.
+    pub step_bytes: u64,
+    /// The space that the largest compaction of the present files may need.
+    pub job_bytes: u64,
+    /// The space that the deletion of all keys with a lease would take.
+    pub leased_bytes: u64,
+    /// Whether a compaction is running or due.
+    pub is_compacting: bool,
+    /// Whether the files should be rewritten, however much space is free.
+    pub needs_reclaim: bool,
+}
+
 /// The sizes that an engine reports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct EngineSizes {
-    /// Live bytes of the column families `log` (the history of events), `ver` (the index of older
-    /// versions) and `meta`, including the memtables of `log` and `meta`.
+    /// Live bytes of the data that etcd keeps in its file: the history, leases, users and roles.
+    /// Indexes don't count, because etcd keeps them in memory.
     pub data_bytes: u64,
     /// An estimate of `data_bytes` without the deleted rows.
     pub data_in_use_bytes: u64,

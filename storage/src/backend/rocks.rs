@@ -7,34 +7,37 @@
 #![expect(unsafe_code, reason = "the rocksdb crate lacks a safe interface")]
 
 mod deferral;
-mod defragment;
-mod history_size;
+mod files;
 mod incomplete_blobs;
+mod reclaim;
+mod recovery;
 mod value_cache;
 
 use super::{
-    Backend, EngineSizes, FlushPace, Prefetch, Read, Scan, WriteBatch,
+    Backend, DiskUse, EngineSizes, FlushPace, Prefetch, Read, Reclaim, Scan, WriteBatch,
+    compression,
     disk_rate::DiskRate,
-    rocks_fault::{check_current, fault, fault_in, fault_of_text},
-    rocks_options,
+    rocks_fault::{check_current, fault, fault_in},
+    rocks_options::{self, Layout},
 };
 use crate::{
     error::Fault,
     options::StorageOptions,
-    schema::{Family, rows::LOG_KEY_BYTES},
+    schema::{Family, meta, rows::LOG_KEY_BYTES},
+    volume::{self, Reserve},
 };
 use incomplete_blobs::EarlierBlobs;
 use librocksdb_sys as ffi;
 use rocksdb::{
     AsRawPtr as _, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBPinnableSlice, DBRawIterator,
-    DEFAULT_COLUMN_FAMILY_NAME, ErrorKind, FlushOptions, Options, ReadOptions, Snapshot,
-    WriteOptions, checkpoint::Checkpoint, properties,
+    ErrorKind, FlushOptions, Options, Range, ReadOptions, Snapshot, WriteOptions,
+    checkpoint::Checkpoint, properties,
 };
 use std::{
     ffi::CStr,
     path::Path,
     sync::{
-        Arc,
+        Arc, Mutex,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
@@ -57,15 +60,19 @@ struct Database {
     /// Bytes written since the last explicit flush. RocksDB's automatic flushes
     /// aren't subtracted, so the number may be too high.
     unflushed_bytes: AtomicU64,
-    /// Whether `log` has the options for a small history.
-    is_history_small: AtomicBool,
-    /// Whether the last level of `log` is compressed with zstd.
-    is_history_dense: AtomicBool,
+    /// The size of the leases, users and roles in the files, as of the last flush or rewrite.
+    record_bytes: AtomicU64,
+    /// Likewise, the size of the rows that attach keys to leases.
+    attachment_bytes: AtomicU64,
+    /// The newest of the blob files that the store came with and that exceed a step; 0 for none.
+    oversized_blob: AtomicU64,
+    recovery: Mutex<recovery::Attempts>,
     /// Whether manual compactions are cancelled.
     has_stopped_compacting: AtomicBool,
     /// Whether the automatic compactions of `log` and `ver` may be off.
     defers_rewrites: AtomicBool,
-    quota_bytes: Option<u64>,
+    /// The size of the steps in which files are rewritten.
+    step_bytes: u64,
 }
 
 impl Rocks {
@@ -75,13 +82,15 @@ impl Rocks {
             Fault::Backend(format!("creating {}: {error}", options.path.display()))
         })?;
         check_current(&options.path)?;
+        Reserve::of(&options.path).release_for_start();
         let earlier_blobs = EarlierBlobs::list(&options.path);
         let rocks = Self::open_with(options, |db_options, families| {
             DB::open_cf_descriptors(db_options, &options.path, families)
-        })?;
+        });
+        // A user's disk quota doesn't show as free space, so the next attempt gets the reserve.
+        let rocks = rocks.inspect_err(|_| Reserve::of(&options.path).release(0))?;
         earlier_blobs.delete_unused(&rocks.database.db);
-        // These options affect only speed and space, and each flush tries again.
-        let _ = rocks.database.resume_dense_history();
+        rocks.database.find_oversized_blobs();
         Ok(rocks)
     }
 
@@ -100,8 +109,14 @@ impl Rocks {
         let disk_rate = DiskRate::new();
         let mut db_options = rocks_options::database(options, &cache, &disk_rate);
         incomplete_blobs::delete_when_abandoned(&mut db_options);
-        let db = open(&db_options, rocks_options::families(options, &cache))
-            .map_err(|error| fault_in(&options.path, error))?;
+        files::recover_manually(&mut db_options);
+        let compression = compression::choose(&options.path, options.compression)?;
+        let layout = Layout::new(compression, volume::total_bytes(&options.path));
+        let db = open(
+            &db_options,
+            rocks_options::families(options, layout, &cache),
+        )
+        .map_err(|error| fault_in(&options.path, error))?;
         let [write_options, try_write_options] = [false, true].map(|fails| {
             let mut options = WriteOptions::default();
             options.disable_wal(true);
@@ -116,12 +131,15 @@ impl Rocks {
             try_write_options,
             read_options: ReadOptions::default(),
             unflushed_bytes: AtomicU64::new(0),
-            is_history_small: AtomicBool::new(false),
-            is_history_dense: AtomicBool::new(false),
+            record_bytes: AtomicU64::new(0),
+            attachment_bytes: AtomicU64::new(0),
+            oversized_blob: AtomicU64::new(0),
+            recovery: Mutex::default(),
             has_stopped_compacting: AtomicBool::new(false),
             defers_rewrites: AtomicBool::new(false),
-            quota_bytes: options.quota_bytes,
+            step_bytes: layout.step_bytes,
         };
+        database.measure_records();
         Ok(Self {
             database: Arc::new(database),
         })
@@ -226,18 +244,20 @@ impl Database {
             .try_fold(0, |sum, &family| Ok(sum + self.property(family, name)?))
     }
 
-    /// Returns an error while RocksDB is recovering from a full disk.
-    ///
-    /// RocksDB tries to recover every five seconds, but only if no flush is running. A flush
-    /// requested in the meantime runs for a second before it fails, so repeated flushes would
-    /// prevent the recovery forever. Instead of flushing, this check makes an empty write, which
-    /// reports the error without side effects.
-    fn check_disk_full(&self) -> Result<(), Fault> {
-        let written = self.write(&WriteBatch::default(), &self.try_write_options);
-        match written.map_err(|error| self.fault(error)) {
-            Err(full @ Fault::DiskFull(_)) => Err(full),
-            // The flush will report any other error.
-            _ => Ok(()),
+    /// The rows of `meta` before the leases are indexes, or very few.
+    fn measure_records(&self) {
+        let ranges = [
+            Range::new(&[meta::LEASE_KEY], &[meta::LEASE]),
+            Range::new(&[meta::LEASE], &[u8::MAX]),
+        ];
+        let sizes = self
+            .db
+            .get_approximate_sizes_cf(self.family(Family::Meta), &ranges);
+        for (bytes, size) in [&self.attachment_bytes, &self.record_bytes]
+            .into_iter()
+            .zip(sizes)
+        {
+            bytes.store(size, Ordering::Relaxed);
         }
     }
 
@@ -281,17 +301,10 @@ impl Read for Rocks {
         let mut error = std::ptr::null_mut();
         // SAFETY: `self` keeps the database open. The call sets `error` to a
         // string that the caller must free, or leaves it null.
-        unsafe { ffi::rocksdb_verify_checksum(self.database.db.as_raw_ptr(), &raw mut error) };
-        if error.is_null() {
-            return Ok(());
+        unsafe {
+            ffi::rocksdb_verify_checksum(self.database.db.as_raw_ptr(), &raw mut error);
+            self.database.result(error)
         }
-        // SAFETY: `error` is a null-terminated string. It is copied, then freed.
-        let text = unsafe {
-            let text = CStr::from_ptr(error).to_string_lossy().into_owned();
-            ffi::rocksdb_free(error.cast());
-            text
-        };
-        Err(fault_of_text(self.database.db.path(), text))
     }
 }
 
@@ -303,11 +316,9 @@ const LIVE_BLOB_FILE_SIZE: &CStr = c"rocksdb.live-blob-file-size";
 const LIVE_BLOB_FILE_GARBAGE_SIZE: &CStr = c"rocksdb.live-blob-file-garbage-size";
 const TOTAL_BLOB_FILE_SIZE: &CStr = c"rocksdb.total-blob-file-size";
 
-/// The families that count towards the quota.
-const DATA: [Family; 3] = [Family::Log, Family::Ver, Family::Meta];
-/// The families whose memtables count too. Rows of `ver` are several times larger in a memtable than
-/// in a file, so a range deletion would exceed a quota that it fits in etcd.
-const DATA_IN_MEMORY: [Family; 2] = [Family::Log, Family::Meta];
+/// This fraction of the blob files doesn't count as data. It covers their headers, and the growth of
+/// incompressible values in LZ4, which together can exceed etcd's overhead for a value.
+const BLOB_OVERHEAD_DIVISOR: u64 = 64;
 
 impl Backend for Rocks {
     fn snapshot(&self) -> Arc<dyn Read> {
@@ -315,9 +326,8 @@ impl Backend for Rocks {
     }
 
     fn write(&self, batch: &WriteBatch) -> Result<(), Fault> {
-        self.database
-            .write(batch, &self.database.write_options)
-            .map_err(|error| self.database.fault(error))
+        let database = &self.database;
+        database.resuming(|| database.write(batch, &database.write_options))
     }
 
     fn try_write(&self, batch: &WriteBatch) -> Result<bool, Fault> {
@@ -335,44 +345,40 @@ impl Backend for Rocks {
     }
 
     fn flush_at(&self, pace: FlushPace) -> Result<(), Fault> {
-        self.database.check_disk_full()?;
+        self.database.check_flush_ends()?;
         let mut options = FlushOptions::default();
         options.set_wait(true);
         let families = Family::ALL.map(|family| self.database.family(family));
-        let default = self.database.db.cf_handle(DEFAULT_COLUMN_FAMILY_NAME);
-        let families: Vec<&&ColumnFamily> = families.iter().chain(&default).collect();
         let before = self.unflushed_bytes();
-        let flush = || self.database.db.flush_cfs_opt(&families, &options);
-        let flushed = self.database.disk_rate.paced(pace, flush);
-        flushed.map_err(|error| self.database.fault(error))?;
+        let flush = || {
+            self.database.check_running()?;
+            self.database.db.flush_cfs_opt(&families, &options)
+        };
+        self.database
+            .disk_rate
+            .paced(pace, || self.database.resuming(flush))?;
         // Writes made during this flush may not be part of it, so subtract only the bytes that were
         // written before the flush. The subtraction saturates at 0, because concurrent flushes may
         // subtract the same bytes twice.
         let subtract = |bytes: u64| Some(bytes.saturating_sub(before));
         let unflushed_bytes = &self.database.unflushed_bytes;
         let _ = unflushed_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract);
-        // The flush has succeeded even if this fails. These options affect only speed and space.
-        let _ = self
-            .database
-            .adapt_to_history_size(history_size::SMALL_HISTORY_BYTES_MAX);
+        self.database.measure_records();
         Ok(())
     }
 
-    fn defer_rewrites(&self, is_wanted: bool) {
-        // This affects only speed and space.
-        let _ = self.database.defer_rewrites(is_wanted);
+    fn defer_rewrites(&self, is_wanted: bool) -> Result<(), Fault> {
+        self.database.defer_rewrites(is_wanted)
     }
 
-    fn compact_files(&self) -> Result<(), Fault> {
-        self.database.defragment()
+    fn reclaim(&self, goal: Reclaim, pace: FlushPace) -> Result<(), Fault> {
+        let result = self.database.reclaim(goal, pace);
+        self.database.measure_records();
+        result
     }
 
-    fn needs_blob_gc(&self) -> Result<bool, Fault> {
-        self.database.needs_blob_gc()
-    }
-
-    fn compact_values(&self) -> Result<(), Fault> {
-        self.database.reclaim_large_values()
+    fn disk_use(&self) -> Result<Option<DiskUse>, Fault> {
+        self.database.disk_use()
     }
 
     fn stop_compacting(&self) {
@@ -384,15 +390,16 @@ impl Backend for Rocks {
 
     fn sizes(&self) -> Result<EngineSizes, Fault> {
         let database = &self.database;
-        let memtables = database.sum(&DATA_IN_MEMORY, properties::CUR_SIZE_ALL_MEM_TABLES)?;
+        let history = |name| database.property(Family::Log, name);
+        let others = history(properties::CUR_SIZE_ALL_MEM_TABLES)?
+            + database.record_bytes.load(Ordering::Relaxed);
         // Count only live files, because the total size would include files that are kept only for
         // old snapshots. Garbage in blob files isn't counted, because it is reclaimed
         // automatically.
-        let (blobs, dead_blobs) = database.blobs()?;
-        let data_bytes = memtables
-            + database.sum(&DATA, properties::LIVE_SST_FILES_SIZE)?
-            + (blobs - dead_blobs);
-        let in_use = memtables + database.sum(&DATA, properties::ESTIMATE_LIVE_DATA_SIZE)?;
+        let values = database.blobs().map(|(all, garbage)| all - garbage)?;
+        let data_bytes = others + history(properties::LIVE_SST_FILES_SIZE)? + values
+            - values / BLOB_OVERHEAD_DIVISOR;
+        let in_use = others + history(properties::ESTIMATE_LIVE_DATA_SIZE)?;
         Ok(EngineSizes {
             data_bytes,
             data_in_use_bytes: in_use.min(data_bytes),

@@ -1,13 +1,13 @@
 //! Configures RocksDB. Memory use doesn't depend on the number of keys, the write-ahead log is
 //! disabled, and all column families are flushed atomically.
 
-#![expect(unsafe_code, reason = "the rocksdb crate lacks a safe interface")]
-
 use super::disk_rate::DiskRate;
-use crate::{options::StorageOptions, schema::Family};
-use librocksdb_sys as ffi;
+use crate::{
+    options::{Compression, StorageOptions},
+    schema::{Family, rows::LARGE_VALUE_BYTES},
+};
 use rocksdb::{
-    AsRawPtr as _, BlockBasedIndexType, BlockBasedOptions, BlockBasedTablePinningTier, Cache,
+    BlockBasedIndexType, BlockBasedOptions, BlockBasedTablePinningTier, Cache,
     ColumnFamilyDescriptor, DBCompressionType, Env, LogLevel, Options, WriteBufferManager,
 };
 
@@ -29,14 +29,14 @@ const CUR_ARENA_BLOCK_BYTES: usize = 64 << 10;
 /// Larger blocks compress better, but each lookup decompresses a whole block.
 const BLOCK_BYTES: usize = 4 << 10;
 const METADATA_BLOCK_BYTES: usize = 4 << 10;
-/// The level of zstd, which compresses a dense history. It is the fastest regular level.
+/// The fastest regular level of zstd.
 const ZSTD_LEVEL: i32 = 1;
 /// A sample of each file serves as its dictionary, which makes up for the small blocks.
 const DICTIONARY_BYTES: i32 = 16 << 10;
 /// RocksDB's default, which zstd ignores.
 const WINDOW_BITS: i32 = -14;
-/// Unless the history is dense, its rows go to blob files from this size on. They hardly share a block
-/// with other rows, so they compress as well there.
+/// With LZ4, rows of the history go to blob files from this size on. They hardly share a block with
+/// other rows, so they compress as well there.
 pub(super) const BLOB_BYTES_MIN: usize = BLOCK_BYTES / 2;
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
 /// The share of `cur`'s memtable that its Bloom filter takes.
@@ -52,33 +52,42 @@ const INSERT_FROM_LAST_ROW: &str = "memtable_insert_with_hint_prefix_extractor=f
 const DELETION_WINDOW: usize = 128;
 const DELETION_TRIGGER: usize = 64;
 const DELETION_RATIO: f64 = 0.5;
-/// Files are kept small, because the file system takes a long time to free a large deleted file.
-pub(super) const TARGET_FILE_BYTES: u64 = 16 << 20;
-/// The age from which a file of a large history is rewritten to drop rows that a view had pinned. The
-/// `rocksdb` crate has no method for this setting.
-pub(super) const REWRITE_DELAY_SECS: u32 = 3600;
-pub(super) const REWRITE_DELAY_OPTION: &str = "bottommost_file_compaction_delay";
-/// The rate at which files are deleted after a compaction has replaced them.
-/// Deleting them all at once would keep the disk busy for several hundred
-/// milliseconds, especially if the file system discards free blocks (RocksDB's
-/// wiki, "Slow Deletion").
-const DELETED_BYTES_PER_SEC: i64 = 64 << 20;
-/// The maximum size of the files awaiting deletion, relative to the size of the store. The ratio is
-/// high because a defragmentation can replace every file.
-const TRASH_RATIO_MAX: f64 = 2.0;
-/// The size of the level that flushed files are merged into. Flushes of keys without their values are
-/// small, and each merge rewrites this whole level.
-const LEVEL_BASE_BYTES: u64 = 16 << 20;
-const LOG_LEVEL_BASE_BYTES: u64 = 128 << 20;
-/// In the other families, the files of the two highest levels have this size, and those of each
-/// further level are twice as large. Tombstones then cause short rewrites, yet a large store has few
-/// files.
-const FIRST_FILE_BYTES: u64 = 4 << 20;
+/// RocksDB rewrites each file of the last level once, to drop rows that a view may have pinned. Most
+/// files of the history are rewritten sooner anyway. The `rocksdb` crate has no method for this setting.
+const DELAY_REWRITES: &str = "bottommost_file_compaction_delay=3600";
+/// Files are rewritten in steps of this fraction of the volume, within these limits. A step needs that
+/// much free space, and smaller steps mean more files.
+const STEPS_PER_VOLUME: u64 = 32;
+const STEP_BYTES_MIN: u64 = 4 << 20;
+const STEP_BYTES_MAX: u64 = 16 << 20;
+/// The files of the two highest levels take this fraction of a step, and those of each further level
+/// are twice as large. Tombstones then cause short rewrites, yet a large store has few files.
+const FILES_PER_STEP: u64 = 4;
+/// The manifest lists each change of the files. RocksDB starts a new one at this size, or at six times
+/// the size of a new one if that is more. By default it could grow to 1 GiB.
+const MANIFEST_BYTES: usize = 256 << 10;
 /// One flush and one compaction.
-pub(super) const BACKGROUND_JOBS: i32 = 2;
+const BACKGROUND_JOBS: i32 = 2;
 const BYTES_PER_SYNC: u64 = 1 << 20;
 const INFO_LOG_BYTES_MAX: usize = 1 << 20;
 const INFO_LOGS_KEPT: usize = 2;
+
+/// The settings that depend on the store's directory.
+#[derive(Clone, Copy)]
+pub(super) struct Layout {
+    pub compression: Compression,
+    pub step_bytes: u64,
+}
+
+impl Layout {
+    pub(super) fn new(compression: Compression, volume_bytes: Option<u64>) -> Self {
+        let step_bytes = volume_bytes.unwrap_or(u64::MAX) / STEPS_PER_VOLUME;
+        Self {
+            compression,
+            step_bytes: step_bytes.clamp(STEP_BYTES_MIN, STEP_BYTES_MAX),
+        }
+    }
+}
 
 /// Returns the options of the database.
 pub(super) fn database(storage: &StorageOptions, cache: &Cache, rate: &DiskRate) -> Options {
@@ -104,7 +113,8 @@ pub(super) fn database(storage: &StorageOptions, cache: &Cache, rate: &DiskRate)
     options.set_keep_log_file_num(INFO_LOGS_KEPT);
     // Delete files in the background, not on the thread that drops a view or an iterator.
     options.set_avoid_unnecessary_blocking_io(true);
-    limit_deletion_rate(&mut options);
+    options.set_max_manifest_file_size(MANIFEST_BYTES);
+    options.set_manifest_preallocation_size(MANIFEST_BYTES);
     options.set_write_buffer_manager(&WriteBufferManager::new_write_buffer_manager_with_cache(
         memtable_bytes_max(storage),
         false,
@@ -119,49 +129,28 @@ fn memtable_bytes_max(storage: &StorageOptions) -> usize {
     (4 * storage.write_buffer_bytes).max(16 << 20)
 }
 
-/// Starts one flush thread and two compaction threads, which all databases in the process share. The
-/// threads inherit the priority of the calling thread. Without this call, one of each is started
-/// when a database is opened.
-///
-/// Automatic compactions run one at a time. The second thread is for a defragmentation, which would
-/// otherwise have to wait for them.
+/// Starts one flush thread and one compaction thread, which all databases in the process share. The
+/// threads inherit the priority of the calling thread. Without this call, they are started when a
+/// database is opened. Compactions run one at a time, so that only one needs free space.
 pub fn start_engine_threads() {
     let Ok(mut env) = Env::new() else {
         // Ignore the error. It is reported later, when a database is opened.
         return;
     };
     env.set_high_priority_background_threads(1);
-    env.set_low_priority_background_threads(2);
-}
-
-/// Sets the rate at which files are deleted. The `rocksdb` crate has no method for this setting.
-fn limit_deletion_rate(options: &mut Options) {
-    let Ok(env) = Env::new() else {
-        // The default environment always exists. If it didn't, deletions would merely be
-        // unthrottled.
-        return;
-    };
-    // SAFETY: options and environment are valid until the end of this function.
-    // The options keep their own reference to the manager, and ours is
-    // released.
-    unsafe {
-        let manager = ffi::rocksdb_sst_file_manager_create(env.as_raw_ptr());
-        ffi::rocksdb_sst_file_manager_set_delete_rate_bytes_per_second(
-            manager,
-            DELETED_BYTES_PER_SEC,
-        );
-        ffi::rocksdb_sst_file_manager_set_max_trash_db_ratio(manager, TRASH_RATIO_MAX);
-        ffi::rocksdb_options_set_sst_file_manager(options.as_raw_ptr(), manager);
-        ffi::rocksdb_sst_file_manager_destroy(manager);
-    }
+    env.set_low_priority_background_threads(1);
 }
 
 /// Returns the options of all column families.
-pub(super) fn families(options: &StorageOptions, cache: &Cache) -> Vec<ColumnFamilyDescriptor> {
+pub(super) fn families(
+    options: &StorageOptions,
+    layout: Layout,
+    cache: &Cache,
+) -> Vec<ColumnFamilyDescriptor> {
     let mut all: Vec<_> = Family::ALL
         .into_iter()
         .map(|family| {
-            ColumnFamilyDescriptor::new(family.name(), one_family(family, options, cache))
+            ColumnFamilyDescriptor::new(family.name(), one_family(family, options, layout, cache))
         })
         .collect();
     // RocksDB requires the default family. It has no part of the state.
@@ -172,11 +161,11 @@ pub(super) fn families(options: &StorageOptions, cache: &Cache) -> Vec<ColumnFam
     all
 }
 
-fn one_family(family: Family, options: &StorageOptions, cache: &Cache) -> Options {
+fn one_family(family: Family, options: &StorageOptions, layout: Layout, cache: &Cache) -> Options {
     let setting = match family {
         // New rows of the history go to its end, which RocksDB tries first by default.
-        Family::Log => format!("{REWRITE_DELAY_OPTION}={REWRITE_DELAY_SECS}"),
-        Family::Cur | Family::Ver | Family::Meta => INSERT_FROM_LAST_ROW.to_owned(),
+        Family::Log => DELAY_REWRITES,
+        Family::Cur | Family::Ver | Family::Meta => INSERT_FROM_LAST_ROW,
     };
     let mut family_options = Options::default()
         .get_options_from_string(setting)
@@ -193,8 +182,10 @@ fn one_family(family: Family, options: &StorageOptions, cache: &Cache) -> Option
         Family::Log | Family::Ver | Family::Meta => ARENA_BLOCK_BYTES,
     });
     family_options.set_level_compaction_dynamic_level_bytes(true);
-    family_options.set_max_bytes_for_level_base(LEVEL_BASE_BYTES);
-    family_options.set_target_file_size_base(FIRST_FILE_BYTES);
+    // Each merge of flushed files rewrites this level, and no other compaction exceeds a step.
+    family_options.set_max_bytes_for_level_base(layout.step_bytes);
+    family_options.set_max_compaction_bytes(layout.step_bytes);
+    family_options.set_target_file_size_base(layout.step_bytes / FILES_PER_STEP);
     family_options.set_target_file_size_multiplier(2);
     family_options.set_compression_type(DBCompressionType::Lz4);
     family_options.add_compact_on_deletion_collector_factory(
@@ -203,24 +194,7 @@ fn one_family(family: Family, options: &StorageOptions, cache: &Cache) -> Option
         DELETION_RATIO,
     );
     match family {
-        Family::Log => {
-            family_options.set_max_bytes_for_level_base(LOG_LEVEL_BASE_BYTES);
-            family_options.set_target_file_size_base(TARGET_FILE_BYTES);
-            family_options.set_target_file_size_multiplier(1);
-            // `history_size` enables these settings.
-            family_options.set_bottommost_compression_options(
-                WINDOW_BITS,
-                ZSTD_LEVEL,
-                0,
-                DICTIONARY_BYTES,
-                false,
-            );
-            // Large values are written once, during the flush. Compactions only
-            // move the rows that refer to them.
-            family_options.set_enable_blob_files(true);
-            family_options.set_min_blob_size(BLOB_BYTES_MIN as u64);
-            family_options.set_blob_compression_type(DBCompressionType::Lz4);
-        }
+        Family::Log => set_history_options(&mut family_options, layout),
         Family::Cur => {
             // Add a Bloom filter to the memtable, because every put looks up its key, and most keys
             // aren't in a memtable.
@@ -230,6 +204,27 @@ fn one_family(family: Family, options: &StorageOptions, cache: &Cache) -> Option
         Family::Ver | Family::Meta => {}
     }
     family_options
+}
+
+fn set_history_options(options: &mut Options, layout: Layout) {
+    // Large values are written once, during the flush. Compactions only move the rows that refer to
+    // them.
+    options.set_enable_blob_files(true);
+    options.set_blob_file_size(layout.step_bytes);
+    options.set_blob_compression_type(DBCompressionType::Lz4);
+    options.set_min_blob_size(BLOB_BYTES_MIN as u64);
+    if layout.compression == Compression::Zstd {
+        // Blob files have no dictionary.
+        options.set_min_blob_size(LARGE_VALUE_BYTES as u64);
+        options.set_bottommost_compression_type(DBCompressionType::Zstd);
+        options.set_bottommost_compression_options(
+            WINDOW_BITS,
+            ZSTD_LEVEL,
+            0,
+            DICTIONARY_BYTES,
+            true,
+        );
+    }
 }
 
 fn table(family: Family, cache: &Cache) -> BlockBasedOptions {

@@ -1,7 +1,12 @@
 //! The steps of an import that only a restore from backups needs.
 
 use super::Importer;
-use crate::{Fault, LeaseId, LeaseInfo, lineage, schema::meta};
+use crate::{
+    Fault, LeaseId, LeaseInfo,
+    backend::{FlushPace, Reclaim},
+    lineage,
+    schema::meta,
+};
 use sternpost_proto::internal::{AuthStatusRecord, EntryChanges, Timeline, UserRecord};
 
 impl Importer {
@@ -66,6 +71,7 @@ impl Importer {
     /// Rewrites the files, so that deleted rows don't count against the quota.
     pub fn defragment(&mut self) -> Result<(), Fault> {
         self.flush()?;
-        self.writer.backend.compact_files()
+        let goal = Reclaim::Garbage { tolerated_bytes: 0 };
+        self.writer.backend.reclaim(goal, FlushPace::Full)
     }
 }

@@ -11,6 +11,7 @@ use std::sync::{
     Arc,
     atomic::{AtomicU64, Ordering},
 };
+use sternpost_proto::etcdserverpb::AlarmType;
 
 /// Gives readers access to the newest published view. Cheap to clone.
 #[derive(Clone)]
@@ -27,6 +28,8 @@ pub(crate) struct PublishedState {
     live_views: Arc<AtomicU64>,
     /// The last measurement of `dbSize`.
     db_bytes: AtomicU64,
+    /// See [`Sizes::db_reported_bytes`].
+    peak_bytes: AtomicU64,
     /// The state digests for comparison with other members.
     digests: Digests,
     /// The recent entries, for the backup archive.
@@ -46,6 +49,7 @@ impl PublishedState {
             backend: ArcSwap::from_pointee(backend),
             live_views,
             db_bytes: AtomicU64::new(1),
+            peak_bytes: AtomicU64::new(0),
             digests: Digests::default(),
             journal: Journal::default(),
         };
@@ -88,6 +92,11 @@ impl PublishedState {
         self.db_bytes.load(Ordering::Relaxed)
     }
 
+    /// Lets the reported `dbSize` fall to the present one.
+    pub(crate) fn forget_peak(&self) {
+        self.peak_bytes.store(0, Ordering::Relaxed);
+    }
+
     /// Measures all sizes, and caches the ones that are checked on every request.
     pub(crate) fn measure(&self) -> Sizes {
         // Ignore an error, because the sizes are used only for reports and for the quota. If the
@@ -96,8 +105,18 @@ impl PublishedState {
         // Never 0, because tools divide by this number.
         let db_bytes = sizes.data_bytes.max(1);
         self.db_bytes.store(db_bytes, Ordering::Relaxed);
+        let view = self.newest.load();
+        if !view
+            .alarms()
+            .iter()
+            .any(|it| it.alarm() == AlarmType::Nospace)
+        {
+            self.forget_peak();
+        }
+        let peak_bytes = self.peak_bytes.fetch_max(db_bytes, Ordering::Relaxed);
         Sizes {
             db_bytes,
+            db_reported_bytes: peak_bytes.max(db_bytes),
             db_in_use_bytes: sizes.data_in_use_bytes.clamp(1, db_bytes),
             current_copy_bytes: sizes.current_copy_bytes,
             disk_bytes: sizes.disk_bytes,
@@ -160,9 +179,11 @@ impl ReadHandle {
 /// Sizes on disk and in memtables, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sizes {
-    /// `dbSize`: live bytes of the column families `log` (the history), `ver` (the index of older
-    /// versions) and `meta`. Never 0. Compared with the quota.
+    /// The live bytes of the history, leases, users and roles. Never 0. Compared with the quota.
     pub db_bytes: u64,
+    /// `dbSize`. It equals `db_bytes`, but during a NOSPACE alarm only a defragmentation lowers it, as
+    /// in etcd. Tools that see no free space in it neither defragment nor disarm.
+    pub db_reported_bytes: u64,
     /// `dbSizeInUse`: an estimate of `db_bytes` without the deleted rows.
     pub db_in_use_bytes: u64,
     /// The size of the column family `cur`, which holds a copy of each key's current version. It

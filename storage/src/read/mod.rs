@@ -3,6 +3,7 @@
 mod budget;
 mod changes;
 mod cursor;
+mod deletion;
 mod digests;
 mod handle;
 mod hash;
@@ -13,6 +14,8 @@ mod wire;
 
 pub use budget::{BoundedView, ReadBudget};
 pub use cursor::RangeCursor;
+pub(crate) use deletion::COPIES as DELETION_COPIES;
+pub use deletion::key_deletion_bytes;
 pub use digests::StateDigest;
 pub(crate) use handle::PublishedState;
 pub use handle::{ReadHandle, Sizes};

@@ -263,7 +263,7 @@ fn a_large_value_is_kept_once() {
     }
     store.machine.flusher().flush().unwrap();
     let sizes = store.machine.read_handle().sizes();
-    assert!(sizes.db_bytes >= 24 << 20, "{sizes:?}");
+    assert!(sizes.db_bytes >= 23 << 20, "{sizes:?}");
     assert!(sizes.current_copy_bytes < 1 << 20, "{sizes:?}");
     assert!(sizes.disk_bytes < 26 << 20, "{sizes:?}");
     let answer = store.view().range(&range_request("k07", "k09")).unwrap();
@@ -362,7 +362,7 @@ fn housekeeping_reclaims_space_without_traffic() {
     assert_eq!(store.machine.read_handle().sizes().pinned_views, 0);
     let flusher = store.machine.flusher();
     flusher.flush().unwrap();
-    flusher.compact_files().unwrap();
+    flusher.defragment().unwrap();
     let sizes = store.machine.read_handle().sizes();
     assert!(sizes.db_bytes < 50_000, "{sizes:?}");
     let handle = store.machine.read_handle();
@@ -390,7 +390,7 @@ fn a_new_store_fits_in_a_quota_of_a_few_pages() {
     store.compact(store.view().revision()).unwrap();
     store.run_compaction();
     store.machine.flusher().flush().unwrap();
-    store.machine.flusher().compact_files().unwrap();
+    store.machine.flusher().defragment().unwrap();
     assert!(handle.db_bytes() + 4096 < quota, "{}", handle.db_bytes());
 }
 

@@ -41,6 +41,25 @@ impl Space {
         self.dir.path()
     }
 
+    /// The free space.
+    ///
+    /// # Panics
+    /// When the file system doesn't report it.
+    #[must_use]
+    pub fn free_bytes(&self) -> u64 {
+        let stat = rustix::fs::statvfs(self.path()).expect("it is mounted");
+        stat.f_bavail * stat.f_frsize
+    }
+
+    /// Changes the size of the file system.
+    ///
+    /// # Errors
+    /// When the files don't fit.
+    pub fn resize(&self, bytes: u64) -> Result<(), String> {
+        let options = format!("remount,size={bytes}");
+        run("mount", &["-o", &options, &text(self.path())]).map(drop)
+    }
+
     /// Fills the remaining space with a file. The file stays until [`Self::release`] is called.
     ///
     /// # Panics

@@ -45,7 +45,7 @@ use sternpost_raft::{
     Bootstrap, NodeOptions, Observer, RaftNode,
     peer::{GrpcTransport, Transport},
 };
-use sternpost_storage::{Durability, StorageOptions};
+use sternpost_storage::{Compression, Durability, StorageOptions};
 
 /// Validates the initial cluster flags for a first start, without contacting other members.
 pub fn check(config: &Config) -> Result<(), String> {
@@ -102,7 +102,11 @@ pub fn open_node(
         storage: StorageOptions {
             durability,
             open_files_max: descriptors::tables_max(),
-            quota_bytes: config.effective_quota_bytes(),
+            compression: match config.sternpost_compression {
+                sternpost_config::Compression::Keep => None,
+                sternpost_config::Compression::Lz4 => Some(Compression::Lz4),
+                sternpost_config::Compression::Zstd => Some(Compression::Zstd),
+            },
             value_cache_bytes: config.memory().values as usize,
             keeps_journal: !config.sternpost_backup_url.is_empty()
                 && !config.sternpost_backup_archive_interval.is_zero(),

@@ -18,7 +18,7 @@ use std::{
 use sternpost_config::Config;
 use sternpost_process::descriptors;
 use sternpost_raft::InitialCluster;
-use sternpost_storage::{Importer, StorageOptions};
+use sternpost_storage::{Compression, Importer, StorageOptions};
 
 /// A new ext4 volume already contains this directory.
 const LOST_AND_FOUND: &str = "lost+found";
@@ -51,8 +51,8 @@ pub fn restore(
     let text = |error: sternpost_storage::Fault| error.to_string();
     let storage = StorageOptions {
         open_files_max: descriptors::tables_max(),
-        // The member's quota is unknown, and the data may fit it only in the dense layout.
-        quota_bytes: Some(0),
+        // The member's quota is unknown, and the data may fit it only with zstd.
+        compression: Some(Compression::Zstd),
         ..StorageOptions::for_import(&state)
     };
     let mut store = Importer::create(&storage).map_err(text)?;

@@ -106,8 +106,6 @@ pub fn take_over(
     );
     let storage = StorageOptions {
         open_files_max: descriptors::tables_max(),
-        // What etcd has stored fits the quota in any layout.
-        quota_bytes: None,
         ..StorageOptions::at(target.state)
     };
     let store = Importer::resume(&storage).map_err(|error| error.to_string())?;

@@ -31,117 +31,76 @@ fn an_idle_writer_prepares_a_spare_segment_once_half_of_the_active_one_is_used()
     }
 }
 
-#[test]
-fn heavy_load_gets_a_larger_segment_if_the_disk_has_space_for_it() {
-    let spare_len = |free_bytes| {
-        let log = TestLog::new();
-        log.disk.state().free_bytes = free_bytes;
-        log.writer().load.is_heavy = true;
-        log.writer().make_spare().unwrap();
-        assert!(!log.wal.is_low_on_space());
-        log.disk.file_len(SPARE).unwrap()
-    };
-    assert!(spare_len(None) > SEGMENT_BYTES);
-    assert_eq!(spare_len(Some(SEGMENT_BYTES)), SEGMENT_BYTES);
-}
-
-#[test]
-fn heavy_load_tries_no_other_size_if_segments_are_already_large() {
-    for segment_bytes in [LOADED_SEGMENT_BYTES, 2 * LOADED_SEGMENT_BYTES] {
-        let log = TestLog::new();
-        log.disk.state().free_bytes = Some(0);
-        log.disk.state().requested.clear();
-        let mut writer = log.writer();
-        writer.segment_bytes = segment_bytes;
-        writer.load.is_heavy = true;
-        assert!(writer.make_spare().is_err());
-        assert_eq!(log.disk.state().requested, [segment_bytes]);
-    }
-}
-
-/// A log with a normal segment and three large ones. Entry n is in segment n + 1.
-fn with_large_segments() -> TestLog {
+/// A log with four segments. Entry n is in segment n + 1.
+fn with_four_segments() -> TestLog {
     let log = TestLog::new();
     for _ in 0..3 {
         log.append(1, 10);
         assert!(log.wal.turn());
-        let mut writer = log.writer();
-        writer.load.is_heavy = true;
-        writer.make_spare().unwrap();
-        assert!(writer.switch().is_ok());
+        assert!(log.writer().switch().is_ok());
     }
     log
 }
 
-/// Purges up to an entry. Returns the segments that are left.
-fn purge(log: &TestLog, index: u64, is_heavy: bool) -> Vec<u64> {
+fn purge(log: &TestLog, index: u64) {
     log.wal.purge(log_id(1, index)).unwrap();
-    log.writer().load.is_heavy = is_heavy;
     assert!(log.wal.turn());
-    let exists = |sequence: &u64| log.disk.file_len(&segment::name(*sequence)).is_some();
-    (1..=5).filter(exists).collect()
 }
 
 #[test]
-fn heavy_load_keeps_one_large_segment_and_reuses_it() {
-    let log = with_large_segments();
-    log.writer().make_spare().unwrap();
-    assert_eq!(purge(&log, 2, true), [3, 4]);
-
-    let mut writer = log.writer();
-    writer.load.is_heavy = true;
-    assert!(writer.switch().is_ok() && writer.retire().is_ok());
-    assert_eq!(log.disk.file_len(&segment::name(3)), None);
-    assert_eq!(log.disk.file_len(SPARE), Some(LOADED_SEGMENT_BYTES));
-}
-
-/// Purges up to an entry under heavy load, and continues in the next segment.
-fn purge_and_switch(log: &TestLog, index: u64) {
-    purge(log, index, true);
-    assert!(log.writer().switch().is_ok());
-}
-
-/// The entries 0 and 1 are in a normal and in a large segment.
-#[test]
-fn a_segment_of_any_size_is_recycled_only_if_it_has_no_reader() {
-    for (index, has_reader) in [(0, false), (0, true), (1, false), (1, true)] {
-        let log = with_large_segments();
-        if index > 0 {
-            purge_and_switch(&log, index - 1);
-        }
-        let file = log.wal.complete_after(index).unwrap()[0].file.clone();
-        let reader = EntryRun::of_entry(&log.writer().shared.inner.lock().index, index);
+fn a_segment_is_recycled_only_if_it_has_no_reader() {
+    for has_reader in [false, true] {
+        let log = with_four_segments();
+        let file = log.wal.complete_after(0).unwrap()[0].file.clone();
+        let reader = EntryRun::of_entry(&log.writer().shared.inner.lock().index, 0);
         let reader = has_reader.then_some(reader.unwrap());
-        purge_and_switch(&log, index);
+        purge(&log, 0);
+        assert!(log.writer().switch().is_ok());
         log.append(1, 500);
         assert!(log.wal.turn());
         let is_recycled = Arc::ptr_eq(&file, &log.writer().active.segment.file);
-        assert_eq!(is_recycled, !has_reader, "entry {index}");
+        assert_eq!(is_recycled, !has_reader);
         if let Some(reader) = reader {
-            assert_eq!(reader.read_id(&*log.disk).unwrap(), log_id(1, index));
+            assert_eq!(reader.read_id(&*log.disk).unwrap(), log_id(1, 0));
         }
     }
 }
 
-/// Returns a log whose active segment is large and recycled. The file's old records reach beyond
-/// the single new entry, and their marks say that they were durable.
-fn in_a_recycled_large_segment() -> TestLog {
-    let log = with_large_segments();
+#[test]
+fn a_log_at_its_limit_holds_entries_back_until_a_purge() {
+    let log = with_four_segments();
+    log.wal.inner().limit.bytes_max = 4 * SEGMENT_BYTES;
+    log.append_leaving(SEGMENT_BYTES / 4);
+    assert!(log.wal.turn());
+    assert!(log.wal.is_at_limit() && !log.disk.has_spare());
+    assert!(log.wal.inner().admits(SEGMENT_BYTES / 8));
+    assert!(!log.wal.inner().admits(SEGMENT_BYTES / 2));
+    purge(&log, 0);
+    assert!(!log.wal.is_at_limit() && log.wal.inner().admits(SEGMENT_BYTES / 2));
+}
+
+#[test]
+fn a_log_creates_no_file_beyond_its_share_except_its_second() {
+    let [new, long] = [TestLog::new(), with_four_segments()].map(|log| {
+        log.wal.inner().limit.share_bytes = 0;
+        log.writer().check_share().is_ok()
+    });
+    assert!(new && !long);
+}
+
+/// Returns a log whose active segment is recycled. The file's old records reach beyond the single new
+/// entry, and their marks say that they were durable.
+fn in_a_recycled_segment() -> TestLog {
+    let log = TestLog::new();
     let file = log.writer().active.segment.file.clone();
-    for _ in 0..50 {
+    while log.writer().active.remaining() > 400 {
         log.append(1, 100);
         assert!(log.wal.turn());
     }
-    purge_and_switch(&log, 0);
-    // A purge keeps only the newest large segment if there is a spare one.
-    log.writer().make_spare().unwrap();
-    purge_and_switch(&log, log.wal.marks().end() - 1);
-    let mut writer = log.writer();
-    writer.load.is_heavy = true;
-    assert!(writer.retire().is_ok() && writer.switch().is_ok());
-    assert!(Arc::ptr_eq(&file, &writer.active.segment.file));
-    assert_eq!(writer.active.segment.bytes, LOADED_SEGMENT_BYTES);
-    drop(writer);
+    assert!(log.writer().switch().is_ok());
+    purge(&log, log.wal.marks().end() - 1);
+    assert!(log.writer().switch().is_ok());
+    assert!(Arc::ptr_eq(&file, &log.writer().active.segment.file));
     log.append(1, 400);
     assert!(log.wal.turn());
     log
@@ -150,10 +109,10 @@ fn in_a_recycled_large_segment() -> TestLog {
 /// A write of two entries covers three sectors. A sector that a power cut loses keeps the content
 /// that the file had before it was recycled.
 #[test]
-fn a_power_cut_in_a_recycled_large_segment_leaves_a_prefix_of_the_write() {
+fn a_power_cut_in_a_recycled_segment_leaves_a_prefix_of_the_write() {
     const SECTOR: u64 = 512;
     for (lost, kept) in [(0..3, 0), (0..1, 0), (1..2, 0), (2..3, 1), (0..0, 2)] {
-        let log = in_a_recycled_large_segment();
+        let log = in_a_recycled_segment();
         let acknowledged = log.wal.marks();
         let file = log.writer().active.segment.file.clone();
         let first = log.writer().active.offset / SECTOR;
@@ -175,14 +134,6 @@ fn a_power_cut_in_a_recycled_large_segment_leaves_a_prefix_of_the_write() {
             "{lost:?}"
         );
     }
-}
-
-#[test]
-fn large_segments_are_removed_once_the_load_is_light() {
-    let log = with_large_segments();
-    log.writer().make_spare().unwrap();
-    assert_eq!(purge(&log, 1, true), [2, 3, 4]);
-    assert_eq!(purge(&log, 2, false), [4]);
 }
 
 #[test]

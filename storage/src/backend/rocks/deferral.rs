@@ -5,7 +5,6 @@
 
 use super::Database;
 use crate::{error::Fault, schema::Family};
-use rocksdb::properties;
 use std::sync::atomic::Ordering;
 
 /// A lookup searches every flushed file that has tombstones. So from this number of flushed files on,
@@ -15,8 +14,7 @@ pub(super) const FLUSHED_FILES_MAX: u64 = 6;
 impl Database {
     /// Implements [`crate::backend::Backend::defer_rewrites`].
     pub(super) fn defer_rewrites(&self, is_wanted: bool) -> Result<(), Fault> {
-        let has_few_files = |files| files < FLUSHED_FILES_MAX;
-        let defers = is_wanted && self.flushed_files(Family::Log).is_some_and(has_few_files);
+        let defers = is_wanted && self.flushed_files(Family::Log)? < FLUSHED_FILES_MAX;
         // A call that fails may have applied the option. So the flag is set before the call and
         // cleared after it, and compactions never stay off unnoticed.
         if self.defers_rewrites.fetch_or(defers, Ordering::Relaxed) != defers {
@@ -29,9 +27,7 @@ impl Database {
     }
 
     /// The number of flushed files that no compaction has merged yet.
-    pub(super) fn flushed_files(&self, family: Family) -> Option<u64> {
-        let name = properties::num_files_at_level(0);
-        let text = self.db.property_value_cf(self.family(family), &name);
-        text.ok()??.parse().ok()
+    pub(super) fn flushed_files(&self, family: Family) -> Result<u64, Fault> {
+        Ok(self.levels(family)?.first().map_or(0, |level| level.0))
     }
 }

@@ -1,21 +1,16 @@
 //! Tests that control RocksDB's compactions or read its statistics.
 
-use super::{
-    deferral::FLUSHED_FILES_MAX,
-    defragment::{DEAD_BLOBS_MIN, SMALL_BLOB_FILES_MAX},
-    rocks_options::BLOB_BYTES_MIN,
-    *,
-};
+use super::{deferral::FLUSHED_FILES_MAX, rocks_options::BLOB_BYTES_MIN, *};
 use crate::{
     StateMachine,
     backend::get_owned,
     fixture::{Store, noise, options, put_op, success},
-    schema::rows::LARGE_VALUE_BYTES,
     state_machine::Flusher,
 };
-use rocksdb::CompactionDecision;
-use std::{collections::BTreeSet, sync::mpsc, thread, time::Duration};
+use std::{collections::BTreeSet, thread, time::Duration};
 use tempfile::TempDir;
+
+mod reclaim;
 
 /// A database without automatic compactions, so that only the test rewrites files.
 struct Manual {
@@ -27,11 +22,7 @@ struct Manual {
 impl Manual {
     fn new() -> Self {
         let directory = TempDir::new().unwrap();
-        let options = StorageOptions {
-            quota_bytes: None,
-            ..options(directory.path())
-        };
-        let rocks = Rocks::open(&options).unwrap();
+        let rocks = Rocks::open(&options(directory.path())).unwrap();
         let flusher = StateMachine::on(Arc::new(rocks.clone())).unwrap().flusher();
         let manual = Self {
             rocks,
@@ -85,11 +76,6 @@ impl Manual {
         let value = text.split("; ").find_map(|field| field.strip_prefix(name));
         value.expect(&text).parse().unwrap()
     }
-
-    /// The number of large values in the blob files, including deleted ones.
-    fn large_values(&self) -> u64 {
-        self.rocks.database.blobs().unwrap().0 / LARGE_VALUE_BYTES as u64
-    }
 }
 
 fn row(family: Family, number: u32, value: Option<&[u8]>) -> WriteBatch {
@@ -101,15 +87,6 @@ fn row(family: Family, number: u32, value: Option<&[u8]>) -> WriteBatch {
         None => batch.delete(family, &number.to_be_bytes()),
     }
     batch
-}
-
-/// Returns a database with ten large values in one blob file.
-fn with_large_values() -> Manual {
-    let manual = Manual::new();
-    manual.write_file(Family::Log, 0..10, Some(&noise(LARGE_VALUE_BYTES, 1)));
-    manual.merge(Family::Log);
-    assert_eq!(manual.large_values(), 10);
-    manual
 }
 
 /// Returns a database and the name of a damaged file in it. The family `log` has 100 rows, and a
@@ -236,104 +213,6 @@ fn unflushed_bytes_approximate_the_memory_of_small_rows() {
     );
 }
 
-#[test]
-fn a_little_garbage_needs_no_blob_gc_but_can_be_reclaimed() {
-    let manual = with_large_values();
-    manual.write_file(Family::Log, 1..10, None);
-    manual.merge(Family::Log);
-    assert_eq!(manual.large_values(), 10);
-    assert!(!manual.flusher.needs_blob_gc().unwrap());
-    manual.flusher.compact_values().unwrap();
-    assert_eq!(manual.large_values(), 1);
-    let kept = get_owned(&manual.rocks, Family::Log, &0u32.to_be_bytes()).unwrap();
-    assert_eq!(kept, Some(noise(LARGE_VALUE_BYTES, 1)));
-}
-
-/// Blob garbage collection copies all live values, so it runs only when it would free at least as
-/// many bytes as it copies.
-#[test]
-fn blob_gc_waits_until_half_of_the_large_values_are_garbage() {
-    let manual = Manual::new();
-    // Make the memtable large, so that one blob file holds many values and no file consists
-    // entirely of garbage.
-    manual.set(Family::Log, "write_buffer_size", "33554432");
-    manual.write_file(Family::Log, 0..136, Some(&noise(1 << 20, 1)));
-    manual.write_file(Family::Log, (0..132).step_by(2), None);
-    manual.merge(Family::Log);
-    assert!(manual.rocks.database.blobs().unwrap().1 >= DEAD_BLOBS_MIN);
-    assert!(!manual.flusher.needs_blob_gc().unwrap());
-    manual.write_file(Family::Log, [21, 61, 101].into_iter(), None);
-    manual.merge(Family::Log);
-    assert!(manual.flusher.needs_blob_gc().unwrap());
-}
-
-#[test]
-fn a_defragmentation_reclaims_deleted_large_values() {
-    // Test two cases: the deletions are still tombstones, or an earlier compaction has already
-    // turned the deleted values into garbage.
-    for is_merged in [false, true] {
-        let manual = with_large_values();
-        manual.write_file(Family::Log, 0..3, None);
-        if is_merged {
-            manual.merge(Family::Log);
-        }
-        manual.flusher.compact_files().unwrap();
-        assert_eq!(manual.large_values(), 7, "{is_merged}");
-    }
-}
-
-#[test]
-fn a_defragmentation_leaves_large_values_without_garbage_alone() {
-    let manual = with_large_values();
-    let before = manual.files(Family::Log);
-    manual.flusher.compact_files().unwrap();
-    assert_eq!(manual.files(Family::Log), before);
-}
-
-#[test]
-fn a_defragmentation_of_small_values_rewrites_only_files_with_deleted_rows() {
-    let manual = Manual::new();
-    manual.write_file(Family::Log, 0..10, Some(b"v"));
-    manual.merge(Family::Log);
-    let untouched = manual.files(Family::Log);
-    manual.write_file(Family::Log, 10..20, Some(b"v"));
-    manual.merge(Family::Log);
-    manual.write_file(Family::Log, 12..15, None);
-    manual.flusher.compact_files().unwrap();
-    assert!(untouched.is_subset(&manual.files(Family::Log)));
-    assert_eq!(manual.table_property(Family::Log, "# entries="), 17);
-}
-
-#[test]
-fn a_defragmentation_rewrites_current_rows_only_if_many_are_deleted() {
-    for (deleted, rows_left) in [(5, 1005), (40, 960)] {
-        let manual = Manual::new();
-        for number in 0..1000 {
-            let value = noise(64, number.into());
-            manual
-                .rocks
-                .write(&row(Family::Cur, number, Some(&value)))
-                .unwrap();
-        }
-        manual.merge(Family::Cur);
-        manual.write_file(Family::Cur, 0..deleted, None);
-        manual.flusher.compact_files().unwrap();
-        assert_eq!(manual.table_property(Family::Cur, "# entries="), rows_left);
-    }
-}
-
-/// A shutdown must not wait for a rewrite of the whole store.
-#[test]
-fn no_file_is_rewritten_after_compactions_are_stopped() {
-    let manual = with_large_values();
-    manual.write_file(Family::Log, 0..3, None);
-    let before = manual.files(Family::Log);
-    manual.flusher.stop_compacting();
-    manual.flusher.compact_files().unwrap();
-    manual.flusher.compact_values().unwrap();
-    assert_eq!(manual.files(Family::Log), before);
-}
-
 /// Writes until RocksDB starts a new memtable, but at most 8 MiB. Returns the number of bytes
 /// written.
 fn memtable_capacity(options: &StorageOptions, family: Family) -> u64 {
@@ -390,28 +269,6 @@ fn only_files_of_cur_have_a_filter() {
 }
 
 #[test]
-fn a_history_near_its_quota_is_compressed_harder() {
-    let [far, near] = [None, Some(4 << 20)].map(|quota_bytes| {
-        let directory = TempDir::new().unwrap();
-        let rocks = Rocks::open(&StorageOptions {
-            quota_bytes,
-            ..options(directory.path())
-        })
-        .unwrap();
-        for number in 0..500 {
-            let value = [noise(3000, 1), noise(1000, number.into())].concat();
-            rocks
-                .write(&row(Family::Log, number, Some(&value)))
-                .unwrap();
-        }
-        rocks.flush().unwrap();
-        rocks.compact_values().unwrap();
-        rocks.sizes().unwrap().data_bytes
-    });
-    assert!(near < far * 2 / 3, "{near} {far}");
-}
-
-#[test]
 fn a_compaction_does_not_rewrite_values_of_a_few_kilobytes() {
     let manual = Manual::new();
     manual.write_file(Family::Log, 0..100, Some(&noise(4096, 1)));
@@ -422,104 +279,6 @@ fn a_compaction_does_not_rewrite_values_of_a_few_kilobytes() {
     assert!(manual.table_property(Family::Log, "data block size=") < 4096);
     let (total, dead) = manual.rocks.database.blobs().unwrap();
     assert!(total == blobs && dead > 50 * 4096, "{total} {dead}");
-}
-
-#[test]
-fn a_history_that_becomes_dense_is_rewritten_once_and_stays_dense() {
-    let directory = TempDir::new().unwrap();
-    let options = StorageOptions {
-        quota_bytes: Some(4 << 20),
-        ..options(directory.path())
-    };
-    let write = |rocks: &Rocks, numbers: std::ops::Range<u32>| {
-        for number in numbers {
-            let value = [noise(3000, 1), noise(1000, number.into())].concat();
-            rocks
-                .write(&row(Family::Log, number, Some(&value)))
-                .unwrap();
-        }
-        rocks.flush().unwrap();
-        (
-            rocks.database.blobs().unwrap().0 > 0,
-            rocks.needs_blob_gc().unwrap(),
-        )
-    };
-    let rocks = Rocks::open(&options).unwrap();
-    assert_eq!(write(&rocks, 0..200), (true, false));
-    assert_eq!(write(&rocks, 200..400), (true, true));
-    rocks.compact_values().unwrap();
-    assert!(rocks.sizes().unwrap().data_bytes < 1 << 20);
-    assert_eq!(write(&rocks, 400..401), (false, false));
-    assert_eq!(write(&rocks, 401..402), (false, false));
-    drop(rocks);
-    let rocks = Rocks::open(&options).unwrap();
-    assert_eq!(write(&rocks, 402..403), (false, false));
-}
-
-#[test]
-fn many_small_blob_files_are_merged() {
-    let manual = Manual::new();
-    let value = noise(BLOB_BYTES_MIN, 1);
-    // A limit on the file size is quicker than a flush for each file.
-    manual.set(Family::Log, "blob_file_size", "1");
-    let files_max = SMALL_BLOB_FILES_MAX as u32;
-    manual.write_file(Family::Log, 0..files_max, Some(&value));
-    assert!(!manual.flusher.needs_blob_gc().unwrap());
-    manual.write_file(Family::Log, files_max..files_max + 1, Some(&value));
-    assert!(manual.flusher.needs_blob_gc().unwrap());
-    manual.set(Family::Log, "blob_file_size", "268435456");
-    manual.flusher.compact_values().unwrap();
-    assert!(!manual.flusher.needs_blob_gc().unwrap());
-}
-
-#[test]
-fn overwritten_rows_are_not_in_use() {
-    let manual = Manual::new();
-    for _ in 0..4 {
-        manual.write_file(Family::Meta, 0..50, Some(&noise(2000, 1)));
-    }
-    let sizes = manual.rocks.sizes().unwrap();
-    assert!(sizes.data_in_use_bytes < sizes.data_bytes / 2, "{sizes:?}");
-}
-
-#[test]
-fn only_a_small_history_is_split_into_small_files() {
-    let manual = Manual::new();
-    let database = &manual.rocks.database;
-    let value_bytes = BLOB_BYTES_MIN - 1;
-    for number in 0..((14 << 20) / value_bytes) as u32 {
-        let batch = row(
-            Family::Log,
-            number,
-            Some(&noise(value_bytes, number.into())),
-        );
-        manual.rocks.write(&batch).unwrap();
-    }
-    let files_after_rewrite = || {
-        database.reclaim_large_values().unwrap();
-        manual.files(Family::Log).len()
-    };
-    manual.rocks.flush().unwrap();
-    assert!(files_after_rewrite() >= 4);
-
-    database.adapt_to_history_size(8 << 20).unwrap();
-    assert_eq!(files_after_rewrite(), 1);
-}
-
-#[test]
-fn only_a_small_history_rewrites_a_new_file_when_its_view_is_released() {
-    let manual = Manual::new();
-    let database = &manual.rocks.database;
-    manual.write_file(Family::Log, 0..10, Some(b"value"));
-    manual.merge(Family::Log);
-    manual.write_file(Family::Cur, 0..1, Some(b"later"));
-    // The flusher holds a view of the empty store.
-    drop(manual.flusher);
-    let pending = || database.property(Family::Log, properties::COMPACTION_PENDING);
-    assert_eq!(pending().unwrap(), 1);
-
-    database.adapt_to_history_size(0).unwrap();
-    assert_eq!(pending().unwrap(), 0);
 }
 
 fn flushed_files(rocks: &Rocks, family: Family) -> u64 {
@@ -534,53 +293,16 @@ fn becomes_true(condition: impl Fn() -> bool) -> bool {
     })
 }
 
-#[test]
-fn flushed_files_are_compacted_during_a_long_rewrite() {
-    rocks_options::start_engine_threads();
-    let directory = TempDir::new().unwrap();
-    let ((begin, begun), (end, ended)) = (mpsc::channel(), mpsc::channel::<()>());
-    let mut slow = Options::default();
-    slow.set_compaction_filter("slow", move |_, _: &[u8], _: &[u8]| {
-        let _ = (begin.send(()), ended.recv());
-        CompactionDecision::Keep
-    });
-    let rocks = Rocks::open_with(&options(directory.path()), |options, mut families| {
-        families.push(ColumnFamilyDescriptor::new("slow", slow));
-        DB::open_cf_descriptors(options, directory.path(), families)
-    });
-    let rocks = rocks.unwrap();
-    let db = &rocks.database.db;
-    db.put_cf(db.cf_handle("slow").unwrap(), "key", "").unwrap();
-    let rewrite = || {
-        let mut options = rocksdb::CompactOptions::default();
-        options.set_exclusive_manual_compaction(false);
-        let slow = db.cf_handle("slow").unwrap();
-        db.compact_range_cf_opt(slow, None::<&[u8]>, None::<&[u8]>, &options);
-    };
-    let were_compacted = thread::scope(|scope| {
-        scope.spawn(|| rocks.database.with_extra_job(rewrite));
-        begun.recv().unwrap();
-        for _ in 0..12 {
-            rocks.write(&row(Family::Cur, 0, Some(b"v"))).unwrap();
-            rocks.flush().unwrap();
-        }
-        let were_compacted = becomes_true(|| flushed_files(&rocks, Family::Cur) < 12);
-        drop(end);
-        were_compacted
-    });
-    assert!(were_compacted);
-}
-
 /// Returns a database that has flushed `files` files of tombstones while it was asked to defer.
 fn deferring(files: u32) -> Manual {
     let manual = Manual::new();
     manual.write_file(Family::Log, 0..10_000, Some(b"value"));
     manual.merge(Family::Log);
     manual.set(Family::Log, "disable_auto_compactions", "false");
-    manual.flusher.defer_rewrites(true);
+    manual.flusher.defer_rewrites(true).unwrap();
     for file in 0..files {
         manual.write_file(Family::Log, (file..10_000).step_by(20), None);
-        manual.flusher.defer_rewrites(true);
+        manual.flusher.defer_rewrites(true).unwrap();
     }
     manual
 }
@@ -590,7 +312,7 @@ fn a_deferred_rewrite_begins_when_the_last_rows_are_deleted() {
     let manual = deferring(FLUSHED_FILES_MAX as u32 - 1);
     let flushed = || flushed_files(&manual.rocks, Family::Log);
     assert_eq!(flushed(), FLUSHED_FILES_MAX - 1);
-    manual.flusher.defer_rewrites(false);
+    manual.flusher.defer_rewrites(false).unwrap();
     assert!(becomes_true(|| flushed() == 0));
 }
 
@@ -619,45 +341,6 @@ fn a_prefetch_caches_the_first_rows_up_to_its_limit() {
 }
 
 #[test]
-fn a_history_is_made_dense_once_whenever_its_quota_is_lowered() {
-    let directory = TempDir::new().unwrap();
-    let open = |quota_bytes| {
-        let options = options(directory.path());
-        Rocks::open(&StorageOptions {
-            quota_bytes,
-            ..options
-        })
-        .unwrap()
-    };
-    for first in [0, 1000] {
-        let rocks = open(None);
-        for number in first..first + 400 {
-            // The first value stays in a blob file.
-            let repeats = if number == first { 10 } else { 1 };
-            let value = [noise(3000 * repeats, 1), noise(1000, number.into())].concat();
-            rocks
-                .write(&row(Family::Log, number, Some(&value)))
-                .unwrap();
-        }
-        rocks.flush().unwrap();
-        let fast = rocks.sizes().unwrap().data_bytes;
-        drop(rocks);
-
-        let interrupted = open(Some(1 << 20));
-        interrupted.stop_compacting();
-        interrupted.compact_values().unwrap();
-        drop(interrupted);
-
-        let rocks = open(Some(1 << 20));
-        assert!(rocks.needs_blob_gc().unwrap());
-        rocks.compact_files().unwrap();
-        assert!(rocks.sizes().unwrap().data_bytes < fast * 2 / 3);
-        drop(rocks);
-        assert!(!open(Some(1 << 20)).needs_blob_gc().unwrap());
-    }
-}
-
-#[test]
 fn a_range_deletion_adds_about_as_much_to_the_size_as_in_etcd() {
     let mut store = Store::rocks();
     let puts = (0..10_000).map(|number| put_op(&format!("/registry/events/e{number:06}"), "v"));
@@ -666,4 +349,26 @@ fn a_range_deletion_adds_about_as_much_to_the_size_as_in_etcd() {
     store.delete("/", "0");
     let sizes = store.machine.read_handle().sizes();
     assert!(sizes.db_bytes < 10_000 * 120, "{sizes:?}");
+}
+
+/// etcd stores each version once, and keeps its index and the keys of each lease in memory.
+#[test]
+fn indexes_do_not_count_as_data_but_leases_do() {
+    let manual = Manual::new();
+    let data_after = |family, first_byte| {
+        let mut batch = WriteBatch::default();
+        for number in 0..200 {
+            batch.put(
+                family,
+                &[&[first_byte], &noise(600, number)[..]].concat(),
+                b"",
+            );
+        }
+        manual.rocks.write(&batch).unwrap();
+        manual.rocks.flush().unwrap();
+        manual.rocks.sizes().unwrap().data_bytes
+    };
+    assert!(data_after(Family::Ver, b'a') < 20_000);
+    assert!(data_after(Family::Meta, meta::LEASE_KEY) < 20_000);
+    assert!(data_after(Family::Meta, meta::LEASE) > 110_000);
 }

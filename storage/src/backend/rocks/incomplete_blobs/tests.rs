@@ -1,7 +1,7 @@
 //! Tests that no blob file outlives the job that failed to complete it.
 
 use crate::{
-    backend::{Backend as _, Rocks, WriteBatch, get_owned},
+    backend::{Backend as _, FlushPace, Reclaim, Rocks, WriteBatch, get_owned},
     fixture::{noise, options},
     schema::Family,
 };
@@ -64,6 +64,8 @@ fn a_rewrite_that_fails_leaves_no_blob_file() {
     let mut bytes = fs::read(&live).unwrap();
     bytes[5 * VALUE_BYTES + VALUE_BYTES / 2] ^= 1;
     fs::write(&live, bytes).unwrap();
-    rocks.compact_values().unwrap_err();
+    rocks
+        .reclaim(Reclaim::Compress, FlushPace::Full)
+        .unwrap_err();
     assert_eq!(blob_files(&directory), [live]);
 }

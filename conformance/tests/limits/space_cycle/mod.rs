@@ -1,0 +1,51 @@
+//! The promise of `docs/operating/sizing.md`, over random sequences of what operators do:
+//!
+//! - A volume of twice the quota never fills, and data that fits the quota in etcd is accepted.
+//! - If something else fills the volume, puts are refused, and deletions, compactions, a
+//!   defragmentation and restarts still work.
+//!
+//! An etcd without a quota gets every accepted write. It says how much the data takes there, and must
+//! end with the same hash. `STERNPOST_SPACE_SEEDS=1-100` selects the seeds. The test needs root to
+//! mount volumes.
+
+mod load;
+mod run;
+mod steps;
+mod volumes;
+
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
+use run::Run;
+
+/// The steps after the first load.
+const STEPS: usize = 4;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn volumes_of_twice_the_quota_keep_the_promise() {
+    let seeds = std::env::var("STERNPOST_SPACE_SEEDS").unwrap_or_else(|_| "1-2".to_owned());
+    let (first, last) = seeds.split_once('-').unwrap_or((&seeds, &seeds));
+    let number = |text: &str| {
+        text.parse::<u64>()
+            .expect("STERNPOST_SPACE_SEEDS is N or N-M")
+    };
+    for seed in number(first)..=number(last) {
+        println!("STERNPOST_SPACE_SEEDS={seed}");
+        let Some(mut run) = Run::start(StdRng::seed_from_u64(seed)).await else {
+            return;
+        };
+        run.first_load().await;
+        for _ in 0..STEPS {
+            match run.rng.random_range(0..7) {
+                0 => run.grow().await,
+                1 => run.delete_and_compact().await,
+                2 => run.defragment_and_compare().await,
+                3 => run.kill_during_rewrites().await,
+                4 if run.rng.random_bool(0.3) => run.fill_volumes_during_rewrites().await,
+                4 => run.fill_volumes().await,
+                5 if run.cluster.size() > 1 => run.catch_up_by_snapshot().await,
+                _ => run.churn().await,
+            }
+            run.check_volumes().await;
+        }
+        run.finish().await;
+    }
+}

@@ -1,0 +1,153 @@
+//! A rewrite of the store's files. It has its own thread, so that the housekeeper continues to flush
+//! and purge.
+
+use crate::apply::HousekeeperSignal;
+use std::{
+    sync::mpsc::{Receiver, TryRecvError, sync_channel},
+    thread::JoinHandle,
+    time::{Duration, Instant},
+};
+use sternpost_storage::Fault;
+use tokio::sync::oneshot;
+
+/// After a rewrite, the next optional one of its kind waits this many times as long as it took, and at
+/// least `REST_MIN`.
+const REST_FACTOR: u32 = 10;
+const REST_MIN: Duration = Duration::from_secs(5);
+
+/// Receives the result of a rewrite.
+pub(crate) type Waiter = oneshot::Sender<Result<(), Fault>>;
+
+/// The rewrites of one kind, one at a time.
+pub(super) struct Rewrites {
+    /// The work's name in the log.
+    name: &'static str,
+    running: Option<Running>,
+    rests_until: Instant,
+    has_failed: bool,
+}
+
+struct Running {
+    begun: Instant,
+    thread: JoinHandle<()>,
+    /// The thread sends its result before it wakes the housekeeper.
+    result: Receiver<Result<(), Fault>>,
+    waiters: Vec<Waiter>,
+}
+
+impl Rewrites {
+    pub(super) fn new(name: &'static str) -> Self {
+        Self {
+            name,
+            running: None,
+            rests_until: Instant::now(),
+            has_failed: false,
+        }
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        self.running.is_some()
+    }
+
+    /// Whether the last rewrite is too recent for an optional one.
+    pub(super) fn is_resting(&self) -> bool {
+        Instant::now() < self.rests_until
+    }
+
+    /// Whether the last rewrite has failed too recently to try again.
+    pub(super) fn has_failed(&self) -> bool {
+        self.has_failed && self.is_resting()
+    }
+
+    /// Starts a rewrite. None may be running.
+    pub(super) fn start(
+        &mut self,
+        waiters: Vec<Waiter>,
+        signal: HousekeeperSignal,
+        rewrite: impl FnOnce() -> Result<(), Fault> + Send + 'static,
+    ) {
+        let (done, result) = sync_channel(1);
+        let thread = std::thread::Builder::new().name("defragment".into());
+        let thread = thread.spawn(move || {
+            let _ = done.send(rewrite());
+            signal.wake();
+        });
+        match thread {
+            Ok(thread) => {
+                self.running = Some(Running {
+                    begun: Instant::now(),
+                    thread,
+                    result,
+                    waiters,
+                })
+            }
+            Err(error) => self.fail(
+                waiters,
+                Fault::Backend(format!("can't start a thread: {error}")),
+            ),
+        }
+    }
+
+    /// Gives up a rewrite before its start.
+    pub(super) fn fail(&mut self, waiters: Vec<Waiter>, fault: Fault) {
+        self.end(waiters, Duration::ZERO, &Err(fault));
+    }
+
+    /// Answers the callers of a rewrite that has ended. Returns whether one has.
+    pub(super) fn poll(&mut self) -> bool {
+        match self
+            .running
+            .as_ref()
+            .map(|running| running.result.try_recv())
+        {
+            None | Some(Err(TryRecvError::Empty)) => false,
+            Some(result) => {
+                self.join(result.ok());
+                true
+            }
+        }
+    }
+
+    /// Waits for the end of a running rewrite, and answers its callers.
+    pub(super) fn wait(&mut self) {
+        if let Some(running) = &self.running {
+            self.join(running.result.recv().ok());
+        }
+    }
+
+    fn join(&mut self, result: Option<Result<(), Fault>>) {
+        let panicked = || Err(Fault::Backend("the defragment thread panicked".into()));
+        if let Some(running) = self.running.take() {
+            let _ = running.thread.join();
+            self.end(
+                running.waiters,
+                running.begun.elapsed(),
+                &result.unwrap_or_else(panicked),
+            );
+        }
+    }
+
+    fn end(&mut self, waiters: Vec<Waiter>, took: Duration, result: &Result<(), Fault>) {
+        match result {
+            Ok(()) => tracing::debug!(?took, "{} finished", self.name),
+            Err(error) => {
+                tracing::warn!(?took, %error, "{} failed; space was not reclaimed", self.name)
+            }
+        }
+        self.has_failed = result.is_err();
+        self.rests_until = Instant::now() + (took * REST_FACTOR).max(REST_MIN);
+        answer(waiters, result);
+    }
+}
+
+fn answer(waiters: Vec<Waiter>, result: &Result<(), Fault>) {
+    for waiter in waiters {
+        let result = match result {
+            Ok(()) => Ok(()),
+            Err(Fault::DiskFull(text)) => Err(Fault::DiskFull(text.clone())),
+            Err(Fault::Backend(text)) => Err(Fault::Backend(text.clone())),
+            Err(fault) => Err(Fault::Backend(fault.to_string())),
+        };
+        let _ = waiter.send(result);
+    }
+}

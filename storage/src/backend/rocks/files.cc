@@ -1,0 +1,104 @@
+// The functions of files.rs. RocksDB's C interface doesn't list blob files, drops the errors of manual
+// compactions, and can't resume a database.
+
+#include <cstdint>
+#include <cstring>
+#include <memory>
+#include <string>
+
+#include "rocksdb/db.h"
+#include "rocksdb/listener.h"
+
+using rocksdb::Status;
+
+// As defined in RocksDB's db/c.cc.
+struct rocksdb_t {
+  rocksdb::DB* rep;
+};
+struct rocksdb_column_family_handle_t {
+  rocksdb::ColumnFamilyHandle* rep;
+  bool immortal;
+};
+struct rocksdb_options_t {
+  rocksdb::Options rep;
+};
+
+// As defined in files.rs.
+struct Key {
+  const char* data;
+  size_t size;
+};
+struct Table {
+  uint64_t bytes, rows, tombstones, oldest_blob;
+  bool is_in_last_level;
+};
+struct Blob {
+  uint64_t number, bytes, garbage_bytes;
+};
+
+namespace {
+
+// RocksDB's own recovery from a full disk waits for far more space than most jobs need.
+class ManualRecovery final : public rocksdb::EventListener {
+ public:
+  // A failed compaction has changed nothing, and RocksDB repeats it after a second.
+  void OnBackgroundError(rocksdb::BackgroundErrorReason reason, Status* error) override {
+    if (reason == rocksdb::BackgroundErrorReason::kCompaction && error->IsNoSpace()) *error = Status::OK();
+  }
+  void OnErrorRecoveryBegin(rocksdb::BackgroundErrorReason, Status error, bool* auto_recovery) override {
+    if (error.IsNoSpace()) *auto_recovery = false;
+  }
+};
+
+// Returns null, or a text that the caller must free.
+char* Error(const Status& status) { return status.ok() ? nullptr : strdup(status.ToString().c_str()); }
+
+}  // namespace
+
+extern "C" void sternpost_recover_manually(rocksdb_options_t* options) { options->rep.listeners.push_back(std::make_shared<ManualRecovery>()); }
+
+extern "C" char* sternpost_resume(rocksdb_t* db) {
+  const Status status = db->rep->Resume();
+  if (status.severity() > Status::Severity::kHardError) {
+    return Error(Status::Aborted("the store must be reopened", status.ToString()));
+  }
+  return Error(status);
+}
+
+extern "C" char* sternpost_list_files(rocksdb_t* db, rocksdb_column_family_handle_t* family, void* files, void (*add_table)(void*, Table, Key, Key), void (*add_blob)(void*, Blob)) {
+  rocksdb::ColumnFamilyMetaData meta;
+  db->rep->GetColumnFamilyMetaData(family->rep, &meta);
+  // The metadata has the row counts of only a sample of the tables.
+  rocksdb::TablePropertiesCollection properties;
+  const Status status = db->rep->GetPropertiesOfAllTables(family->rep, &properties);
+  for (const auto& level : meta.levels) {
+    for (const auto& file : level.files) {
+      // If a compaction has replaced the table meanwhile, its range may still have tombstones.
+      Table table{file.size, 1, 1, file.oldest_blob_file_number, &level == &meta.levels.back()};
+      if (const auto found = properties.find(file.directory + "/" + file.relative_filename); found != properties.end()) {
+        table.rows = found->second->num_entries;
+        table.tombstones = found->second->num_deletions;
+      }
+      add_table(files, table, {file.smallestkey.data(), file.smallestkey.size()}, {file.largestkey.data(), file.largestkey.size()});
+    }
+  }
+  for (const auto& file : meta.blob_files) {
+    add_blob(files, {file.blob_file_number, file.total_blob_bytes, file.garbage_blob_bytes});
+  }
+  return Error(status);
+}
+
+extern "C" char* sternpost_compact(rocksdb_t* db, rocksdb_column_family_handle_t* family, Key first, Key last, bool rewrites_last_level, double oldest_blobs) {
+  rocksdb::CompactRangeOptions options;
+  options.exclusive_manual_compaction = false;
+  // Otherwise it would wait for the flushed files to be merged, which may be its own purpose.
+  options.allow_write_stall = true;
+  options.bottommost_level_compaction = rewrites_last_level ? rocksdb::BottommostLevelCompaction::kForceOptimized : rocksdb::BottommostLevelCompaction::kSkip;
+  if (oldest_blobs > 0) {
+    options.blob_garbage_collection_policy = rocksdb::BlobGarbageCollectionPolicy::kForce;
+    options.blob_garbage_collection_age_cutoff = oldest_blobs;
+  }
+  const rocksdb::Slice begin(first.data, first.size), end(last.data, last.size);
+  const Status status = db->rep->CompactRange(options, family->rep, &begin, &end);
+  return status.IsManualCompactionPaused() ? nullptr : Error(status);
+}

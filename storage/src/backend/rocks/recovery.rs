@@ -1,0 +1,71 @@
+//! Resumes a database that a full disk has stopped.
+
+use super::Database;
+use crate::{
+    backend::WriteBatch,
+    error::Fault,
+    volume::{self, Reserve},
+};
+use rocksdb::ErrorKind;
+use std::sync::atomic::Ordering;
+
+/// Each failed attempt leaves empty memtables behind. After this many, the store must be reopened.
+const FAILURES_MAX: u32 = 60;
+/// While the flush may not fit, another attempt needs this much more space than the last.
+const GAIN_BYTES_MIN: u64 = 512 << 10;
+
+/// The failed attempts since the database last ran.
+#[derive(Default)]
+pub(super) struct Attempts {
+    failures: u32,
+    /// The free space that the next attempt needs, unless the flush is sure to fit.
+    free_bytes_min: u64,
+}
+
+impl Database {
+    /// Runs `work`. If the disk is full, or was full for an earlier flush, draws on the reserve and
+    /// tries once more.
+    pub(super) fn resuming(
+        &self,
+        work: impl Fn() -> Result<(), rocksdb::Error>,
+    ) -> Result<(), Fault> {
+        let attempt = || work().map_err(|error| self.fault(error));
+        match attempt() {
+            Err(Fault::DiskFull(_)) if self.try_resume()? => attempt(),
+            result => result,
+        }
+    }
+
+    /// Fails while the database is stopped. Call it before anything that flushes: RocksDB would queue
+    /// the flush, and each queued one delays the recovery by a second.
+    pub(super) fn check_running(&self) -> Result<(), rocksdb::Error> {
+        match self.write(&WriteBatch::default(), &self.try_write_options) {
+            Err(error) if error.kind() == ErrorKind::Incomplete => Ok(()),
+            result => result,
+        }
+    }
+
+    fn try_resume(&self) -> Result<bool, Fault> {
+        let Ok(mut attempts) = self.recovery.try_lock() else {
+            return Ok(false);
+        };
+        Reserve::of(self.db.path()).release(Reserve::START_BYTES);
+        let free = volume::free_bytes(self.db.path()).unwrap_or(u64::MAX);
+        let unflushed = self.unflushed_bytes.load(Ordering::Relaxed);
+        if free < attempts.free_bytes_min.min(unflushed + GAIN_BYTES_MIN) {
+            return Ok(false);
+        }
+        match self.resume() {
+            Ok(()) => *attempts = Attempts::default(),
+            Err(Fault::DiskFull(text)) if attempts.failures >= FAILURES_MAX => {
+                return Err(Fault::Backend(text));
+            }
+            Err(Fault::DiskFull(_)) => {
+                attempts.failures += 1;
+                attempts.free_bytes_min = free.saturating_add(GAIN_BYTES_MIN);
+            }
+            Err(fault) => return Err(fault),
+        }
+        Ok(attempts.failures == 0)
+    }
+}
