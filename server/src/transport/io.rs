@@ -264,9 +264,13 @@ impl<S: AsyncRead + Unpin> AsyncRead for DeferredIo<S> {
             return Poll::Pending;
         }
         let before = buffer.filled().len();
-        match buffered.peeked.take_if(|_| buffer.remaining() > 0) {
-            Some(byte) => buffer.put_slice(&[byte]),
-            None => ready!(Pin::new(&mut buffered.socket).poll_read(cx, buffer))?,
+        if let Some(byte) = buffered.peeked.take_if(|_| buffer.remaining() > 0) {
+            buffer.put_slice(&[byte]);
+        }
+        // A read that ended after the peeked byte would let `poll_end` divide a body into single bytes.
+        let read = Pin::new(&mut buffered.socket).poll_read(cx, buffer)?;
+        if read.is_pending() && buffer.filled().len() == before {
+            return Poll::Pending;
         }
         buffered.record_moved(buffer.filled().len() - before);
         let now = Instant::now();
