@@ -242,9 +242,10 @@ impl Server {
             let address = self.endpoint();
             wait::until("healthy after the ready line", START_LIMIT, || {
                 let health = self.security.credentials.get(&address, "/health");
+                let is_expected = |body: &str| body.contains("ALARM") || body.contains("NOSPACE");
                 health
                     .ok()
-                    .filter(|answer| answer.status == 200 || answer.body.contains("ALARM"))
+                    .filter(|answer| answer.status == 200 || is_expected(&answer.body))
             });
         }
         self.process = Some(process);
