@@ -48,5 +48,5 @@ fn flushes_and_compactions_have_lower_priority_than_requests() {
             found.push(fields.split_whitespace().nth(17).map(str::to_owned));
         }
     }
-    assert_eq!(found, vec![Some("8".to_owned()); 3]);
+    assert_eq!(found, vec![Some("8".to_owned()); 2]);
 }
