@@ -228,15 +228,16 @@ async fn compaction_runs_during_traffic() {
     }
     node.propose(compact(300)).await.unwrap();
     node.propose(put("key", "after")).await.unwrap();
-    node.wait_compacted().await;
-    let view = node.reads().view();
-    assert!(view.compaction_finished());
-    assert_eq!(view.compact_revision(), 300);
+    // A reader that still held its chunks would lag, because they pin the compacted rows.
     let mut changes = Vec::new();
     while let Some(FeedItem::Next(chunk)) = reader.try_next() {
         changes.extend(chunk.changes.iter().copied());
     }
     assert_eq!(changes, [StateChange::Compacted(300)]);
+    node.wait_compacted().await;
+    let view = node.reads().view();
+    assert!(view.compaction_finished());
+    assert_eq!(view.compact_revision(), 300);
     drop(view);
     node.shutdown().await;
 }

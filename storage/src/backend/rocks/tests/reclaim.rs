@@ -89,7 +89,9 @@ fn blob_files_are_due_once_half_is_garbage_and_are_copied_in_steps() {
 fn large_blob_files_of_earlier_releases_are_divided() {
     let manual = Manual::new();
     manual.set(Family::Log, "blob_file_size", "268435456");
-    manual.write_file(Family::Log, 0..40, Some(&noise(1 << 20, 1)));
+    // The tables overlap, so they are merged into one.
+    let numbers = (0..40).map(|number| number * 7 % 40);
+    manual.write_file(Family::Log, numbers, Some(&noise(1 << 20, 1)));
     manual.merge(Family::Log);
     manual
         .rocks
