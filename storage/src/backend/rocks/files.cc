@@ -3,6 +3,7 @@
 
 #include <cstdint>
 #include <cstring>
+#include <future>
 #include <memory>
 #include <string>
 
@@ -58,7 +59,15 @@ char* Error(const Status& status) { return status.ok() ? nullptr : strdup(status
 extern "C" void sternpost_recover_manually(rocksdb_options_t* options) { options->rep.listeners.push_back(std::make_shared<ManualRecovery>()); }
 
 extern "C" char* sternpost_resume(rocksdb_t* db) {
-  const Status status = db->rep->Resume();
+  auto resumed = std::async(std::launch::async, [db] { return db->rep->Resume(); });
+  // A flush job that starts in a stopped database leaves its request queued. That request then takes the
+  // job of the recovery's flush, which would wait forever. A flush of all families starts one more job.
+  rocksdb::FlushOptions options;
+  options.allow_write_stall = true;
+  while (resumed.wait_for(std::chrono::seconds(3)) == std::future_status::timeout) {
+    db->rep->Flush(options, std::vector<rocksdb::ColumnFamilyHandle*>()).PermitUncheckedError();
+  }
+  const Status status = resumed.get();
   if (status.severity() > Status::Severity::kHardError) {
     return Error(Status::Aborted("the store must be reopened", status.ToString()));
   }

@@ -93,17 +93,10 @@ fn large_blob_files_of_earlier_releases_are_divided() {
     let numbers = (0..40).map(|number| number * 7 % 40);
     manual.write_file(Family::Log, numbers, Some(&noise(1 << 20, 1)));
     manual.merge(Family::Log);
-    manual
-        .rocks
-        .reclaim(Reclaim::Compress, FlushPace::Full)
-        .unwrap();
-    let Manual {
-        rocks,
-        flusher,
-        directory,
-    } = manual;
-    drop((rocks, flusher));
-    let rocks = Rocks::open(&options(directory.path())).unwrap();
+    let copied = manual.rocks.reclaim(Reclaim::Compress, FlushPace::Full);
+    copied.unwrap();
+    drop((manual.rocks, manual.flusher));
+    let rocks = Rocks::open(&options(manual.directory.path())).unwrap();
     let is_due = || rocks.disk_use().unwrap().unwrap().needs_reclaim;
     assert!(is_due());
     rocks
