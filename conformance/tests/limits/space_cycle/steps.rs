@@ -95,7 +95,8 @@ impl Run {
             return;
         }
         // As in etcd, both stores must fit on the volume. The error tells the operator to enlarge it.
-        let both = old_bytes + self.file_bytes(self.cluster.wait_leader().await);
+        let others = (0..self.cluster.size()).filter(|nth| *nth != away);
+        let both = old_bytes + others.map(|nth| self.file_bytes(nth)).max().unwrap_or(0);
         println!("  two stores of {} MiB in all don't fit", both / MIB);
         assert!(both + WORKING_BYTES + self.quota / 8 > 2 * self.quota);
         let space = &self.volumes.all()[away];
