@@ -37,7 +37,7 @@ use std::{
     ffi::CStr,
     path::Path,
     sync::{
-        Arc, Mutex,
+        Arc, RwLock,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
@@ -64,9 +64,12 @@ struct Database {
     record_bytes: AtomicU64,
     /// Likewise, the size of the rows that attach keys to leases.
     attachment_bytes: AtomicU64,
-    /// The newest of the blob files that the store came with and that exceed a step; 0 for none.
+    /// Likewise, the size of the largest table. RocksDB doesn't divide a flushed table that it moves.
+    table_bytes_max: AtomicU64,
+    /// The newest blob file that is too large for a step; 0 for none. Releases up to d6c36144 wrote
+    /// files of 256 MiB, and a larger volume has larger steps. They are divided while there is space.
     oversized_blob: AtomicU64,
-    recovery: Mutex<recovery::Attempts>,
+    recovery: RwLock<recovery::Attempts>,
     /// Whether manual compactions are cancelled.
     has_stopped_compacting: AtomicBool,
     /// Whether the automatic compactions of `log` and `ver` may be off.
@@ -90,7 +93,8 @@ impl Rocks {
         // A user's disk quota doesn't show as free space, so the next attempt gets the reserve.
         let rocks = rocks.inspect_err(|_| Reserve::of(&options.path).release(0))?;
         earlier_blobs.delete_unused(&rocks.database.db);
-        rocks.database.find_oversized_blobs();
+        let oversized = earlier_blobs.last_above(2 * rocks.database.step_bytes);
+        (rocks.database.oversized_blob).store(oversized, Ordering::Relaxed);
         Ok(rocks)
     }
 
@@ -133,13 +137,14 @@ impl Rocks {
             unflushed_bytes: AtomicU64::new(0),
             record_bytes: AtomicU64::new(0),
             attachment_bytes: AtomicU64::new(0),
+            table_bytes_max: AtomicU64::new(0),
             oversized_blob: AtomicU64::new(0),
-            recovery: Mutex::default(),
+            recovery: RwLock::default(),
             has_stopped_compacting: AtomicBool::new(false),
             defers_rewrites: AtomicBool::new(false),
             step_bytes: layout.step_bytes,
         };
-        database.measure_records();
+        database.measure_files();
         Ok(Self {
             database: Arc::new(database),
         })
@@ -244,21 +249,19 @@ impl Database {
             .try_fold(0, |sum, &family| Ok(sum + self.property(family, name)?))
     }
 
-    /// The rows of `meta` before the leases are indexes, or very few.
-    fn measure_records(&self) {
+    fn measure_files(&self) {
+        let tables = self.db.live_files().into_iter().flatten();
+        let largest = tables.map(|table| table.size as u64).max().unwrap_or(0);
+        self.table_bytes_max.store(largest, Ordering::Relaxed);
+        // The rows of `meta` before the leases are indexes, or very few.
         let ranges = [
             Range::new(&[meta::LEASE_KEY], &[meta::LEASE]),
             Range::new(&[meta::LEASE], &[u8::MAX]),
         ];
-        let sizes = self
-            .db
-            .get_approximate_sizes_cf(self.family(Family::Meta), &ranges);
-        for (bytes, size) in [&self.attachment_bytes, &self.record_bytes]
-            .into_iter()
-            .zip(sizes)
-        {
-            bytes.store(size, Ordering::Relaxed);
-        }
+        let meta = self.family(Family::Meta);
+        let sizes = self.db.get_approximate_sizes_cf(meta, &ranges);
+        self.attachment_bytes.store(sizes[0], Ordering::Relaxed);
+        self.record_bytes.store(sizes[1], Ordering::Relaxed);
     }
 
     /// Returns the total size of the blob files, which hold the large values, and the number of
@@ -351,7 +354,7 @@ impl Backend for Rocks {
         let families = Family::ALL.map(|family| self.database.family(family));
         let before = self.unflushed_bytes();
         let flush = || {
-            self.database.check_running()?;
+            let _running = self.database.running()?;
             self.database.db.flush_cfs_opt(&families, &options)
         };
         self.database
@@ -363,7 +366,7 @@ impl Backend for Rocks {
         let subtract = |bytes: u64| Some(bytes.saturating_sub(before));
         let unflushed_bytes = &self.database.unflushed_bytes;
         let _ = unflushed_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract);
-        self.database.measure_records();
+        self.database.measure_files();
         Ok(())
     }
 
@@ -373,7 +376,7 @@ impl Backend for Rocks {
 
     fn reclaim(&self, goal: Reclaim, pace: FlushPace) -> Result<(), Fault> {
         let result = self.database.reclaim(goal, pace);
-        self.database.measure_records();
+        self.database.measure_files();
         result
     }
 
@@ -428,6 +431,7 @@ impl Backend for Rocks {
     fn checkpoint(&self, dir: &Path) -> Result<(), Fault> {
         // Without a write-ahead log, recent writes reach the files only after a flush.
         self.flush()?;
+        let _running = self.database.running().map_err(fault)?;
         Checkpoint::new(&self.database.db)
             .and_then(|checkpoint| checkpoint.create_checkpoint(dir))
             .map_err(fault)

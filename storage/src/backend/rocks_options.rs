@@ -62,7 +62,7 @@ const STEP_BYTES_MIN: u64 = 4 << 20;
 const STEP_BYTES_MAX: u64 = 16 << 20;
 /// The files of the two highest levels take this fraction of a step, and those of each further level
 /// are twice as large. Tombstones then cause short rewrites, yet a large store has few files.
-const FILES_PER_STEP: u64 = 4;
+const FILES_PER_STEP: u64 = 8;
 /// The manifest lists each change of the files. RocksDB starts a new one at this size, or at six times
 /// the size of a new one if that is more. By default it could grow to 1 GiB.
 const MANIFEST_BYTES: usize = 256 << 10;
@@ -182,9 +182,10 @@ fn one_family(family: Family, options: &StorageOptions, layout: Layout, cache: &
         Family::Log | Family::Ver | Family::Meta => ARENA_BLOCK_BYTES,
     });
     family_options.set_level_compaction_dynamic_level_bytes(true);
-    // Each merge of flushed files rewrites this level, and no other compaction exceeds a step.
+    // Each merge of flushed files rewrites this level.
     family_options.set_max_bytes_for_level_base(layout.step_bytes);
-    family_options.set_max_compaction_bytes(layout.step_bytes);
+    // RocksDB extends a compaction to twice this size.
+    family_options.set_max_compaction_bytes(layout.step_bytes * 2 / 3);
     family_options.set_target_file_size_base(layout.step_bytes / FILES_PER_STEP);
     family_options.set_target_file_size_multiplier(2);
     family_options.set_compression_type(DBCompressionType::Lz4);

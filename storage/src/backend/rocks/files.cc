@@ -7,6 +7,7 @@
 #include <memory>
 #include <string>
 
+#include "rocksdb/convenience.h"
 #include "rocksdb/db.h"
 #include "rocksdb/listener.h"
 
@@ -59,16 +60,17 @@ char* Error(const Status& status) { return status.ok() ? nullptr : strdup(status
 extern "C" void sternpost_recover_manually(rocksdb_options_t* options) { options->rep.listeners.push_back(std::make_shared<ManualRecovery>()); }
 
 extern "C" char* sternpost_resume(rocksdb_t* db) {
+  // If a job fails during the recovery, its flush stays queued, and so does one of all later flushes.
+  db->rep->PauseBackgroundWork().PermitUncheckedError();
+  db->rep->ContinueBackgroundWork().PermitUncheckedError();
   auto resumed = std::async(std::launch::async, [db] { return db->rep->Resume(); });
-  // A flush job that starts in a stopped database leaves its request queued. That request then takes the
-  // job of the recovery's flush, which would wait forever. A flush of all families starts one more job.
-  rocksdb::FlushOptions options;
-  options.allow_write_stall = true;
-  while (resumed.wait_for(std::chrono::seconds(3)) == std::future_status::timeout) {
-    db->rep->Flush(options, std::vector<rocksdb::ColumnFamilyHandle*>()).PermitUncheckedError();
+  // That also happens if the manifest fails just before a flush. Only a restart helps then.
+  for (uint64_t flushes = 1; resumed.wait_for(std::chrono::seconds(20)) == std::future_status::timeout;) {
+    db->rep->GetIntProperty(rocksdb::DB::Properties::kNumRunningFlushes, &flushes);
+    if (flushes == 0) rocksdb::CancelAllBackgroundWork(db->rep);
   }
   const Status status = resumed.get();
-  if (status.severity() > Status::Severity::kHardError) {
+  if (status.severity() > Status::Severity::kHardError || status.IsShutdownInProgress()) {
     return Error(Status::Aborted("the store must be reopened", status.ToString()));
   }
   return Error(status);

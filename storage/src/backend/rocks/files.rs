@@ -126,7 +126,7 @@ impl Database {
         range: &KeyRange,
         rewrite: Rewrite,
     ) -> Result<(), Fault> {
-        self.check_running().map_err(|error| self.fault(error))?;
+        let _running = self.running().map_err(|error| self.fault(error))?;
         let [first, last] = [&range.0, &range.1].map(|key| Key(key.as_ptr(), key.len()));
         let (is_forced, blobs) = match rewrite {
             Rewrite::Overlapping => (false, 0.0),

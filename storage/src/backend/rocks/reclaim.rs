@@ -52,8 +52,9 @@ impl Database {
         };
         let ((blobs, garbage_bytes), file_bytes) = (self.blobs()?, self.file_bytes()?);
         let step_bytes = self.step_bytes + file_bytes / LARGE_TABLES_DIVISOR;
-        // A step exceeds its limit by the tables at its ends.
-        let mut job_bytes = step_bytes * 3 / 2;
+        // A compaction exceeds a step by up to a third, or by the tables at its ends.
+        let table_bytes = self.table_bytes_max.load(Ordering::Relaxed);
+        let mut job_bytes = step_bytes.max(table_bytes) + step_bytes / 2;
         for family in Family::ALL {
             // RocksDB can't divide the merge of flushed files into steps.
             let (levels, base) = (
@@ -78,26 +79,6 @@ impl Database {
                 || self.oversized_blob.load(Ordering::Relaxed) > 0
                 || compression::is_converting(self.db.path()),
         }))
-    }
-
-    /// Looks for blob files that are too large for a step. Releases up to d6c36144 wrote files of 256
-    /// MiB, and a member with a larger volume has larger steps. They are divided while there is space.
-    pub(super) fn find_oversized_blobs(&self) {
-        let entries = std::fs::read_dir(self.db.path())
-            .into_iter()
-            .flatten()
-            .flatten();
-        let oversized = entries.filter_map(|entry| {
-            let number = entry
-                .file_name()
-                .to_str()?
-                .strip_suffix(".blob")?
-                .parse()
-                .ok()?;
-            (entry.metadata().ok()?.len() > 2 * self.step_bytes).then_some(number)
-        });
-        self.oversized_blob
-            .store(oversized.max().unwrap_or(0), Ordering::Relaxed);
     }
 
     /// Fails if a flush would wait for a compaction that has no space.

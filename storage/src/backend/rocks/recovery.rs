@@ -7,7 +7,7 @@ use crate::{
     volume::{self, Reserve},
 };
 use rocksdb::ErrorKind;
-use std::sync::atomic::Ordering;
+use std::sync::{PoisonError, RwLockReadGuard, atomic::Ordering};
 
 /// Each failed attempt leaves empty memtables behind. After this many, the store must be reopened.
 const FAILURES_MAX: u32 = 60;
@@ -36,17 +36,18 @@ impl Database {
         }
     }
 
-    /// Fails while the database is stopped. Call it before anything that flushes: RocksDB would queue
-    /// the flush, and each queued one delays the recovery by a second.
-    pub(super) fn check_running(&self) -> Result<(), rocksdb::Error> {
+    /// Fails while the database is stopped. Hold the result during anything that flushes or compacts:
+    /// such a job must not overlap with a recovery, and would delay the next by a second.
+    pub(super) fn running(&self) -> Result<RwLockReadGuard<'_, Attempts>, rocksdb::Error> {
+        let guard = self.recovery.read().unwrap_or_else(PoisonError::into_inner);
         match self.write(&WriteBatch::default(), &self.try_write_options) {
-            Err(error) if error.kind() == ErrorKind::Incomplete => Ok(()),
-            result => result,
+            Err(error) if error.kind() != ErrorKind::Incomplete => Err(error),
+            _ => Ok(guard),
         }
     }
 
     fn try_resume(&self) -> Result<bool, Fault> {
-        let Ok(mut attempts) = self.recovery.try_lock() else {
+        let Ok(mut attempts) = self.recovery.try_write() else {
             return Ok(false);
         };
         Reserve::of(self.db.path()).release(Reserve::START_BYTES);
