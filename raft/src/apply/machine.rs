@@ -7,7 +7,7 @@
 
 use super::jobs::{Chunk, JobSender};
 use crate::{
-    state::{Position, Positions, SnapshotData, Snapshots},
+    state::{Position, Positions, SnapshotData, Snapshots, Space},
     status::NodeCounters,
     types::{Entry, EntryPayload, LogId, StoredMembership, TypeConfig},
     wal::{Durable, LogStore},
@@ -32,6 +32,9 @@ const CHUNK_ENTRIES_MAX: usize = 4096;
 /// answered only after the last one is applied, and because the whole write batch is held in
 /// memory.
 const CHUNK_BYTES_MAX: usize = 4 << 20;
+
+/// The maximum while the volume has little room, which is checked only between chunks.
+const CRAMPED_CHUNK_BYTES_MAX: usize = 256 << 10;
 
 /// Describes a snapshot at `position`. The store is copied only when the snapshot is sent, and may
 /// be newer by then: the receiver gets at least the state that is reported to openraft here.
@@ -75,12 +78,16 @@ struct Ready {
 impl Ready {
     /// Waits for a first entry, then adds all entries that are ready. `None` at the end of the
     /// stream.
-    async fn collect<S>(stream: &mut S) -> io::Result<Option<Self>>
+    async fn collect<S>(stream: &mut S, space: &Space) -> io::Result<Option<Self>>
     where
         S: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin,
     {
         let mut ready = Self::default();
         let mut next = stream.next().await;
+        let bytes_max = match space.is_roomy() {
+            true => CHUNK_BYTES_MAX,
+            false => CRAMPED_CHUNK_BYTES_MAX,
+        };
         while let Some(item) = next {
             let (entry, responder) = item?;
             match &entry.payload {
@@ -90,7 +97,7 @@ impl Ready {
             }
             ready.entries.push(entry);
             ready.responders.extend(responder);
-            if ready.entries.len() >= CHUNK_ENTRIES_MAX || ready.bytes >= CHUNK_BYTES_MAX {
+            if ready.entries.len() >= CHUNK_ENTRIES_MAX || ready.bytes >= bytes_max {
                 break;
             }
             next = stream.next().now_or_never().flatten();
@@ -112,7 +119,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
     where
         S: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
-        while let Some(ready) = Ready::collect(&mut stream).await? {
+        while let Some(ready) = Ready::collect(&mut stream, &self.snapshots.space).await? {
             let last = ready.entries.last().expect("a chunk is never empty").log_id;
             self.durable
                 .wait(last.index)

@@ -79,14 +79,19 @@ pub(crate) struct Housekeeper {
 }
 
 impl Housekeeper {
-    /// Starts the thread.
+    /// Measures the volume, so that the replay of the log is paced too, and starts the thread.
     pub(crate) fn start(self) -> io::Result<JoinHandle<()>> {
+        let faults = self.faults.clone();
+        // Continue a compaction that a stop or a crash has interrupted.
+        let is_compacting = !self.reads.view().compaction_finished();
+        let mut work = self.into_loop();
+        work.compaction.wanted_since = is_compacting.then(Instant::now);
+        work.measure_volume().map_err(io::Error::other)?;
         std::thread::Builder::new()
             .name("housekeeper".into())
             .spawn(move || {
-                let _guard = self.faults.guard("housekeeper");
-                let faults = self.faults.clone();
-                if let Err(fault) = self.into_loop().run() {
+                let _guard = faults.guard("housekeeper");
+                if let Err(fault) = work.run() {
                     faults.raise(&fault.to_string());
                 }
             })
@@ -105,7 +110,7 @@ impl Housekeeper {
             is_compaction_large: false,
             removed_up_to: -1,
             has_unflushed_deletions: false,
-            reclaims: Reclaims::new(),
+            reclaims: Reclaims::new(&self.housekeeper_signal),
             volume: Volume::new(
                 self.snapshots.space.clone(),
                 self.flusher.clone(),
@@ -137,9 +142,6 @@ pub(crate) struct HousekeeperLoop {
 
 impl HousekeeperLoop {
     fn run(mut self) -> Result<(), Fault> {
-        // Continue a compaction that a stop or a crash has interrupted.
-        self.compaction.wanted_since =
-            (!self.housekeeper.reads.view().compaction_finished()).then(Instant::now);
         self.resume_reclaim();
         while !self.is_ending() {
             self.housekeeper

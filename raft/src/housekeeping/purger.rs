@@ -115,7 +115,7 @@ impl Purger {
             .first_within(retention.bytes().min(self.kept_bytes_max()));
         let held_max = retention
             .snapshot_bytes(self.reads.db_bytes())
-            .min(self.kept_bytes_max());
+            .min(self.kept_bytes_max().max(SEGMENT_BYTES / 2));
         let limit = self
             .snapshots
             .purge_limit(|last| self.log.log_bytes_since(last + 1) <= held_max)

@@ -11,7 +11,7 @@ use super::{
     housekeeper::HousekeeperLoop,
     rewrite::{Rewrites, Waiter},
 };
-use crate::apply::OldView;
+use crate::apply::{HousekeeperSignal, OldView};
 use std::time::{Duration, Instant};
 use sternpost_storage::{Fault, FlushPace, Flusher};
 
@@ -81,11 +81,11 @@ impl Next {
 }
 
 impl Requested {
-    fn new(name: &'static str) -> Self {
+    fn new(name: &'static str, signal: &HousekeeperSignal) -> Self {
         Self {
             queued: Vec::new(),
             next: None,
-            rewrites: Rewrites::new(name),
+            rewrites: Rewrites::new(name, signal),
         }
     }
 
@@ -111,11 +111,11 @@ impl Requested {
 }
 
 impl Reclaims {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(signal: &HousekeeperSignal) -> Self {
         Self {
-            history: Requested::new("dropping compacted rows"),
-            defragmentation: Requested::new("defragmentation"),
-            garbage: Rewrites::new("dropping garbage"),
+            history: Requested::new("dropping compacted rows", signal),
+            defragmentation: Requested::new("defragmentation", signal),
+            garbage: Rewrites::new("dropping garbage", signal),
             has_dead_rows: false,
         }
     }
@@ -230,12 +230,9 @@ impl HousekeeperLoop {
 
     fn start_history(&mut self, waiters: Vec<Waiter>, pace: FlushPace) {
         self.volume.prepare_work();
-        let (flusher, signal) = (
-            self.housekeeper.flusher.clone(),
-            self.housekeeper.housekeeper_signal.clone(),
-        );
+        let flusher = self.housekeeper.flusher.clone();
         let rewrites = &mut self.reclaims.history.rewrites;
-        rewrites.start(waiters, signal, move || flusher.drop_deleted_history(pace));
+        rewrites.start(waiters, move || flusher.drop_deleted_history(pace));
     }
 
     fn advance_defragmentation(&mut self) -> Result<(), Fault> {
@@ -255,14 +252,11 @@ impl HousekeeperLoop {
             return Ok(());
         }
         let full = self.try_flush(FlushPace::Full)?;
-        let (flusher, signal) = (
-            self.housekeeper.flusher.clone(),
-            self.housekeeper.housekeeper_signal.clone(),
-        );
+        let flusher = self.housekeeper.flusher.clone();
         let rewrites = &mut self.reclaims.defragmentation.rewrites;
         match full {
             Some(full) => rewrites.fail(next.waiters, full),
-            None => rewrites.start(next.waiters, signal, move || flusher.defragment()),
+            None => rewrites.start(next.waiters, move || flusher.defragment()),
         }
         Ok(())
     }
@@ -294,12 +288,9 @@ impl HousekeeperLoop {
             return Ok(());
         }
         self.volume.garbage_dropped();
-        let (flusher, signal) = (
-            self.housekeeper.flusher.clone(),
-            self.housekeeper.housekeeper_signal.clone(),
-        );
+        let flusher = self.housekeeper.flusher.clone();
         let rewrite = move || flusher.drop_garbage(tolerated_bytes, pace);
-        self.reclaims.garbage.start(Vec::new(), signal, rewrite);
+        self.reclaims.garbage.start(Vec::new(), rewrite);
         Ok(())
     }
 }

@@ -22,6 +22,8 @@ pub(crate) type Waiter = oneshot::Sender<Result<(), Fault>>;
 pub(super) struct Rewrites {
     /// The work's name in the log.
     name: &'static str,
+    /// Wakes the housekeeper when a rewrite ends.
+    signal: HousekeeperSignal,
     running: Option<Running>,
     rests_until: Instant,
     has_failed: bool,
@@ -36,9 +38,10 @@ struct Running {
 }
 
 impl Rewrites {
-    pub(super) fn new(name: &'static str) -> Self {
+    pub(super) fn new(name: &'static str, signal: &HousekeeperSignal) -> Self {
         Self {
             name,
+            signal: signal.clone(),
             running: None,
             rests_until: Instant::now(),
             has_failed: false,
@@ -63,10 +66,10 @@ impl Rewrites {
     pub(super) fn start(
         &mut self,
         waiters: Vec<Waiter>,
-        signal: HousekeeperSignal,
         rewrite: impl FnOnce() -> Result<(), Fault> + Send + 'static,
     ) {
         let (done, result) = sync_channel(1);
+        let signal = self.signal.clone();
         let thread = std::thread::Builder::new().name("defragment".into());
         let thread = thread.spawn(move || {
             let _ = done.send(rewrite());

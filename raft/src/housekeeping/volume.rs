@@ -2,7 +2,7 @@
 //! space is so short that the store should be flushed or its garbage dropped.
 
 use crate::{
-    state::{EXHAUSTED, Measured, Space, Usage},
+    state::{EXHAUSTED, Measured, SHORT_BYTES, SPACE_PER_BYTE, Space, Usage},
     wal::LogStore,
 };
 use std::{
@@ -17,8 +17,6 @@ use sternpost_storage::{DiskUse, Fault, FlushPace, Flusher};
 /// The time between measurements of a roomy volume, and of any other.
 const ROOMY_INTERVAL: Duration = Duration::from_secs(1);
 const INTERVAL: Duration = Duration::from_millis(50);
-/// With less room, the volume is measured that often even without writes, since some may be waiting.
-const SHORT_BYTES: i64 = 64 << 20;
 /// The last garbage in blob files takes the most copying. So this fraction of the room may remain, up
 /// to a limit.
 const TOLERATED_DIVISOR: u64 = 4;
@@ -89,7 +87,7 @@ impl Volume {
         self.outdate();
     }
 
-    /// The time until the next measurement, if it is needed soon.
+    /// The time until the next measurement, if it is needed soon: writes may be waiting for room.
     pub(super) fn poll_interval(&self) -> Option<Duration> {
         match self.measured_at {
             None => Some(Duration::ZERO),
@@ -110,12 +108,13 @@ impl Volume {
         })
     }
 
-    /// Whether the memtables take much of the room. They usually shrink in a flush, and an idle member
-    /// can then keep its whole reserve.
+    /// Whether the memtables would become a file that exceeds a step, or take much of the room. They
+    /// usually shrink in a flush, and an idle member can then keep its whole reserve.
     pub(super) fn needs_flush(&self, is_wanted: bool) -> bool {
         self.usage().is_some_and(|usage| {
-            usage.unflushed >= usage.gain_min()
-                && is_worth(&usage, 2 * usage.unflushed + usage.job, is_wanted)
+            let gain = SPACE_PER_BYTE * usage.unflushed + usage.job;
+            usage.unflushed >= usage.step
+                || usage.unflushed >= usage.gain_min() && is_worth(&usage, gain, is_wanted)
         })
     }
 
@@ -144,7 +143,11 @@ impl Volume {
             return Ok(());
         }
         self.measured_at = Some(Instant::now());
-        self.disk = self.flusher.disk_use()?;
+        // The log may take or free a segment meanwhile. Its smaller size leaves the space for that.
+        let log_bytes = || size_beside(Path::new(&self.log.path_of("")), &self.dir);
+        let (before, disk) = (log_bytes(), self.flusher.disk_use()?);
+        let log = before.min(log_bytes());
+        self.disk = disk;
         let Some(disk) = self.disk.clone() else {
             self.log.set_limits(log_max, u64::MAX);
             self.space.publish(None);
@@ -158,7 +161,7 @@ impl Volume {
             unflushed: self.flusher.unflushed_bytes(),
             leased: disk.leased_bytes,
             incoming: self.space.incoming(),
-            log: size_beside(Path::new(&self.log.path_of("")), &self.dir),
+            log,
             log_max,
         };
         self.log.set_limits(log_max, usage.log_share());
@@ -197,9 +200,8 @@ impl Volume {
         self.space.publish(Some(Measured {
             usage,
             may_gain,
-            unreclaimed: prospects
-                .can_drop_garbage
-                .then_some(self.unreclaimed.min(usage.files)),
+            is_busy: prospects.is_busy,
+            unreclaimed: self.unreclaimed.min(usage.files),
         }));
         let (dir, free_bytes) = (self.dir.display(), usage.available);
         match (was_exhausted, self.space.is_exhausted()) {

@@ -349,7 +349,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             match error {
                 // `Unreachable` makes openraft back off before it retries the snapshot.
                 SendError::Failed(_) => Unreachable::new(&text).into(),
-                SendError::LogPurged(_) => NetworkError::new(&text).into(),
+                SendError::Outdated(_) => NetworkError::new(&text).into(),
             }
         };
         let SnapshotData::Own(own) = snapshot.snapshot else {
@@ -389,8 +389,9 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             is_automatic: !self.peers.candidacy.is_moving(),
             ..request.to_message()
         });
+        // The call opens a connection first, which takes several round trips with TLS.
         let answer = self
-            .within(option.soft_ttl(), RPCTypes::TransferLeader, call)
+            .within(2 * option.hard_ttl(), RPCTypes::TransferLeader, call)
             .await
             .inspect_err(|_| self.peers.reports.forget(self.id))?;
         Ok(transfer_from_message(&request, answer))

@@ -1,14 +1,15 @@
 //! Divides the free space of the store's volume, so that the member itself never fills it.
 //!
 //! Accepted work comes first: the next flush, the largest compaction, the expiry of all leases, and a
-//! snapshot that is being received. A log on the same volume may take half of the rest. The remainder is the *room* for new
-//! writes. Puts leave a margin of it, so that deletions and compactions can still free space.
+//! snapshot that is being received. A log on the same volume may take half of the rest. The
+//! remainder is the *room* for new writes. Puts leave a margin of it, so that deletions and
+//! compactions can still free space.
 
 use crate::wal::SEGMENT_BYTES;
 use sternpost_storage::Reserve;
 
 /// A written byte needs space in the flushed file, and again while that file is compacted.
-pub(super) const SPACE_PER_BYTE: u64 = 2;
+pub(crate) const SPACE_PER_BYTE: u64 = 2;
 /// The log can always go on by reusing this many files.
 const LOG_BYTES_MIN: u64 = 2 * SEGMENT_BYTES;
 
@@ -89,7 +90,7 @@ impl Usage {
         let limit = match is_working || self.incoming > 0 || self.unflushed >= self.gain_min() {
             // The estimates of that work can be a little too low.
             true => self.room_for_puts() - (self.step / 2) as i64,
-            false => (self.room() + (self.job + self.leased) as i64 - self.gain_min() as i64)
+            false => (self.room() + (self.job + self.leased) as i64 - (self.step / 4) as i64)
                 .max(present as i64),
         };
         let for_a_start = Reserve::START_BYTES.min(self.available);

@@ -2,13 +2,7 @@
 //! entries next.
 
 use parking_lot::Mutex;
-use std::{
-    collections::BTreeMap,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 /// The log entries that must be kept because they follow a snapshot that is being sent.
 #[derive(Debug, Default)]
@@ -19,20 +13,8 @@ pub(crate) struct LogPins {
 #[derive(Debug, Default)]
 struct PinTable {
     next_number: u64,
-    /// For each pin, by number: the last entry that may be purged, and a flag that is set if the
-    /// log is purged beyond that entry.
-    upto: BTreeMap<u64, (u64, LogPurgedFlag)>,
-}
-
-/// Tells the sender of a snapshot that the log after the snapshot has been purged.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct LogPurgedFlag(Arc<AtomicBool>);
-
-impl LogPurgedFlag {
-    /// Whether the log was purged, so that the receiver would immediately need another snapshot.
-    pub(crate) fn is_set(&self) -> bool {
-        self.0.load(Ordering::Acquire)
-    }
+    /// For each pin, by number: the last entry that may be purged.
+    upto: BTreeMap<u64, u64>,
 }
 
 impl LogPins {
@@ -41,12 +23,10 @@ impl LogPins {
         let mut held = self.held.lock();
         let number = held.next_number;
         held.next_number += 1;
-        let purged_flag = LogPurgedFlag::default();
-        held.upto.insert(number, (index, purged_flag.clone()));
+        held.upto.insert(number, index);
         LogPin {
             pins: self.clone(),
             number,
-            purged_flag,
         }
     }
 
@@ -54,12 +34,8 @@ impl LogPins {
     /// `should_keep` with each pin's index, and releases the pin if `should_keep` returns false.
     pub(crate) fn lowest(&self, should_keep: impl Fn(u64) -> bool) -> Option<u64> {
         let mut held = self.held.lock();
-        held.upto.retain(|_, (index, purged_flag)| {
-            let is_kept = should_keep(*index);
-            purged_flag.0.store(!is_kept, Ordering::Release);
-            is_kept
-        });
-        held.upto.values().map(|(index, _)| *index).min()
+        held.upto.retain(|_, index| should_keep(*index));
+        held.upto.values().copied().min()
     }
 }
 
@@ -68,13 +44,17 @@ impl LogPins {
 pub(crate) struct LogPin {
     pins: Arc<LogPins>,
     number: u64,
-    purged_flag: LogPurgedFlag,
 }
 
 impl LogPin {
-    /// The flag that is set if the pin is released early.
-    pub(crate) fn purged_flag(&self) -> LogPurgedFlag {
-        self.purged_flag.clone()
+    /// Keeps the entries after `index` instead, even if the pin was released.
+    pub(crate) fn move_to(&self, index: u64) {
+        self.pins.held.lock().upto.insert(self.number, index);
+    }
+
+    /// Whether the log may have been purged, so that the receiver would need another snapshot at once.
+    pub(crate) fn is_released(&self) -> bool {
+        !self.pins.held.lock().upto.contains_key(&self.number)
     }
 }
 
@@ -106,13 +86,14 @@ mod tests {
     }
 
     #[test]
-    fn a_pin_that_is_released_early_sets_its_flag() {
+    fn a_released_pin_holds_nothing_until_it_is_moved() {
         let pins = Arc::new(LogPins::default());
         let (seven, nine) = (pins.pin(7), pins.pin(9));
         assert_eq!(pins.lowest(|index| index > 7), Some(9));
-        assert!(seven.purged_flag().is_set() && !nine.purged_flag().is_set());
-        // The pin stays released, because the entries are gone.
+        assert!(seven.is_released() && !nine.is_released());
         assert_eq!(pins.lowest(|_| true), Some(9));
-        assert!(seven.purged_flag().is_set());
+        seven.move_to(8);
+        assert_eq!(pins.lowest(|index| index > 7), Some(8));
+        assert!(!seven.is_released());
     }
 }

@@ -20,13 +20,13 @@ pub(crate) mod stores;
 #[cfg(any(test, feature = "testing"))]
 pub(crate) use self::slot::Sessions;
 pub(crate) use self::{
-    budget::Usage,
-    log_pins::LogPurgedFlag,
+    budget::{SPACE_PER_BYTE, Usage},
+    log_pins::LogPin,
     older_copy::DataLocation,
     position::{Position, Positions},
     slot::Slot,
     snapshots::{OwnState, ReceivedSnapshot, SnapshotData, Snapshots},
-    space::{Claim, Measured},
+    space::{Claim, Measured, SHORT_BYTES},
 };
 pub use self::{
     older_copy::is_older_copy,

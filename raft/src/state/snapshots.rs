@@ -3,7 +3,7 @@
 //! old store until no reader uses it.
 
 use super::{
-    log_pins::{LogPin, LogPins, LogPurgedFlag},
+    log_pins::{LogPin, LogPins},
     position::Position,
     slot::{Sessions, Slot},
     space::Space,
@@ -36,15 +36,7 @@ pub enum SnapshotData {
 /// dropped.
 pub struct OwnState {
     pub(crate) snapshots: Arc<Snapshots>,
-    pin: LogPin,
-}
-
-impl OwnState {
-    /// The flag that is set if the log entries that follow this state are purged before this value
-    /// is dropped.
-    pub(crate) fn purged_flag(&self) -> LogPurgedFlag {
-        self.pin.purged_flag()
-    }
+    pub(crate) pin: Arc<LogPin>,
 }
 
 impl fmt::Debug for OwnState {
@@ -134,7 +126,7 @@ impl Snapshots {
         let index = position.mark.map_or(0, |mark| mark.index);
         SnapshotData::Own(OwnState {
             snapshots: self.clone(),
-            pin: self.pins.pin(index),
+            pin: Arc::new(self.pins.pin(index)),
         })
     }
 

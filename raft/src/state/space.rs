@@ -20,6 +20,10 @@ use sternpost_storage::Flusher;
 
 /// With this much room, no write needs a check. Memtables and proposals in flight are smaller.
 const ROOMY_BYTES: i64 = 1 << 30;
+/// With less room, the housekeeper's work may need the space of any replaced file.
+pub(crate) const SHORT_BYTES: i64 = 64 << 20;
+/// Entries up to this size don't wait for a long rewrite, since reads would wait behind them.
+const SMALL_ENTRIES_BYTES: usize = 16 << 10;
 /// The deletion of all keys takes at most this many times the size of the store.
 const DELETION_FACTOR: u64 = 10;
 /// How often a waiting write checks for room.
@@ -49,8 +53,36 @@ pub(crate) struct Measured {
     pub(crate) usage: Usage,
     /// Whether the housekeeper is freeing space, or will if a write needs it.
     pub(crate) may_gain: bool,
-    /// The bytes that were flushed since garbage was last dropped; `None` after a failure to drop it.
-    pub(crate) unreclaimed: Option<u64>,
+    /// Whether it is doing so now.
+    pub(crate) is_busy: bool,
+    /// The bytes that were flushed since it last began to drop garbage.
+    pub(crate) unreclaimed: u64,
+}
+
+impl Measured {
+    fn fits(&self, growth: Growth, in_flight_bytes: u64) -> bool {
+        // Only one family at a time is compacted, and a deletion is spread over three.
+        let needed = match growth {
+            Growth::Put(bytes) => SPACE_PER_BYTE * (bytes + in_flight_bytes),
+            Growth::Deletion(bytes) => (bytes + in_flight_bytes) * 3 / 2,
+        };
+        let room = match growth {
+            Growth::Put(_) => self.usage.room_for_puts(),
+            // Borrowing from the compactions is the last resort, since it can make one fail.
+            Growth::Deletion(_) if self.may_gain => self.usage.room(),
+            Growth::Deletion(_) => self.usage.room_for_deletions(),
+        };
+        u64::try_from(room).is_ok_and(|room| needed <= room)
+    }
+
+    /// The entries were admitted by another member, which may have more room, or may have finished a
+    /// compaction sooner. A few pass after each attempt to free space, since a deletion may follow.
+    fn delays_entries(&self, bytes: usize) -> bool {
+        let usage = self.usage;
+        usage.room() < (SPACE_PER_BYTE * bytes as u64) as i64
+            && (self.unreclaimed + usage.unflushed >= usage.margin() / 2
+                || self.is_busy && bytes > SMALL_ENTRIES_BYTES)
+    }
 }
 
 /// The space on the store's volume. Shared by all threads.
@@ -93,9 +125,7 @@ impl Space {
         let admitted = self.admitted.load(Relaxed);
         let in_flight = || admitted + self.counters.in_flight_bytes() as u64;
         bytes + admitted <= ROOMY_BYTES as u64 / 4 && self.is_roomy()
-            || self
-                .now()
-                .is_none_or(|now| fits(&now.usage, growth, in_flight()))
+            || self.now().is_none_or(|now| now.fits(growth, in_flight()))
     }
 
     /// Counts space that a write takes beyond the size of its request, until the result is dropped.
@@ -109,19 +139,18 @@ impl Space {
         self.quorum_has(Room::Exhausted)
     }
 
-    /// Whether even the accepted work may not fit.
-    pub(crate) fn is_overdrawn(&self) -> bool {
-        self.now().is_some_and(|now| now.usage.room() < 0)
+    /// Whether the volume can spare the space of files that the store replaces during a transfer.
+    pub(crate) fn can_keep_replaced_files(&self) -> bool {
+        self.now().is_none_or(|Measured { usage, .. }| {
+            usage.room_for_puts() >= SHORT_BYTES.min((usage.files + usage.unflushed) as i64)
+        })
     }
 
     /// Whether any deletion fits, so that its size needn't be measured.
     pub fn fits_any_deletion(&self) -> bool {
-        self.now().is_none_or(|Measured { usage, .. }| {
-            fits(
-                &usage,
-                Growth::Deletion(DELETION_FACTOR * (usage.files + usage.unflushed)),
-                0,
-            )
+        self.now().is_none_or(|now| {
+            let bytes = DELETION_FACTOR * (now.usage.files + now.usage.unflushed);
+            now.fits(Growth::Deletion(bytes), 0)
         })
     }
 
@@ -133,7 +162,7 @@ impl Space {
             }
             if self
                 .now()
-                .is_some_and(|now| !now.may_gain && !fits(&now.usage, growth, 0))
+                .is_some_and(|now| !now.may_gain && !now.fits(growth, 0))
             {
                 return Err(NoRoom);
             }
@@ -172,17 +201,11 @@ impl Space {
         self.quorum_room.load(Relaxed) == i32::from(room)
     }
 
-    /// Whether committed entries of this size should wait for the housekeeper. They were admitted by
-    /// another member, which may have more room. A few may always pass, so that small writes and
-    /// reads don't wait for a long rewrite.
+    /// Whether committed entries of this size should wait for the housekeeper.
     pub(crate) fn delays_entries(&self, bytes: usize) -> bool {
-        let is_ahead = |Measured {
-                            usage, unreclaimed, ..
-                        }| {
-            usage.room() < (SPACE_PER_BYTE * bytes as u64) as i64
-                && unreclaimed.is_some_and(|bytes| bytes + usage.unflushed >= usage.margin() / 2)
-        };
-        !self.is_roomy() && self.counters.is_running() && self.now().is_some_and(is_ahead)
+        !self.is_roomy()
+            && self.counters.is_running()
+            && self.now().is_some_and(|now| now.delays_entries(bytes))
     }
 
     /// Waits while [`Self::delays_entries`].
@@ -271,21 +294,6 @@ impl Space {
     }
 }
 
-fn fits(usage: &Usage, growth: Growth, in_flight_bytes: u64) -> bool {
-    // Only one family at a time is compacted, and a deletion is spread over three.
-    let (bytes, room) = match growth {
-        Growth::Put(bytes) => (
-            SPACE_PER_BYTE * (bytes + in_flight_bytes),
-            usage.room_for_puts(),
-        ),
-        Growth::Deletion(bytes) => (
-            (bytes + in_flight_bytes) * 3 / 2,
-            usage.room_for_deletions(),
-        ),
-    };
-    u64::try_from(room).is_ok_and(|room| bytes <= room)
-}
-
 /// See [`Space::admit`].
 pub struct Admitted<'a>(&'a Space, u64);
 
@@ -309,5 +317,35 @@ impl Claim {
 impl Drop for Claim {
     fn drop(&mut self) {
         self.0.incoming.store(0, Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entries_without_room_wait_until_space_is_freed() {
+        const MIB: u64 = 1 << 20;
+        let delays = |available, is_busy, unreclaimed, bytes| {
+            let usage = Usage {
+                available,
+                step: 4 * MIB,
+                job: 6 * MIB,
+                ..Usage::default()
+            };
+            let measured = Measured {
+                usage,
+                may_gain: true,
+                is_busy,
+                unreclaimed,
+            };
+            measured.delays_entries(bytes)
+        };
+        assert!(!delays(7 * MIB, true, 2 * MIB, 256 << 10));
+        assert!(delays(5 * MIB, true, 0, 256 << 10));
+        assert!(!delays(5 * MIB, true, 0, 100));
+        assert!(!delays(5 * MIB, false, 0, 256 << 10));
+        assert!(delays(5 * MIB, false, 2 * MIB, 100));
     }
 }

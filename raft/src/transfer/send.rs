@@ -35,11 +35,11 @@ pub(crate) enum SendError {
     /// The transfer failed. The next transfer resumes where this one stopped.
     #[error("{0}")]
     Failed(String),
-    /// All files were sent, but in the meantime heavy write load forced a purge of the log entries
-    /// that follow the snapshot. The next transfer sends only the files that have changed, and
+    /// Heavy write load has forced a purge of the log entries that follow the snapshot, or the store
+    /// has replaced one of its files. The next transfer sends only the files that have changed, and
     /// should start at once.
     #[error("{0}")]
-    LogPurged(String),
+    Outdated(String),
 }
 
 impl From<String> for SendError {
@@ -72,7 +72,7 @@ where
         vote,
         uploads,
         have: having,
-        purged_flag: own.purged_flag(),
+        pin: own.pin.clone(),
     };
     // The thread exits once the receiver stops accepting chunks.
     let mut upload = tokio::task::spawn_blocking(move || upload.run());
@@ -82,8 +82,7 @@ where
         outcome = follow(&mut steps, have) => outcome.map_err(SendError::from),
     };
     let space = own.snapshots.space.clone();
-    // Dropping `own` lets the log entries after the snapshot be purged again. Dropping `own` and
-    // `steps` also ends the upload.
+    // This ends the upload, after which the log entries that follow the snapshot can be purged.
     drop((own, steps));
     if let Err(SendError::Failed(_)) = outcome {
         space.snapshot_failed();
@@ -112,7 +111,7 @@ async fn failed(upload: &mut JoinHandle<io::Result<()>>) -> SendError {
         // The receiver has ended the transfer. Wait for the receiver to report the reason.
         Ok(Err(error)) if error.kind() == ErrorKind::BrokenPipe => std::future::pending().await,
         Ok(Err(error)) if error.kind() == ErrorKind::Interrupted => {
-            SendError::LogPurged(error.to_string())
+            SendError::Outdated(error.to_string())
         }
         Ok(Err(error)) => error.to_string().into(),
         Err(error) => error.to_string().into(),

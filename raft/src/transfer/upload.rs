@@ -1,11 +1,11 @@
 //! The sender's file I/O: copies the store, and streams the parts that the receiver lacks. The
 //! functions are blocking, and are rate-limited to protect the leader's own writes.
 
-use crate::state::{LogPurgedFlag, Snapshots, stores};
+use crate::state::{LogPin, Snapshots, stores};
 use std::{
     fs::{self, File},
     io::{self, Read as _, Seek as _, SeekFrom},
-    os::unix::fs::MetadataExt as _,
+    os::unix::fs::symlink,
     path::{Path, PathBuf},
     sync::Arc,
     time::{Duration, Instant},
@@ -30,8 +30,7 @@ const BYTES_PER_SEC: u64 = 96 << 20;
 
 /// The error message for a snapshot that was sent completely but must not be installed.
 const LOG_PURGED: &str = "the log after the snapshot was purged; sending a newer snapshot next";
-const SPACE_NEEDED: &str =
-    "the volume needs the space of replaced files in the snapshot; sending a newer snapshot next";
+const FILE_REPLACED: &str = "a file of the snapshot was replaced; sending a newer snapshot next";
 
 /// Sends the files of a store.
 pub(super) struct Upload {
@@ -41,17 +40,44 @@ pub(super) struct Upload {
     pub(super) uploads: mpsc::Sender<SnapshotUpload>,
     /// The parts that the receiver has already.
     pub(super) have: oneshot::Receiver<Vec<SnapshotPart>>,
-    /// Set if the log after the snapshot has been purged meanwhile.
-    pub(super) purged_flag: LogPurgedFlag,
+    /// Keeps the log after the snapshot.
+    pub(super) pin: Arc<LogPin>,
 }
 
 /// A temporary checkpoint. Dropping this value removes the checkpoint's directory.
-struct TempCheckpoint(PathBuf);
+struct TempCheckpoint {
+    dir: PathBuf,
+    /// Whether the data files are hard links, which outlive the files of the store.
+    keeps_files: bool,
+}
+
+impl TempCheckpoint {
+    /// If space is short, turns the data files into symbolic links. A file that the store replaces
+    /// then takes no space, but can't be sent either.
+    fn yield_space(&mut self, snapshots: &Snapshots) -> io::Result<()> {
+        if !self.keeps_files || snapshots.space.can_keep_replaced_files() {
+            return Ok(());
+        }
+        self.keeps_files = false;
+        let store = fs::canonicalize(snapshots.stores.newest()?)?;
+        for entry in fs::read_dir(&self.dir)?.collect::<io::Result<Vec<_>>>()? {
+            let path = entry.path();
+            if path
+                .extension()
+                .is_some_and(|it| it == "sst" || it == "blob")
+            {
+                fs::remove_file(&path)?;
+                symlink(store.join(entry.file_name()), path)?;
+            }
+        }
+        Ok(())
+    }
+}
 
 impl Drop for TempCheckpoint {
     fn drop(&mut self) {
-        if let Err(error) = stores::remove(&self.0) {
-            tracing::warn!(dir = %self.0.display(), %error, "can't remove the copy of a sent snapshot");
+        if let Err(error) = stores::remove(&self.dir) {
+            tracing::warn!(dir = %self.dir.display(), %error, "can't remove the copy of a sent snapshot");
         }
     }
 }
@@ -69,12 +95,18 @@ impl Upload {
     /// because most of them are also part of the next snapshot.
     pub(super) fn run(self) -> io::Result<()> {
         let begun = Instant::now();
-        let copy = TempCheckpoint(self.snapshots.outgoing());
+        let mut copy = TempCheckpoint {
+            dir: self.snapshots.outgoing(),
+            keeps_files: true,
+        };
         stores::make(&self.snapshots.stores.outgoing())?;
-        let checkpoint = self.snapshots.flusher.checkpoint(&copy.0);
+        let checkpoint = self.snapshots.flusher.checkpoint(&copy.dir);
         let checkpoint = checkpoint.map_err(io::Error::other)?;
+        copy.yield_space(&self.snapshots)?;
         let total: u64 = checkpoint.files.iter().map(|file| file.bytes).sum();
         let applied = checkpoint.state.applied;
+        // The pin began at the last flush. A small log may not be able to keep the entries since then.
+        self.pin.move_to(applied.index);
         tracing::info!(
             applied.term, applied.index, bytes = total, files = checkpoint.files.len(),
             took = ?begun.elapsed(), "created snapshot for peer"
@@ -84,7 +116,7 @@ impl Upload {
         let Self {
             uploads,
             have,
-            purged_flag,
+            pin,
             snapshots,
             ..
         } = self;
@@ -97,14 +129,17 @@ impl Upload {
         for (number, file) in checkpoint.files.iter().enumerate() {
             let part = have.iter().find(|part| part.file as usize == number);
             let begin = part.filter(|part| part.bytes <= file.bytes);
-            let path = copy.0.join(&file.name);
-            pieces.file(number as u32, &path, begin)?;
-            fs::remove_file(path)?;
-            if snapshots.space.is_overdrawn() && holds_replaced_files(&copy.0) {
-                return Err(io::Error::new(io::ErrorKind::Interrupted, SPACE_NEEDED));
+            let path = copy.dir.join(&file.name);
+            match pieces.file(number as u32, &path, begin) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound && !copy.keeps_files => {
+                    return Err(io::Error::new(io::ErrorKind::Interrupted, FILE_REPLACED));
+                }
+                sent => sent?,
             }
+            fs::remove_file(path)?;
+            copy.yield_space(&snapshots)?;
         }
-        if purged_flag.is_set() {
+        if pin.is_released() {
             return Err(io::Error::new(io::ErrorKind::Interrupted, LOG_PURGED));
         }
         pieces.send(Part::End(pb::SnapshotEnd {}))?;
@@ -193,16 +228,4 @@ impl ChunkSender {
 fn is_prefix(path: &Path, part: &SnapshotPart) -> io::Result<bool> {
     let found = snapshot::checksum(path, part.bytes, &mut |_| Ok(()))?;
     Ok(found == (part.bytes, part.crc32c))
-}
-
-/// Whether a checkpoint has data files that the store has deleted since.
-fn holds_replaced_files(checkpoint: &Path) -> bool {
-    let mut entries = fs::read_dir(checkpoint).into_iter().flatten().flatten();
-    entries.any(|entry| {
-        let is_data = entry
-            .path()
-            .extension()
-            .is_some_and(|it| it == "sst" || it == "blob");
-        is_data && entry.metadata().is_ok_and(|file| file.nlink() == 1)
-    })
 }
