@@ -2,7 +2,7 @@
 //! purpose.
 
 use super::{
-    dial::{Dial, PlainTcp},
+    dial::{Dial, PlainTcp, UrlChoice, WorkingUrls},
     errors::incoming,
     redial::MemberConnection,
     transport::{Call, Incoming, MESSAGE_BYTES_MAX, PeerChannel, PeerError, Route, Transport},
@@ -12,10 +12,7 @@ use hyper_util::rt::TokioIo;
 use std::{
     future::Future,
     pin::Pin,
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering},
-    },
+    sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
@@ -40,6 +37,7 @@ const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 pub struct GrpcTransport {
     dial: Arc<dyn Dial>,
     silence_max: Duration,
+    working_urls: WorkingUrls,
 }
 
 impl GrpcTransport {
@@ -54,6 +52,7 @@ impl GrpcTransport {
         Self {
             dial,
             silence_max: election_timeout,
+            working_urls: WorkingUrls::default(),
         }
     }
 
@@ -61,8 +60,8 @@ impl GrpcTransport {
     /// incoming data.
     pub fn with_idle_timeout(&self, silence_max: Duration) -> Self {
         Self {
-            dial: self.dial.clone(),
             silence_max,
+            ..self.clone()
         }
     }
 }
@@ -71,15 +70,14 @@ impl GrpcTransport {
     /// A connection to the server that listens at `urls`, for any gRPC service. It runs on the
     /// runtime of the caller.
     pub fn connection(&self, urls: &[String]) -> Channel {
-        self.connect(urls, Arc::default())
+        self.connect(self.working_urls.choice(urls))
     }
 
     /// Like [`Self::connection`], for one particular member: the connection is replaced if the
     /// server at its end refuses a call.
     pub fn member_connection(&self, urls: &[String]) -> MemberConnection {
-        let (transport, urls) = (self.clone(), urls.to_vec());
-        let attempts = Arc::new(AtomicUsize::new(0));
-        MemberConnection::new(move || transport.connect(&urls, attempts.clone()))
+        let (transport, choice) = (self.clone(), self.working_urls.choice(urls));
+        MemberConnection::new(move || transport.connect(choice.clone()))
     }
 
     /// Replaces the error of a call to `url` if the server there responds in HTTP/1, as etcd does.
@@ -98,9 +96,8 @@ impl GrpcTransport {
         }
     }
 
-    /// `attempts` counts the dials, and selects the URL for the next one.
-    fn connect(&self, urls: &[String], attempts: Arc<AtomicUsize>) -> Channel {
-        // This host name is a placeholder and is never resolved: `dial` connects to `urls`.
+    fn connect(&self, choice: Arc<UrlChoice>) -> Channel {
+        // This host name is a placeholder and is never resolved: `dial` connects to the URLs.
         let endpoint = Endpoint::from_static("http://member.sternpost")
             .connect_timeout(self.silence_max)
             .http2_keep_alive_interval(self.silence_max / 2)
@@ -112,17 +109,10 @@ impl GrpcTransport {
             .http2_max_concurrent_reset_streams(0)
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW);
-        let (dial, urls) = (self.dial.clone(), Arc::new(urls.to_vec()));
+        let dial = self.dial.clone();
         endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
-            let (dial, urls, attempts) = (dial.clone(), urls.clone(), attempts.clone());
-            async move {
-                if urls.is_empty() {
-                    return Err(std::io::Error::other("the member has no peer URL"));
-                }
-                let attempt = attempts.fetch_add(1, Ordering::Relaxed);
-                let connection = dial.dial(&urls[attempt % urls.len()]).await?;
-                Ok(TokioIo::new(connection))
-            }
+            let (dial, choice) = (dial.clone(), choice.clone());
+            async move { choice.dial(&*dial).await.map(TokioIo::new) }
         }))
     }
 }
