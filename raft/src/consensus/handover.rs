@@ -7,10 +7,7 @@
 //! over fails nevertheless, the next successor is asked.
 
 use super::leading::{LeaderOps, Progress};
-use crate::{
-    peer::{Caller, Purpose, Route},
-    types::TransferError,
-};
+use crate::{peer::routes, types::TransferError};
 use openraft::{ServerState, async_runtime::watch::WatchReceiver as _};
 use std::time::Duration;
 use sternpost_proto::internal as pb;
@@ -105,7 +102,7 @@ impl LeaderOps {
         let _ = self.raft.trigger().transfer_leader(self.member()).await;
     }
 
-    /// Runs until another member leads. Fails if no member that `accepts` allows is a successor.
+    /// Runs until another member leads. Fails if `accepts` allows no successor, or not the new leader.
     async fn attempt(&self, term: u64, accepts: impl Fn(u64) -> bool) -> Result<(), TransferError> {
         let stopped = |_| TransferError::Stopped;
         let begun = Instant::now();
@@ -129,7 +126,11 @@ impl LeaderOps {
         }
         let mut leadership = self.leadership.clone();
         let next = leadership.wait_for(|now| now.leader.is_some_and(|id| id != self.member()));
-        next.await.map(drop).map_err(|_| TransferError::Stopped)
+        let leader = next.await.map_err(|_| TransferError::Stopped)?.leader;
+        match leader.is_some_and(accepts) {
+            true => Ok(()),
+            false => Err(TransferError::TimedOut),
+        }
     }
 
     /// The member to ask now, in an attempt that has asked `last` so far; `None` while no successor
@@ -182,7 +183,8 @@ impl LeaderOps {
         let mut voters = self.progress().members;
         voters.retain(|id, it| *id != member && it.is_voter && it.is_responsive(election_timeout));
         let members: Vec<u64> = voters.into_keys().chain([self.member()]).collect();
-        let Some(route) = self.route(member) else {
+        let context = &self.context;
+        let Some(route) = routes(context.identity, &context.reads, &[member]).pop() else {
             return false;
         };
         let channel = self.context.transport.channel(route);
@@ -193,15 +195,5 @@ impl LeaderOps {
             return false;
         };
         members.iter().all(|id| answer.reached.contains(id))
-    }
-
-    fn route(&self, member: u64) -> Option<Route> {
-        let (own, view) = (self.context.identity, self.context.reads.view());
-        let (_, record) = view.members().iter().find(|(id, _)| id.0 == member)?;
-        Some(Route {
-            caller: Caller::new(own.cluster_id, own.member_id, member),
-            urls: record.peer_urls.clone(),
-            purpose: Purpose::Control,
-        })
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! The voter must have been healthy and caught up without interruption for a while. That time
 //! doubles whenever the voter loses the leadership or fails to take it, so a member that keeps
-//! failing disturbs the cluster less and less often. Every member counts these setbacks, because
-//! any member may be the next leader.
+//! failing disturbs the cluster less and less often. Every member counts the losses, because any
+//! member may be the next leader.
 
 use std::{collections::BTreeMap, time::Duration};
 use sternpost_proto::internal::FollowerStatus;

@@ -46,7 +46,7 @@ mod witness;
 
 pub(crate) use self::{
     acknowledged::Acknowledgements, candidacy::Candidacy, endpoint::EndpointParts, lag::LagRule,
-    leader_contact::LeaderContact, network::Peers, permit::ConsensusPermit,
+    leader_contact::LeaderContact, network::Peers, permit::ConsensusPermit, reach::routes,
     read_index::read_position, recording::RecordingTransport, reports::Reports,
     takeover::TakeoverCheck,
 };

@@ -6,15 +6,17 @@ use super::{
     endpoint::EndpointParts,
     transport::{Purpose, Route},
 };
+use crate::types::Identity;
 use futures_util::future::join_all;
 use sternpost_proto::internal as pb;
+use sternpost_storage::ReadHandle;
 use tokio::time::timeout;
 
 /// Returns those of `members` that respond on a new connection within half an election timeout.
 pub(super) async fn reachable(parts: &EndpointParts, members: &[u64]) -> Vec<u64> {
     let limit = parts.disks.election_timeout / 2;
     let mut calls = Vec::new();
-    for route in routes(parts, members) {
+    for route in routes(parts.identity, &parts.reads, members) {
         let id = route.caller.to;
         let channel = parts.transport.channel(route);
         calls.push(async move {
@@ -26,8 +28,8 @@ pub(super) async fn reachable(parts: &EndpointParts, members: &[u64]) -> Vec<u64
 }
 
 /// The routes to those of `members` that are in this member's member list.
-fn routes(parts: &EndpointParts, members: &[u64]) -> Vec<Route> {
-    let (own, view) = (parts.identity, parts.reads.view());
+pub(crate) fn routes(own: Identity, reads: &ReadHandle, members: &[u64]) -> Vec<Route> {
+    let view = reads.view();
     let listed = view.members().iter();
     let asked = listed.filter(|(id, _)| members.contains(&id.0));
     let routes = asked.map(|(id, record)| Route {

@@ -7,7 +7,10 @@ use crate::{
     script::SECOND,
     world::World,
 };
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{
+    Arc, OnceLock,
+    atomic::{AtomicU64, Ordering},
+};
 
 /// A transfer takes less than this, and an election takes longer.
 const TRANSFER: u64 = 350_000;
@@ -47,6 +50,7 @@ pub static ALL: &[Scenario] = scenarios! {
     preferred_has_stalled_store: [0, 0, 1],
     preferred_reaches_no_quorum: [0, 0, 0, 0, 1],
     move_leader: [0, 0, 1],
+    move_leader_while_another_wins: [0; 5],
 };
 
 pub fn named(name: &str) -> &'static Scenario {
@@ -205,4 +209,24 @@ fn move_leader(world: &mut World) -> Checked {
         world.expect_no_change(hold)?;
     }
     world.expect_leader(&[3], PREFERRED)
+}
+
+/// A client that has asked for a dead member isn't told that it leads.
+fn move_leader_while_another_wins(world: &mut World) -> Checked {
+    world.begin_with_leader(1)?;
+    world.kill(2);
+    let has_moved = Arc::new(OnceLock::new());
+    let answer = has_moved.clone();
+    world.call(1, |node| async move {
+        answer.set(node.transfer_leader(2).await.is_ok()).unwrap();
+    });
+    world.run_for(SECOND / 10)?;
+    world.partition(&[1, 2, 3, 4, 5], |id| id == 1);
+    world.expect_leader(&[3, 4, 5], 10 * SECOND)?;
+    world.net.heal(world.plan.wire.clone());
+    world.run_until(15 * SECOND, |_| has_moved.get().is_some())?;
+    match has_moved.get() {
+        Some(false) => Ok(()),
+        other => Err(format!("the answer to the transfer is {other:?}")),
+    }
 }
