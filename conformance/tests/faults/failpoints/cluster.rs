@@ -172,6 +172,12 @@ impl Fixture {
         while let Some(done) = tasks.join_next().await {
             done.expect("a writer never panics");
         }
+        // The log is purged only after a flush, which can lag on a busy machine. This call waits for one.
+        for other in self.cluster.running() {
+            let mut maintenance = self.cluster.client(other).maintenance;
+            let flushed = maintenance.defragment(pb::DefragmentRequest {}).await;
+            flushed.expect("the member is defragmented");
+        }
     }
 
     /// Asserts that a member exits at the failpoint while it starts.
@@ -246,7 +252,10 @@ async fn delays_at_peer_failpoints_cause_no_errors() {
         .into_iter()
         .chain([(leader, SEND)])
     {
-        assert!(scene.points[nth].passed(point) > 0, "{point} not reached");
+        // The member is healthy just before it reaches the last one.
+        wait::until(&format!("{point} is reached"), SEND_WITHIN, || {
+            (scene.points[nth].passed(point) > 0).then_some(())
+        });
     }
     let follower = scene.cluster.follower().await;
     let leader = scene.cluster.wait_leader().await;
