@@ -9,7 +9,7 @@ use super::jobs::{Chunk, JobSender};
 use crate::{
     state::{Position, Positions, SnapshotData, Snapshots, Space},
     status::NodeCounters,
-    types::{Entry, EntryPayload, LogId, StoredMembership, TypeConfig},
+    types::{Data, Entry, EntryPayload, LogId, StoredMembership, TypeConfig},
     wal::{Durable, LogStore},
 };
 use futures_util::{FutureExt as _, Stream, StreamExt as _};
@@ -72,10 +72,22 @@ struct Ready {
     entries: Vec<Entry>,
     responders: Vec<ApplyResponder<TypeConfig>>,
     bytes: usize,
+    /// The disk space that the entries take beyond their size, if the volume has little room.
+    space_bytes: usize,
     has_etcd_change: bool,
 }
 
+/// The space that the proposer has set aside for a command. The worker reports one that is invalid.
+fn space_bytes(data: &Data) -> usize {
+    let header = data.command().ok().and_then(|it| it.header.as_ref());
+    header.map_or(0, |it| it.space_bytes.min(u32::MAX.into()) as usize)
+}
+
 impl Ready {
+    fn weight(&self) -> usize {
+        self.bytes + self.space_bytes
+    }
+
     /// Waits for a first entry, then adds all entries that are ready. `None` at the end of the
     /// stream.
     async fn collect<S>(stream: &mut S, space: &Space) -> io::Result<Option<Self>>
@@ -84,20 +96,26 @@ impl Ready {
     {
         let mut ready = Self::default();
         let mut next = stream.next().await;
-        let bytes_max = match space.is_roomy() {
+        let is_roomy = space.is_roomy();
+        let bytes_max = match is_roomy {
             true => CHUNK_BYTES_MAX,
             false => CRAMPED_CHUNK_BYTES_MAX,
         };
         while let Some(item) = next {
             let (entry, responder) = item?;
             match &entry.payload {
-                EntryPayload::Normal(data) => ready.bytes += data.encoded().len(),
+                EntryPayload::Normal(data) => {
+                    ready.bytes += data.encoded().len();
+                    if !is_roomy {
+                        ready.space_bytes += space_bytes(data);
+                    }
+                }
                 EntryPayload::EtcdChange(_) => ready.has_etcd_change = true,
                 EntryPayload::Blank | EntryPayload::Membership(_) => {}
             }
             ready.entries.push(entry);
             ready.responders.extend(responder);
-            if ready.entries.len() >= CHUNK_ENTRIES_MAX || ready.bytes >= bytes_max {
+            if ready.entries.len() >= CHUNK_ENTRIES_MAX || ready.weight() >= bytes_max {
                 break;
             }
             next = stream.next().now_or_never().flatten();
@@ -131,7 +149,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
                 self.log.sync_committed().await?;
             }
             self.counters.applying().begin();
-            self.snapshots.space.wait_for_entries(ready.bytes).await;
+            self.snapshots.space.wait_for_entries(ready.weight()).await;
             // The worker itself reports the fault that stopped it.
             let stopped = || io::Error::other("the state machine has stopped");
             match self.worker.try_apply_inline(&ready.entries, ready.bytes) {

@@ -122,7 +122,7 @@ impl Space {
         if matches!(growth, Growth::Put(_)) && !self.quorum_has(Room::Enough) {
             return false;
         }
-        let admitted = self.admitted.load(Relaxed);
+        let admitted = self.admitted();
         let in_flight = || admitted + self.counters.in_flight_bytes() as u64;
         bytes + admitted <= ROOMY_BYTES as u64 / 4 && self.is_roomy()
             || self.now().is_none_or(|now| now.fits(growth, in_flight()))
@@ -132,6 +132,11 @@ impl Space {
     pub fn admit(&self, bytes: u64) -> Admitted<'_> {
         self.admitted.fetch_add(bytes, Relaxed);
         Admitted(self, bytes)
+    }
+
+    /// The space that writes in flight take beyond the size of their requests.
+    pub fn admitted(&self) -> u64 {
+        self.admitted.load(Relaxed)
     }
 
     /// Whether too few of this leader's followers have room for puts.
