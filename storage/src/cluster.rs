@@ -6,6 +6,7 @@ use crate::{
     auth::AuthStore,
     backend::{Read, get_owned, prefix_end},
     error::Fault,
+    etcd_rules::EtcdRules,
     feature_level,
     ids::MemberId,
     schema::{
@@ -29,6 +30,8 @@ use sternpost_proto::{
 pub(crate) struct ClusterState {
     /// Active alarms, sorted by member and type.
     pub alarms: Arc<Vec<pb::AlarmMember>>,
+    /// Under the rules of etcd 3.5, a type of alarm that is active but blocks nothing.
+    pub lifted_alarm: Option<pb::AlarmType>,
     /// Members, sorted by ID.
     pub members: Arc<Vec<(MemberId, MemberRecord)>>,
     /// The attributes that members have published, by member ID.
@@ -60,6 +63,7 @@ impl ClusterState {
         let mut state = Self {
             raised_level: feature_level::load(read)?,
             alarms: Arc::new(load_alarms(read)?),
+            lifted_alarm: load_lifted_alarm(read)?,
             attributes: Arc::new(load_attributes(read)?),
             removed: Arc::new(load_removed(read)?),
             membership: get_owned(read, Family::Meta, meta::MEMBERSHIP)?.map(Bytes::from),
@@ -85,6 +89,12 @@ impl ClusterState {
     /// The version of the rules by which commands are applied.
     pub(crate) fn feature_level(&self) -> u32 {
         self.raised_level.unwrap_or(feature_level::FIRST)
+    }
+
+    /// The rules of the etcd members, while there may be some.
+    pub(crate) fn etcd_rules(&self) -> Option<EtcdRules> {
+        self.digest_is_local
+            .then(|| EtcdRules::of(self.version.as_deref()))
     }
 
     /// Whether any member has raised this alarm.
@@ -166,6 +176,16 @@ fn load_alarms(read: &dyn Read) -> Result<Vec<pb::AlarmMember>, Fault> {
         Ok(())
     })?;
     Ok(alarms)
+}
+
+fn load_lifted_alarm(read: &dyn Read) -> Result<Option<pb::AlarmType>, Fault> {
+    let Some(row) = get_owned(read, Family::Meta, meta::LIFTED_ALARM)? else {
+        return Ok(None);
+    };
+    let kind = str::from_utf8(&row).ok();
+    let kind = kind.and_then(pb::AlarmType::from_str_name);
+    let unknown = || corrupt(Family::Meta, meta::LIFTED_ALARM, "not a type of alarm");
+    kind.map(Some).ok_or_else(unknown)
 }
 
 fn load_attributes(read: &dyn Read) -> Result<BTreeMap<MemberId, MemberRecord>, Fault> {

@@ -20,6 +20,7 @@ mod backend;
 mod check;
 mod cluster;
 pub mod error;
+mod etcd_rules;
 pub mod event;
 pub mod failpoints;
 pub mod feature_level;

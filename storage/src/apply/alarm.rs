@@ -4,8 +4,9 @@ use super::{Response, txn::has_puts};
 use crate::{
     cluster::ClusterState,
     error::Rejection,
+    etcd_rules::EtcdRules,
     event::StateChange,
-    mvcc::{digest::DigestRecord, write_txn::WriteTxn},
+    mvcc::{digest::DigestRecord, write_txn::WriteTxn, writer::Writer},
     schema::meta,
 };
 use std::sync::Arc;
@@ -28,7 +29,7 @@ pub(super) fn admit(cluster: &ClusterState, verb: &Verb) -> Result<(), Rejection
             | Verb::LeaseGrant(_)
             | Verb::LeaseRevoke(_)
     );
-    if writes && cluster.has_alarm(AlarmType::Corrupt) {
+    if writes && blocks(cluster, AlarmType::Corrupt) {
         return Err(Rejection::Corrupt);
     }
     let grows = match verb {
@@ -36,10 +37,16 @@ pub(super) fn admit(cluster: &ClusterState, verb: &Verb) -> Result<(), Rejection
         Verb::Txn(txn) => has_puts(txn),
         _ => false,
     };
-    if grows && cluster.has_alarm(AlarmType::Nospace) {
+    if grows && blocks(cluster, AlarmType::Nospace) {
         return Err(Rejection::NoSpace);
     }
     Ok(())
+}
+
+fn blocks(cluster: &ClusterState, kind: AlarmType) -> bool {
+    let is_lifted =
+        cluster.lifted_alarm == Some(kind) && cluster.etcd_rules() == Some(EtcdRules::V3_5);
+    cluster.has_alarm(kind) && !is_lifted
 }
 
 /// Raises or clears an alarm. The response contains the alarm, or is empty if the alarm to clear
@@ -52,6 +59,7 @@ pub(super) fn change(txn: &mut WriteTxn<'_>, change: &AlarmChange) -> Response {
     if alarm.alarm == AlarmType::None as i32 {
         return Response::Alarm(Vec::new());
     }
+    let was_active = txn.cluster().has_alarm(alarm.alarm());
     let alarms = &txn.writer().cluster.alarms;
     let position = alarms.binary_search_by_key(&(alarm.member_id, alarm.alarm), |alarm| {
         (alarm.member_id, alarm.alarm)
@@ -70,6 +78,9 @@ pub(super) fn change(txn: &mut WriteTxn<'_>, change: &AlarmChange) -> Response {
     } else {
         txn.writer().overlay.put_meta(&key, &[]);
     }
+    if txn.cluster().has_alarm(alarm.alarm()) != was_active {
+        lift_other_than(txn.writer(), alarm.alarm());
+    }
     txn.digest(DigestRecord::Alarm {
         member: alarm.member_id,
         kind: alarm.alarm,
@@ -77,4 +88,28 @@ pub(super) fn change(txn: &mut WriteTxn<'_>, change: &AlarmChange) -> Response {
     });
     txn.changed(StateChange::Alarms);
     Response::Alarm(vec![alarm])
+}
+
+/// etcd 3.5 enforces one type of alarm at a time. Raising the first alarm of a type, or clearing the
+/// last one, lifts the restrictions of the other type.
+fn lift_other_than(writer: &mut Writer, changed: AlarmType) {
+    let other = match changed {
+        AlarmType::Nospace => AlarmType::Corrupt,
+        AlarmType::Corrupt => AlarmType::Nospace,
+        AlarmType::None => return,
+    };
+    let cluster = &writer.cluster;
+    let lifts = cluster.etcd_rules() == Some(EtcdRules::V3_5) && cluster.has_alarm(other);
+    set_lifted(writer, lifts.then_some(other));
+}
+
+/// Stores the type of alarm that blocks nothing.
+pub(super) fn set_lifted(writer: &mut Writer, lifted: Option<AlarmType>) {
+    if std::mem::replace(&mut writer.cluster.lifted_alarm, lifted) == lifted {
+        return;
+    }
+    match lifted.map(|kind| kind.as_str_name()) {
+        Some(name) => writer.overlay.put_meta(meta::LIFTED_ALARM, name.as_bytes()),
+        None => writer.overlay.delete_meta(meta::LIFTED_ALARM),
+    }
 }

@@ -203,7 +203,8 @@ impl Edit<'_, '_> {
         if !is_range(&permission.key, &permission.range_end) {
             return Err(Rejection::InvalidAuthMgmt);
         }
-        let role = self.role(&request.name)?.with(permission);
+        let rules = self.txn.cluster().etcd_rules();
+        let role = self.role(&request.name)?.with(permission, rules);
         self.put_role(&request.name, role);
         self.bump_revision();
         Ok(())

@@ -20,12 +20,8 @@ pub(super) fn admit(
     if !txn.auth().is_enabled() {
         return Ok(());
     }
-    let caller = header.map_or(AuthInfo::default(), |header| AuthInfo {
-        user: &header.user,
-        revision: header.auth_revision,
-    });
     let pending = txn.pending();
-    let rights = Rights::new(txn.auth(), &pending, caller);
+    let rights = Rights::new(txn.cluster(), &pending, caller(header));
     match verb {
         Verb::Put(request) => rights.put(request),
         Verb::DeleteRange(request) => Ok(rights.delete_range(request)?),
@@ -48,4 +44,12 @@ pub(super) fn admit(
         | Verb::DigestBase(_)
         | Verb::Downgrade(_) => Ok(()),
     }
+}
+
+/// The user who has sent a command.
+pub(super) fn caller(header: Option<&CommandHeader>) -> AuthInfo<'_> {
+    header.map_or(AuthInfo::default(), |header| AuthInfo {
+        user: &header.user,
+        revision: header.auth_revision,
+    })
 }

@@ -1,7 +1,7 @@
 //! Resets the state digest (a rolling checksum of all applied changes) to the same value on all
 //! members, so that they can compare their digests.
 
-use super::Response;
+use super::{Response, alarm};
 use crate::{
     event::StateChange,
     mvcc::{digest::DigestRecord, write_txn::WriteTxn},
@@ -24,6 +24,7 @@ pub(super) fn begin(txn: &mut WriteTxn<'_>, index: u64, etcd_term: u64) -> Respo
     if writer.cluster.digest_is_local {
         writer.cluster.digest_is_local = false;
         writer.overlay.delete_meta(meta::LOCAL_DIGEST);
+        alarm::set_lifted(writer, None);
         // A leader that runs an earlier version doesn't set `etcd_term`.
         let takeover_terms = (etcd_term > 0).then_some(TakeoverTerms {
             committed_term: etcd_term,

@@ -12,6 +12,7 @@ mod auth;
 mod authorize;
 mod cluster;
 mod digest_base;
+mod dropped_ranges;
 mod entry;
 mod kv;
 mod lease;
@@ -101,6 +102,8 @@ fn verb(txn: &mut WriteTxn<'_>, entry: &Entry, command: &Command) -> Result<Resp
     let Some(verb) = &command.verb else {
         return Err(unknown(entry, "the command is unknown to this version".to_owned()).into());
     };
+    let changed = dropped_ranges::as_on_followers(txn, command.header.as_ref(), verb);
+    let verb = changed.as_ref().unwrap_or(verb);
     alarm::admit(&txn.writer().cluster, verb)?;
     authorize::admit(txn, command.header.as_ref(), verb)?;
     match verb {
@@ -128,5 +131,7 @@ fn unknown(entry: &Entry, detail: String) -> Fault {
     }
 }
 
+#[cfg(test)]
+mod etcd_tests;
 #[cfg(test)]
 mod tests;

@@ -8,6 +8,8 @@
 //! certificates, and passes the result as an [`AuthInfo`]. Password hashes are
 //! the only secrets in the log and in the store.
 
+mod etcd_order;
+mod etcd_tree;
 mod ranges;
 mod rights;
 mod role;

@@ -1,9 +1,11 @@
 //! Permission checks: etcd's rules for each type of request, used by the apply code and by readers.
 
-use super::{AuthStore, ROOT, ranges::cover};
+use super::{AuthStore, ROOT, etcd_tree, ranges::cover, role};
 use crate::{
     backend::Read,
+    cluster::ClusterState,
     error::{ReadError, Rejection},
+    etcd_rules::EtcdRules,
     ids::LeaseId,
     lease,
     span::KeySpan,
@@ -31,13 +33,19 @@ pub struct Rights<'a> {
     /// Used to read the keys attached to a lease.
     read: &'a dyn Read,
     caller: AuthInfo<'a>,
+    etcd_rules: Option<EtcdRules>,
 }
 
 impl<'a> Rights<'a> {
-    /// Creates the permissions of `caller`. `read` and `auth` must show the store at the same point
-    /// in time.
-    pub(crate) fn new(auth: &'a AuthStore, read: &'a dyn Read, caller: AuthInfo<'a>) -> Self {
-        Self { auth, read, caller }
+    /// Creates the permissions of `caller`. `cluster` and `read` must show the store at the same
+    /// point in time.
+    pub(crate) fn new(cluster: &'a ClusterState, read: &'a dyn Read, caller: AuthInfo<'a>) -> Self {
+        Self {
+            auth: &cluster.auth,
+            read,
+            caller,
+            etcd_rules: cluster.etcd_rules(),
+        }
     }
 
     /// Checks a request that every authenticated user may make: granting a
@@ -175,6 +183,20 @@ impl<'a> Rights<'a> {
         let Some(user) = self.auth.user(self.caller.user) else {
             return Err(Rejection::PermissionDenied);
         };
+        if let Some(rules) = self.etcd_rules
+            && KeySpan::new(key, range_end).is_empty()
+            && !has_role(user, ROOT)
+        {
+            let roles = user
+                .roles
+                .iter()
+                .filter_map(|it| self.auth.roles.get(&**it));
+            let spans = roles.flat_map(|it| role::spans(&it.record, kind));
+            let is_permitted = etcd_tree::permits(spans, (key, range_end), rules);
+            return is_permitted
+                .then_some(())
+                .ok_or(Rejection::PermissionDenied);
+        }
         let roles = user.roles.iter();
         let ranges = roles
             .filter_map(|role| self.auth.roles.get(&**role))

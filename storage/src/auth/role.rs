@@ -1,7 +1,7 @@
 //! A role: its permissions, and the key ranges that they cover.
 
-use super::ranges::KeyRanges;
-use crate::span::KeySpan;
+use super::{etcd_order, ranges::KeyRanges};
+use crate::{etcd_rules::EtcdRules, span::KeySpan};
 use bytes::Bytes;
 use sternpost_proto::{
     authpb::{Permission, permission::Type},
@@ -19,15 +19,7 @@ pub(crate) struct Role {
 
 impl Role {
     pub(crate) fn new(record: RoleRecord) -> Self {
-        let ranges = |kind: Type| {
-            let permissions = record.permissions.iter();
-            let of_kind = permissions.filter(|permission| {
-                [kind as i32, Type::Readwrite as i32].contains(&permission.perm_type)
-            });
-            KeyRanges::merge(
-                of_kind.map(|permission| KeySpan::new(&permission.key, &permission.range_end)),
-            )
-        };
+        let ranges = |kind| KeyRanges::merge(spans(&record, kind));
         Self {
             read: ranges(Type::Read),
             write: ranges(Type::Write),
@@ -39,8 +31,9 @@ impl Role {
     /// permission is compared only with the first existing one that has the
     /// same key. If their ranges are equal, the existing permission gets the
     /// new type. Otherwise the new permission is added after all others with
-    /// this key, even if it is a duplicate.
-    pub(crate) fn with(&self, permission: &Permission) -> Self {
+    /// this key, even if it is a duplicate. Under etcd's `rules`, etcd's sort
+    /// decides the order of equal keys instead.
+    pub(crate) fn with(&self, permission: &Permission, rules: Option<EtcdRules>) -> Self {
         let mut all = self.record.permissions.clone();
         let first = all.partition_point(|known| known.key < permission.key);
         match all.get_mut(first) {
@@ -48,7 +41,6 @@ impl Role {
                 known.perm_type = permission.perm_type;
             }
             _ => {
-                let insert_at = all.partition_point(|known| known.key <= permission.key);
                 // Copy the keys. They may be slices of a larger buffer, which a clone would keep
                 // alive.
                 let permission = Permission {
@@ -56,7 +48,11 @@ impl Role {
                     key: Bytes::copy_from_slice(&permission.key),
                     range_end: Bytes::copy_from_slice(&permission.range_end),
                 };
-                all.insert(insert_at, permission);
+                all.push(permission);
+                match rules {
+                    Some(_) => etcd_order::sort_in_last(&mut all),
+                    None => all.sort_by(|one, other| one.key.cmp(&other.key)),
+                }
             }
         }
         Self::new(RoleRecord { permissions: all })
@@ -69,6 +65,14 @@ impl Role {
         (all.len() < self.record.permissions.len())
             .then(|| Self::new(RoleRecord { permissions: all }))
     }
+}
+
+/// The keys of each permission that grants this kind of access, in the role's order.
+pub(super) fn spans(record: &RoleRecord, kind: Type) -> impl Iterator<Item = KeySpan<'_>> {
+    let permissions = record.permissions.iter();
+    permissions
+        .filter(move |it| [kind as i32, Type::Readwrite as i32].contains(&it.perm_type))
+        .map(|permission| KeySpan::new(&permission.key, &permission.range_end))
 }
 
 fn is_same(permission: &Permission, key: &[u8], range_end: &[u8]) -> bool {

@@ -7,6 +7,7 @@ use super::{
 };
 use crate::{
     auth::AuthStore,
+    cluster::ClusterState,
     error::Fault,
     event::{Change, Event, RevisionEvents, StateChange},
     ids::{LeaseId, Revision},
@@ -118,6 +119,11 @@ impl<'w> WriteTxn<'w> {
     /// The writer, for changing state other than keys.
     pub(crate) fn writer(&mut self) -> &mut Writer {
         self.writer
+    }
+
+    /// The state other than keys and leases, including pending changes.
+    pub(crate) fn cluster(&self) -> &ClusterState {
+        &self.writer.cluster
     }
 
     /// The users and roles, including pending changes.

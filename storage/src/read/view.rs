@@ -423,7 +423,7 @@ impl ReadView {
 
     /// The permissions of a user in this view.
     pub fn rights<'a>(&'a self, caller: AuthInfo<'a>) -> Rights<'a> {
-        Rights::new(&self.cluster.auth, &*self.snapshot, caller)
+        Rights::new(&self.cluster, &*self.snapshot, caller)
     }
 
     /// The cluster version (major.minor.patch), if it has been set.

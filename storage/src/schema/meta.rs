@@ -30,6 +30,8 @@ pub(crate) const AUTH: &[u8] = b"A";
 pub(crate) const LOCAL_DIGEST: &[u8] = b"D";
 /// [`TakeoverTerms`]. Exists only if the data was migrated from etcd.
 pub(crate) const TAKEOVER_TERMS: &[u8] = b"E";
+/// The name of a type of alarm that is active but blocks nothing. Exists only beside etcd 3.5.
+pub(crate) const LIFTED_ALARM: &[u8] = b"O";
 /// `internal::Lineage`. Not part of the state digest.
 pub(crate) const LINEAGE: &[u8] = b"T";
 
