@@ -78,7 +78,7 @@ pub(super) async fn change_at(
             .map_err(|_| ForwardError::OutcomeUnknown)?
             .map_err(|text| not_promoted(&text))?;
     } else {
-        let sent = leader.propose_change(change, member.node.term());
+        let sent = leader.propose_change(change);
         sent.map_err(|_| ForwardError::Retry)?;
     }
     let until = deadline.min(Instant::now() + RESEND_AFTER);

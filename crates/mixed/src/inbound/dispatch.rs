@@ -7,7 +7,7 @@ use crate::{
 };
 use futures_util::future::join_all;
 use prost::Message as _;
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering::Relaxed};
 use sternpost_proto::{
     etcdlog::{Entry, EntryType, Message, MessageType},
     internal::{self as pb, log_entry::Payload},
@@ -68,6 +68,7 @@ impl Inbox {
         self.admit(&message)?;
         match message.r#type() {
             MessageType::MsgApp | MessageType::MsgHeartbeat | MessageType::MsgTimeoutNow => {
+                self.link.led_in.fetch_max(message.term, Relaxed);
                 self.queue(message).await.ok_or("the link is closed")?;
             }
             MessageType::MsgAppResp | MessageType::MsgHeartbeatResp => {

@@ -12,8 +12,14 @@ use self::{
     probe::{Kind, Status},
 };
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, sync::Arc};
-use sternpost_proto::etcdlog::Message;
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+};
+use sternpost_proto::etcdlog::{Message, MessageType};
 use sternpost_raft::peer::{Caller, Dial, PeerError};
 use tokio::sync::{Notify, broadcast, watch};
 use tokio_util::sync::CancellationToken;
@@ -33,6 +39,8 @@ pub(crate) struct Link {
     pub(crate) recheck: Notify,
     pub(crate) outbox: Outbox,
     pub(crate) acks: watch::Sender<Acks>,
+    /// The newest term in which the member has sent entries or a heartbeat as etcd.
+    pub(crate) led_in: AtomicU64,
     /// The member's responses to requests for votes and read indexes.
     pub(crate) responses: broadcast::Sender<Message>,
     /// Cancelled when the member is removed, or mixed mode ends.
@@ -58,6 +66,10 @@ impl Link {
         let status = self.status.borrow();
         if status.kind != Kind::Etcd {
             return Err(PeerError::Unreachable("it no longer runs etcd".into()));
+        }
+        // An etcd follower passes a proposal on to its leader, and panics if it has a term.
+        if message.r#type() == MessageType::MsgProp && message.term != self.led_in.load(Relaxed) {
+            return Err(PeerError::Unreachable("it doesn't lead this term".into()));
         }
         (message.from, message.to) = (self.caller.from, self.caller.to);
         self.outbox.send(&message, status.is_active)
@@ -89,6 +101,7 @@ impl Links {
                 recheck: Notify::new(),
                 outbox: Outbox::default(),
                 acks: watch::Sender::default(),
+                led_in: AtomicU64::new(0),
                 responses: broadcast::Sender::new(RESPONSES_MAX),
                 closed: CancellationToken::new(),
             };
@@ -109,5 +122,44 @@ impl Links {
             link.outbox.detach();
             link.status.send_replace(Status::gone());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{outbox::Lane, *};
+    use futures_util::future::{BoxFuture, pending};
+    use sternpost_raft::peer::Connection;
+
+    struct NoDial;
+
+    impl Dial for NoDial {
+        fn dial<'a>(&'a self, _: &'a str) -> BoxFuture<'a, std::io::Result<Box<dyn Connection>>> {
+            Box::pin(pending())
+        }
+    }
+
+    #[test]
+    fn a_proposal_goes_only_to_the_leader_of_its_term() {
+        let links = Links {
+            dial: Arc::new(NoDial),
+            own_urls: String::new(),
+            all: Mutex::default(),
+            added: Notify::new(),
+            probed: Notify::new(),
+        };
+        let link = links.ensure(Caller::new(1, 2, 3), &[]).unwrap();
+        link.status.send_modify(|it| it.record(Some(Kind::Etcd)));
+        link.led_in.store(4, Relaxed);
+        let _open = link.outbox.attach(Lane::Messages);
+        let is_sent = |term| {
+            let proposal = Message {
+                r#type: MessageType::MsgProp.into(),
+                term,
+                ..Message::default()
+            };
+            link.send(proposal).is_ok()
+        };
+        assert_eq!([4, 5].map(is_sent), [true, false]);
     }
 }

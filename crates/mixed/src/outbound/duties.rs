@@ -4,7 +4,7 @@ use crate::{codec::change, link::Link};
 use chrono::DateTime;
 use http::{Method, StatusCode, header::AUTHORIZATION};
 use serde_json::{Value, json};
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering::Relaxed};
 use sternpost_proto::{
     etcdlog::{
         Entry, EntryType, LeaseInternalRequest, LeaseInternalResponse, Message, MessageType,
@@ -106,9 +106,9 @@ impl EtcdMember {
         }
     }
 
-    /// Proposes a change to the leader of `term`, which doesn't respond. It drops the change if
-    /// another one is in progress.
-    pub fn propose_change(&self, change: &MembershipChange, term: u64) -> Result<(), String> {
+    /// Proposes a change to the leader, which doesn't respond. It drops the change if its term has
+    /// ended, or if another change is in progress.
+    pub fn propose_change(&self, change: &MembershipChange) -> Result<(), String> {
         let entry = Entry {
             r#type: EntryType::EntryConfChange.into(),
             data: change::encode(change),
@@ -116,7 +116,7 @@ impl EtcdMember {
         };
         let sent = self.0.send(Message {
             r#type: MessageType::MsgProp.into(),
-            term,
+            term: self.0.led_in.load(Relaxed),
             entries: vec![entry],
             ..Message::default()
         });
