@@ -5,11 +5,13 @@
 //! - [`takeover`] builds our store and log from the files of a stopped etcd member.
 //! - [`migrate`] copies a running etcd cluster and follows its changes.
 //! - [`snapshot`] reads and writes snapshots in etcd's file format.
+//! - [`names`] converts etcd's names that are not UTF-8.
 //!
 //! A data directory is never left half-built: new data is built next to its final path, and one
 //! rename installs it.
 
 pub mod bootstrap;
 pub mod migrate;
+pub mod names;
 pub mod snapshot;
 pub mod takeover;

@@ -2,16 +2,21 @@
 
 use crate::{actor::Actor, error::ApiError};
 use sternpost_config::version::major_minor;
+use sternpost_datadir::names::is_escaped;
 use sternpost_proto::{
     etcdserverpb::{TxnRequest, request_op::Request},
     every_operation,
-    internal::command::Verb,
+    internal::{auth_change::Change, command::Verb},
 };
 use sternpost_storage::ReadView;
 
 /// Checks a command of this member before it is proposed in mixed mode.
-pub fn check(actor: &Actor, verb: &Verb, view: &ReadView) -> Result<(), ApiError> {
+pub fn check(actor: &Actor, user: &str, verb: &Verb, view: &ReadView) -> Result<(), ApiError> {
     match verb {
+        _ if is_escaped(user) => Err(ApiError::NotWhileMixed),
+        Verb::Auth(auth) if auth.change.iter().any(has_escaped_name) => {
+            Err(ApiError::NotWhileMixed)
+        }
         Verb::Downgrade(_) => Err(ApiError::NotWhileMixed),
         Verb::Txn(txn) => {
             // Before 3.7, etcd members other than the proposer drop a transaction's ranges before
@@ -23,6 +28,22 @@ pub fn check(actor: &Actor, verb: &Verb, view: &ReadView) -> Result<(), ApiError
             actor.check_permission(view, |rights| rights.txn(txn))
         }
         _ => Ok(()),
+    }
+}
+
+/// Whether the change names a user or role that etcd knows by other bytes.
+fn has_escaped_name(change: &Change) -> bool {
+    match change {
+        Change::Enabled(_) => false,
+        Change::UserAdd(it) => is_escaped(&it.name),
+        Change::UserDelete(it) => is_escaped(&it.name),
+        Change::UserChangePassword(it) => is_escaped(&it.name),
+        Change::UserGrantRole(it) => is_escaped(&it.user) || is_escaped(&it.role),
+        Change::UserRevokeRole(it) => is_escaped(&it.name) || is_escaped(&it.role),
+        Change::RoleAdd(it) => is_escaped(&it.name),
+        Change::RoleDelete(it) => is_escaped(&it.role),
+        Change::RoleGrantPermission(it) => is_escaped(&it.name),
+        Change::RoleRevokePermission(it) => is_escaped(&it.role),
     }
 }
 

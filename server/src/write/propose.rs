@@ -276,7 +276,7 @@ impl Proposer {
     ) -> Result<Counted<Command>, ApiError> {
         let (user, auth_revision) = actor.proposal_identity(|| self.member.node.reads().view())?;
         if self.member.mixed().is_some() {
-            super::mixed::check(actor, &verb, &self.member.node.reads().view())?;
+            super::mixed::check(actor, &user, &verb, &self.member.node.reads().view())?;
         }
         let id = self.request_ids.next();
         if size_in_etcd(id, &verb) > self.member.config.max_request_bytes {

@@ -4,9 +4,10 @@ use super::{
     File,
     schema::{
         ALARM, AUTH, AUTH_ENABLED, AUTH_REVISION, AUTH_ROLES, AUTH_USERS, FINISHED_COMPACTION, KEY,
-        LEASE, META, SCHEDULED_COMPACTION, StoredLease,
+        LEASE, META, SCHEDULED_COMPACTION, StoredLease, StoredUser,
     },
 };
+use crate::names;
 use bytes::Bytes;
 use prost::{DecodeError, Message};
 use sternpost_proto::{
@@ -145,11 +146,11 @@ pub fn import_auth_rows(rows: &AuthRows, store: &mut Importer) -> Result<(), Str
         let role: authpb::Role = decode("a role", &row.value)?;
         let mut permissions = role.key_permission;
         permissions.sort_by(|one, other| one.key.cmp(&other.key));
-        store.role(name_of(&row.key)?, &RoleRecord { permissions });
+        store.role(&names::from_etcd(&row.key), &RoleRecord { permissions });
     }
     for row in &rows.users {
-        let user: authpb::User = decode("a user", &row.value)?;
-        let mut roles = user.roles;
+        let user: StoredUser = decode("a user", &row.value)?;
+        let mut roles: Vec<_> = user.roles.iter().map(|it| names::from_etcd(it)).collect();
         roles.sort_unstable();
         let record = UserRecord {
             password_hash: user.password,
@@ -157,15 +158,11 @@ pub fn import_auth_rows(rows: &AuthRows, store: &mut Importer) -> Result<(), Str
             roles,
             password_index: 0,
         };
-        store.user(name_of(&row.key)?, &record);
+        store.user(&names::from_etcd(&row.key), &record);
     }
     Ok(())
 }
 
 fn decode<T: Message + Default>(what: &str, bytes: &[u8]) -> Result<T, String> {
     T::decode(bytes).map_err(|error: DecodeError| format!("{what} can't be read: {error}"))
-}
-
-fn name_of(key: &[u8]) -> Result<&str, String> {
-    std::str::from_utf8(key).map_err(|_| "the name of a user or role is not valid UTF-8".to_owned())
 }

@@ -1,5 +1,7 @@
 //! etcd's database schema: the names of the buckets, and the rows of the small buckets.
 
+use crate::names;
+use bytes::Bytes;
 use prost::Message;
 use serde_json::json;
 use sternpost_config::version::{CLUSTER_VERSION, major_minor};
@@ -65,6 +67,20 @@ pub struct StoredLease {
     remaining_secs: i64,
 }
 
+/// A user in etcd's format, whose roles need not be UTF-8.
+#[derive(Message)]
+#[prost(skip_debug)]
+pub(super) struct StoredUser {
+    #[prost(bytes = "vec", tag = "1")]
+    name: Vec<u8>,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub(super) password: Bytes,
+    #[prost(bytes = "vec", repeated, tag = "3")]
+    pub(super) roles: Vec<Vec<u8>>,
+    #[prost(message, optional, tag = "4")]
+    pub(super) options: Option<authpb::UserAddOptions>,
+}
+
 impl From<StoredLease> for LeaseInfo {
     fn from(stored: StoredLease) -> Self {
         Self {
@@ -76,9 +92,30 @@ impl From<StoredLease> for LeaseInfo {
     }
 }
 
+/// Gives the bytes of the name of a user or role.
+type Spell = fn(&str) -> Vec<u8>;
+
+/// The version of etcd that a file is written for: the cluster's while it may have etcd members.
+fn etcd_version(view: &ReadView) -> &str {
+    let version = view.cluster_version();
+    let version = version.filter(|_| !view.digest_is_comparable());
+    version.unwrap_or(CLUSTER_VERSION)
+}
+
+fn sorted<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
+    let mut items: Vec<T> = items.collect();
+    items.sort_unstable();
+    items
+}
+
 /// The buckets that come before the history in a file.
 pub fn buckets_before(view: &ReadView) -> [Bucket; 5] {
     let auth = view.auth();
+    // etcd 3.7 can't read a user with a role that is not UTF-8.
+    let spell: Spell = match major_minor(etcd_version(view)) < Some((3, 7)) {
+        true => names::to_etcd,
+        false => |name| name.into(),
+    };
     let version = view.cluster_version().map(|version| {
         let row = ("clusterVersion", version.as_bytes().to_vec());
         named(row)
@@ -92,8 +129,8 @@ pub fn buckets_before(view: &ReadView) -> [Bucket; 5] {
                 named((AUTH_REVISION, auth.revision().to_be_bytes().to_vec())),
             ],
         ),
-        (AUTH_ROLES, auth.roles().map(role).collect()),
-        (AUTH_USERS, auth.users().map(user).collect()),
+        (AUTH_ROLES, sorted(auth.roles().map(|it| role(it, spell)))),
+        (AUTH_USERS, sorted(auth.users().map(|it| user(it, spell)))),
         (CLUSTER, version.into_iter().collect()),
     ]
 }
@@ -101,11 +138,11 @@ pub fn buckets_before(view: &ReadView) -> [Bucket; 5] {
 /// The buckets that come after the history, except for the lease bucket, whose rows come from
 /// [`leases`].
 pub fn buckets_after(view: &ReadView, reader: Reader) -> [Bucket; 3] {
-    let mut members: Vec<Row> = view.members().iter().map(member).collect();
-    members.sort_unstable();
-    let removed = view.removed_members();
-    let mut removed: Vec<Row> = removed.map(|id| (hex(id), b"removed".to_vec())).collect();
-    removed.sort_unstable();
+    let members = sorted(view.members().iter().map(member));
+    let removed = sorted(
+        view.removed_members()
+            .map(|id| (hex(id), b"removed".to_vec())),
+    );
     [
         (MEMBERS, members),
         (MEMBERS_REMOVED, removed),
@@ -131,29 +168,30 @@ fn named((name, value): (&str, Vec<u8>)) -> Row {
 }
 
 fn alarms(view: &ReadView) -> Vec<Row> {
-    let alarms = view.alarms().iter();
-    let mut rows: Vec<Row> = alarms.map(|a| (a.encode_to_vec(), Vec::new())).collect();
-    rows.sort_unstable();
-    rows
+    sorted(
+        view.alarms()
+            .iter()
+            .map(|it| (it.encode_to_vec(), Vec::new())),
+    )
 }
 
-fn role((name, record): (&str, &RoleRecord)) -> Row {
+fn role((name, record): (&str, &RoleRecord), spell: Spell) -> Row {
     let role = authpb::Role {
-        name: name.to_owned().into(),
+        name: spell(name).into(),
         key_permission: record.permissions.clone(),
     };
-    named((name, role.encode_to_vec()))
+    (spell(name), role.encode_to_vec())
 }
 
-fn user((name, record): (&str, &UserRecord)) -> Row {
+fn user((name, record): (&str, &UserRecord), spell: Spell) -> Row {
     let no_password = record.no_password;
-    let user = authpb::User {
-        name: name.to_owned().into(),
+    let user = StoredUser {
+        name: spell(name),
         password: record.password_hash.clone(),
-        roles: record.roles.clone(),
+        roles: sorted(record.roles.iter().map(|role| spell(role))),
         options: Some(authpb::UserAddOptions { no_password }),
     };
-    named((name, user.encode_to_vec()))
+    (spell(name), user.encode_to_vec())
 }
 
 fn member((id, record): &(MemberId, sternpost_proto::internal::MemberRecord)) -> Row {

@@ -64,7 +64,7 @@ pub use mode::{ModeFile, StoredMode};
 pub use note::TakeoverNote;
 pub use placeholder::etcd_database;
 pub use received::build_received;
-pub use request::{Translator, decode_request};
+pub use request::{Translator, decode_request, writes_v2_key};
 pub use source::{EntryId, EtcdMember, FileStamp, files as log_files, stamps};
 
 /// Part of the error for the data of a removed member.

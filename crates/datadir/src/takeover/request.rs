@@ -1,9 +1,12 @@
 //! Translates the request in an etcd log entry into our command.
 
+use crate::names;
 use aws_lc_rs::digest;
-use base64::{Engine as _, engine::general_purpose::STANDARD};
+use base64::{
+    Engine as _, alphabet,
+    engine::{GeneralPurpose, general_purpose::PAD},
+};
 use bytes::Bytes;
-use prost::Message as _;
 use sternpost_config::{Config, LEASE_TTL_MAX_SECS};
 use sternpost_proto::{
     etcdlog::{Attributes, InternalRaftRequest, V2Request, internal_raft_request::Request},
@@ -18,6 +21,21 @@ use sternpost_proto::{
 /// The error message for a member whose data contains v2 API keys.
 pub const V2_KEYS: &str = "there are keys of the v2 API, which Sternpost does not support: move them to the v3 API with etcd 3.4 \
                            (ETCDCTL_API=3 etcdctl migrate), or delete them";
+
+/// The fields of a request whose strings come from a client or a flag.
+#[rustfmt::skip]
+const STRINGS: [&[u32]; 23] = [
+    &[2, 3], &[2, 4], &[100, 2], &[1012, 1],
+    &[1100, 1], &[1100, 2], &[1100, 4], &[1101, 1], &[1102, 1], &[1103, 1], &[1103, 2], &[1103, 3],
+    &[1104, 1], &[1104, 2], &[1105, 1], &[1105, 2],
+    &[1200, 1], &[1201, 1], &[1202, 1], &[1203, 1], &[1204, 1], &[1301, 2, 1], &[1301, 2, 2],
+];
+
+/// Decodes as Go does, apart from line breaks.
+const BASE64: GeneralPurpose = GeneralPurpose::new(
+    &alphabet::STANDARD,
+    PAD.with_decode_allow_trailing_bits(true),
+);
 
 /// The settings that affect how a request is translated: the minimum lease TTL and the bcrypt cost.
 pub struct Translator {
@@ -141,8 +159,11 @@ impl Translator {
     /// member hashed it with a different salt. Sternpost derives the salt from the entry, so all
     /// members compute the same hash.
     fn hash(&self, entry: &[u8], password: &str, hashed: &str) -> Option<Bytes> {
-        match password.is_empty() {
-            true => STANDARD.decode(hashed).ok().map(Into::into),
+        match password.is_empty() || !hashed.is_empty() {
+            true => BASE64
+                .decode(hashed.replace(['\r', '\n'], ""))
+                .ok()
+                .map(Into::into),
             false => Some(hash_of_entry(password, self.bcrypt_cost, entry)),
         }
     }
@@ -150,7 +171,7 @@ impl Translator {
 
 /// The request in an entry, or `None` if this version doesn't support it.
 pub fn decode_request(data: &Bytes) -> Option<InternalRaftRequest> {
-    match InternalRaftRequest::decode(data.clone()) {
+    match names::decode::<InternalRaftRequest>(data, &STRINGS) {
         Ok(request) if request.request.is_some() => Some(request),
         _ => bare_v2(data).map(|request| InternalRaftRequest {
             request: Some(Request::V2(request)),
@@ -191,20 +212,18 @@ fn attributes(member_id: u64, published: Attributes) -> Verb {
 
 /// If this entry publishes a member's name and client URLs, returns them with the member's ID.
 pub fn published_attributes(data: &Bytes) -> Option<(u64, Attributes)> {
-    let decoded = InternalRaftRequest::decode(data.clone()).map(|request| request.request);
-    match decoded {
-        Ok(Some(Request::V2(request))) => v2_attributes(&request),
-        Ok(Some(Request::ClusterMemberAttrSet(request))) => {
+    match decode_request(data)?.request? {
+        Request::V2(request) => v2_attributes(&request),
+        Request::ClusterMemberAttrSet(request) => {
             Some((request.member_id, request.member_attributes?))
         }
-        Ok(Some(_)) => None,
-        Ok(None) | Err(_) => v2_attributes(&bare_v2(data)?),
+        _ => None,
     }
 }
 
 /// A request of the v2 API that is stored without an enclosing request.
 fn bare_v2(data: &Bytes) -> Option<V2Request> {
-    let request = V2Request::decode(data.clone()).ok()?;
+    let request: V2Request = names::decode(data, &[&[3], &[4]]).ok()?;
     let methods = ["POST", "PUT", "DELETE", "QGET", "SYNC"];
     methods.contains(&&*request.method).then_some(request)
 }
@@ -224,11 +243,16 @@ fn v2_attributes(request: &V2Request) -> Option<(u64, Attributes)> {
     Some((id, published))
 }
 
+/// Whether a request writes a key of the v2 API, as opposed to a member or the cluster version.
+pub fn writes_v2_key(request: &V2Request) -> bool {
+    ["PUT", "POST"].contains(&&*request.method) && request.path.starts_with("/1/")
+}
+
 fn v2(request: &V2Request) -> Result<Option<Verb>, String> {
     if request.method != "PUT" && request.method != "POST" {
         return Ok(None);
     }
-    if request.path.starts_with("/1/") {
+    if writes_v2_key(request) {
         return Err(V2_KEYS.to_owned());
     }
     if request.path == "/0/version" {
@@ -243,7 +267,8 @@ fn v2(request: &V2Request) -> Result<Option<Verb>, String> {
 fn hash_of_entry(password: &str, cost: u32, entry: &[u8]) -> Bytes {
     let digest = digest::digest(&digest::SHA256, entry);
     let salt = *digest.as_ref().first_chunk().expect("SHA-256 has 32 bytes");
-    let hash = bcrypt::hash_with_salt(password, cost, salt).expect("the cost is one of bcrypt's");
+    let hash = bcrypt::hash_with_salt(names::to_etcd(password), cost, salt)
+        .expect("the cost is one of bcrypt's");
     // etcd writes the prefix `$2a$`.
     hash.format_for_version(bcrypt::Version::TwoA).into()
 }
@@ -251,6 +276,7 @@ fn hash_of_entry(password: &str, cost: u32, entry: &[u8]) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use prost::Message as _;
     use sternpost_proto::etcdserverpb::{AuthUserAddRequest, LeaseGrantRequest};
 
     fn command(request: Request) -> Result<Option<Verb>, String> {
@@ -297,6 +323,14 @@ mod tests {
             command(Request::V2(v2_request("/1/key", "v"))),
             Err(V2_KEYS.to_owned())
         );
+    }
+
+    #[test]
+    fn a_given_hash_wins_over_a_password_and_is_decoded_as_in_go() {
+        let translator = Translator::of(&Config::default());
+        for (hashed, expected) in [("Y\nR==", Some("a".into())), ("no base64!", None)] {
+            assert_eq!(translator.hash(b"", "secret", hashed), expected);
+        }
     }
 
     #[test]

@@ -7,7 +7,10 @@
 use super::request;
 use bytes::Bytes;
 use prost::Message as _;
-use sternpost_datadir::takeover::{Translator, decode_request};
+use sternpost_datadir::{
+    names,
+    takeover::{Translator, decode_request, writes_v2_key},
+};
 use sternpost_proto::{
     etcdlog::{
         Entry, EntryType, InternalRaftRequest, RequestHeader, internal_raft_request::Request,
@@ -17,6 +20,9 @@ use sternpost_proto::{
         RelayedRequest, command::Verb, log_entry::Payload, relayed_command, relayed_request,
     },
 };
+
+/// The field numbers that lead to the user in the header of a request.
+const USER: &[u32] = &[100, 2];
 
 /// etcd's form of one of our entries.
 pub(crate) fn to_etcd(entry: &LogEntry) -> Result<Entry, String> {
@@ -104,7 +110,7 @@ pub(crate) fn from_etcd(entry: &Entry, translator: &Translator) -> Result<Payloa
         return Ok(Payload::Blank(Blank {}));
     }
     // A request of the v2 API has other fields under the same numbers, and no header.
-    let relayed = RelayedRequest::decode(entry.data.clone()).ok();
+    let relayed = names::decode::<RelayedRequest>(&entry.data, &[USER]).ok();
     let relayed = relayed.filter(|it| it.header.is_some()).unwrap_or_default();
     if let Some(membership) = relayed.membership {
         return Ok(Payload::Membership(membership));
@@ -118,7 +124,11 @@ pub(crate) fn from_etcd(entry: &Entry, translator: &Translator) -> Result<Payloa
         header: own.header.or_else(|| Some(header_of(&relayed))),
         ..RelayedCommand::default()
     };
-    let Some(request) = relayed.request else {
+    // Only the whole entry keeps the bytes of such a name.
+    let is_escaped = relayed
+        .header
+        .is_some_and(|it| names::is_escaped(&it.username));
+    let Some(request) = relayed.request.filter(|_| !is_escaped) else {
         command.etcd_request = entry.data.clone();
         let (header, verb) = (None, Some(verb_of(entry, translator)?));
         let verb = Command { header, verb }.encode_to_vec();
@@ -153,18 +163,22 @@ fn header_of(request: &RelayedRequest) -> CommandHeader {
 /// The verb with the effect of a request. For a request without effect, an empty list of
 /// checkpoints.
 fn verb_of(entry: &Entry, translator: &Translator) -> Result<Verb, String> {
-    if let Some(Request::Authenticate(login)) =
-        decode_request(&entry.data).and_then(|it| it.request)
-        && !login.simple_token.is_empty()
-    {
-        return Ok(Verb::Login(Login {
-            user: login.name,
-            etcd_letters: login.simple_token,
-            ..Login::default()
-        }));
-    }
-    let verb = translator
-        .command(entry.index, &entry.data)?
-        .and_then(|it| it.verb);
+    let verb = match decode_request(&entry.data).and_then(|it| it.request) {
+        Some(Request::Authenticate(login)) if !login.simple_token.is_empty() => {
+            Some(Verb::Login(Login {
+                user: login.name,
+                etcd_letters: login.simple_token,
+                ..Login::default()
+            }))
+        }
+        Some(Request::V2(request)) if writes_v2_key(&request) => {
+            tracing::warn!(index = entry.index, "skipping a write of the v2 API");
+            None
+        }
+        _ => {
+            let command = translator.command(entry.index, &entry.data)?;
+            command.and_then(|it| it.verb)
+        }
+    };
     Ok(verb.unwrap_or(Verb::LeaseCheckpoints(LeaseCheckpoints::default())))
 }

@@ -5,7 +5,7 @@ use sternpost_config::Config;
 use sternpost_datadir::takeover::{Translator, decode_request};
 use sternpost_proto::{
     etcdlog::{
-        Entry, InternalRaftRequest, Message, MessageType, RequestHeader,
+        Entry, InternalRaftRequest, Message, MessageType, RequestHeader, V2Request,
         internal_raft_request::Request,
     },
     etcdserverpb as pb,
@@ -106,6 +106,36 @@ fn etcds_requests_go_back_to_etcd_unchanged() {
         let back = sent(received(&entry));
         assert_eq!(decode_request(&back.data), decode_request(&entry.data));
     }
+}
+
+#[test]
+fn names_that_are_not_utf8_are_read_and_go_back_unchanged() {
+    let role = pb::AuthRoleAddRequest { name: "ann".into() };
+    for mut entry in [Request::Put(put()), Request::AuthRoleAdd(role)].map(theirs) {
+        let latin1 = entry
+            .data
+            .iter()
+            .map(|it| if *it == b'n' { 0xe4 } else { *it });
+        entry.data = latin1.collect();
+        let command = Command::decode(received(&entry)).unwrap();
+        assert_eq!(command.header.unwrap().user, "a\u{10fee4}\u{10fee4}");
+        assert!(matches!(command.verb, Some(Verb::Put(_) | Verb::Auth(_))));
+        assert_eq!(sent(received(&entry)).data, entry.data);
+    }
+}
+
+#[test]
+fn a_write_of_the_v2_api_goes_back_unchanged() {
+    let request = V2Request {
+        method: "PUT".into(),
+        path: "/1/key".into(),
+        val: "v".into(),
+    };
+    let entry = Entry {
+        data: request.encode_to_vec().into(),
+        ..Entry::default()
+    };
+    assert_eq!(sent(received(&entry)).data, entry.data);
 }
 
 #[test]
