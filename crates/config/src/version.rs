@@ -9,6 +9,10 @@ pub const ETCD_VERSION: &str = "3.7.4";
 /// The cluster version. Only major and minor are significant.
 pub const CLUSTER_VERSION: &str = "3.7.0";
 
+/// For each minor version of etcd 3, the first patch release that applies entries as Sternpost does
+/// in a mixed cluster.
+const TESTED_ETCD: [(u64, u64); 3] = [(5, 36), (6, 14), (7, 1)];
+
 static COMMIT: OnceLock<&str> = OnceLock::new();
 
 /// Records the commit of this build, unless it is empty. `main` passes it at run time, because a
@@ -52,6 +56,19 @@ pub fn major_minor_lenient(text: &str) -> Option<(u64, u64)> {
     major_minor(text).or_else(|| major_minor(&format!("{text}.0")))
 }
 
+/// The patch number of a full version.
+pub fn patch(text: &str) -> Option<u64> {
+    text.split(['.', '-', '+']).nth(2)?.parse().ok()
+}
+
+/// If this etcd can be mixed with Sternpost but applies some entries differently, the release to
+/// upgrade it to.
+pub fn etcd_upgrade_for(version: &str) -> Option<String> {
+    let mut tested = TESTED_ETCD.into_iter();
+    let (minor, first) = tested.find(|(minor, _)| major_minor(version) == Some((3, *minor)))?;
+    (patch(version)? < first).then(|| format!("3.{minor}.{first}"))
+}
+
 /// The output of `--version`: etcd's lines, which scripts parse, followed by our own version.
 pub fn lines() -> String {
     format!(
@@ -85,6 +102,19 @@ mod tests {
                 && lines.contains("\nGo OS/Arch: ")
                 && lines.contains("\nSternpost Version: ")
         );
+    }
+
+    #[test]
+    fn untested_patch_releases_get_an_upgrade() {
+        for (version, upgrade) in [
+            ("3.5.35", "3.5.36"),
+            ("3.6.0", "3.6.14"),
+            ("3.7.0", "3.7.1"),
+        ] {
+            assert_eq!(etcd_upgrade_for(version).as_deref(), Some(upgrade));
+            assert_eq!(etcd_upgrade_for(upgrade), None);
+        }
+        assert_eq!(etcd_upgrade_for("3.4.37"), None);
     }
 
     #[test]

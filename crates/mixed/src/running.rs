@@ -5,7 +5,7 @@ use crate::{
     inbound::{Host, Inbox, Local, Routes, exchange},
     link::{
         Link,
-        probe::{Kind, Stage, check_version},
+        probe::{Kind, Stage},
     },
     metrics::Metrics,
     mode::{self, Other},
@@ -15,7 +15,7 @@ use crate::{
 use axum::Router;
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use sternpost_config::Config;
+use sternpost_config::{Config, version::etcd_upgrade_for};
 use sternpost_datadir::takeover::StoredMode;
 use sternpost_raft::{MembershipChange, MembershipError, RaftNode, peer::Caller};
 use sternpost_storage::MemberId;
@@ -274,14 +274,14 @@ async fn probe(inbox: Inbox, stage: tokio::sync::watch::Receiver<Stage>) {
         let has_auth = local.node.reads().view().auth().is_enabled();
         let is_active = link.probe(has_auth && is_undecided).await.is_some();
         local.links.probed.notify_one();
-        let checked = check_version(&link.status.borrow().version, has_auth);
-        if let Err(why) = checked
+        let upgrade = etcd_upgrade_for(&link.status.borrow().version);
+        if let Some(upgrade) = upgrade
             && link.runs_etcd()
             && !std::mem::replace(&mut has_warned, true)
         {
-            tracing::error!(
+            tracing::warn!(
                 member = format!("{:x}", link.id()),
-                "a peer may apply entries differently: {why}"
+                "a peer runs an etcd that applies some entries differently, after which this member stops: upgrade it to {upgrade} or later"
             );
         }
         sleep(RETRY_INTERVAL).await;

@@ -8,9 +8,9 @@ use crate::{
     print::length,
     remote::{Endpoint, RemoteCluster},
 };
-use sternpost_config::EarlyExit;
+use sternpost_config::{EarlyExit, version::etcd_upgrade_for};
 use sternpost_inspect::{
-    doctor::{CLUSTER, critical},
+    doctor::{CLUSTER, critical, warning},
     escape,
 };
 use sternpost_process::logging::redact_text;
@@ -31,6 +31,7 @@ pub async fn check(cluster: &RemoteCluster, diagnosis: &mut Diagnosis) {
     for member in &diagnosis.members {
         let name = diagnosis.name(member.report.member_id);
         diagnosis.findings.extend(version(&name, member));
+        diagnosis.findings.extend(patch_release(&name, member));
         diagnosis
             .findings
             .extend(v2_keys(&name, &Endpoint::new(cluster, &member.url)).await);
@@ -79,6 +80,19 @@ fn version(name: &str, member: &CheckedMember) -> Option<Finding> {
             "Bring etcd to one of these versions first.",
         )
     })
+}
+
+fn patch_release(name: &str, member: &CheckedMember) -> Option<Finding> {
+    let version = member.etcd_version.as_ref()?;
+    let upgrade = etcd_upgrade_for(version)?;
+    Some(warning(
+        "switch-patch-release",
+        name,
+        &format!(
+            "The member runs etcd {version}, which applies some requests differently. A Sternpost member in its cluster stops after such a request."
+        ),
+        &format!("Upgrade etcd to {upgrade} or later before you switch one member at a time."),
+    ))
 }
 
 async fn v2_keys(name: &str, endpoint: &Endpoint<'_>) -> Option<Finding> {
@@ -180,6 +194,16 @@ async fn hashes(cluster: &RemoteCluster, members: &[CheckedMember]) -> Option<Fi
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_old_patch_release_gets_a_warning_that_names_the_upgrade() {
+        let member = CheckedMember {
+            etcd_version: Some("3.6.12".to_owned()),
+            ..CheckedMember::default()
+        };
+        let found = patch_release("a", &member).unwrap();
+        assert!(found.severity == "warning" && format!("{found:?}").contains("3.6.14"));
+    }
 
     #[test]
     fn old_versions_and_unknown_flags_prevent_a_switch() {

@@ -7,7 +7,7 @@ use super::{
 use http::StatusCode;
 use serde_json::Value;
 use std::time::Duration;
-use sternpost_config::version::major_minor;
+use sternpost_config::version::{major_minor, patch};
 use tokio::time::{Instant, timeout};
 
 /// The header in which a Sternpost member names its [`Stage`].
@@ -95,16 +95,12 @@ impl Status {
 
 /// Checks that Sternpost applies entries as this version of etcd does.
 pub(crate) fn check_version(version: &str, has_auth: bool) -> Result<(), String> {
-    let patch = version
-        .split(['.', '-'])
-        .nth(2)
-        .and_then(|it| it.parse::<u64>().ok());
     let mut known = SUPPORTED.iter();
     match known.find(|(minor, _)| major_minor(version) == Some((3, *minor))) {
         None => Err(format!(
             "it runs etcd {version}, but only etcd 3.5 to 3.7 can be mixed with Sternpost: upgrade etcd first, or switch all members at once"
         )),
-        Some((minor, first)) if has_auth && patch < Some(*first) => Err(format!(
+        Some((minor, first)) if has_auth && patch(version) < Some(*first) => Err(format!(
             "it runs etcd {version}, which checks permissions differently: with authentication, upgrade it to 3.{minor}.{first} or later first"
         )),
         Some(_) => Ok(()),
