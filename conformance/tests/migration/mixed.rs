@@ -112,6 +112,20 @@ async fn a_learner_follows_etcd_from_a_snapshot_and_takes_its_place() {
     assert_eq!(cluster.metric(learner, MODE), None);
 }
 
+/// Each member's etcd files would end at another entry.
+#[test]
+fn etcd_stays_locked_out_after_mixed_mode_has_ended() {
+    let mut cluster = mixed(3);
+    cluster.wait_native();
+    cluster.stop(OURS);
+    let dir = cluster.member(OURS).data_dir().display().to_string();
+    let unlocked = tool(Kind::Sternpost, &["unlock-etcd", "--data-dir", &dir]);
+    assert!(
+        unlocked.errors.contains("restore a snapshot"),
+        "{unlocked:?}"
+    );
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_kind_of_leader_sends_the_other_kind_a_snapshot() {
     let mut cluster = mixed(1);

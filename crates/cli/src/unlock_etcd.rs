@@ -8,7 +8,7 @@ use sternpost_datadir::bootstrap::unlock_etcd;
 /// Lets etcd start on its old files again, without the writes that Sternpost has accepted
 ///
 /// Stop Sternpost on all members first, and run this command on each. To return to etcd with all
-/// writes, restore a snapshot instead.
+/// writes, or after a switch of one member at a time, restore a snapshot instead.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  {bin} unlock-etcd --data-dir /var/lib/etcd")]
 pub struct UnlockEtcd {

@@ -106,9 +106,9 @@ pub(super) fn take_over(
 pub fn unlock_etcd(data_dir: &Path, wal_dir: Option<&Path>) -> Result<bool, String> {
     let member = data_dir.join("member");
     let wal = wal_dir.map_or_else(|| member.join("wal"), Path::to_owned);
-    if ModeFile::of(&member, &wal).read()? == Some(StoredMode::Mixed) {
+    if ModeFile::of(&member, &wal).has_been_mixed()? {
         return Err(format!(
-            "this member has taken part in a cluster with etcd members, and etcd's old files lack its votes and entries: to go back to etcd, {REPLACE}"
+            "this member has taken part in a cluster with etcd members, and etcd's old files lack its votes and entries: to go back to etcd, restore a snapshot, or, while mixed mode lasts, {REPLACE}"
         ));
     }
     let log = takeover::log_files(&wal).map_err(|error| path_error(&wal, &error))?;

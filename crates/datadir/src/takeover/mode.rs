@@ -1,4 +1,5 @@
-//! The file `member/mixed`, which says that the cluster may have etcd members.
+//! The file `member/mixed`, which says that the cluster may have etcd members. When mixed mode
+//! ends, it is renamed to `member/mixed.ended`.
 
 use super::{lockout, placeholder};
 use std::{
@@ -42,6 +43,18 @@ impl ModeFile {
         }
     }
 
+    /// Whether the member has been in mixed mode since its takeover. Its etcd files then end at
+    /// another entry than those of the other members.
+    pub fn has_been_mixed(&self) -> Result<bool, String> {
+        let has_ended = self.ended().try_exists();
+        Ok(has_ended.map_err(|error| self.error(&error))?
+            || self.read()? == Some(StoredMode::Mixed))
+    }
+
+    fn ended(&self) -> PathBuf {
+        self.path.with_extension("ended")
+    }
+
     /// Sets the mode durably. For [`StoredMode::Mixed`], locks etcd out first: on its old files, it
     /// would have forgotten the votes and acknowledgements that this member is about to send.
     pub fn write(&self, mode: Option<StoredMode>) -> Result<(), String> {
@@ -50,6 +63,7 @@ impl ModeFile {
             Some(StoredMode::Mixed) => {
                 lockout::lock(&self.wal).and_then(|()| self.replace("mixed\n"))
             }
+            None if self.read()? == Some(StoredMode::Mixed) => fs::rename(&self.path, self.ended()),
             None => fs::remove_file(&self.path),
         };
         let dir = self.path.parent().unwrap_or(&self.path);
