@@ -161,7 +161,7 @@ impl SnapshotTask {
 
     /// Returns the length of the file, or `None` if the client has stopped reading.
     async fn send_all(&self) -> Result<Option<u64>, ApiError> {
-        let mut export = Export::begin(self.reader.member.node.reads().view())?;
+        let mut export = Export::for_client(self.reader.member.node.reads().view())?;
         let mut sent = 0;
         loop {
             let (same, piece) = next_piece(&self.reader, export).await?;

@@ -55,8 +55,13 @@ struct Pass {
 }
 
 impl Export {
-    /// Starts the first pass.
+    /// Starts the first pass of a backup.
     pub fn begin(view: Arc<ReadView>) -> Result<Self, Fault> {
+        Self::begin_for(view, Reader::Backup)
+    }
+
+    /// Like [`Export::begin`], for a client, which may restore the file for etcd.
+    pub fn for_client(view: Arc<ReadView>) -> Result<Self, Fault> {
         Self::begin_for(view, Reader::Restore)
     }
 
@@ -162,7 +167,11 @@ impl Pass {
         })?;
         put.map_err(write_error)?;
         if is_last {
-            put_all(writer, schema::LEASE, schema::leases(view.leases()?))?;
+            put_all(
+                writer,
+                schema::LEASE,
+                schema::leases(view.leases()?, self.reader),
+            )?;
             for (bucket, rows) in schema::buckets_after(view, self.reader) {
                 put_all(writer, bucket, rows)?;
             }

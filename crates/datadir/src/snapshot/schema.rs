@@ -25,10 +25,13 @@ pub const AUTH_ROLES: &str = "authRoles";
 pub const AUTH_USERS: &str = "authUsers";
 /// The progress of compactions and of the raft log.
 pub const META: &str = "meta";
-const CLUSTER: &str = "cluster";
+/// The cluster version, and the state of a downgrade.
+pub const CLUSTER: &str = "cluster";
 const MEMBERS: &str = "members";
 const MEMBERS_REMOVED: &str = "members_removed";
 
+/// Key in [`CLUSTER`]: the cluster version.
+pub const CLUSTER_VERSION_KEY: &str = "clusterVersion";
 /// Key in [`AUTH`]: whether authentication is on.
 pub const AUTH_ENABLED: &str = "authEnabled";
 /// Key in [`AUTH`]: the auth revision.
@@ -51,6 +54,8 @@ pub type Bucket = (&'static str, Vec<Row>);
 pub enum Reader {
     /// A restore, which begins a new raft log.
     Restore,
+    /// The same from a backup, which only Sternpost restores.
+    Backup,
     /// An etcd member, which continues with this cluster's raft log.
     EtcdMember,
 }
@@ -96,10 +101,11 @@ impl From<StoredLease> for LeaseInfo {
 type Spell = fn(&str) -> Vec<u8>;
 
 /// The version of etcd that a file is written for: the cluster's while it may have etcd members.
-fn etcd_version(view: &ReadView) -> &str {
-    let version = view.cluster_version();
-    let version = version.filter(|_| !view.digest_is_comparable());
-    version.unwrap_or(CLUSTER_VERSION)
+fn etcd_version(view: &ReadView) -> Option<&str> {
+    match view.digest_is_comparable() {
+        true => Some(CLUSTER_VERSION),
+        false => view.cluster_version(),
+    }
 }
 
 fn sorted<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
@@ -112,12 +118,12 @@ fn sorted<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
 pub fn buckets_before(view: &ReadView) -> [Bucket; 5] {
     let auth = view.auth();
     // etcd 3.7 can't read a user with a role that is not UTF-8.
-    let spell: Spell = match major_minor(etcd_version(view)) < Some((3, 7)) {
+    let spell: Spell = match etcd_version(view).and_then(major_minor) < Some((3, 7)) {
         true => names::to_etcd,
         false => |name| name.into(),
     };
     let version = view.cluster_version().map(|version| {
-        let row = ("clusterVersion", version.as_bytes().to_vec());
+        let row = (CLUSTER_VERSION_KEY, version.as_bytes().to_vec());
         named(row)
     });
     [
@@ -151,13 +157,19 @@ pub fn buckets_after(view: &ReadView, reader: Reader) -> [Bucket; 3] {
 }
 
 /// The rows of [`LEASE`]. etcd sorts the IDs as unsigned numbers.
-pub fn leases(mut leases: Vec<LeaseInfo>) -> impl Iterator<Item = Row> {
+///
+/// Only backups have the checkpoints. By default, etcd never clears one, and would renew the lease only to
+/// the time that was left.
+pub fn leases(mut leases: Vec<LeaseInfo>, reader: Reader) -> impl Iterator<Item = Row> {
     leases.sort_unstable_by_key(|lease| lease.id.0 as u64);
-    leases.into_iter().map(|lease| {
+    leases.into_iter().map(move |lease| {
         let stored = StoredLease {
             id: lease.id.0,
             ttl_secs: lease.ttl_secs,
-            remaining_secs: lease.remaining_secs,
+            remaining_secs: match reader {
+                Reader::Backup => lease.remaining_secs,
+                Reader::Restore | Reader::EtcdMember => 0,
+            },
         };
         (lease.id.0.to_be_bytes().to_vec(), stored.encode_to_vec())
     })
@@ -230,18 +242,14 @@ fn meta(view: &ReadView, reader: Reader) -> Vec<Row> {
         value.extend_from_slice(&[0; 8]);
         (revision >= 0).then(|| named((name, value)))
     };
-    let (index, version) = match reader {
+    let index = match reader {
         // etcd counts log entries from 1, Sternpost from 0.
-        Reader::Restore => (applied.index + 1, Some(CLUSTER_VERSION)),
-        // A log that began in etcd has etcd's indexes. etcd 3.5 has no storage version.
-        Reader::EtcdMember => {
-            let version = view.cluster_version();
-            (
-                applied.index,
-                version.filter(|it| major_minor(it) > Some((3, 5))),
-            )
-        }
+        Reader::Restore | Reader::Backup => applied.index + 1,
+        // A log that began in etcd has etcd's indexes.
+        Reader::EtcdMember => applied.index,
     };
+    // etcd 3.5 has no storage version.
+    let version = etcd_version(view).filter(|it| major_minor(it) > Some((3, 5)));
     let rows = [
         Some(named(("confState", members.to_string().into_bytes()))),
         Some(named(("consistent_index", index.to_be_bytes().to_vec()))),
@@ -268,4 +276,27 @@ fn origin_row(view: &ReadView) -> Vec<u8> {
         digest: view.state_digest(),
     };
     origin.encode_to_vec()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_backup_has_the_checkpoint_of_a_lease() {
+        let lease = LeaseInfo {
+            id: LeaseId(7),
+            ttl_secs: 360,
+            remaining_secs: 60,
+            granted_index: 1,
+        };
+        for (reader, remaining_secs) in [(Reader::Restore, 0), (Reader::Backup, 60)] {
+            let (_, row) = leases(vec![lease], reader).next().unwrap();
+            let stored = StoredLease::decode(&*row).unwrap();
+            assert_eq!(
+                (stored.ttl_secs, stored.remaining_secs),
+                (360, remaining_secs)
+            );
+        }
+    }
 }
