@@ -8,6 +8,7 @@ mod backup;
 mod check;
 mod cluster;
 mod completion;
+mod convert;
 mod database;
 mod defrag;
 mod doctor;

@@ -40,6 +40,7 @@ pub struct Snapshot {
 pub enum SnapshotCommand {
     Status(Status),
     Restore(Box<Restore>),
+    Convert(super::convert::Convert),
     /// An unknown command.
     #[command(external_subcommand)]
     Unknown(Vec<OsString>),
@@ -114,6 +115,7 @@ impl SnapshotCommand {
         match self {
             Self::Status(status) => status.run(form),
             Self::Restore(restore) => restore.run(),
+            Self::Convert(convert) => convert.run(),
             Self::Unknown(words) => match words.first() {
                 Some(word) if word == "save" => Err(Failure::Arguments(
                     "In order to download snapshot use: `etcdctl snapshot save ...`".to_owned(),

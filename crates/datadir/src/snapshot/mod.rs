@@ -1,8 +1,10 @@
 //! Snapshots in etcd's file format: a bbolt file with etcd's buckets, followed by its SHA-256.
 //!
 //! [`Export`] creates a snapshot of a view, piece by piece. [`import()`] reads a snapshot
-//! file, or the database of an etcd member, into a store that is not served yet.
+//! file, or the database of an etcd member, into a store that is not served yet. [`convert()`]
+//! copies a snapshot for an older etcd.
 
+mod convert;
 mod export;
 mod file;
 #[cfg(any(test, feature = "testing"))]
@@ -15,6 +17,7 @@ mod row;
 mod schema;
 mod status;
 
+pub use convert::convert;
 pub use export::{Export, Piece};
 pub use file::File;
 pub use hash::{HashKv, hash_kv};
