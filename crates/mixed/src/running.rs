@@ -267,13 +267,17 @@ impl Mixed {
 /// Probes one member regularly. Never returns.
 async fn probe(inbox: Inbox, stage: tokio::sync::watch::Receiver<Stage>) {
     let Inbox { local, link, .. } = inbox;
-    let mut has_warned = false;
+    let (mut has_warned, mut located) = (false, Instant::now());
     loop {
         // Later on, the cluster may depend on the member, so an old patch release only gets a warning.
         let is_undecided = *stage.borrow() == Stage::Undecided;
         let has_auth = local.node.reads().view().auth().is_enabled();
         let is_active = link.probe(has_auth && is_undecided).await.is_some();
         local.links.probed.notify_one();
+        if !is_active && located.elapsed() >= PROBE_INTERVAL {
+            local.links.locate(&link).await;
+            located = Instant::now();
+        }
         let upgrade = etcd_upgrade_for(&link.status.borrow().version);
         if let Some(upgrade) = upgrade
             && link.runs_etcd()

@@ -1,5 +1,6 @@
 //! HTTP/1 requests to a member's peer URLs.
 
+use crate::codec::members::MemberJson;
 use axum::body::{Body, to_bytes};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, request::Builder};
@@ -55,6 +56,8 @@ pub(crate) struct Urls {
     pub(crate) listed: Vec<String>,
     /// From the member's own requests. They are newer while this member catches up.
     pub(crate) announced: Vec<String>,
+    /// From the member lists of others. A member announces its flag, which may predate its move.
+    pub(crate) reported: Vec<String>,
 }
 
 /// An HTTP client for one member.
@@ -76,6 +79,11 @@ impl Answer {
     pub(crate) fn describe(&self) -> String {
         let text = String::from_utf8_lossy(&self.body[..self.body.len().min(200)]);
         format!("{}: {}", self.status, text.trim())
+    }
+
+    /// The members in a response to `/members`.
+    pub(crate) fn members(&self) -> Result<Vec<MemberJson>, String> {
+        serde_json::from_slice(&self.body).map_err(|_| self.describe())
     }
 }
 
@@ -108,7 +116,7 @@ impl Http {
         }
         let urls = Arc::new(Mutex::new(Urls {
             listed: urls.to_vec(),
-            announced: Vec::new(),
+            ..Urls::default()
         }));
         let (known, failures) = (urls.clone(), Arc::new(AtomicUsize::new(0)));
         let connect = move |_| connect(dial.clone(), known.clone(), failures.clone());
@@ -182,10 +190,12 @@ async fn connect(
 ) -> io::Result<TokioIo<Box<dyn Io>>> {
     let url = {
         let urls = urls.lock();
-        let (mut all, count) = (
-            urls.listed.iter().chain(&urls.announced),
-            urls.listed.len() + urls.announced.len(),
-        );
+        let mut all = urls
+            .listed
+            .iter()
+            .chain(&urls.announced)
+            .chain(&urls.reported);
+        let count = all.clone().count();
         all.nth(failures.load(Ordering::Relaxed) % count.max(1))
             .cloned()
     };

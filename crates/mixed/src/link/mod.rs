@@ -128,28 +128,55 @@ impl Links {
 #[cfg(test)]
 mod tests {
     use super::{outbox::Lane, *};
-    use futures_util::future::{BoxFuture, pending};
+    use futures_util::future::BoxFuture;
     use sternpost_raft::peer::Connection;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
 
-    struct NoDial;
+    /// Answers each request with a member list in which the member 4 has moved.
+    struct ListsMembers;
 
-    impl Dial for NoDial {
+    impl Dial for ListsMembers {
         fn dial<'a>(&'a self, _: &'a str) -> BoxFuture<'a, std::io::Result<Box<dyn Connection>>> {
-            Box::pin(pending())
+            let (near, mut far) = duplex(4096);
+            tokio::spawn(async move {
+                far.read_u8().await?;
+                let list = r#"[{"id":4,"peerURLs":["http://new:1"]}]"#;
+                far.write_all(format!("HTTP/1.0 200 OK\r\n\r\n{list}").as_bytes())
+                    .await
+            });
+            Box::pin(async { Ok(Box::new(near) as _) })
         }
     }
 
-    #[test]
-    fn a_proposal_goes_only_to_the_leader_of_its_term() {
+    /// The links of the member 2, and that to the active etcd member 3.
+    fn links() -> (Links, Arc<Link>) {
         let links = Links {
-            dial: Arc::new(NoDial),
+            dial: Arc::new(ListsMembers),
             own_urls: String::new(),
             all: Mutex::default(),
             added: Notify::new(),
             probed: Notify::new(),
         };
-        let link = links.ensure(Caller::new(1, 2, 3), &[]).unwrap();
+        let link = links
+            .ensure(Caller::new(1, 2, 3), &["http://three:1".into()])
+            .unwrap();
         link.status.send_modify(|it| it.record(Some(Kind::Etcd)));
+        (links, link)
+    }
+
+    #[tokio::test]
+    async fn a_silent_member_is_also_dialed_where_the_others_list_it() {
+        let (links, _) = links();
+        let silent = links
+            .ensure(Caller::new(1, 2, 4), &["http://old:1".into()])
+            .unwrap();
+        links.locate(&silent).await;
+        assert_eq!(silent.http.urls.lock().reported, ["http://new:1"]);
+    }
+
+    #[test]
+    fn a_proposal_goes_only_to_the_leader_of_its_term() {
+        let (_links, link) = links();
         link.led_in.store(4, Relaxed);
         let _open = link.outbox.attach(Lane::Messages);
         let is_sent = |term| {

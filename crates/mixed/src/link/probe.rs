@@ -1,9 +1,10 @@
 //! Finds out which server a member runs. That changes under the same ID and URL.
 
 use super::{
-    Link,
+    Link, Links,
     http::{Answer, CLUSTER_ID, FROM, Http, id_in},
 };
+use futures_util::future::join_all;
 use http::StatusCode;
 use serde_json::Value;
 use std::time::Duration;
@@ -113,6 +114,22 @@ pub(crate) async fn version(http: &Http) -> Result<String, String> {
     let versions: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
     let version = versions["etcdserver"].as_str().filter(|it| it.len() <= 64);
     version.map(str::to_owned).ok_or_else(|| answer.describe())
+}
+
+impl Links {
+    /// Asks the active members for the peer URLs of a silent one. If a leader has moved while this
+    /// member was down, the entry with its new URLs can only come from that leader.
+    pub(crate) async fn locate(&self, silent: &Link) {
+        let others: Vec<_> = self.all.lock().values().cloned().collect();
+        let active = others.iter().filter(|it| it.status.borrow().is_active);
+        let asked = active.map(|it| timeout(PROBE_TIMEOUT, it.http.get("/members")));
+        let answers = join_all(asked).await.into_iter().flatten().flatten();
+        let members = answers.flat_map(|it| it.members().unwrap_or_default());
+        let found = members.filter(|it| it.id == silent.id());
+        let found = found.flat_map(|it| it.peer_urls.unwrap_or_default());
+        let mut urls = silent.http.urls.lock();
+        urls.reported = found.filter(|url| !urls.listed.contains(url)).collect();
+    }
 }
 
 impl Link {

@@ -1,11 +1,8 @@
 //! Asks etcd members for the member list, before a joining member has written anything.
 
-use crate::{
-    codec::members::MemberJson,
-    link::{
-        http::{CLUSTER_ID, Http, id_in},
-        probe,
-    },
+use crate::link::{
+    http::{CLUSTER_ID, Http, id_in},
+    probe,
 };
 use futures_util::future::join_all;
 use std::{sync::Arc, time::Duration};
@@ -47,9 +44,7 @@ async fn ask(http: &Http) -> Result<(String, MembersResponse), String> {
         return Err(probed.describe());
     }
     let (version, answer) = (probe::version(http).await?, http.get("/members").await?);
-    let listed: Vec<MemberJson> =
-        serde_json::from_slice(&answer.body).map_err(|_| answer.describe())?;
-    let members = listed.into_iter().map(|member| ClusterMember {
+    let members = answer.members()?.into_iter().map(|member| ClusterMember {
         is_learner: member.is_learner,
         node: Some(Node {
             id: member.id,
