@@ -26,5 +26,5 @@ mod running;
 pub use codec::fuzz::fuzz_etcd_messages;
 pub use inbound::Host;
 pub use network::Network;
-pub use outbound::{EtcdMember, ask_for_members};
+pub use outbound::{EtcdMember, ask_for_members, wait_until_added};
 pub use running::Mixed;

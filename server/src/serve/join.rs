@@ -2,6 +2,7 @@
 
 use super::{initial_data::InitialData, signals::Signals, sockets::Sockets};
 use crate::{
+    cluster,
     listener_service::ListenerService,
     transport::{Limits, PeerListeners},
 };
@@ -10,9 +11,9 @@ use http::{StatusCode, header::CONTENT_TYPE};
 use std::{io, ops::ControlFlow, sync::Arc};
 use sternpost_autojoin::{Candidate, PeerRoutes, StepLog, Supervisor};
 use sternpost_config::Config;
-use sternpost_datadir::bootstrap::VacantDir;
+use sternpost_datadir::bootstrap::{DataDir, VacantDir, prepare_mixed};
 use sternpost_metrics::Metrics;
-use sternpost_raft::{Bootstrap, RaftNode};
+use sternpost_raft::{Bootstrap, Identity, RaftNode};
 use sternpost_tls::Tls;
 use tokio::{runtime::Handle, signal::unix::SignalKind};
 
@@ -25,6 +26,8 @@ pub struct AutoJoin {
     /// The handlers of a process that had to wait. New ones would miss a signal that arrives while
     /// the node opens.
     pub signals: Option<Signals>,
+    /// Whether the new member joins a cluster that may have etcd members.
+    joins_mixed: bool,
     log: StepLog,
 }
 
@@ -41,6 +44,7 @@ impl AutoJoin {
             routes: Arc::default(),
             bootstrap: None,
             signals: None,
+            joins_mixed: false,
             log: StepLog::default(),
         };
         metrics.add(&join.log.steps);
@@ -54,8 +58,12 @@ impl AutoJoin {
         if let Some(dir) = VacantDir::open(config)? {
             let candidate = Candidate::new(config, tls.outgoing.clone(), dir.is_retired);
             let runtime = super::runtime()?;
-            let waited =
-                runtime.block_on(join.wait((candidate, &mut data), config, sockets, metrics));
+            let waited = runtime.block_on(join.wait(
+                (candidate, &mut data),
+                config,
+                sockets,
+                (tls, metrics),
+            ));
             // A DNS lookup that hangs must not delay the start.
             runtime.shutdown_background();
             if let Some(signal) = waited.map_err(|error| error.to_string())? {
@@ -74,6 +82,14 @@ impl AutoJoin {
         Ok(ControlFlow::Continue(Some(join)))
     }
 
+    /// Writes the files that a new member needs before its node opens.
+    pub fn prepare(&self, dir: &DataDir) -> Result<(), String> {
+        match &self.bootstrap {
+            Some(bootstrap) if self.joins_mixed => prepare_mixed(dir, bootstrap.identity()),
+            _ => Ok(()),
+        }
+    }
+
     /// Creates the supervisor, which manages the membership once the node is running.
     pub fn supervisor(self, config: &Config, node: &RaftNode, tls: &Tls) -> Arc<Supervisor> {
         Arc::new(Supervisor::new(
@@ -90,7 +106,7 @@ impl AutoJoin {
         (candidate, data): (Candidate, &mut InitialData<'_>),
         config: &Config,
         sockets: Sockets,
-        metrics: &Metrics,
+        (tls, metrics): (&Tls, &Metrics),
     ) -> io::Result<Option<SignalKind>> {
         // Refuse clients, so that they try another member at once.
         drop((sockets.client, sockets.client_http));
@@ -113,11 +129,24 @@ impl AutoJoin {
                 self.bootstrap = Some(bootstrap);
                 None
             }
+            identity = added_in_mixed_mode(config, tls, metrics) => {
+                self.log.waiting.set(0);
+                (self.bootstrap, self.joins_mixed) = (Some(Bootstrap::Join { identity }), true);
+                None
+            }
             signal = signals.next() => Some(signal),
         };
         listeners.stop();
         Ok(signal)
     }
+}
+
+/// In mixed mode no leader adds this process, so it waits for `etcdctl member add`.
+async fn added_in_mixed_mode(config: &Config, tls: &Tls, metrics: &Metrics) -> Identity {
+    let [urls, own_urls] = [&config.sternpost_join, &config.initial_advertise_peer_urls]
+        .map(|urls| urls.iter().map(ToString::to_string).collect::<Vec<_>>());
+    let http1 = Arc::new(tls.outgoing.duplicate().for_http1());
+    sternpost_mixed::wait_until_added(&cluster::dial(metrics, http1, None), &urls, &own_urls).await
 }
 
 /// The health endpoints of a process that is waiting to join: alive, but not ready.

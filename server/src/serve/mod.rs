@@ -197,6 +197,7 @@ fn serve(mut config: Config) -> Result<ExitReason, String> {
     start_telemetry(&config);
     let role = Arc::new(MemberRole::default());
     let observer = NodeObserver::new(&config, &metrics, &role);
+    join.iter().try_for_each(|join| join.prepare(&dir))?;
     let bootstrap = join.as_mut().and_then(|join| join.bootstrap.take());
     let opened = peers.open(bootstrap, (&config, &dir), &metrics, observer.clone());
     let (node, mixed) = opened.inspect_err(|_| observer.replace_older_copy())?;

@@ -11,7 +11,7 @@ use sternpost_storage::LogMark;
 const ETCD_BLOCKER: &str = "taken-over-by-sternpost.wal";
 
 /// Creates the data of a member that has taken over an empty etcd log.
-pub(super) fn prepare(dir: &DataDir, identity: Identity) -> Result<(), String> {
+pub fn prepare_mixed(dir: &DataDir, identity: Identity) -> Result<(), String> {
     let blocker = dir.wal.join(ETCD_BLOCKER);
     File::create(&blocker).map_err(|error| path_error(&blocker, &error))?;
     dir.mode_file().write(Some(StoredMode::Mixed))?;

@@ -33,6 +33,7 @@ pub use discovery::{client_urls, discover};
 pub use etcd::unlock_etcd;
 pub use ids::added_member_id;
 pub use member_list::AskEtcd;
+pub use mixed::prepare_mixed;
 pub use restore::restore;
 pub use stopped::StoppedMember;
 pub use vacant::{VacantDir, retire};
@@ -75,7 +76,7 @@ pub fn identify(
         ClusterState::Existing => {
             let (bootstrap, is_mixed) = join::existing_cluster(config, members, ask_etcd)?;
             if is_mixed {
-                mixed::prepare(dir, bootstrap.identity())?;
+                prepare_mixed(dir, bootstrap.identity())?;
             }
             Ok(bootstrap)
         }

@@ -7,11 +7,41 @@ use crate::link::{
 use futures_util::future::join_all;
 use std::{sync::Arc, time::Duration};
 use sternpost_proto::internal::{ClusterMember, MembersResponse, Node};
-use sternpost_raft::peer::Dial;
-use tokio::time::timeout;
+use sternpost_raft::{Identity, peer::Dial};
+use tokio::time::{sleep, timeout};
 
 /// How long a member may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The pause between two looks at the member lists, while a process waits to be added.
+const ADDED_POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Waits until a cluster with etcd members at `urls` lists a member that has `own_urls` and has never
+/// started. Returns that member's identity.
+pub async fn wait_until_added(
+    dial: &Arc<dyn Dial>,
+    urls: &[String],
+    own_urls: &[String],
+) -> Identity {
+    let is_own = |node: &Node| {
+        node.client_urls.is_empty() && node.peer_urls.iter().any(|url| own_urls.contains(url))
+    };
+    loop {
+        sleep(ADDED_POLL_INTERVAL).await;
+        let asked = urls.iter().map(|url| async move {
+            let http = Http::new(dial.clone(), std::slice::from_ref(url), None);
+            let (version, list) = timeout(ANSWER_TIMEOUT, ask(&http)).await.ok()?.ok()?;
+            probe::check_version(&version, false).ok()?;
+            let mut nodes = list.members.into_iter().filter_map(|it| it.node);
+            Some(Identity {
+                member_id: nodes.find(is_own)?.id,
+                cluster_id: list.cluster_id,
+            })
+        });
+        if let Some(identity) = join_all(asked).await.into_iter().flatten().next() {
+            return identity;
+        }
+    }
+}
 
 /// Returns the longest member list that the servers at `urls` report: a member may not have applied
 /// the addition yet. Fails if one of them runs an unsupported version.

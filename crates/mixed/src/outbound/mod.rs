@@ -8,4 +8,4 @@ mod replicate;
 
 pub(crate) use channel::EtcdChannel;
 pub use duties::EtcdMember;
-pub use join::ask_for_members;
+pub use join::{ask_for_members, wait_until_added};
