@@ -35,6 +35,7 @@ impl Network {
         grpc: GrpcTransport,
         dial: Arc<dyn Dial>,
     ) -> Result<Option<Arc<Self>>, String> {
+        file.check_not_diverged()?;
         let stage = match file.read()? {
             None => return Ok(None),
             Some(mode) if config.force_new_cluster => {

@@ -2,6 +2,7 @@
 
 use crate::{
     codec::change,
+    comparison::Comparison,
     inbound::{Host, Inbox, Local, Routes, exchange},
     link::{
         Link,
@@ -224,6 +225,17 @@ impl Mixed {
         let link = self.network.links.get(id)?;
         let runs_sternpost = matches!(link.status.borrow().kind, Kind::Sternpost(_));
         (!runs_sternpost).then_some(EtcdMember(link))
+    }
+
+    /// Begins to compare this member's state with that of the etcd members.
+    pub fn comparison(&self) -> Comparison {
+        Comparison::new(self.local.clone())
+    }
+
+    /// Records that this member's state is wrong, so that it doesn't start again. Returns the message
+    /// with which the process must exit.
+    pub fn give_up(&self, why: &str) -> String {
+        self.network.file.mark_diverged(why)
     }
 
     /// Like [`RaftNode::change_membership`], with an entry that etcd members apply too.

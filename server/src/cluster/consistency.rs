@@ -9,6 +9,7 @@ use super::probe::Prober;
 use crate::{error::ApiError, member::exit_fatally, read::Reader, write::propose::Proposer};
 use futures_util::future::join_all;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use sternpost_mixed::Mixed;
 use sternpost_proto::{
     etcdserverpb::AlarmType,
     internal::{
@@ -68,12 +69,19 @@ impl Verdict {
     }
 
     /// In mixed mode, an alarm would stop a cluster that is only trying Sternpost. So a member that
-    /// differs exits instead.
-    fn report_while_mixed(&self, own: u64, position: &str) {
+    /// differs from the majority exits instead. Without a majority, the cluster needs this member for
+    /// its quorum, and the other one may be wrong.
+    fn report_while_mixed(&self, mixed: &Mixed, own: u64, position: &str) {
+        if self.majority.is_empty() && !self.divergent.is_empty() {
+            return tracing::error!(
+                at = position,
+                "data corruption: members differ, and there is no majority to tell which is right"
+            );
+        }
         if self.divergent.contains(&own) {
-            exit_fatally(&format!(
-                "at {position}, this member's HashKV differs from that of other members: keep a copy of its data directory for a bug report, then remove the member and add it again"
-            ));
+            let why =
+                format!("at {position}, this member's HashKV differs from that of other members");
+            exit_fatally(&mixed.give_up(&why));
         }
         for id in &self.divergent {
             tracing::error!(
@@ -230,6 +238,11 @@ impl ConsistencyChecker {
             }
             tokio::time::sleep(LAG_INTERVAL).await;
         }
+        tracing::warn!(
+            member = format!("{id:x}"),
+            revision,
+            "corruption check: a member lacks this member's revision; it lags, or the two differ"
+        );
         None
     }
 
@@ -262,8 +275,8 @@ impl ConsistencyChecker {
         let view = member.node.reads().view();
         let voters = voters(&view);
         let verdict = Verdict::of(found, &voters);
-        if member.mixed().is_some() {
-            return verdict.report_while_mixed(member.identity.member_id, position);
+        if let Some(mixed) = member.mixed() {
+            return verdict.report_while_mixed(mixed, member.identity.member_id, position);
         }
         let is_known = |id: &u64| {
             let mut alarms = view.alarms().iter();

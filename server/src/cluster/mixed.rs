@@ -2,9 +2,14 @@
 //! the mode, and changes the membership through an etcd leader.
 
 use super::{consistency::ConsistencyChecker, leader::ForwardError};
-use crate::{actor::Actor, error::ApiError, member::Member, write::propose::Proposer};
+use crate::{
+    actor::Actor,
+    error::ApiError,
+    member::{Member, exit_fatally},
+    write::propose::Proposer,
+};
 use std::{sync::Arc, time::Duration};
-use sternpost_mixed::{EtcdMember, Mixed};
+use sternpost_mixed::{Agreement, EtcdMember, Mixed};
 use sternpost_proto::internal::{DigestBase, command::Verb};
 use sternpost_raft::MembershipChange;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -14,6 +19,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How often HashKV is compared, and the longest pause after a failed attempt to end mixed mode.
 /// Each comparison makes all members read their whole history.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(3600);
+/// The pause between two comparisons of the facts that are cheap to read.
+const FACTS_INTERVAL: Duration = Duration::from_secs(2);
+/// If those facts settle nothing, HashKV is compared after this multiple of the time that it last
+/// took. An etcd member applies no write while it hashes.
+const HASH_PAUSE_FACTOR: u32 = 1000;
 /// How long a change that was sent to an etcd leader is waited for, before it is sent again.
 const RESEND_AFTER: Duration = Duration::from_secs(1);
 
@@ -21,17 +31,37 @@ const RESEND_AFTER: Duration = Duration::from_secs(1);
 pub async fn run(proposer: Arc<Proposer>, checker: Arc<ConsistencyChecker>) {
     let member = &proposer.member;
     let Some(mixed) = member.mixed() else { return };
-    let compare = async {
-        loop {
-            sleep(COMPARE_INTERVAL).await;
-            checker.matches_majority().await;
-        }
-    };
     tokio::select! {
         () = mixed.ended() => {}
         () = mixed.removed() => member.role.set_removed(),
-        () = compare => {}
+        () = compare(mixed, &checker) => {}
         () = end_when_settled(mixed, &proposer, &checker) => {}
+    }
+}
+
+/// Ends the process if this member's state differs from that of the majority.
+async fn compare(mixed: &Mixed, checker: &ConsistencyChecker) {
+    mixed.decided().await;
+    let mut comparison = mixed.comparison();
+    let (mut hashed, mut took) = (Instant::now(), Duration::ZERO);
+    loop {
+        sleep(FACTS_INTERVAL).await;
+        let agreement = comparison.round().await;
+        let pause = match &agreement {
+            Agreement::Outvoted(why) => exit_fatally(&mixed.give_up(why)),
+            Agreement::Holds => COMPARE_INTERVAL,
+            Agreement::Unknown | Agreement::Disputed(_) => {
+                COMPARE_INTERVAL.min(HASH_PAUSE_FACTOR * took)
+            }
+        };
+        if hashed.elapsed() >= pause {
+            if let Agreement::Disputed(why) = agreement {
+                tracing::error!("{why}; comparing HashKV");
+            }
+            hashed = Instant::now();
+            checker.matches_majority().await;
+            took = hashed.elapsed();
+        }
     }
 }
 

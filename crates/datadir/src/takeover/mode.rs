@@ -1,5 +1,5 @@
 //! The file `member/mixed`, which says that the cluster may have etcd members. When mixed mode
-//! ends, it is renamed to `member/mixed.ended`.
+//! ends, it is renamed to `member/mixed.ended`. `member/mixed.diverged` keeps a member from starting.
 
 use super::{lockout, placeholder};
 use std::{
@@ -49,6 +49,30 @@ impl ModeFile {
         let has_ended = self.ended().try_exists();
         Ok(has_ended.map_err(|error| self.error(&error))?
             || self.read()? == Some(StoredMode::Mixed))
+    }
+
+    /// Records why the member's state differs from etcd's. Returns the message for the operator.
+    pub fn mark_diverged(&self, why: &str) -> String {
+        let path = self.diverged();
+        let message = format!(
+            "{why}. Keep a copy of the data directory for a bug report, then remove the member and add it again with an empty data directory. It doesn't start while {} exists",
+            path.display()
+        );
+        // Without the file, the next start finds the difference again.
+        let _ = fs::write(path, &message);
+        message
+    }
+
+    /// Fails with the message of [`Self::mark_diverged`], if that was called.
+    pub fn check_not_diverged(&self) -> Result<(), String> {
+        match fs::read_to_string(self.diverged()) {
+            Ok(message) if !message.is_empty() => Err(message),
+            _ => Ok(()),
+        }
+    }
+
+    fn diverged(&self) -> PathBuf {
+        self.path.with_extension("diverged")
     }
 
     fn ended(&self) -> PathBuf {
