@@ -15,6 +15,7 @@ pub mod generate;
 pub mod inbox;
 mod large;
 pub mod mask;
+pub mod mixed;
 pub mod op;
 pub mod readers;
 pub mod session;

@@ -284,7 +284,7 @@ fn with_bad_version<T>(message: T) -> Result<Request<T>, Status> {
 
 /// Converts an error status into a reply. If the client created the status because the connection
 /// broke, the text includes the chain of causes. A status from the server has no causes.
-fn refusal(status: &Status) -> Reply {
+pub(super) fn refusal(status: &Status) -> Reply {
     let mut text = status.message().to_owned();
     let mut source = status.source();
     while let Some(error) = source {
@@ -295,7 +295,7 @@ fn refusal(status: &Status) -> Reply {
     Reply::Error(status.code(), text, details)
 }
 
-async fn plain<T>(
+pub(super) async fn plain<T>(
     call: impl Future<Output = Result<Response<T>, Status>>,
     wrap: impl FnOnce(T) -> Reply,
 ) -> Result<Reply, Status> {

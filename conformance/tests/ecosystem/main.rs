@@ -6,5 +6,6 @@ mod chart_accepted;
 mod chart_upgrade;
 mod clients;
 mod kubernetes;
+mod mixed;
 mod pprof;
 mod replacement;

@@ -4,13 +4,15 @@ use super::database_file::assert_etcd_is_locked_out;
 use futures_util::{StreamExt as _, stream};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
+use std::path::Path;
 use std::time::{Duration, Instant};
 use sternpost_conformance::cluster::{Cluster, Plan, START_LIMIT};
-use sternpost_conformance::command::tool;
+use sternpost_conformance::command::{run, tool};
 use sternpost_conformance::etcdctl::run::{Output, etcdctl};
 use sternpost_conformance::http::Request;
 use sternpost_conformance::target::Kind;
-use sternpost_conformance::{metrics, wait};
+use sternpost_conformance::volume::power::Disk;
+use sternpost_conformance::{differential, metrics, wait};
 use sternpost_proto::etcdserverpb as pb;
 
 const SETTLE_TIME: Duration = Duration::from_secs(1);
@@ -205,6 +207,11 @@ async fn every_kind_of_write_has_the_same_effect_on_both_kinds() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn random_requests_leave_all_members_equal() {
+    differential::mixed::run(&Kind::Etcd.program()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_from_either_kind_is_valid_on_both() {
     let cluster = mixed(1);
     for line in [
@@ -293,6 +300,102 @@ fn etcd_does_not_start_on_the_files_of_a_member_that_has_taken_part() {
         !status.success() && line.contains("wal: file not found"),
         "{line}"
     );
+}
+
+/// Only the directory of the logs is on the disk, and Sternpost's log is not synced. So no other
+/// sync can make the lock durable by chance. Needs root for the loop device.
+#[test]
+fn etcd_stays_locked_out_after_a_power_cut() {
+    let disk = match Disk::create() {
+        Ok(disk) => disk,
+        Err(why) => {
+            return sternpost_conformance::skip(&format!(
+                "no disk that can lose power here: {why}"
+            ));
+        }
+    };
+    let mut cluster = mixed(0);
+    cluster.stop(OURS);
+    let (wal, moved) = (
+        cluster.member(OURS).wal_dir(),
+        disk.mount_point().join("wal"),
+    );
+    let [from, to] = [&wal, &moved].map(|path| path.display().to_string());
+    assert_eq!(run(Path::new("mv"), &[&from, &to]).code, 0);
+    assert_eq!(run(Path::new("sync"), &["--file-system", &to]).code, 0);
+    std::os::unix::fs::symlink(&moved, wal).expect("the name is free");
+    cluster.switch_in_place(OURS);
+    disk.lose_power();
+    cluster.kill(OURS);
+    disk.power_on();
+    let database = cluster.member(OURS).data_dir().join("member/snap/db");
+    std::fs::remove_file(database).expect("the placeholder is there");
+    cluster.run_as(OURS, Kind::Etcd);
+    cluster.spawn(OURS);
+    let (_, line) = cluster.wait_end(OURS);
+    assert!(line.contains("wal: file not found"), "{line}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_has_lost_one_acknowledged_entry_stops_under_an_etcd_leader() {
+    let mut cluster = mixed(1);
+    let term = async |cluster: &Cluster| cluster.status(THEIRS).await.map(|it| it.raft_term);
+    for attempts in 1.. {
+        assert!(attempts <= 10, "the leader keeps changing");
+        cluster.make_leader(THEIRS).await;
+        let led_in = term(&cluster).await;
+        ctl(&cluster, OURS, "get a");
+        let copy = cluster.copy_data(OURS);
+        // Without the third member, the put needs the acknowledgement of ours.
+        cluster.pause(1);
+        let put = attempt(&cluster, THEIRS, "put a 1");
+        cluster.resume(1);
+        if put.end != "0" {
+            continue;
+        }
+        cluster.restore_data(&copy);
+        cluster.spawn(OURS);
+        let member = cluster.member(OURS);
+        let has_ended = wait::until("the member exits or serves", START_LIMIT, || {
+            (member.has_ended() || member.is_healthy()).then(|| member.has_ended())
+        });
+        if has_ended {
+            break;
+        }
+        // Only the leader of that term knows of the acknowledgement.
+        assert_ne!(term(&cluster).await, led_in, "the member serves");
+    }
+    let (_, line) = cluster.wait_end(OURS);
+    assert!(line.contains("older copy"), "{line}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_process_with_automatic_membership_joins_after_a_member_add() {
+    let mut cluster = plan(1).start();
+    ctl(&cluster, 0, "put a old");
+    let learner = cluster.join().await;
+    let url = cluster.member(0).peer_url();
+    cluster.set_environment(learner, vec![("ETCD_STERNPOST_JOIN".into(), url.into())]);
+    cluster.join_by(learner, String::new());
+    cluster.run_as(learner, Kind::Sternpost);
+    cluster.spawn(learner);
+    let id = cluster.request_addition(learner, true).await;
+    cluster.promote(learner, id).await;
+    assert!(ctl(&cluster, learner, "get a").contains("old"));
+    assert_eq!(cluster.metric(learner, MODE), Some(1.0));
+}
+
+#[test]
+fn the_readiness_check_says_that_backups_wait() {
+    let backups = tempfile::tempdir().expect("the temporary directory is writable");
+    let flag = format!("--sternpost-backup-url={}", backups.path().display());
+    let mut cluster = plan(1).flag(&flag).flag("--sternpost-keep-mixed").start();
+    cluster.switch_in_place(0);
+    let page = cluster
+        .credentials()
+        .get(cluster.endpoint(0), "/readyz?verbose");
+    let page = page.expect("the member answers").body;
+    assert!(page.contains("backups waiting"), "{page}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

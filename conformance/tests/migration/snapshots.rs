@@ -63,6 +63,36 @@ fn check_tools(file: &Path) {
     }
 }
 
+#[test]
+fn a_converted_snapshot_has_the_same_data_under_the_older_version() {
+    let (cluster, dir) = (start(Kind::Sternpost), dir());
+    let put = ["put", "a", "1"].map(str::to_owned);
+    assert_eq!(etcdctl(cluster.endpoint(0), &put, "", None).end, "0");
+    let path = |name: &str| dir.path().join(name).display().to_string();
+    let saved = path("saved");
+    save(cluster.endpoint(0), Path::new(&saved));
+    for (target, stored) in [("3.5", ""), ("3.6", "3.6.0"), ("3.7", "3.7.0")] {
+        let copy = path(target);
+        let words = [
+            "snapshot",
+            "convert",
+            &saved,
+            "--target-version",
+            target,
+            "--output",
+            &copy,
+        ];
+        assert_eq!(answer(Kind::Sternpost, &words), "");
+        assert_eq!(tool(Kind::Sternpost, &words).code, 1, "the output exists");
+        let status = answer(Kind::Etcd, &["snapshot", "status", &copy, "-w", "json"]);
+        let status: serde_json::Value = serde_json::from_str(&status).expect("it is JSON");
+        assert_eq!(status["version"].as_str().unwrap_or_default(), stored);
+        let hashes = [&saved, &copy].map(|file| answer(Kind::Sternpost, &["hashkv", file]));
+        assert_eq!(hashes[0], hashes[1]);
+    }
+    restored(Kind::Etcd, Path::new(&path("3.6")), &[]);
+}
+
 /// The snapshot is taken during writes, and while a compaction is still removing old revisions.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ours_becomes_an_etcd() {

@@ -19,7 +19,8 @@ const ROOT: &str = "root";
 /// The users other than root. Some of them may have certificates.
 pub const USERS: [&str; 4] = ["u0", "u1", "u2", "u3"];
 const ROLES: [&str; 4] = ["r0", "r1", "r2", "r3"];
-const PASSWORDS: [&str; 3] = ["one", "two", ""];
+/// All passwords that users get.
+pub const PASSWORDS: [&str; 3] = ["one", "two", ""];
 /// Number of operations after which disabled authentication is enabled again.
 const AUTH_OFF_OPS: usize = 60;
 /// Maximum number of permissions of a role. etcd sorts a role's permissions by key with Go's sort,
@@ -27,6 +28,8 @@ const AUTH_OFF_OPS: usize = 60;
 /// key could be in a different order on the two servers. That would change the results, because a
 /// later grant for that key updates the first of these permissions.
 const PERMISSIONS_MAX: usize = 12;
+/// Number of random grants with which a run on a mixed cluster begins.
+const MIXED_GRANTS: usize = 100;
 /// One in this many operations is about users.
 const AUTH_RATIO: u32 = 4;
 
@@ -63,6 +66,19 @@ impl Generator {
         generator
     }
 
+    /// Creates a generator for a mixed cluster in which root has logged in. Its roles grow large, and
+    /// all users send ranges that end before they begin.
+    #[must_use]
+    pub fn for_mixed_cluster(seed: u64) -> Self {
+        let mut generator = Self::with_users(seed, false);
+        generator.is_mixed = true;
+        for role in ROLES.into_iter().cycle().take(MIXED_GRANTS) {
+            let grant = generator.grant_permission(role.to_owned());
+            generator.queue.push_back(grant);
+        }
+        generator
+    }
+
     /// Chooses the caller that sends `op`, the most recently generated operation.
     pub fn caller(&mut self, op: &Op) -> CallerIdentity {
         let Some(users) = &self.users else {
@@ -70,7 +86,7 @@ impl Generator {
         };
         // `Op::LargeRevision` consists of several requests, and hangs if one of them is denied.
         let is_large = matches!(op, Op::LargeRevision { .. });
-        if !users.enabled || self.queued || is_large || goes_backward(op) {
+        if !users.enabled || self.queued || is_large || goes_backward(op) && !self.is_mixed {
             return CallerIdentity::InitialConnection;
         }
         let certified = users.certified;
@@ -205,7 +221,7 @@ impl Generator {
 
     fn grant_permission(&mut self, role: String) -> Op {
         let granted = self.users.iter().flat_map(|users| &users.granted);
-        if granted.filter(|(of, _)| *of == role).count() >= PERMISSIONS_MAX {
+        if granted.filter(|(of, _)| *of == role).count() >= PERMISSIONS_MAX && !self.is_mixed {
             return Op::Users(AuthRequest::RoleDelete(pb::AuthRoleDeleteRequest { role }));
         }
         let (key, range_end) = self.span();

@@ -2,9 +2,10 @@
 
 use std::time::{Duration, Instant};
 use sternpost_conformance::client::Client;
-use sternpost_conformance::cluster::Cluster;
+use sternpost_conformance::cluster::{Cluster, Plan};
 use sternpost_conformance::etcdctl::run::etcdctl;
 use sternpost_conformance::failpoints::Failpoints;
+use sternpost_conformance::target::Kind;
 use sternpost_conformance::wait;
 use sternpost_proto::etcdserverpb as pb;
 use tonic::{Code, Status};
@@ -140,4 +141,37 @@ async fn a_diverged_leader_raises_the_alarm_and_steps_down() {
         cluster.leader().await.filter(|nth| *nth != leader)
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_diverges_from_etcd_members_stops_and_stays_down() {
+    let mut cluster = Plan::new(Kind::Etcd, 3).without_fsync().start();
+    let points = Failpoints::on_host(cluster.endpoint(0));
+    cluster.set_environment(0, points.environment());
+    cluster.switch_in_place(0);
+    cluster.make_leader(0).await;
+    points.arm(POINT, "1*return");
+    let begun = Instant::now();
+    put(&mut cluster.client(1), "k").await.expect("a put");
+    let (_, reason) = cluster.wait_end(0);
+    println!("stopped after {:?}", begun.elapsed());
+    assert!(reason.contains("differs"), "{reason}");
+    wait::until_async("etcd accepts a write", DETECTION_TIMEOUT, || async {
+        put(&mut cluster.client(1), "k").await.ok()
+    })
+    .await;
+    let starts = |cluster: &Cluster| {
+        cluster
+            .member(0)
+            .log_text()
+            .matches("peer runs etcd")
+            .count()
+    };
+    let before = starts(&cluster);
+    cluster.spawn(0);
+    let (_, line) = cluster.wait_end(0);
+    assert!(
+        line.contains("mixed.diverged") && starts(&cluster) == before,
+        "{line}"
+    );
 }
