@@ -9,18 +9,22 @@
 //! - A member runs a [`Supervisor`]. On the leader, it compares the responses with the member list
 //!   and the intended size (`size`), and makes the change that `sternpost_raft::roster` selects.
 //! - [`PeerRoutes`] let members reach each other at new addresses before there is a leader.
-//! - Pods of other releases are ignored (`scope`). A member that may have stale data (`sole_voter`)
-//!   or finds a second cluster (`conflict`) reports that through [`Readiness`].
+//! - `standing` decides whether a member may vote and act for the cluster, which [`Readiness`]
+//!   reports. Its `assessor` looks for stale data (`sole_voter`), a copy of another member's data
+//!   (`original`) and a second cluster (`conflict`).
+//! - Pods of other releases are ignored (`scope`).
 //! - A rolling restart can turn on peer TLS (`tls_rollout`).
 //! - [`Recovery`] lets an operator recover from a lost quorum.
 //!
 //! A process without data never takes the ID of an earlier member, because that member may have
 //! cast a vote that the new process knows nothing about.
 
+mod assessor;
 mod candidate;
 mod conflict;
 mod defaults;
 mod election;
+mod original;
 mod readiness;
 mod recovery;
 mod routes;
@@ -28,6 +32,7 @@ mod scope;
 mod service;
 mod size;
 mod sole_voter;
+mod standing;
 mod steps;
 mod supervisor;
 mod survey;

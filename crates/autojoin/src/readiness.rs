@@ -1,31 +1,45 @@
-//! Whether automatic membership lets a member pass `/readyz`.
+//! Publishes a member's standing to the parts of the server that follow it.
 
+use crate::standing::Standing;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use tokio::sync::watch;
 
 const STARTING: &str = "the member doesn't serve clients yet";
 
-/// Written by the supervisor, and read by the health check.
+/// Written by the supervisor. Read by the startup, the health check and the backups.
 #[derive(Debug)]
 pub struct Readiness {
-    verdict: watch::Sender<Result<(), String>>,
+    standing: watch::Sender<Standing>,
     is_serving: AtomicBool,
 }
 
 impl Readiness {
     pub(crate) fn new() -> Self {
         Self {
-            verdict: watch::Sender::new(Err(STARTING.to_owned())),
+            standing: watch::Sender::new(Standing::Isolated(STARTING.to_owned())),
             is_serving: AtomicBool::new(false),
         }
     }
 
+    /// Whether the member may act for the cluster.
+    pub fn may_act(&self) -> bool {
+        *self.standing.borrow() == Standing::Acting
+    }
+
+    /// Waits until the member may act for the cluster.
+    pub async fn granted(&self) {
+        let mut standing = self.standing.subscribe();
+        let _ = standing.wait_for(|it| *it == Standing::Acting).await;
+    }
+
     /// The error says why the member is not ready.
     pub fn check(&self) -> Result<(), String> {
-        self.verdict.borrow().clone()?;
-        match self.is_serving.load(Relaxed) {
-            true => Ok(()),
-            false => Err(STARTING.to_owned()),
+        match &*self.standing.borrow() {
+            Standing::Retiring(why) | Standing::Isolated(why) | Standing::Unready(why) => {
+                Err(why.clone())
+            }
+            Standing::Acting if self.is_serving.load(Relaxed) => Ok(()),
+            Standing::Acting => Err(STARTING.to_owned()),
         }
     }
 
@@ -34,12 +48,7 @@ impl Readiness {
         self.is_serving.store(true, Relaxed);
     }
 
-    pub(crate) fn set(&self, verdict: Result<(), String>) {
-        self.verdict.send_modify(|it| *it = verdict);
-    }
-
-    /// Waits until the supervisor has no objection.
-    pub(crate) async fn granted(&self) {
-        let _ = self.verdict.subscribe().wait_for(Result::is_ok).await;
+    pub(crate) fn set(&self, standing: Standing) {
+        self.standing.send_replace(standing);
     }
 }

@@ -25,8 +25,8 @@ impl PeerRoutes {
         self.redirects.read().get(listed).cloned()
     }
 
-    /// Whether raft may talk to other members. A member that is the only voter in its member list
-    /// is isolated until the module `sole_voter` has confirmed that its data is not stale.
+    /// Whether raft may talk to other members. A member whose data may be a copy is isolated until
+    /// a survey has confirmed the data.
     pub fn are_open(&self) -> bool {
         self.open.initialized()
     }

@@ -184,7 +184,10 @@ impl Join for JoinService {
                         view.members().iter().any(|(known, _)| *known == id);
                     response.caller_is_removed = view.is_removed_member(id);
                 }
-                self.remember(caller);
+                // A copy in another place must not draw this cluster's surveys to itself.
+                if !caller.is_isolated {
+                    self.remember(caller);
+                }
             }
         } else if let Some(node) = &self.node {
             let anonymous = Caller::new(0, 0, 0);

@@ -2,12 +2,13 @@
 //! members' addresses have changed. On the leader, it also changes the membership.
 
 use crate::{
-    conflict::Rivals,
+    assessor::Assessor,
     readiness::Readiness,
     routes::PeerRoutes,
     service::{JoinService, Restart},
     size::SizeSource,
-    sole_voter::{self, PodMarker, Verdict, is_sole_voter},
+    sole_voter::is_sole_voter,
+    standing::Standing,
     steps::{REPORT_EVERY, StepLog},
     survey::{BUSY_PAUSE, Survey},
     surveyor::Surveyor,
@@ -21,7 +22,6 @@ use sternpost_raft::{
     RaftNode,
     roster::{LivePeer, PeerPhase, Roster, Step},
 };
-use sternpost_storage::MemberId;
 use sternpost_tls::TlsDialer;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -30,14 +30,19 @@ use tokio::time::{Instant, sleep, timeout};
 const IDLE_PAUSE: Duration = Duration::from_secs(5);
 /// A member beyond the intended cluster size is removed if it has not answered for this long.
 const GONE_AFTER: Duration = Duration::from_secs(60);
-/// How long a member that restarts as the only voter waits for unresponsive addresses before it
-/// trusts its own data. Applies only once the intended number of processes has answered.
-const PEER_WAIT_MAX: Duration = Duration::from_secs(30);
 /// How long a leaving member waits for its removal. Kubernetes kills a pod after 30 seconds.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a stopping member retries the API server. If it stays a member after a scale-down, the
 /// cluster may lose its quorum.
 const SIZE_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// How soon the next survey follows.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Pace {
+    AtOnce,
+    Busy,
+    Idle,
+}
 
 /// Automatic membership for one member.
 pub struct Supervisor {
@@ -47,11 +52,11 @@ pub struct Supervisor {
     node: RaftNode,
     surveyor: Surveyor,
     size: SizeSource,
-    /// `None` outside of Kubernetes.
-    marker: Option<PodMarker>,
+    /// Taken by [`Supervisor::run`].
+    assessor: Mutex<Option<Assessor>>,
     /// Connections to and from other members must follow these routes.
     pub routes: Arc<PeerRoutes>,
-    /// Must be part of `/readyz`.
+    /// Serving, `/readyz` and the backups must follow this.
     pub readiness: Arc<Readiness>,
     log: StepLog,
     /// When a problem was last logged.
@@ -67,15 +72,17 @@ impl Supervisor {
         routes: Arc<PeerRoutes>,
         log: StepLog,
     ) -> Self {
-        if !is_sole_voter(&node) || config.force_new_cluster {
+        let service = JoinService::new(config, Some(node.clone()));
+        let assessor = Assessor::new(config, node.clone(), service.clone());
+        service.own.lock().is_isolated = assessor.has_doubts();
+        if !assessor.has_doubts() {
             routes.open();
         }
         Self {
-            service: JoinService::new(config, Some(node.clone())),
+            service,
             surveyor: Surveyor::new(config.sternpost_join.clone(), tls),
             size: SizeSource::new(config),
-            marker: (!config.sternpost_statefulset.is_empty())
-                .then(|| PodMarker::new(node.identity().member_id)),
+            assessor: Mutex::new(Some(assessor)),
             config: config.clone(),
             node,
             routes,
@@ -85,52 +92,39 @@ impl Supervisor {
         }
     }
 
-    /// Runs until the future is dropped.
+    /// Runs until the member has to retire, or the future is dropped.
     pub async fn run(self: Arc<Self>) {
-        let mut rivals = Rivals::default();
-        if !self.routes.are_open() && !self.has_current_data(&mut rivals).await {
-            self.service.restart.send_replace(Some(Restart::Rejoin));
-            return;
-        }
-        self.routes.open();
+        let mut assessor = self.assessor.lock().take().expect("a supervisor runs once");
+        assessor.prepare().await;
         let mut silent_since = BTreeMap::new();
         let mut leadership = self.node.leadership();
         loop {
-            if let Some(marker) = &self.marker {
-                marker.update(&self.node);
-            }
             let mut survey = self.survey().await;
-            self.check_rivals(&mut survey, &mut rivals).await;
-            let now = *leadership.borrow_and_update();
-            let is_busy = if self.node.is_mixed() {
-                // etcd members don't answer surveys, so the leader would take them for lost.
-                false
-            } else if now.leads {
-                let roster = self.roster(&survey, &mut silent_since).await;
-                let step = roster.next_step();
-                if let Some(step) = &step
-                    && self.take(step, &roster).await
-                {
-                    continue;
+            let standing = assessor.assess(&mut survey, &self.size).await;
+            self.log.conflicts.set(assessor.rivals.count() as i64);
+            self.adopt(&standing);
+            leadership.mark_unchanged();
+            let pace = match standing {
+                Standing::Retiring(_) => return,
+                Standing::Isolated(_) => Pace::Busy,
+                _ if assessor.rivals.count() > 0 => {
+                    self.report(&assessor.rivals.advice());
+                    // The leader adds no candidate until the operator has ended the conflict.
+                    survey.answers.retain(|_, it| it.status.cluster_id != 0);
+                    self.manage(&survey, &mut silent_since).await
                 }
-                // Keep surveying often if a member has only just stopped answering, because it may
-                // come back at another address.
-                let is_expected = |id| silent_since.contains_key(id) && !roster.gone.contains(id);
-                let mut members = roster.members.iter();
-                step.is_some()
-                    || members.any(|it| {
-                        is_expected(&it.id) || !it.is_voter && survey.answers.contains_key(&it.id)
-                    })
-            } else {
-                silent_since.clear();
-                if now.leader.is_none() || self.readiness.check().is_err() {
-                    self.report_missing_quorum(&survey);
+                Standing::Unready(why) => {
+                    self.report(&why);
+                    self.manage(&survey, &mut silent_since)
+                        .await
+                        .min(Pace::Busy)
                 }
-                !survey.statuses().any(|it| it.leads)
+                Standing::Acting => self.manage(&survey, &mut silent_since).await,
             };
-            self.advance_tls_rollout(&survey);
-            sleep(BUSY_PAUSE).await;
-            if !is_busy {
+            if pace > Pace::AtOnce {
+                sleep(BUSY_PAUSE).await;
+            }
+            if pace == Pace::Idle {
                 tokio::select! {
                     () = sleep(IDLE_PAUSE) => {}
                     () = self.service.called.notified() => {}
@@ -147,23 +141,6 @@ impl Supervisor {
         request
             .and_then(|it| *it)
             .expect("the service holds the sender")
-    }
-
-    /// Waits until this member may serve clients. The member must already have applied its log. A
-    /// new cluster must not accept its first writes while it has only one voter, unless its
-    /// intended size is one.
-    pub async fn may_serve(&self) {
-        self.readiness.granted().await;
-        while is_sole_voter(&self.node)
-            && self.node.reads().view().revision() <= 1
-            && self
-                .size
-                .get(&Survey::default())
-                .await
-                .is_ok_and(|it| it.count() > 1)
-        {
-            sleep(BUSY_PAUSE).await;
-        }
     }
 
     /// Refuses further requests to recover the cluster, because a signal is stopping the process.
@@ -218,29 +195,59 @@ impl Supervisor {
         survey
     }
 
-    /// Updates the readiness. While there are rivals, drops the candidates from the survey, so that
-    /// the leader adds none.
-    async fn check_rivals(&self, survey: &mut Survey, rivals: &mut Rivals) {
-        // An older copy that has served alone has the same cluster ID, but another history.
-        let strangers = survey.answers.extract_if(.., |id, it| {
-            sole_voter::is_voter(&it.status) && self.service.is_stranger(*id)
-        });
-        survey
-            .rivals
-            .extend(strangers.map(|(_, it)| it.status.name));
-        if survey.rivals.is_empty() && rivals.count() == 0 {
-            return self.readiness.set(Ok(()));
+    /// Gives the member the rights of its standing.
+    fn adopt(&self, standing: &Standing) {
+        match standing {
+            Standing::Retiring(why) => {
+                tracing::error!("membership: {why}");
+                self.service.restart.send_replace(Some(Restart::Rejoin));
+            }
+            Standing::Isolated(why) => self.report(why),
+            Standing::Unready(_) | Standing::Acting => {
+                self.service.own.lock().is_isolated = false;
+                self.routes.open();
+            }
         }
-        let size = self.size.get(survey).await.ok();
-        rivals.observe(survey, size);
-        self.log.conflicts.set(rivals.count() as i64);
-        self.readiness.set(match rivals.prevail(survey, size) {
-            true => Err(rivals.advice()),
-            false => Ok(()),
-        });
-        if rivals.count() > 0 {
-            self.report(&rivals.advice());
-            survey.answers.retain(|_, it| it.status.cluster_id != 0);
+        self.readiness.set(standing.clone());
+    }
+
+    /// Does one round of the work of a member that takes part in raft.
+    async fn manage(&self, survey: &Survey, silent_since: &mut BTreeMap<u64, Instant>) -> Pace {
+        let now = *self.node.leadership().borrow();
+        let pace = if self.node.is_mixed() {
+            // etcd members don't answer surveys, so the leader would take them for lost.
+            Pace::Idle
+        } else if now.leads {
+            self.lead(survey, silent_since).await
+        } else {
+            silent_since.clear();
+            if now.leader.is_none() || self.readiness.check().is_err() {
+                self.report_missing_quorum(survey);
+            }
+            match survey.statuses().any(|it| it.leads) {
+                true => Pace::Idle,
+                false => Pace::Busy,
+            }
+        };
+        if pace > Pace::AtOnce {
+            self.advance_tls_rollout(survey);
+        }
+        pace
+    }
+
+    /// Takes the next step toward a member list that matches the survey.
+    async fn lead(&self, survey: &Survey, silent_since: &mut BTreeMap<u64, Instant>) -> Pace {
+        let roster = self.roster(survey, silent_since).await;
+        // A member that has only just stopped answering may come back at another address.
+        let is_expected = |id| silent_since.contains_key(id) && !roster.gone.contains(id);
+        let is_changing = roster
+            .members
+            .iter()
+            .any(|it| is_expected(&it.id) || !it.is_voter && survey.answers.contains_key(&it.id));
+        match roster.next_step() {
+            Some(step) if self.take(&step, &roster).await => Pace::AtOnce,
+            None if !is_changing => Pace::Idle,
+            _ => Pace::Busy,
         }
     }
 
@@ -296,52 +303,6 @@ impl Supervisor {
         if reported.elapsed() >= REPORT_EVERY {
             *reported = Instant::now();
             tracing::warn!("membership: {problem}");
-        }
-    }
-
-    /// Checks that a sole voter's data is not a stale copy.
-    async fn has_current_data(&self, rivals: &mut Rivals) -> bool {
-        let _ = self.node.leadership().wait_for(|it| it.leads).await;
-        let mut begun = Instant::now();
-        loop {
-            let survey = self.survey().await;
-            let size = self.size.get(&survey).await;
-            rivals.observe(&survey, size.clone().ok());
-            self.log.conflicts.set(rivals.count() as i64);
-            let needed = match &size {
-                Ok(size) => size.count(),
-                Err(_) if self.marker.as_ref().is_some_and(PodMarker::exists) => 1,
-                Err(_) => u64::MAX,
-            };
-            let is_removed = |id| self.node.reads().view().is_removed_member(MemberId(id));
-            match sole_voter::check(&self.service.status(), &survey, needed, is_removed) {
-                Verdict::OlderCopy => {
-                    tracing::error!(
-                        "membership: the data is an older copy, from when this was the only member"
-                    );
-                    return false;
-                }
-                Verdict::TooFewAnswers => {
-                    let remedy = match size {
-                        _ if rivals.count() > 0 => rivals.advice(),
-                        Ok(_) => format!(
-                            "start all {needed} members, or lower the replicas or --sternpost-cluster-size"
-                        ),
-                        Err(error) => error,
-                    };
-                    let problem = format!(
-                        "the only voter waits, because others may have newer data: {remedy}"
-                    );
-                    self.report(&problem);
-                    self.readiness.set(Err(problem));
-                    begun = Instant::now();
-                    sleep(BUSY_PAUSE).await;
-                }
-                Verdict::Unknown if begun.elapsed() < PEER_WAIT_MAX => sleep(BUSY_PAUSE).await,
-                Verdict::Unknown | Verdict::Current => {
-                    return self.service.restart.borrow().is_none();
-                }
-            }
         }
     }
 

@@ -16,12 +16,21 @@ pub const BUSY_PAUSE: Duration = Duration::from_millis(250);
 pub struct Answer {
     pub status: PeerStatus,
     /// The advertised URL at which the process answered. `None` if it answered only at another
-    /// address, for example because its new DNS name doesn't resolve yet.
+    /// address, for example because its new DNS name doesn't resolve yet. Also `None` if a
+    /// member has asked an isolated process, whose URL must not replace that of its original.
     pub reached_at: Option<String>,
     /// Whether it has answered over TLS at an advertised host and port.
     pub has_tls: bool,
     pub lists_us: bool,
     pub has_removed_us: bool,
+}
+
+/// Another process with this one's member ID.
+#[derive(Clone, Debug)]
+pub struct Twin {
+    pub status: PeerStatus,
+    /// Whether it has answered at a `--sternpost-join` address.
+    pub is_joined: bool,
 }
 
 /// The result of one round.
@@ -34,6 +43,8 @@ pub struct Survey {
     /// The names of the processes at those addresses that are members of another cluster. They are
     /// not among the answers. Empty unless this process is a member.
     pub rivals: BTreeSet<String>,
+    /// The other processes with this one's member ID. They are not among the answers.
+    pub twins: Vec<Twin>,
 }
 
 impl Survey {

@@ -3,9 +3,10 @@
 //! learned from earlier responses.
 
 use crate::{
+    original::is_same_process,
     scope::Scope,
     service::{JoinService, MESSAGE_BYTES_MAX, URLS_MAX},
-    survey::{RESPONSE_TIMEOUT, Survey, with_tls},
+    survey::{RESPONSE_TIMEOUT, Survey, Twin, with_tls},
 };
 use futures_util::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
@@ -91,8 +92,7 @@ impl Surveyor {
                 }
             }
         }
-        let own_cluster = request.caller.as_ref().map_or(0, |it| it.cluster_id);
-        self.record_all(&mut survey, own_cluster, responses);
+        self.record_all(&mut survey, request.caller.as_ref(), responses);
         self.clients
             .lock()
             .retain(|target, _| working.contains(target));
@@ -105,22 +105,36 @@ impl Surveyor {
     fn record_all(
         &self,
         survey: &mut Survey,
-        own_cluster: u64,
+        own: Option<&PeerStatus>,
         responses: Vec<(&Url, ExchangeResponse)>,
     ) {
         let cluster =
             |it: &ExchangeResponse| Some(it.status.as_ref()?.cluster_id).filter(|id| *id != 0);
         let joined = responses.iter().filter(|(url, _)| self.join.contains(url));
-        let ours: Vec<u64> = match own_cluster {
+        let ours: Vec<u64> = match own.map_or(0, |it| it.cluster_id) {
             0 => joined.filter_map(|(_, it)| cluster(it)).collect(),
             id => vec![id],
         };
         for (url, response) in responses {
-            if ours.is_empty() || cluster(&response).is_none_or(|id| ours.contains(&id)) {
+            let is_joined = self.join.contains(url);
+            let is_ours = ours.is_empty() || cluster(&response).is_none_or(|id| ours.contains(&id));
+            let is_twin = own
+                .zip(response.status.as_ref())
+                .is_some_and(|(own, other)| {
+                    own.member_id == other.member_id && !is_same_process(own, other)
+                });
+            if is_ours && is_twin {
+                survey
+                    .twins
+                    .extend(response.status.map(|status| Twin { status, is_joined }));
+            } else if is_ours {
                 record(survey, url.to_string(), response);
-            } else if self.join.contains(url) {
+            } else if is_joined {
                 survey.rivals.extend(response.status.map(|it| it.name));
             }
+        }
+        for answer in survey.answers.values_mut().filter(|_| own.is_some()) {
+            answer.reached_at.take_if(|_| answer.status.is_isolated);
         }
     }
 
@@ -217,6 +231,14 @@ fn record(survey: &mut Survey, url: String, response: ExchangeResponse) {
     let Some(status) = response.status else {
         return;
     };
+    let known = survey.answers.get(&status.member_id).map(|it| &it.status);
+    // A copy must neither hide its original, nor lend it an address.
+    if let Some(known) = known.filter(|known| !is_same_process(known, &status)) {
+        if status.is_isolated || !known.is_isolated {
+            return;
+        }
+        survey.answers.remove(&status.member_id);
+    }
     let answer = survey.answers.entry(status.member_id).or_default();
     answer.has_tls |= status.peer_urls.iter().any(|it| with_tls(it) == url);
     if status.peer_urls.contains(&url) {

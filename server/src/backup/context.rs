@@ -22,6 +22,12 @@ pub struct Context {
 }
 
 impl Context {
+    /// Whether this member should take backups now. A member on a stale copy may be its own leader,
+    /// so the leader's assignment is not enough.
+    pub fn has_duty(&self) -> bool {
+        self.prober.backup_duty.is_ours() && self.reader.member.role.may_act()
+    }
+
     /// How often the tasks look for work.
     pub fn poll_interval(&self) -> Duration {
         let interval = self.plan.archive_every.map(|every| every / 5);

@@ -105,7 +105,7 @@ impl Context {
         self.prober.assign_backup_duty();
         let stopping = &self.reader.member.stopping;
         while !stopping.is_cancelled() {
-            if self.prober.backup_duty.is_ours() {
+            if self.has_duty() {
                 tasks::run(self).await;
             }
             stopping

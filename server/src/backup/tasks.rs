@@ -49,10 +49,7 @@ async fn work(session: &Session<'_>) {
 
 /// Ends the session when it is time, and returns when the tasks must have finished.
 async fn deadline(session: &Session<'_>) {
-    while !session.has_ended()
-        && session.context.prober.backup_duty.is_ours()
-        && session.is_on_timeline()
-    {
+    while !session.has_ended() && session.context.has_duty() && session.is_on_timeline() {
         session.pause().await;
     }
     session.ended.cancel();

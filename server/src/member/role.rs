@@ -24,6 +24,11 @@ impl MemberRole {
         self.learner.load(Relaxed)
     }
 
+    /// Whether automatic membership lets this member act for the cluster.
+    pub fn may_act(&self) -> bool {
+        self.readiness.get().is_none_or(|it| it.may_act())
+    }
+
     /// Whether requests need authentication. They do if authentication is enabled, or if an entry
     /// that this member hasn't applied yet may have enabled it.
     pub fn requires_authentication(&self) -> bool {

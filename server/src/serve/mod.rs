@@ -204,6 +204,9 @@ fn serve(mut config: Config) -> Result<ExitReason, String> {
     report::constants(&metrics, &config, node.identity());
     let signals = join.as_mut().and_then(|join| join.signals.take());
     let supervisor = join.map(|join| join.supervisor(&config, &node, &tls));
+    if let Some(supervisor) = &supervisor {
+        role.readiness.get_or_init(|| supervisor.readiness.clone());
+    }
     let ended = runtime()?.block_on(async {
         let signals = signals.map_or_else(|| Signals::new(config.log_level), Ok)?;
         let services = Services::start(config, (node, mixed), metrics, role, tokens, peers.grpc);
@@ -301,7 +304,7 @@ async fn prepare(
 ) {
     services.wait_published().await;
     if let Some(supervisor) = supervisor {
-        supervisor.may_serve().await;
+        supervisor.readiness.granted().await;
     }
     if let Some(password) = root_password {
         password.enable_authentication(services).await;
@@ -324,10 +327,6 @@ async fn run_member(
     let mut transport = Transport::start(Limits::new(&member.config), member.memory.clone())?;
     let mut peers = PeerListeners::on(member.node.peer_runtime(), Limits::new(&member.config));
     if let Some(supervisor) = supervisor.clone() {
-        member
-            .role
-            .readiness
-            .get_or_init(|| supervisor.readiness.clone());
         services.spawn(supervisor.run());
     }
     let supervisor = supervisor.as_deref();
