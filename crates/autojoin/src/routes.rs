@@ -4,22 +4,40 @@
 //! need the addresses to elect a leader. To break this cycle, connections are redirected until the
 //! member list is updated. The new addresses come from surveys, in which each process polls the
 //! others for their status.
+//!
+//! The member list in a copied volume names the pods of the original release. Raft never dials them.
 
-use crate::survey::Survey;
+use crate::{scope::Scope, survey::Survey};
 use parking_lot::RwLock;
 use std::collections::BTreeMap;
+use sternpost_config::Config;
 use sternpost_raft::roster::{ListedMember, parked_url};
 use tokio::sync::SetOnce;
 
 /// The routes to the other members. The supervisor updates them, and peer connections follow them.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct PeerRoutes {
     /// Maps outdated URLs in the member list to current ones.
     redirects: RwLock<BTreeMap<String, String>>,
     open: SetOnce<()>,
+    scope: Scope,
 }
 
 impl PeerRoutes {
+    /// Creates closed routes.
+    pub fn new(config: &Config) -> Self {
+        Self {
+            redirects: RwLock::default(),
+            open: SetOnce::new(),
+            scope: Scope::of(config),
+        }
+    }
+
+    /// Fails if raft must not dial `url`, which has no redirect.
+    pub fn admit(&self, url: &str) -> Result<(), String> {
+        self.scope.check_url(url)
+    }
+
     /// The member's current URL, if the URL in the member list is outdated.
     pub fn redirect(&self, listed: &str) -> Option<String> {
         self.redirects.read().get(listed).cloned()

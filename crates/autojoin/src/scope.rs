@@ -4,10 +4,11 @@
 //! StatefulSet advertises the host `POD.SERVICE.NAMESPACE.svc…`, and this service and namespace are
 //! its release's identity. Every version advertises its URLs, so the check holds during an upgrade.
 
-use sternpost_config::Url;
+use sternpost_config::{Config, Url};
 use sternpost_proto::internal::PeerStatus;
 
 /// The Kubernetes host names in a process's flags, each between dots.
+#[derive(Debug)]
 pub struct Scope(Vec<String>);
 
 impl Scope {
@@ -17,35 +18,44 @@ impl Scope {
         Self(hosts.filter(|host| host.contains(".svc.")).collect())
     }
 
+    /// The scope of a server.
+    pub fn of(config: &Config) -> Self {
+        let advertised = &config.initial_advertise_peer_urls;
+        Self::new(config.sternpost_join.iter().chain(advertised))
+    }
+
     /// Fails if `peer` is a pod of a service that the flags don't name.
     pub fn check(&self, peer: &PeerStatus) -> Result<(), String> {
-        let is_named = |service: &str| self.0.iter().any(|host| host.contains(service));
-        match peer
-            .peer_urls
-            .iter()
-            .find_map(|url| service(url, &peer.name))
-        {
-            Some(service) if !self.0.is_empty() && !is_named(&service) => Err(format!(
-                "{}{} belongs to another release",
-                peer.name,
+        let mut pods = peer.peer_urls.iter().filter_map(|url| pod_at(url));
+        let own = pods.find(|(name, _)| *name == peer.name);
+        own.map_or(Ok(()), |pod| self.admit(pod))
+    }
+
+    /// Fails if `url` has the host name of such a pod.
+    pub fn check_url(&self, url: &str) -> Result<(), String> {
+        pod_at(url).map_or(Ok(()), |pod| self.admit(pod))
+    }
+
+    fn admit(&self, (name, service): (String, String)) -> Result<(), String> {
+        match self.0.is_empty() || self.0.iter().any(|host| host.contains(&service)) {
+            true => Ok(()),
+            false => Err(format!(
+                "{name}{} belongs to another release",
                 service.trim_end_matches('.')
             )),
-            _ => Ok(()),
         }
     }
 }
 
-/// `.SERVICE.NAMESPACE.svc.`, if `url` has the host name of the pod `name`.
-fn service(url: &str, name: &str) -> Option<String> {
-    crate::size::ordinal(name)?;
+/// `POD` and `.SERVICE.NAMESPACE.svc.`, if `url` has the host name of a StatefulSet's pod.
+fn pod_at(url: &str) -> Option<(String, String)> {
     let url = Url::parse(url).ok()?;
     let labels: Vec<&str> = url.host().split('.').collect();
-    match labels[..] {
-        [pod, service, namespace, "svc", ..] if pod == name => {
-            Some(format!(".{service}.{namespace}.svc."))
-        }
-        _ => None,
-    }
+    let [pod, service, namespace, "svc", ..] = labels[..] else {
+        return None;
+    };
+    crate::size::ordinal(pod)?;
+    Some((pod.to_owned(), format!(".{service}.{namespace}.svc.")))
 }
 
 #[cfg(test)]
@@ -69,6 +79,7 @@ mod tests {
                 ..PeerStatus::default()
             };
             assert_eq!(scope.check(&peer).is_ok(), is_admitted, "{join}, {host}");
+            assert_eq!(scope.check_url(&peer.peer_urls[0]).is_ok(), is_admitted);
         }
     }
 }

@@ -83,12 +83,7 @@ impl JoinService {
             called: Notify::new(),
             restart: watch::Sender::new(None),
             stopping: CancellationToken::new(),
-            scope: Scope::new(
-                config
-                    .sternpost_join
-                    .iter()
-                    .chain(&config.initial_advertise_peer_urls),
-            ),
+            scope: Scope::of(config),
             node,
             callers: Mutex::default(),
         })

@@ -128,8 +128,11 @@ impl Catalog {
 
     /// The timelines that a new backup with this lineage supersedes: those that share an ancestor
     /// with it, other than its descendants. The first backup of a timeline decides.
+    ///
+    /// `hosts` are those of the server, if they are known. A cluster at other hosts may be idle
+    /// rather than lost, so it is superseded only by a restore of its backups.
     #[must_use]
-    pub fn superseded_by(&self, lineage: &[Branch]) -> Vec<TimelineEnd> {
+    pub fn superseded_by(&self, lineage: &[Branch], hosts: &[String]) -> Vec<TimelineEnd> {
         let Some((own, ancestors)) = lineage.split_first() else {
             return Vec::new();
         };
@@ -146,9 +149,14 @@ impl Catalog {
                 .iter()
                 .any(|other| other.timeline == it.timeline)
         };
+        let parent = ancestors.iter().find_map(|it| self.get(it.timeline));
+        let parent = parent.filter(|_| own.cause == "restored" || hosts.is_empty());
+        let inherited = parent.into_iter().flat_map(Timeline::join_hosts);
+        let hosts: Vec<String> = hosts.iter().chain(inherited).cloned().collect();
         let related = self
             .timelines
             .iter()
+            .filter(|it| it.was_taken_at(&hosts) != Some(false))
             .filter(|it| !has(it, own) && ancestors.iter().any(|ancestor| has(it, ancestor)));
         let decided = self.get(own.timeline).and_then(|it| it.supersedes.clone());
         decided.unwrap_or_else(|| related.map(Timeline::end).collect())

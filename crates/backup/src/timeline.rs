@@ -71,6 +71,18 @@ impl Timeline {
             || self.incomplete.iter().any(|file| file.bytes > 0)
     }
 
+    /// The hosts in `--sternpost-join` of the servers that took these backups.
+    pub(crate) fn join_hosts(&self) -> impl Iterator<Item = &String> {
+        self.fulls.iter().flat_map(|it| &it.description.join_hosts)
+    }
+
+    /// Whether a server that joins one of `hosts` took these backups; `None` if that is unknown.
+    #[must_use]
+    pub fn was_taken_at(&self, hosts: &[String]) -> Option<bool> {
+        let named = self.join_hosts().filter(|_| !hosts.is_empty());
+        named.map(|host| hosts.contains(host)).max()
+    }
+
     pub(crate) fn end(&self) -> TimelineEnd {
         let times = self
             .names()

@@ -1,7 +1,7 @@
 //! Checks that the location still restores the newest state, and that the timeline's files are
 //! states of this cluster.
 
-use super::{increments, session::Session};
+use super::{increments, own_hosts, session::Session};
 use crate::cluster;
 use std::{collections::BTreeMap, time::Duration};
 use sternpost_backup::{Catalog, Name, Repository, Timeline};
@@ -98,40 +98,26 @@ impl Audit {
     }
 }
 
-/// Lists the files of the session's timeline. If one has a state that this cluster never had, the
-/// cluster runs on an older copy of its data. Then this begins a new timeline and ends the session.
+/// Lists the files of the session's timeline. If a cluster at other hosts has written them, or if
+/// one has a state that this cluster never had, the cluster runs on a copy of the data. Then this
+/// begins a new timeline and ends the session.
 pub async fn own_timeline(
     session: &Session<'_>,
     repository: &Repository,
 ) -> Result<Timeline, String> {
     let catalog = Catalog::load(repository, Some(&session.cluster)).await?;
     let timeline = catalog.get(session.timeline()).cloned().unwrap_or_default();
-    let node = &session.context.reader.member.node;
-    // All listed states were committed, so a view taken after `read_index` has passed them.
-    node.read_index().await.map_err(|error| error.to_string())?;
-    let (now, journal) = (node.reads().view().point(), node.reads().journal());
-    let is_foreign = |point: StatePoint| match journal.point(point.index) {
-        Some(own) => own != point,
-        None => point != now && (point.index >= now.index || point.revision > now.revision),
-    };
-    let mut foreign = timeline.names().find(|name| is_foreign(name.point()));
-    // The journal may begin after the archive's end. Then only the keys can be compared.
-    let last = timeline
-        .increments
-        .iter()
-        .rfind(|it| it.name.first <= it.name.revision);
-    if foreign.is_none()
-        && timeline.names().all(|it| journal.point(it.index).is_none())
-        && let Some(last) = last
-        && let Some(checksum) = repository.rows_checksum(last).await?
-        && increments::has_other_rows(&session.context.reader, last.name, checksum)
-    {
-        foreign = Some(last.name);
-    }
-    let Some(foreign) = foreign else {
+    let member = &session.context.reader.member;
+    if timeline.was_taken_at(&own_hosts(&member.config)) == Some(false) {
+        tracing::warn!(
+            "a cluster with other --sternpost-join hosts took the backups of this data: beginning a new timeline"
+        );
+    } else if let Some(foreign) = foreign_file(session, repository, &timeline).await? {
+        tracing::warn!(file = %foreign, "the backups contain changes that this cluster doesn't have: beginning a new timeline");
+    } else {
         return Ok(timeline);
-    };
-    tracing::warn!(file = %foreign, "the backups contain changes that this cluster doesn't have: beginning a new timeline");
+    }
+    let journal = member.node.reads().journal();
     let shared = timeline
         .names()
         .map(|name| name.point())
@@ -146,4 +132,35 @@ pub async fn own_timeline(
     begun.map_err(|error| error.text().to_owned())?;
     session.ended.cancel();
     Err("the cluster has begun a new timeline".to_owned())
+}
+
+/// A file of the timeline with a state that this cluster never had.
+async fn foreign_file(
+    session: &Session<'_>,
+    repository: &Repository,
+    timeline: &Timeline,
+) -> Result<Option<Name>, String> {
+    let node = &session.context.reader.member.node;
+    // All listed states were committed, so a view taken after `read_index` has passed them.
+    node.read_index().await.map_err(|error| error.to_string())?;
+    let (now, journal) = (node.reads().view().point(), node.reads().journal());
+    let is_foreign = |point: StatePoint| match journal.point(point.index) {
+        Some(own) => own != point,
+        None => point != now && (point.index >= now.index || point.revision > now.revision),
+    };
+    let foreign = timeline.names().find(|name| is_foreign(name.point()));
+    // The journal may begin after the archive's end. Then only the keys can be compared.
+    let last = timeline
+        .increments
+        .iter()
+        .rfind(|it| it.name.first <= it.name.revision);
+    if foreign.is_none()
+        && timeline.names().all(|it| journal.point(it.index).is_none())
+        && let Some(last) = last
+        && let Some(checksum) = repository.rows_checksum(last).await?
+        && increments::has_other_rows(&session.context.reader, last.name, checksum)
+    {
+        return Ok(Some(last.name));
+    }
+    Ok(foreign)
 }

@@ -29,9 +29,21 @@ use context::Context;
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use std::{panic::AssertUnwindSafe, sync::Arc, time::SystemTime};
+use sternpost_config::Config;
 use sternpost_process::priority::Background;
 use tokio::time::sleep;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+/// The hosts by which a member recognises the backups of its cluster; none without
+/// `--sternpost-join`. Its advertised hosts count, so that a DNS name can replace a list of hosts.
+pub fn own_hosts(config: &Config) -> Vec<String> {
+    let mut hosts = config.join_hosts();
+    if !hosts.is_empty() {
+        let advertised = config.initial_advertise_peer_urls.iter();
+        hosts.extend(advertised.map(|url| url.host().to_owned()));
+    }
+    hosts
+}
 
 /// The backup thread of a member.
 #[derive(Default)]

@@ -1,6 +1,6 @@
 //! Takes full backups.
 
-use super::{audit::Audit, session::Session};
+use super::{audit::Audit, own_hosts, session::Session};
 use crate::snapshot_stream::next_piece;
 use aws_lc_rs::digest::Digest;
 use chrono::{DateTime, TimeDelta, Utc};
@@ -195,12 +195,16 @@ async fn superseded(
     {
         catalog = Catalog::load_around(repository, Some(&session.cluster)).await?;
     }
-    let superseded = catalog.superseded_by(&session.lineage);
+    let hosts = own_hosts(&session.context.reader.member.config);
+    let superseded = catalog.superseded_by(&session.lineage, &hosts);
     for other in catalog.current(&Scope {
         cluster: Some(session.cluster.clone()),
         ..Scope::default()
     }) {
-        if other.id != session.timeline() && superseded.iter().all(|end| end.timeline != other.id) {
+        if other.id != session.timeline()
+            && other.was_taken_at(&hosts) != Some(false)
+            && superseded.iter().all(|end| end.timeline != other.id)
+        {
             tracing::warn!(
                 timeline = other.id,
                 "the location has backups of other data with this cluster's ID: restore them if this cluster has lost its data, or delete them with `backup prune`"

@@ -53,6 +53,9 @@ impl Dial for CountedDial {
                 routes,
             });
             let target = route.as_ref().and_then(|route| route.target.as_deref());
+            if let (Some(routes), None) = (&self.routes, target) {
+                routes.admit(url).map_err(io::Error::other)?;
+            }
             let inner: Box<dyn Connection> = match Url::parse(target.unwrap_or(url)) {
                 Ok(parsed) if parsed.scheme.is_file() => self.dial_file(&parsed).await?,
                 Ok(parsed) => {

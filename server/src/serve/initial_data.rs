@@ -12,7 +12,7 @@ use std::{
     process::{Child, Command, Stdio},
     time::{Duration, Instant},
 };
-use sternpost_backup::{BackupPlan, Catalog, Location, Repository, Scope, Timeline};
+use sternpost_backup::{BackupPlan, Catalog, Location, Repository, Scope};
 use sternpost_config::{Config, IfBackupsExist, join_urls};
 
 /// The pause after a failure. Each attempt may download a whole backup.
@@ -140,11 +140,11 @@ impl<'a> InitialData<'a> {
         let hosts = config.join_hosts();
         catalog
             .timelines
-            .retain(|it| is_own(it, &hosts) != Some(false));
+            .retain(|it| it.was_taken_at(&hosts) != Some(false));
         let restores = config.sternpost_if_backups_exist == IfBackupsExist::Restore;
         match catalog.current(&Scope::default())[..] {
             [] => Ok(State::Empty),
-            [only] if restores && is_own(only, &hosts) == Some(true) => {
+            [only] if restores && only.was_taken_at(&hosts) == Some(true) => {
                 self.restore(&config.sternpost_backup_url, Some(only.id))
             }
             ref found => {
@@ -200,13 +200,4 @@ impl Drop for InitialData<'_> {
     fn drop(&mut self) {
         self.stop();
     }
-}
-
-/// Whether a server that joins one of `hosts` took these backups; `None` if they don't say.
-fn is_own(timeline: &Timeline, hosts: &[String]) -> Option<bool> {
-    let named = timeline
-        .fulls
-        .iter()
-        .flat_map(|it| &it.description.join_hosts);
-    named.map(|host| hosts.contains(host)).max()
 }

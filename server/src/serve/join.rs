@@ -41,7 +41,7 @@ impl AutoJoin {
         metrics: &Metrics,
     ) -> Result<ControlFlow<SignalKind, Option<Self>>, String> {
         let mut join = Self {
-            routes: Arc::default(),
+            routes: Arc::new(PeerRoutes::new(config)),
             bootstrap: None,
             signals: None,
             joins_mixed: false,

@@ -41,7 +41,7 @@ impl Files {
             ..Branch::default()
         };
         let branches: Vec<Branch> = lineage.iter().map(branch).collect();
-        let supersedes = self.catalog().superseded_by(&branches);
+        let supersedes = self.catalog().superseded_by(&branches, &[]);
         let description = Description {
             reason,
             ..Description::default()
@@ -199,4 +199,30 @@ fn the_newest_state_survives_pruning_after_a_rollback_or_a_downgrade() {
     };
     files.1.increments.push(old);
     assert!(files.expired(1, "", 9).is_empty());
+}
+
+#[test]
+fn only_a_restore_supersedes_a_cluster_at_other_hosts() {
+    let mut files = Files::default();
+    for (lineage, host) in [(&[1][..], "production"), (&[2, 1], "staging")] {
+        files.full(lineage, 10, 1, Reason::Schedule);
+        let description = files.0.last_mut().unwrap().1.as_mut().unwrap();
+        description.join_hosts = vec![host.to_owned()];
+    }
+    for (cause, ids, host, expected) in [
+        ("diverged", &[3, 1][..], "test", &[][..]),
+        ("forced", &[3, 1], "production", &[1]),
+        ("restored", &[3, 1], "test", &[1]),
+        ("restored", &[3, 2, 1], "staging", &[2]),
+    ] {
+        let branch = |id: &u64| Branch {
+            timeline: *id,
+            cause: cause.to_owned(),
+            ..Branch::default()
+        };
+        let lineage: Vec<Branch> = ids.iter().map(branch).collect();
+        let ends = files.catalog().superseded_by(&lineage, &[host.to_owned()]);
+        let ends: Vec<u64> = ends.iter().map(|it| it.timeline).collect();
+        assert_eq!(ends, expected, "{cause} at {host}");
+    }
 }

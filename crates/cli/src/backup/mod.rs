@@ -166,7 +166,7 @@ fn save(
                 "warning: the member lags or runs on an older copy of its data: an earlier backup has a later state, and stays the default of a restore"
             );
         }
-        let supersedes = catalog.superseded_by(&lineage);
+        let supersedes = catalog.superseded_by(&lineage, &[]);
         description = description.in_timeline(lineage, supersedes);
     }
     let mut sent = progress("uploading", bytes.len());
