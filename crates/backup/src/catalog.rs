@@ -163,7 +163,8 @@ impl Catalog {
     }
 
     /// The timelines in a scope that no other one in it has replaced. A timeline that went on after
-    /// it was superseded counts too: its cluster was copied, not lost.
+    /// it was superseded counts too: its cluster was copied, not lost. An unfinished timeline doesn't
+    /// count once a later one has a full backup.
     #[must_use]
     pub fn current(&self, scope: &Scope) -> Vec<&Timeline> {
         let all = || {
@@ -180,7 +181,14 @@ impl Catalog {
                     && now.unix_millis <= then.unix_millis
             })
         };
-        let current: Vec<&Timeline> = all().filter(is_current).collect();
+        let is_abandoned = |it: &Timeline| {
+            let began_later = |other: &Timeline| {
+                !other.fulls.is_empty() && other.lineage[0].began_unix_millis > it.end().unix_millis
+            };
+            it.is_unfinished() && all().any(began_later)
+        };
+        let current = all().filter(is_current).filter(|it| !is_abandoned(it));
+        let current: Vec<&Timeline> = current.collect();
         // Two timelines supersede each other if their first backups overlapped.
         if current.is_empty() {
             all().collect()

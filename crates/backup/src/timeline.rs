@@ -71,6 +71,14 @@ impl Timeline {
             || self.incomplete.iter().any(|file| file.bytes > 0)
     }
 
+    /// Whether there is no trace of a full backup, so that the timeline restores nothing and its
+    /// origin is unknown.
+    #[must_use]
+    pub fn is_unfinished(&self) -> bool {
+        let mut names = self.names().chain(self.legacy_names());
+        !names.any(|it| it.is_full()) && self.incomplete.iter().all(|file| file.bytes == 0)
+    }
+
     /// The hosts in `--sternpost-join` of the servers that took these backups.
     pub(crate) fn join_hosts(&self) -> impl Iterator<Item = &String> {
         self.fulls.iter().flat_map(|it| &it.description.join_hosts)

@@ -141,6 +141,10 @@ impl<'a> InitialData<'a> {
         catalog
             .timelines
             .retain(|it| it.was_taken_at(&hosts) != Some(false));
+        // An attempt that was given up before its first full backup must not block the next.
+        if catalog.timelines.iter().any(|it| !it.is_unfinished()) {
+            catalog.timelines.retain(|it| !it.is_unfinished());
+        }
         let restores = config.sternpost_if_backups_exist == IfBackupsExist::Restore;
         match catalog.current(&Scope::default())[..] {
             [] => Ok(State::Empty),

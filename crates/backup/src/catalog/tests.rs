@@ -226,3 +226,16 @@ fn only_a_restore_supersedes_a_cluster_at_other_hosts() {
         assert_eq!(ends, expected, "{cause} at {host}");
     }
 }
+
+#[tokio::test]
+async fn a_timeline_without_a_full_backup_counts_until_a_later_one_has_begun() {
+    let mut files = Files::default();
+    files.full(&[1], 10, 1, Reason::Schedule);
+    let mut given_up = file(2, 5, 2);
+    (given_up.name.after, given_up.name.first) = (4, 5);
+    files.1.increments.push(given_up);
+    let refused = files.find(RestoreGoal::Latest).await.unwrap_err();
+    assert!(refused.contains("--timeline"), "{refused}");
+    files.full(&[3, 1], 11, 3, Reason::Schedule);
+    assert_eq!(files.find(RestoreGoal::Latest).await, Ok((3, 11)));
+}
