@@ -10,21 +10,40 @@ use tokio::time::Instant;
 const TASK: &str = "archiving changes";
 
 /// Continues the timeline's files, or asks for a full backup if that is impossible. Continuing the
-/// earliest possible range also fills the gaps after it.
+/// earliest possible range also fills the gaps after it. Ends the session if only another member can
+/// continue the files.
 pub fn resume(session: &Session<'_>, timeline: &Timeline) {
     let now = backlog::observe(session.context);
-    let mut ends = timeline
-        .ranges()
-        .into_iter()
-        .map(|range| range.last.point());
+    let ranges = timeline.ranges();
+    let mut ends = ranges.iter().map(|range| range.last.point());
     let end = match session.context.plan.archive_every {
         Some(_) => ends.find(|end| increments::can_continue(&session.context.reader, *end)),
         None => timeline.latest().map(|name| name.point()),
     };
     if end.is_none() {
+        if ranges
+            .last()
+            .is_some_and(|it| pass_on(session, it.last.index))
+        {
+            return;
+        }
         session.require_full(now.index);
     }
     session.advance(end.unwrap_or(now));
+}
+
+/// Ends the session if another member can continue the archive after the log index `end`. A member
+/// that has caught up by a snapshot lacks the entries before that snapshot.
+fn pass_on(session: &Session<'_>, end: u64) -> bool {
+    let context = session.context;
+    let passes = context.plan.archive_every.is_some() && context.prober.backup_duty.pass_on(end);
+    if passes {
+        tracing::info!(
+            "another member has the changes that are not archived: leaving the backups to it"
+        );
+        session.ended.cancel();
+    }
+    passes
 }
 
 /// Archives changes until the session ends.
@@ -71,6 +90,9 @@ async fn upload_until(
     while session.archived().index < end.index && session.is_on_timeline() {
         let next = increments::next(session, end.index).map_err(|fault| fault.to_string())?;
         let Some((mut name, increment)) = next else {
+            if pass_on(session, session.archived().index) {
+                break;
+            }
             tracing::warn!(
                 archived = session.archived().revision,
                 "changes were dropped before they were archived, so the archive has a gap: taking a full backup"

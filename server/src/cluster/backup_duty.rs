@@ -18,6 +18,11 @@ const REASSIGN_DELAY: Duration = Duration::from_secs(12);
 const RESPONSE_AGE_MAX: Duration = Duration::from_secs(6);
 /// How long a member is passed over after its backups kept failing.
 const FAILURE_TTL: Duration = Duration::from_secs(30 * 60);
+/// How long a member waits for another one to continue the archive, before it accepts a gap.
+const PASS_TTL: Duration = Duration::from_secs(15);
+/// A member's older report of the changes that it has is ignored. This limit is long, because the
+/// member that needs such a report has often just been paused.
+const REPORT_AGE_MAX: Duration = Duration::from_secs(60);
 
 /// This member's backup assignment and, on the leader, the state for choosing the assignee.
 pub struct BackupDuty {
@@ -30,6 +35,8 @@ struct DutyState {
     is_capable: bool,
     /// When this member's backups were last seen to keep failing.
     failed_at: Option<Instant>,
+    /// The end of the archive at which this member last passed the duty on, and when.
+    passed: Option<(u64, Instant)>,
     /// The highest log index that this member has archived.
     backed_up: u64,
     /// When this member's assignment expires.
@@ -53,6 +60,8 @@ pub struct BackupStatus {
     pub is_failing: bool,
     /// The highest log index that the member has archived.
     pub backed_up: u64,
+    /// The log index after which the member knows every change.
+    pub archivable_after: Option<u64>,
     /// When the response arrived.
     pub at: Instant,
 }
@@ -71,7 +80,26 @@ impl BackupDuty {
     /// Whether this member should take backups now.
     pub fn is_ours(&self) -> bool {
         let state = self.state.lock();
-        state.is_capable && state.until.is_some_and(|until| Instant::now() < until)
+        let now = Instant::now();
+        state.is_capable && !state.is_passing(now) && state.until.is_some_and(|until| now < until)
+    }
+
+    /// Passes the duty on if another member still has the changes after the log index `end`, which
+    /// this one lacks. Returns whether it has done so, which happens once for each index.
+    pub fn pass_on(&self, end: u64) -> bool {
+        let mut state = self.state.lock();
+        let can_continue = |it: &BackupStatus| {
+            it.capable
+                && !it.is_failing
+                && it.at.elapsed() < REPORT_AGE_MAX
+                && it.archivable_after.is_some_and(|after| after <= end)
+        };
+        let is_new = state.passed.is_none_or(|(index, _)| index != end);
+        let passes = is_new && state.answers.values().any(can_continue);
+        if passes {
+            state.passed = Some((end, Instant::now()));
+        }
+        passes
     }
 
     /// Records whether this member is uploading a snapshot.
@@ -156,8 +184,13 @@ impl BackupDuty {
 
 impl DutyState {
     fn is_failing(&self, now: Instant) -> bool {
-        self.failed_at
-            .is_some_and(|at| now.duration_since(at) < FAILURE_TTL)
+        let has_failed = |at| now.duration_since(at) < FAILURE_TTL;
+        self.failed_at.is_some_and(has_failed) || self.is_passing(now)
+    }
+
+    fn is_passing(&self, now: Instant) -> bool {
+        self.passed
+            .is_some_and(|(_, at)| now.duration_since(at) < PASS_TTL)
     }
 
     /// Updates the choice of assignee. `own` is this member's ID, or `None` if this member can't
@@ -236,6 +269,7 @@ mod tests {
                     is_active: *is_active,
                     is_failing: self.failing.contains(id),
                     backed_up: 0,
+                    archivable_after: None,
                     at: self.now,
                 };
                 self.state.answers.insert(*id, answer);
@@ -301,5 +335,23 @@ mod tests {
         duty.state.lock().until = Some(Instant::now());
         assert!(!duty.is_ours());
         assert_eq!(BackupDuty::new(false).handle_probe(true), (false, false));
+    }
+
+    #[test]
+    fn the_duty_is_passed_once_to_a_member_that_has_the_missing_changes() {
+        let duty = BackupDuty::new(true);
+        duty.handle_probe(true);
+        let other = BackupStatus {
+            capable: true,
+            is_active: false,
+            is_failing: false,
+            backed_up: 0,
+            archivable_after: Some(10),
+            at: Instant::now(),
+        };
+        duty.answered(1, other);
+        assert!(!duty.pass_on(9) && !duty.is_failing());
+        assert!(duty.pass_on(10) && duty.is_failing() && !duty.is_ours());
+        assert!(!duty.pass_on(10));
     }
 }

@@ -308,6 +308,7 @@ impl Prober {
                 is_active: answer.takes_backups,
                 is_failing: answer.backups_fail,
                 backed_up: answer.backed_up_index,
+                archivable_after: answer.archivable_after,
                 at: Instant::now(),
             };
             self.backup_duty.answered(id, backups);

@@ -69,6 +69,14 @@ impl Duties for DutiesService {
             backed_up_index: duty.backed_up(),
             feature_level: sternpost_storage::feature_level::supported(),
             backups_fail: duty.is_failing(),
+            archivable_after: self
+                .0
+                .member
+                .node
+                .reads()
+                .journal()
+                .base()
+                .map(|it| it.index),
             version: sternpost_config::version::build(),
             unix_millis: sternpost_inspect::unix_millis(),
             applied_index: self.0.member.node.status().applied_index,
