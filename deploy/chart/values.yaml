@@ -101,7 +101,10 @@ restore:
   time: ""
   # Needed if the URL has several histories.
   timeline: ""
-  # Raise the revision by this number and compact, for clients that cache by revision.
+  # A restore raises the revision above all that clients have seen, and compacts. This keeps the
+  # revision and the history instead: then restart all clients that watch or cache.
+  keepRevision: false
+  # Raise the revision by exactly this number instead.
   bumpRevision: ""
   # For encrypted backups: a secret with the age secret key under the name identity.
   identitySecret: ""

@@ -73,7 +73,10 @@ fn a_release_with_backups_waits_or_restores() {
         });
         assert!((0..2).all(|pod| !set.passes(pod, "readinessProbe")));
         // A rolling update doesn't get past pods that are not ready.
-        reinstall(&mut set, "replicaCount=2,restore.ifBackupsExist=restore");
+        reinstall(
+            &mut set,
+            "replicaCount=2,restore.ifBackupsExist=restore,restore.keepRevision=true",
+        );
         assert_revision(&mut set, 3);
         reinstall(&mut set, "replicaCount=1,restore.ifBackupsExist=ignore");
         assert_revision(&mut set, 1);

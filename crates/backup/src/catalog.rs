@@ -126,6 +126,17 @@ impl Catalog {
         self.timelines.iter().find(|it| it.id == id)
     }
 
+    /// The highest revision in the timelines that are related to a lineage, or may be.
+    #[must_use]
+    pub fn highest_revision(&self, lineage: &[Branch]) -> i64 {
+        let is_related = |it: &&Timeline| {
+            it.is_unfinished() || lineage.iter().any(|own| it.descends_from(own.timeline))
+        };
+        let related = self.timelines.iter().filter(is_related);
+        let names = related.flat_map(|it| it.names().chain(it.legacy_names()));
+        names.map(|it| it.revision).max().unwrap_or(0)
+    }
+
     /// The timelines that a new backup with this lineage supersedes: those that share an ancestor
     /// with it, other than its descendants. The first backup of a timeline decides.
     ///
@@ -143,12 +154,7 @@ impl Catalog {
         {
             return Vec::new();
         }
-        let has = |timeline: &Timeline, it: &Branch| {
-            timeline
-                .lineage
-                .iter()
-                .any(|other| other.timeline == it.timeline)
-        };
+        let has = |timeline: &Timeline, it: &Branch| timeline.descends_from(it.timeline);
         let parent = ancestors.iter().find_map(|it| self.get(it.timeline));
         let parent = parent.filter(|_| own.cause == "restored" || hosts.is_empty());
         let inherited = parent.into_iter().flat_map(Timeline::join_hosts);

@@ -20,6 +20,7 @@
 //! * [`increment`]: the format of increments;
 //! * [`Catalog`] and [`Timeline`]: the files of a location, and the states that they restore;
 //! * [`Target`]: the state that a [`RestoreGoal`] means; [`Entries`] and [`Replay`] restore it;
+//! * [`unused_revision`]: the revision at which a restored cluster continues;
 //! * [`legacy`]: restores files of format 1.
 
 mod aws_profile;
@@ -47,6 +48,7 @@ mod recorded_upload;
 mod replay;
 mod repository;
 mod retention;
+mod revision;
 mod s3;
 mod schedule;
 mod secrets;
@@ -66,6 +68,7 @@ pub use plan::BackupPlan;
 pub use replay::Replay;
 pub use repository::{Listing, Repository, Scope, hex};
 pub use retention::Retention;
+pub use revision::unused_revision;
 pub use s3::S3Options;
 pub use schedule::Schedule;
 pub use target::{Goal, Target};

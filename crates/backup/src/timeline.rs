@@ -71,6 +71,11 @@ impl Timeline {
             || self.incomplete.iter().any(|file| file.bytes > 0)
     }
 
+    /// Whether this is the timeline `id`, or one of its descendants.
+    pub(crate) fn descends_from(&self, id: u64) -> bool {
+        self.lineage.iter().any(|it| it.timeline == id)
+    }
+
     /// Whether there is no trace of a full backup, so that the timeline restores nothing and its
     /// origin is unknown.
     #[must_use]

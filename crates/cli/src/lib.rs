@@ -5,6 +5,7 @@
 //! file with its flags and implementation.
 
 mod backup;
+mod bump;
 mod check;
 mod cluster;
 mod completion;

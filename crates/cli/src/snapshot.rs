@@ -2,6 +2,7 @@
 
 use super::{
     backup::{IdentityFlag, MomentFlags, Recovery},
+    bump::{Bump, BumpFlags},
     failure::Failure,
     log,
     member::MemberFlags,
@@ -83,12 +84,8 @@ pub struct Restore {
     /// Restore a file without a valid trailing SHA-256, such as a copy of a member's database
     #[arg(long)]
     skip_hash_check: bool,
-    /// Add this number to the revision, so that it is above all revisions that clients have seen
-    #[arg(long, value_name = "REVISIONS", default_value_t = 0)]
-    bump_revision: u64,
-    /// Compact all revisions, so that watchers notice the gap; required with --bump-revision
-    #[arg(long)]
-    mark_compacted: bool,
+    #[command(flatten)]
+    bump: BumpFlags,
     /// Accepted for compatibility with etcdutl and ignored: the data is not mapped into memory
     #[arg(long = "initial-memory-map-size", value_name = "BYTES")]
     _initial_memory_map_size: Option<String>,
@@ -193,14 +190,7 @@ impl HashKv {
 
 impl Restore {
     fn run(&self) -> Result<String, Failure> {
-        if self.mark_compacted != (self.bump_revision > 0) {
-            return Err(Failure::Arguments(
-                "--mark-compacted required if --revision-bump > 0".to_owned(),
-            ));
-        }
-        let bump = i64::try_from(self.bump_revision).map_err(|_| {
-            Failure::Work("--bump-revision: the resulting revision is too large".to_owned())
-        })?;
+        let bump = self.bump.bump()?;
         let config = self.member.config().map_err(Failure::Work)?;
         bootstrap::check(&config).map_err(Failure::Work)?;
         log::start()?;
@@ -232,9 +222,10 @@ fn restore_backup(
     mut recovery: Recovery<'_>,
     url: &str,
     config: &Config,
-    bump: i64,
+    bump: Bump,
 ) -> Result<(), String> {
-    restore(config, bump, |store| recovery.restore(store))?;
+    let known = recovery.highest_revision();
+    restore(config, bump, known, |store| recovery.restore(store))?;
     eprintln!("{}", recovery.summary());
     let revision = recovery.reached.revision;
     let into = config.data_dir.display();
@@ -242,7 +233,7 @@ fn restore_backup(
     Ok(())
 }
 
-fn restore_file(path: &Path, config: &Config, bump: i64, skip_check: bool) -> Result<(), String> {
+fn restore_file(path: &Path, config: &Config, bump: Bump, skip_check: bool) -> Result<(), String> {
     let (from, into) = (path.display(), config.data_dir.display());
     let file = File::open(path)?;
     tracing::info!(path = %from, "data-dir" = %into, "restoring snapshot");
@@ -250,7 +241,7 @@ fn restore_file(path: &Path, config: &Config, bump: i64, skip_check: bool) -> Re
         eprintln!("checking {from}: {}", print::length(file.bytes()));
         file.check()?;
     }
-    restore(config, bump, |store| import(&file, store))?;
+    restore(config, bump, 0, |store| import(&file, store))?;
     tracing::info!(path = %from, "data-dir" = %into, "restored snapshot");
     eprintln!("restored {from} into {into}");
     Ok(())
@@ -267,19 +258,24 @@ fn import(file: &File, store: &mut Importer) -> Result<Compactions, String> {
     Compactions::of(file)
 }
 
-/// Creates the member's data directory. `fill` writes the data into the store.
+/// Creates the member's data directory. `fill` writes the data into the store. `known` is the
+/// highest revision in the backups.
 fn restore(
     config: &Config,
-    bump: i64,
+    bump: Bump,
+    known: i64,
     fill: impl FnOnce(&mut Importer) -> Result<Compactions, String>,
 ) -> Result<(), String> {
+    let mut advice = None;
     bootstrap::restore(config, |store, _| {
         let Compactions {
             finished,
             mut scheduled,
         } = fill(store)?;
-        if bump > 0 {
-            scheduled = store.bump(bump).map_err(|error| error.to_string())?;
+        let amount = bump.amount(store.revision(), known.max(scheduled));
+        advice = bump.advice(store.revision(), known, amount);
+        if amount > 0 {
+            scheduled = store.bump(amount).map_err(|error| error.to_string())?;
         }
         Ok((finished, scheduled))
     })?;
@@ -288,29 +284,15 @@ fn restore(
         let urls: Vec<String> = urls.iter().map(ToString::to_string).collect();
         tracing::info!("added-peer-name" = name, "added-peer-peer-urls" = ?urls, "added member");
     }
+    if let Some(advice) = advice {
+        eprintln!("{advice}");
+    }
     Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn bump_revision_and_mark_compacted_require_each_other() {
-        for (bump_revision, mark_compacted) in [(0, true), (5, false)] {
-            let restore = Restore {
-                file: "f".into(),
-                moment: MomentFlags::default(),
-                identity: IdentityFlag::default(),
-                member: MemberFlags::default(),
-                skip_hash_check: false,
-                bump_revision,
-                mark_compacted,
-                _initial_memory_map_size: None,
-            };
-            assert!(matches!(restore.run(), Err(Failure::Arguments(_))));
-        }
-    }
 
     #[test]
     fn snapshot_save_is_refused_as_in_etcdutl() {

@@ -60,7 +60,7 @@ ETCD_STERNPOST_RESTORE_OPTIONS: {{ include "sternpost.restoreOptions" .Values.re
 {{- else if and (or $goals .timeline) (not .url) -}}
 {{- fail "restore.point, restore.revision, restore.time and restore.timeline need restore.url" -}}
 {{- end -}}
-{{- $options := list (and .bumpRevision "mark-compacted") (and .identitySecret "identity=/opt/bitnami/etcd/restore/identity") -}}
+{{- $options := list (and .bumpRevision "mark-compacted") (and .keepRevision "raise-revision=false") (and .identitySecret "identity=/opt/bitnami/etcd/restore/identity") -}}
 {{- range $flag, $value := dict "at-point" .point "at-revision" .revision "at-time" .time "timeline" .timeline "bump-revision" .bumpRevision -}}
   {{- $options = append $options (and $value (print $flag "=" (toJson $value | trimAll "\""))) -}}
 {{- end -}}

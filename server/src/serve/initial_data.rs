@@ -1,19 +1,12 @@
 //! Decides whether a cluster that `--sternpost-join` bootstraps starts empty or from a backup.
 //!
-//! Only the elected founder does this, so no member has data. It runs `snapshot restore` as a child
-//! process into a staging directory, and meanwhile keeps answering probes and surveying the others.
-//! The result is installed only if the founder is still elected afterwards.
+//! Only the elected founder does this, so no member has data. During a restore, it keeps answering
+//! probes and surveying the others. The result is installed only if it is still elected afterwards.
 
-use std::{
-    fs::{self, File},
-    io,
-    os::unix::process::CommandExt as _,
-    path::PathBuf,
-    process::{Child, Command, Stdio},
-    time::{Duration, Instant},
-};
+use super::staged_restore::{self, StagedRestore};
+use std::time::{Duration, Instant};
 use sternpost_backup::{BackupPlan, Catalog, Location, Repository, Scope};
-use sternpost_config::{Config, IfBackupsExist, join_urls};
+use sternpost_config::{Config, IfBackupsExist};
 
 /// The pause after a failure. Each attempt may download a whole backup.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
@@ -25,16 +18,13 @@ const CHOICES: &str = "set --sternpost-restore-url (in the chart: restore.url) t
 /// The data of a new cluster. Dropping it ends a running restore.
 pub struct InitialData<'a> {
     config: &'a Config,
-    /// Holds the child's `data` directory and its `output`.
-    staging: PathBuf,
     state: State,
 }
 
 enum State {
     Undecided,
     Empty,
-    Restoring(Child),
-    Restored,
+    Restoring(StagedRestore),
     Failed(String, Instant),
 }
 
@@ -61,7 +51,6 @@ impl<'a> InitialData<'a> {
         }
         Ok(Self {
             config,
-            staging: config.data_dir.join("initial"),
             state: if is_unused {
                 State::Empty
             } else {
@@ -70,21 +59,17 @@ impl<'a> InitialData<'a> {
         })
     }
 
-    /// Takes the next step. Succeeds if the data was ready before the call, so that the caller's
-    /// last survey is recent. The error describes the progress or the problem.
+    /// Takes the next step. Succeeds only without waiting, so that the caller's last survey is
+    /// recent. The error describes the progress or the problem.
     pub async fn prepare(&mut self) -> Result<(), String> {
         let next = match &mut self.state {
-            State::Empty | State::Restored => return Ok(()),
+            State::Empty => return Ok(()),
             State::Failed(why, at) if at.elapsed() < RETRY_AFTER => return Err(why.clone()),
             State::Undecided | State::Failed(..) => self.decide().await,
-            State::Restoring(child) => match child.try_wait().map_err(|it| it.to_string())? {
-                None => {
-                    let output = self.output();
-                    let progress = output.lines().next_back().unwrap_or_default();
-                    return Err(format!("restoring a backup: {progress}"));
-                }
-                Some(status) if status.success() => Ok(State::Restored),
-                Some(status) => Err(format!("the restore failed ({status}): {}", self.output())),
+            State::Restoring(restore) => match restore.is_done() {
+                Ok(true) => return Ok(()),
+                Ok(false) => return Err(format!("restoring a backup: {}", restore.progress())),
+                Err(why) => Err(why),
             },
         };
         self.state = next.unwrap_or_else(|why| State::Failed(why, Instant::now()));
@@ -92,36 +77,16 @@ impl<'a> InitialData<'a> {
     }
 
     /// Moves restored data into the vacant data directory. Returns whether there was any.
-    pub fn install(&self) -> io::Result<bool> {
-        if !matches!(self.state, State::Restored) {
-            return Ok(false);
-        }
-        let member = self.config.data_dir.join("member");
-        if member.exists() {
-            fs::rename(&member, self.staging.join("vacant"))?;
-        }
-        fs::rename(self.staging.join("data/member"), member)?;
-        File::open(&self.config.data_dir)?.sync_all()?;
-        tracing::warn!(
-            output = self.output(),
-            "membership: restored the cluster from a backup"
-        );
-        Ok(true)
-    }
-
-    /// Ends a running restore, and deletes what this or an interrupted restore has left.
-    pub fn discard(&mut self) {
-        self.stop();
-        let _ = fs::remove_dir_all(&self.staging);
-    }
-
-    fn stop(&mut self) {
-        if let State::Restoring(child) = &mut self.state {
-            let _ = child.kill().and_then(|()| child.wait());
+    pub fn install(&self) -> Result<bool, String> {
+        match &self.state {
+            State::Restoring(done) => {
+                staged_restore::install(self.config, &done.staging).map(|()| true)
+            }
+            _ => Ok(false),
         }
     }
 
-    async fn decide(&mut self) -> Result<State, String> {
+    async fn decide(&self) -> Result<State, String> {
         let config = self.config;
         if !config.sternpost_restore_url.is_empty() {
             return self.restore(&config.sternpost_restore_url, None);
@@ -160,48 +125,9 @@ impl<'a> InitialData<'a> {
         }
     }
 
-    fn restore(&mut self, url: &str, timeline: Option<u64>) -> Result<State, String> {
-        self.discard();
-        let config = self.config;
-        let failed = |error: io::Error| format!("can't start the restore: {error}");
-        fs::create_dir(&self.staging).map_err(failed)?;
-        let s3 = [
-            ("AWS_ENDPOINT_URL_S3", &config.sternpost_backup_s3_endpoint),
-            ("AWS_REGION", &config.sternpost_backup_s3_region),
-        ];
-        let peer_urls = &config.initial_advertise_peer_urls;
-        let members: Vec<String> = peer_urls
-            .iter()
-            .map(|url| format!("{}={url}", config.name))
-            .collect();
-        let options = [
-            format!("name={}", config.name),
-            format!("initial-cluster={}", members.join(",")),
-            format!("initial-advertise-peer-urls={}", join_urls(peer_urls)),
-            // The IDs derive from the token, and must differ from those of any earlier restore.
-            format!("initial-cluster-token={:x}", rand::random::<u64>()),
-        ];
-        let options = options.iter().chain(&config.sternpost_restore_options);
-        let child = Command::new("/proc/self/exe")
-            .arg0("sternpost")
-            .args(["snapshot", "restore", url, "--data-dir"])
-            .arg(self.staging.join("data"))
-            .args(options.map(|option| format!("--{option}")))
-            .args(timeline.map(|id| format!("--timeline={id}")))
-            .envs(s3.into_iter().filter(|(_, value)| !value.is_empty()))
-            .stdin(Stdio::null())
-            .stderr(File::create(self.staging.join("output")).map_err(failed)?)
-            .spawn();
-        child.map(State::Restoring).map_err(failed)
-    }
-
-    fn output(&self) -> String {
-        fs::read_to_string(self.staging.join("output")).unwrap_or_default()
-    }
-}
-
-impl Drop for InitialData<'_> {
-    fn drop(&mut self) {
-        self.stop();
+    fn restore(&self, url: &str, timeline: Option<u64>) -> Result<State, String> {
+        let mut options = self.config.sternpost_restore_options.clone();
+        options.extend(timeline.map(|id| format!("timeline={id}")));
+        StagedRestore::start(self.config, url, &options).map(State::Restoring)
     }
 }

@@ -1,6 +1,6 @@
 //! Connects automatic membership (`--sternpost-join`) to the process lifecycle.
 
-use super::{initial_data::InitialData, signals::Signals, sockets::Sockets};
+use super::{initial_data::InitialData, signals::Signals, sockets::Sockets, staged_restore};
 use crate::{
     cluster,
     listener_service::ListenerService,
@@ -70,15 +70,16 @@ impl AutoJoin {
                 return Ok(ControlFlow::Break(signal));
             }
             dir.clear(config)?;
-            if matches!(join.bootstrap, Some(Bootstrap::New { .. }))
-                && data
-                    .install()
-                    .map_err(|error| format!("can't install the restored data: {error}"))?
-            {
+            if matches!(join.bootstrap, Some(Bootstrap::New { .. })) && data.install()? {
                 join.bootstrap = None;
             }
-            data.discard();
+        } else if !config.sternpost_restore_url.is_empty() {
+            tracing::warn!(
+                "membership: this member has data, so --sternpost-restore-url is ignored; to restore, empty the volumes of all members"
+            );
         }
+        drop(data);
+        staged_restore::discard(&staged_restore::staging_dir(config));
         Ok(ControlFlow::Continue(Some(join)))
     }
 

@@ -16,6 +16,7 @@ mod node;
 mod report;
 mod signals;
 mod sockets;
+mod staged_restore;
 mod startup;
 
 use crate::{

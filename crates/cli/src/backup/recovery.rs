@@ -140,6 +140,11 @@ impl<'a> Recovery<'a> {
         }
     }
 
+    /// The highest revision that the backups of this cluster and its relatives have.
+    pub fn highest_revision(&self) -> i64 {
+        self.source.catalog.highest_revision(&self.timeline.lineage)
+    }
+
     /// Describes the state that was reached, and how to get it again.
     pub fn summary(&self) -> String {
         let (revision, time) = (self.reached.revision, format_time(self.reached_unix_millis));
