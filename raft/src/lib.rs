@@ -37,7 +37,7 @@ pub use apply::{ChangeItem, ChangeReader, Changes, Feed, FeedItem, FeedReader, P
 pub use consensus::{MemberProgress, MembershipChange, Progress, roster};
 pub use node::{
     InitialCluster, Inspected, LogBuilder, LogReader, NodeOptions, NodeStatus, Prepared, RaftNode,
-    Scrubber, inspect,
+    Scrubber, inspect, purge_log,
 };
 pub use state::{Admitted, EXHAUSTED, Growth, NoRoom, Space, Stores, is_older_copy};
 pub use types::{

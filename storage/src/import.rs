@@ -13,6 +13,7 @@
 //! skips the rows that are already stored.
 
 mod archive;
+mod raise;
 
 use crate::{
     backend::{self, Backend, FlushPace, Read, Reclaim},

@@ -14,7 +14,8 @@
 //!   (`original`) and a second cluster (`conflict`).
 //! - Pods of other releases are ignored (`scope`).
 //! - A rolling restart can turn on peer TLS (`tls_rollout`).
-//! - [`Recovery`] lets an operator recover from a lost quorum.
+//! - [`Recovery`] lets an operator recover from a lost quorum, with the data of a member or of the
+//!   backups (`recovery_source`).
 //!
 //! A process without data never takes the ID of an earlier member, because that member may have
 //! cast a vote that the new process knows nothing about.
@@ -27,6 +28,7 @@ mod election;
 mod original;
 mod readiness;
 mod recovery;
+mod recovery_source;
 mod routes;
 mod scope;
 mod service;
@@ -42,8 +44,9 @@ mod tls_rollout;
 pub use candidate::Candidate;
 pub use defaults::complete;
 pub use readiness::Readiness;
-pub use recovery::Recovery;
+pub use recovery::{Recovery, RecoveryOptions};
+pub use recovery_source::Preference;
 pub use routes::PeerRoutes;
-pub use service::{JoinService, Restart};
+pub use service::{Archive, JoinService, Restart};
 pub use steps::StepLog;
 pub use supervisor::Supervisor;

@@ -1,37 +1,64 @@
-//! Recovery from a lost quorum: finds the member with the newest log, and makes it the only member.
-//! The other processes then join it as new members.
+//! Recovery from a lost quorum: finds the member with the newest log, and makes it the only member,
+//! with its own data or with the backups. The other processes then join it as new members.
 
 use crate::{
+    recovery_source::{Backups, Preference},
     survey::{BUSY_PAUSE, Survey},
     surveyor::{Surveyor, cause},
 };
 use std::{fmt::Write as _, sync::Arc, time::Duration};
 use sternpost_config::Url;
-use sternpost_proto::internal::{ForceNewClusterRequest, Node, PeerStatus};
+use sternpost_proto::internal::{
+    self as pb, ArchiveEnd, Node, PeerStatus, join_client::JoinClient,
+};
 use sternpost_tls::TlsDialer;
 use tokio::time::{sleep, timeout};
+use tonic::{Code, transport::Channel};
 
 /// The time limit for the chosen member to restart.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The operator's choices.
+#[derive(Clone, Copy, Debug)]
+pub struct RecoveryOptions {
+    /// The promise that members that don't answer will not come back.
+    pub missing_are_lost: bool,
+    /// Where the data comes from.
+    pub source: Preference,
+    /// Whether the cluster may use revisions again.
+    pub keeps_revision: bool,
+}
 
 /// The state of a cluster, as the command line tool sees it.
 pub struct Recovery {
     surveyor: Surveyor,
     survey: Survey,
+    backups: Backups,
+    options: RecoveryOptions,
 }
 
 impl Recovery {
     /// Requests the status of the processes at these peer URLs, and of the members in their member
-    /// lists.
-    pub async fn survey(join: Vec<Url>, tls: TlsDialer) -> Self {
+    /// lists. If the cluster needs a recovery, also asks the newest member about its backups.
+    pub async fn survey(join: Vec<Url>, tls: TlsDialer, options: RecoveryOptions) -> Self {
         let surveyor = Surveyor::new(join, Arc::new(tls));
         surveyor.survey(None).await;
         let survey = surveyor.survey(None).await;
-        Self { surveyor, survey }
+        let backups = match choose(&survey, true) {
+            Ok((member, _)) => find_backups(client(&surveyor, &survey, member)).await,
+            Err(_) => Backups::Listed(pb::FindArchiveEndResponse::default()),
+        };
+        Self {
+            surveyor,
+            survey,
+            backups,
+            options,
+        }
     }
 
-    /// A report with one line for each process, and one for each address that did not answer.
-    pub fn findings(&self) -> String {
+    /// A report with one line for each process, for each address that did not answer, and for the
+    /// backups. `format_time` formats milliseconds since 1970.
+    pub fn findings(&self, format_time: fn(i64) -> String) -> String {
         let lines = self.survey.statuses().map(|it| {
             let data = match &it.last {
                 Some(last) => format!(
@@ -49,18 +76,51 @@ impl Recovery {
         let mut lines: Vec<String> = lines.collect();
         lines.sort_unstable();
         lines.extend(self.survey.errors.iter().map(|error| format!("{error}\n")));
+        if let Backups::Listed(found) = &self.backups
+            && let Some(end) = found.end
+        {
+            lines.push(format!(
+                "backups: up to entry {} of {} timeline {}, revision {}, {}\n",
+                end.index + 1,
+                if end.is_later_timeline {
+                    "the later"
+                } else {
+                    "the same"
+                },
+                end.timeline,
+                end.revision,
+                format_time(end.unix_millis)
+            ));
+        }
         lines.concat()
     }
 
-    /// Describes the recovery, or says why it is unsafe or unnecessary. `missing_are_lost` is the
-    /// operator's promise that members that don't answer will not come back.
-    pub fn plan(&self, missing_are_lost: bool) -> Result<String, String> {
-        let (source, missing) = choose(&self.survey, missing_are_lost)?;
-        let mut plan = format!(
-            "{} has the newest data. It will restart as the only member, and the others will join it and copy its data.\n\
-             Writes that only the lost members had received are gone, and their revisions will be used again.\n",
-            source.name.escape_debug()
-        );
+    /// Describes the recovery, or says why it is unsafe or unnecessary.
+    pub fn plan(&self) -> Result<String, String> {
+        let (member, missing) = choose(&self.survey, self.options.missing_are_lost)?;
+        let name = member.name.escape_debug();
+        let mut plan = match self.state_to_restore(member)? {
+            Some(end) => format!(
+                "{name} will restore revision {} from the backups, and restart as the only member of a cluster with a new ID. The others will join it and copy its data.\n\
+                 Writes that are not archived are gone. Each member keeps its present data as retired data.\n",
+                end.revision
+            ),
+            None => format!(
+                "{name} has the newest data of all members. It will restart as the only member, and the others will join it and copy its data.\n\
+                 Writes that only the lost members had received are gone.\n"
+            ),
+        };
+        plan += match (&self.backups, self.options.keeps_revision) {
+            (Backups::Unsupported, _) => {
+                "That member's version neither compares its backups nor raises its revision: restart all clients that watch or cache.\n"
+            }
+            (_, true) => {
+                "Their revisions will be used again: restart all clients that watch or cache.\n"
+            }
+            (_, false) => {
+                "The revision will be raised and the history compacted, so that watches end and clients list again.\n"
+            }
+        };
         if !missing.is_empty() {
             let _ = writeln!(
                 plan,
@@ -71,32 +131,105 @@ impl Recovery {
     }
 
     /// Executes the plan if it is still valid. Returns the revision once the new leader is elected.
-    pub async fn run(&self, missing_are_lost: bool) -> Result<i64, String> {
-        let member_id = choose(&self.survey, missing_are_lost)?.0.member_id;
+    pub async fn run(&self) -> Result<i64, String> {
+        let planned = choose(&self.survey, self.options.missing_are_lost)?.0;
         let now = self.surveyor.survey(None).await;
-        if choose(&now, missing_are_lost)?.0.member_id != member_id {
+        let member = choose(&now, self.options.missing_are_lost)?.0;
+        if member.member_id != planned.member_id {
             return Err("another member has the newest data now: run the command again".to_owned());
         }
-        let url = now.answers[&member_id].reached_at.as_ref();
-        let client = url.and_then(|url| self.surveyor.client(url));
-        let mut client = client.ok_or(
-            "the member's advertised peer URL is not reachable: run the command on a member's host",
-        )?;
-        let restarted = async {
-            let forced = client
-                .force_new_cluster(ForceNewClusterRequest { member_id })
-                .await;
-            forced.map_err(|status| cause(&status))?;
-            loop {
-                sleep(BUSY_PAUSE).await;
-                let survey = self.surveyor.survey(None).await;
-                if let Some(leader) = survey.statuses().find(|it| it.leads) {
-                    return Ok(leader.revision);
-                }
-            }
+        match self.state_to_restore(planned)? {
+            Some(state) => self.restore(&now, member, state).await?,
+            None => self.force(&now, member).await?,
+        }
+        let restarted = timeout(RESTART_TIMEOUT, self.revision_of_leader()).await;
+        restarted.map_err(|_| "the member has not become leader yet: see its log".to_owned())
+    }
+
+    fn state_to_restore(&self, member: &PeerStatus) -> Result<Option<ArchiveEnd>, String> {
+        let last = member.last.unwrap_or_default();
+        self.backups.choose(last, self.options.source)
+    }
+
+    async fn force(&self, survey: &Survey, member: &PeerStatus) -> Result<(), String> {
+        let revisions = survey.statuses().map(|it| it.revision);
+        let known = revisions.fold(self.backups.highest_revision(), i64::max);
+        let request = pb::ForceNewClusterRequest {
+            member_id: member.member_id,
+            known_revision: (!self.options.keeps_revision).then_some(known),
         };
-        let restarted = timeout(RESTART_TIMEOUT, restarted).await;
-        restarted.map_err(|_| "the member has not become leader yet: see its log")?
+        let mut client = client(&self.surveyor, survey, member)?;
+        let forced = client.force_new_cluster(request).await;
+        forced.map(drop).map_err(|status| cause(&status))
+    }
+
+    /// The restored cluster has a new ID, so it can't tell the other members that they are removed.
+    /// They retire only after the restore has succeeded.
+    async fn restore(
+        &self,
+        survey: &Survey,
+        member: &PeerStatus,
+        state: ArchiveEnd,
+    ) -> Result<(), String> {
+        let others = survey
+            .statuses()
+            .filter(|it| it.cluster_id != 0 && it.member_id != member.member_id);
+        let others = others.map(|it| Ok((it, client(&self.surveyor, survey, it)?)));
+        let others: Vec<_> = others.collect::<Result<_, String>>()?;
+        let request = pb::RestoreClusterRequest {
+            member_id: member.member_id,
+            state: Some(state),
+            keeps_revision: self.options.keeps_revision,
+        };
+        let mut restorer = client(&self.surveyor, survey, member)?;
+        let restored = restorer.restore_cluster(request).await;
+        restored.map_err(|status| cause(&status))?;
+        for (other, mut client) in others {
+            let member_id = other.member_id;
+            client.retire(pb::RetireRequest { member_id }).await.map_err(|status| {
+                format!(
+                    "the backups are restored, but {} keeps the old cluster's data: {}; empty the volumes of the old cluster's members",
+                    other.name.escape_debug(),
+                    cause(&status)
+                )
+            })?;
+        }
+        Ok(())
+    }
+
+    async fn revision_of_leader(&self) -> i64 {
+        loop {
+            sleep(BUSY_PAUSE).await;
+            let survey = self.surveyor.survey(None).await;
+            if let Some(leader) = survey.statuses().find(|it| it.leads) {
+                return leader.revision;
+            }
+        }
+    }
+}
+
+/// A client for a process that has answered the last survey.
+fn client(
+    surveyor: &Surveyor,
+    survey: &Survey,
+    process: &PeerStatus,
+) -> Result<JoinClient<Channel>, String> {
+    let url = survey.answers[&process.member_id].reached_at.as_ref();
+    url.and_then(|url| surveyor.client(url)).ok_or_else(|| {
+        "the member's advertised peer URL is not reachable: run the command on a member's host"
+            .to_owned()
+    })
+}
+
+async fn find_backups(client: Result<JoinClient<Channel>, String>) -> Backups {
+    let found = match client {
+        Ok(mut client) => client.find_archive_end(pb::FindArchiveEndRequest {}).await,
+        Err(error) => return Backups::Unreadable(error),
+    };
+    match found {
+        Ok(found) => Backups::Listed(found.into_inner()),
+        Err(status) if status.code() == Code::Unimplemented => Backups::Unsupported,
+        Err(status) => Backups::Unreadable(cause(&status)),
     }
 }
 

@@ -1,8 +1,13 @@
 //! The gRPC service `Join`, which reports the status of this process to other processes.
 
 use crate::{scope::Scope, sole_voter, tls_rollout};
+use futures_util::{TryFutureExt as _, future::BoxFuture};
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 use sternpost_config::Config;
 use sternpost_proto::internal::{
     self as pb, PeerStatus,
@@ -30,8 +35,28 @@ pub const MESSAGE_BYTES_MAX: usize = 64 << 10;
 pub enum Restart {
     /// The member was removed, or its data is a stale copy. It rejoins under a new ID.
     Rejoin,
-    /// An operator has chosen this member to recover the cluster.
+    /// An operator has chosen this member to recover the cluster at its current revision.
     ForceNewCluster,
+    /// Like `ForceNewCluster`, but the cluster continues at a revision that no client has seen.
+    RaiseRevision {
+        /// The highest revision that any member or backup has.
+        known: i64,
+    },
+}
+
+/// A member's backup location, from which `cluster recover` may restore the cluster.
+#[tonic::async_trait]
+pub trait Archive: Send + Sync {
+    /// Looks for the newest state of the member's cluster.
+    async fn find_end(&self) -> Result<pb::FindArchiveEndResponse, String>;
+
+    /// Restores a state next to the member's data, and then awaits `confirm`. Only if both succeed,
+    /// the state is kept, and replaces the member's data once that is retired.
+    async fn restore(
+        &self,
+        request: &pb::RestoreClusterRequest,
+        confirm: BoxFuture<'_, Result<(), String>>,
+    ) -> Result<(), String>;
 }
 
 /// Serves status and recovery requests from other processes.
@@ -39,6 +64,8 @@ pub struct JoinService {
     /// Until this is cancelled, the TLS peer listeners must also accept plaintext. It is cancelled
     /// from the start, unless a rolling restart is turning on peer TLS.
     pub plaintext_ended: CancellationToken,
+    /// Set by the server once the member's data is open.
+    pub archive: OnceLock<Box<dyn Archive>>,
     /// The parts of the status that don't come from the raft node.
     pub(crate) own: Mutex<PeerStatus>,
     /// Wakes the supervisor when a process is waiting to join or to leave, or has conflicting data.
@@ -79,6 +106,7 @@ impl JoinService {
         }
         Arc::new(Self {
             plaintext_ended,
+            archive: OnceLock::new(),
             own: Mutex::new(own),
             called: Notify::new(),
             restart: watch::Sender::new(None),
@@ -127,6 +155,31 @@ impl JoinService {
         let mut callers = self.callers.lock();
         callers.retain(|_, at| at.elapsed() < CALLER_TTL);
         callers.keys().cloned().collect()
+    }
+
+    /// Fails unless this process is the member `id`, has no quorum, and can restart.
+    async fn check_recoverable(&self, id: u64) -> Result<(), Status> {
+        let refuse = |why| Err(Status::failed_precondition(why));
+        let Some(node) = self
+            .node
+            .as_ref()
+            .filter(|it| it.identity().member_id == id)
+        else {
+            return refuse("another process answers at this URL now");
+        };
+        let read = tokio::time::timeout(crate::survey::RESPONSE_TIMEOUT, node.read_index()).await;
+        if matches!(read, Ok(Ok(()))) {
+            return refuse("the cluster has a quorum again");
+        }
+        match self.stopping.is_cancelled() {
+            true => refuse("the member is stopping: repeat the command once it runs again"),
+            false => Ok(()),
+        }
+    }
+
+    fn archive(&self) -> Result<&dyn Archive, Status> {
+        let archive = self.archive.get().map(Box::as_ref);
+        archive.ok_or_else(|| Status::failed_precondition("the process has no data"))
     }
 
     fn remember(&self, caller: PeerStatus) {
@@ -200,26 +253,48 @@ impl Join for JoinService {
         &self,
         request: Request<pb::ForceNewClusterRequest>,
     ) -> Result<Response<pb::ForceNewClusterResponse>, Status> {
-        let id = request.into_inner().member_id;
-        let node = self
-            .node
-            .as_ref()
-            .filter(|it| it.identity().member_id == id);
-        let node = node.ok_or_else(|| {
-            Status::failed_precondition("another process answers at this URL now")
-        })?;
-        let read = tokio::time::timeout(crate::survey::RESPONSE_TIMEOUT, node.read_index()).await;
-        if matches!(read, Ok(Ok(()))) {
-            return Err(Status::failed_precondition(
-                "the cluster has a quorum again",
-            ));
-        }
-        if self.stopping.is_cancelled() {
-            return Err(Status::failed_precondition(
-                "the member is stopping: repeat the command once it runs again",
-            ));
-        }
-        self.restart.send_replace(Some(Restart::ForceNewCluster));
+        let request = request.into_inner();
+        self.check_recoverable(request.member_id).await?;
+        self.restart
+            .send_replace(Some(match request.known_revision {
+                Some(known) => Restart::RaiseRevision { known },
+                None => Restart::ForceNewCluster,
+            }));
         Ok(Response::new(pb::ForceNewClusterResponse {}))
+    }
+
+    async fn find_archive_end(
+        &self,
+        _: Request<pb::FindArchiveEndRequest>,
+    ) -> Result<Response<pb::FindArchiveEndResponse>, Status> {
+        let found = self.archive()?.find_end().await;
+        found
+            .map(Response::new)
+            .map_err(Status::failed_precondition)
+    }
+
+    async fn restore_cluster(
+        &self,
+        request: Request<pb::RestoreClusterRequest>,
+    ) -> Result<Response<pb::RestoreClusterResponse>, Status> {
+        let (request, archive) = (request.into_inner(), self.archive()?);
+        self.check_recoverable(request.member_id).await?;
+        // The restore may take so long that the cluster has a quorum again.
+        let confirm = self.check_recoverable(request.member_id);
+        let confirm = confirm.map_err(|status| status.message().to_owned());
+        let restored = archive.restore(&request, Box::pin(confirm)).await;
+        restored.map_err(Status::failed_precondition)?;
+        self.restart.send_replace(Some(Restart::Rejoin));
+        Ok(Response::new(pb::RestoreClusterResponse {}))
+    }
+
+    async fn retire(
+        &self,
+        request: Request<pb::RetireRequest>,
+    ) -> Result<Response<pb::RetireResponse>, Status> {
+        self.check_recoverable(request.into_inner().member_id)
+            .await?;
+        self.restart.send_replace(Some(Restart::Rejoin));
+        Ok(Response::new(pb::RetireResponse {}))
     }
 }

@@ -1,9 +1,10 @@
 //! `cluster recover`: recovers a `--sternpost-join` cluster that has lost its quorum.
 
 use crate::{backup::runtime, source::given};
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 use std::{env, io, path::PathBuf};
-use sternpost_autojoin::Recovery;
+use sternpost_autojoin::{Preference, Recovery, RecoveryOptions};
+use sternpost_backup::format_time;
 use sternpost_config::Url;
 use sternpost_tls::{ClientFiles, TlsDialer};
 
@@ -20,11 +21,11 @@ pub enum ClusterCommand {
     Recover(Recover),
 }
 
-/// Restarts a cluster that has lost its quorum, using the member with the newest data
+/// Restarts a cluster that has lost its quorum, using the newest data of members and backups
 ///
-/// Shows each member's state and the plan, then asks for confirmation. The flags default to the
-/// server's environment variables ETCD_STERNPOST_JOIN and ETCD_PEER_*, so no flags are needed
-/// inside a member's container.
+/// Shows the state of each member and of the backups, and the plan, then asks for confirmation. The
+/// flags default to the server's environment variables ETCD_STERNPOST_JOIN and ETCD_PEER_*, so no
+/// flags are needed inside a member's container.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -40,6 +41,12 @@ pub struct Recover {
     /// Continue without unreachable members; if they are still running, this causes a split brain
     #[arg(long)]
     missing_are_lost: bool,
+    /// Source of the data
+    #[arg(long, value_enum, default_value = "newest", value_name = "SOURCE")]
+    from: Source,
+    /// Don't raise the revision and compact; clients that watch or cache must then be restarted
+    #[arg(long)]
+    keep_revision: bool,
     /// CA bundle for the members' peer certificates
     #[arg(long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
     cacert: Option<PathBuf>,
@@ -54,7 +61,29 @@ pub struct Recover {
     insecure_skip_tls_verify: bool,
 }
 
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Source {
+    /// The member or the backups, whichever is newer
+    Newest,
+    /// The member with the newest log
+    Member,
+    /// The newest state in the members' backup location
+    Backups,
+}
+
 impl Recover {
+    fn options(&self) -> RecoveryOptions {
+        RecoveryOptions {
+            missing_are_lost: self.missing_are_lost,
+            keeps_revision: self.keep_revision,
+            source: match self.from {
+                Source::Newest => Preference::Newest,
+                Source::Member => Preference::Member,
+                Source::Backups => Preference::Backups,
+            },
+        }
+    }
+
     pub fn run(&self) -> Result<String, String> {
         let join = given(&self.join, "ETCD_STERNPOST_JOIN");
         let join = join
@@ -71,15 +100,15 @@ impl Recover {
                 || env::var("ETCD_PEER_AUTO_TLS").is_ok_and(|it| it == "true"),
         })?;
         runtime()?.block_on(async {
-            let recovery = Recovery::survey(urls, tls).await;
-            eprintln!("{}", recovery.findings());
-            eprintln!("{}", recovery.plan(self.missing_are_lost)?);
+            let recovery = Recovery::survey(urls, tls, self.options()).await;
+            eprintln!("{}", recovery.findings(format_time));
+            eprintln!("{}", recovery.plan()?);
             // Prompt on another thread, so that the connections stay alive while we wait.
             if !self.yes && !tokio::task::spawn_blocking(confirm).await.unwrap_or(false) {
                 return Err("nothing was changed: answer yes, or add --yes".to_owned());
             }
-            eprintln!("restarting the member");
-            let revision = recovery.run(self.missing_are_lost).await?;
+            eprintln!("recovering the cluster");
+            let revision = recovery.run().await?;
             Ok(format!("The cluster accepts writes again, at revision {revision}. The other members are joining.\n"))
         })
     }

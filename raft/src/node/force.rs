@@ -4,9 +4,10 @@
 //! log. All earlier entries stay, even if they were not known to be committed, because they may
 //! have been acknowledged. The other members must not be started again.
 
+use super::log_builder::Silent;
 use crate::{
     types::{Entry, EntryPayload, Membership, Node, OpenError, StoredMembership, codec, log_id},
-    wal::{LogStore, Recovered},
+    wal::{LogStore, Recovered, SEGMENT_BYTES, WalOptions},
 };
 use openraft::{
     RaftLogReader as _,
@@ -17,9 +18,11 @@ use prost::Message as _;
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
+    path::Path,
+    sync::Arc,
 };
 use sternpost_proto::internal;
-use sternpost_storage::StateMachine;
+use sternpost_storage::{LogMark, StateMachine};
 
 /// Makes this member the only member of its cluster. Does nothing if the log has no entries: there
 /// is no cluster yet.
@@ -64,6 +67,32 @@ pub(crate) fn make_sole_member(
             ))
         })
         .map_err(failed)
+}
+
+/// Removes all entries from the log of a stopped member whose store has flushed the last one,
+/// `applied`. Members that join then get a snapshot, so the caller may change the store without a
+/// log entry. Must not be called on a Tokio runtime.
+pub fn purge_log(dir: &Path, applied: LogMark) -> Result<(), OpenError> {
+    let options = WalOptions {
+        dir: dir.to_owned(),
+        segment_bytes: SEGMENT_BYTES,
+        identity: None,
+        unsafe_no_fsync: false,
+    };
+    let (mut log, found) = LogStore::open(&options, Arc::new(Silent))?;
+    let last = log_id(applied.term, applied.index);
+    let purging = async {
+        let Some(vote) = found.vote.filter(|_| found.last == Some(last)) else {
+            return Err(io::Error::other("the store lacks its last entries"));
+        };
+        log.purge(last).await?;
+        // Saving a vote waits until all earlier records are durable.
+        log.save_vote(&vote).await
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().build();
+    let purged = runtime.and_then(|runtime| runtime.block_on(purging));
+    log.close();
+    purged.map_err(|error| OpenError::Log(format!("can't purge {}: {error}", dir.display())))
 }
 
 struct Rewrite {

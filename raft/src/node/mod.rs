@@ -34,6 +34,7 @@ pub(crate) use self::{
     threads::finish,
 };
 pub use self::{
+    force::purge_log,
     handle::{NodeStatus, Prepared, RaftNode},
     initial_cluster::InitialCluster,
     inspect::{Inspected, inspect},

@@ -16,11 +16,13 @@ mod backlog;
 mod context;
 mod failures;
 mod increments;
+mod listing;
 mod restorable;
 mod session;
 mod snapshots;
 mod tasks;
 
+pub use listing::list_catalog;
 pub use restorable::restorable;
 pub use sternpost_backup::BackupPlan;
 

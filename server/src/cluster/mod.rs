@@ -38,3 +38,4 @@ pub use probe::{Prober, run as probe};
 pub use promote::run as promote;
 pub use publish::{diverge, run as publish};
 pub use takeover_check::run as check_takeover;
+pub use timeline::forced as forced_timeline;

@@ -21,19 +21,22 @@ pub fn at_start(member: &Member, view: &ReadView) -> Vec<Timeline> {
             restored => restored.to_vec(),
         });
     }
-    if !member.config.force_new_cluster {
-        return Vec::new();
+    match member.config.force_new_cluster {
+        true => forced(view, member.identity.cluster_id),
+        false => Vec::new(),
     }
+}
+
+/// The lineage of a cluster whose member has just made itself the only one.
+pub fn forced(view: &ReadView, cluster_id: u64) -> Vec<Timeline> {
     // The forced membership is the first entry that the other members don't have.
     let index = view.membership_index().unwrap_or(0).saturating_sub(1);
-    branch_off(
-        member,
-        StatePoint {
-            index,
-            ..view.point()
-        },
-        Cause::Forced,
-    )
+    let at = StatePoint {
+        index,
+        ..view.point()
+    };
+    let parent = lineage::of(view.lineage(), cluster_id);
+    begin(lineage::branch_off(&parent, at, Cause::Forced))
 }
 
 /// The lineage of a new timeline that leaves the current one at a state.

@@ -5,6 +5,8 @@
 use super::stop_signal;
 use std::{
     env,
+    fs::{self, File},
+    io::{self, Write as _},
     os::unix::process::CommandExt as _,
     path::{Path, PathBuf},
     process::Command,
@@ -16,6 +18,32 @@ use sternpost_datadir::bootstrap;
 /// An environment variable that overrides `--force-new-cluster` for one start, no matter how the
 /// flag was set.
 const FORCED: &str = "STERNPOST_RESTART_AS_NEW_CLUSTER";
+/// The file in `member` that requests a recovery with a raised revision, and contains the highest
+/// known revision. The recovery takes several steps, which a start after a crash must repeat.
+const RECOVER: &str = "recover";
+
+/// The highest known revision, if a recovery is requested and not finished.
+pub fn requested_recovery(member: &Path) -> io::Result<Option<i64>> {
+    match fs::read_to_string(member.join(RECOVER)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        text => text?.trim().parse().map(Some).map_err(io::Error::other),
+    }
+}
+
+/// Records that the recovery is finished.
+pub fn end_recovery(member: &Path) -> io::Result<()> {
+    fs::remove_file(member.join(RECOVER))?;
+    File::open(member)?.sync_all()
+}
+
+fn request_recovery(member: &Path, known: i64) -> io::Result<()> {
+    let unfinished = member.join(RECOVER).with_extension("new");
+    let mut file = File::create(&unfinished)?;
+    writeln!(file, "{known}")?;
+    file.sync_all()?;
+    fs::rename(unfinished, member.join(RECOVER))?;
+    File::open(member)?.sync_all()
+}
 
 /// After a re-execution, applies the `--force-new-cluster` override from the environment.
 pub fn resume(config: &mut Config) {
@@ -37,6 +65,12 @@ pub fn exec(restart: Restart, member: &Path) -> String {
         Restart::ForceNewCluster => {
             tracing::warn!("membership: recovery requested; restarting as the only member")
         }
+        Restart::RaiseRevision { known } => match request_recovery(member, known) {
+            Ok(()) => tracing::warn!(
+                "membership: recovery requested; restarting as the only member, at a new revision"
+            ),
+            Err(error) => return format!("can't begin the recovery: {error}"),
+        },
     }
     // `/proc/self/exe` is only the fallback: it still works after an upgrade has deleted the
     // binary, but it changes the process name.

@@ -1,6 +1,12 @@
 //! Connects automatic membership (`--sternpost-join`) to the process lifecycle.
 
-use super::{initial_data::InitialData, signals::Signals, sockets::Sockets, staged_restore};
+use super::{
+    archive::{self, MemberArchive},
+    initial_data::InitialData,
+    signals::Signals,
+    sockets::Sockets,
+    staged_restore,
+};
 use crate::{
     cluster,
     listener_service::ListenerService,
@@ -28,6 +34,8 @@ pub struct AutoJoin {
     pub signals: Option<Signals>,
     /// Whether the new member joins a cluster that may have etcd members.
     joins_mixed: bool,
+    /// Whether `cluster recover` has just made this member the only one.
+    pub is_recovered: bool,
     log: StepLog,
 }
 
@@ -45,6 +53,7 @@ impl AutoJoin {
             bootstrap: None,
             signals: None,
             joins_mixed: false,
+            is_recovered: false,
             log: StepLog::default(),
         };
         metrics.add(&join.log.steps);
@@ -55,29 +64,38 @@ impl AutoJoin {
             return Ok(ControlFlow::Continue(None));
         }
         let sockets = Sockets::bind(config, tls)?;
-        if let Some(dir) = VacantDir::open(config)? {
-            let candidate = Candidate::new(config, tls.outgoing.clone(), dir.is_retired);
-            let runtime = super::runtime()?;
-            let waited = runtime.block_on(join.wait(
-                (candidate, &mut data),
-                config,
-                sockets,
-                (tls, metrics),
-            ));
-            // A DNS lookup that hangs must not delay the start.
-            runtime.shutdown_background();
-            if let Some(signal) = waited.map_err(|error| error.to_string())? {
-                return Ok(ControlFlow::Break(signal));
+        let recovered = archive::recovered_dir(config);
+        match VacantDir::open(config)? {
+            Some(dir) if staged_restore::has_data(&recovered) => {
+                dir.clear(config)?;
+                staged_restore::install(config, &recovered)?;
+                join.is_recovered = true;
             }
-            dir.clear(config)?;
-            if matches!(join.bootstrap, Some(Bootstrap::New { .. })) && data.install()? {
-                join.bootstrap = None;
+            Some(dir) => {
+                let candidate = Candidate::new(config, tls.outgoing.clone(), dir.is_retired);
+                let runtime = super::runtime()?;
+                let waited = runtime.block_on(join.wait(
+                    (candidate, &mut data),
+                    config,
+                    sockets,
+                    (tls, metrics),
+                ));
+                // A DNS lookup that hangs must not delay the start.
+                runtime.shutdown_background();
+                if let Some(signal) = waited.map_err(|error| error.to_string())? {
+                    return Ok(ControlFlow::Break(signal));
+                }
+                dir.clear(config)?;
+                if matches!(join.bootstrap, Some(Bootstrap::New { .. })) && data.install()? {
+                    join.bootstrap = None;
+                }
             }
-        } else if !config.sternpost_restore_url.is_empty() {
-            tracing::warn!(
+            None if !config.sternpost_restore_url.is_empty() => tracing::warn!(
                 "membership: this member has data, so --sternpost-restore-url is ignored; to restore, empty the volumes of all members"
-            );
+            ),
+            None => {}
         }
+        staged_restore::discard(&recovered);
         drop(data);
         staged_restore::discard(&staged_restore::staging_dir(config));
         Ok(ControlFlow::Continue(Some(join)))
@@ -93,13 +111,16 @@ impl AutoJoin {
 
     /// Creates the supervisor, which manages the membership once the node is running.
     pub fn supervisor(self, config: &Config, node: &RaftNode, tls: &Tls) -> Arc<Supervisor> {
-        Arc::new(Supervisor::new(
-            config,
-            node.clone(),
-            tls.outgoing.clone(),
-            self.routes,
-            self.log,
-        ))
+        // A recovered member must serve alone, as one that is started with that flag does.
+        let config = Config {
+            force_new_cluster: config.force_new_cluster || self.is_recovered,
+            ..config.clone()
+        };
+        let tls = tls.outgoing.clone();
+        let supervisor = Supervisor::new(&config, node.clone(), tls, self.routes, self.log);
+        let archive = &supervisor.service.archive;
+        archive.get_or_init(|| Box::new(MemberArchive::new(&config, node)));
+        Arc::new(supervisor)
     }
 
     async fn wait(

@@ -9,10 +9,12 @@
 //! 5. On SIGTERM, SIGINT or removal from the cluster, let requests in flight finish, then stop the
 //!    services, the node and the peer connections.
 
+mod archive;
 mod check;
 mod initial_data;
 mod join;
 mod node;
+mod raise_revision;
 mod report;
 mod signals;
 mod sockets;
@@ -199,6 +201,10 @@ fn serve(mut config: Config) -> Result<ExitReason, String> {
     let role = Arc::new(MemberRole::default());
     let observer = NodeObserver::new(&config, &metrics, &role);
     join.iter().try_for_each(|join| join.prepare(&dir))?;
+    if let Some(join) = &mut join {
+        let open = |config: &Config| peers.open(None, (config, &dir), &metrics, observer.clone());
+        join.is_recovered |= raise_revision::if_requested(&config, &dir, |it| Ok(open(it)?.0))?;
+    }
     let bootstrap = join.as_mut().and_then(|join| join.bootstrap.take());
     let opened = peers.open(bootstrap, (&config, &dir), &metrics, observer.clone());
     let (node, mixed) = opened.inspect_err(|_| observer.replace_older_copy())?;

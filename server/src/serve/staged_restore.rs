@@ -92,6 +92,11 @@ pub fn discard(staging: &Path) {
     let _ = fs::remove_dir_all(staging);
 }
 
+/// Whether a directory has the data of a finished restore.
+pub fn has_data(staging: &Path) -> bool {
+    staging.join(MEMBER).exists()
+}
+
 /// Moves the data of a finished restore into the vacant data directory.
 pub fn install(config: &Config, staging: &Path) -> Result<(), String> {
     let failed = |error: io::Error| format!("can't install the restored data: {error}");

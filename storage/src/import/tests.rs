@@ -316,6 +316,31 @@ fn a_bumped_revision_is_hashed_but_has_no_event() {
 }
 
 #[test]
+fn a_raised_store_equals_a_bumped_copy() {
+    let mut store = Store::memory();
+    store.put("a", "1");
+    store.put("a", "2");
+    let backend = Arc::new(Memory::default());
+    let bumped = copy_on(backend.clone(), &store.view(), Some(10));
+    let mut expected = copy(&bumped.view(), Some(87));
+    let importer = Importer::on(backend.clone()).unwrap();
+    importer.raise(100, Vec::new()).unwrap();
+    let mut raised = Store {
+        machine: StateMachine::on(backend).unwrap(),
+        term: 1,
+        index: 4,
+        directory: None,
+    };
+    assert_eq!(raised.view().compact_revision(), 100);
+    for store in [&mut raised, &mut expected] {
+        assert_eq!(store.put("b", "1"), 101);
+        store.run_compaction();
+    }
+    assert_eq!(rows_of(&raised.view()), rows_of(&expected.view()));
+    assert_eq!(raised.hash(101), expected.hash(101));
+}
+
+#[test]
 fn older_versions_refuse_a_store_with_a_bumped_revision() {
     use crate::{backend::get_owned, schema::Family};
     let mut store = Store::memory();

@@ -239,3 +239,19 @@ async fn a_timeline_without_a_full_backup_counts_until_a_later_one_has_begun() {
     files.full(&[3, 1], 11, 3, Reason::Schedule);
     assert_eq!(files.find(RestoreGoal::Latest).await, Ok((3, 11)));
 }
+
+#[test]
+fn a_member_from_before_a_recovery_finds_the_later_timeline() {
+    let mut files = Files::default();
+    files.full(&[1], 15, 1, Reason::Schedule);
+    files.full(&[2], 99, 2, Reason::Schedule);
+    let found = |files: &Files| files.catalog().continuation(1, &[]).map(|it| it.id);
+    assert_eq!(found(&files), Some(1));
+    files.full(&[3, 1], 11, 3, Reason::Schedule);
+    assert_eq!(found(&files), Some(3));
+    let catalog = files.catalog();
+    assert_eq!(
+        catalog.highest_revision(&catalog.get(3).unwrap().lineage),
+        15
+    );
+}

@@ -1,0 +1,43 @@
+//! Lists the backup location for a request. Any member can do that, whether or not it takes the
+//! backups.
+
+use std::time::Duration;
+use sternpost_backup::{Catalog, Location, Repository, Scope};
+use tokio::sync::{Mutex, oneshot};
+
+const LISTING_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Allows one listing at a time, however many consoles are open.
+static LISTING: Mutex<()> = Mutex::const_new(());
+
+/// Opens a location, and returns the catalog that `load` reads from it.
+pub async fn list_catalog(
+    location: Location,
+    load: impl AsyncFnOnce(&Repository) -> Result<Catalog, String> + Send + 'static,
+) -> Result<Catalog, String> {
+    let turn = LISTING.lock().await;
+    let (sender, listed) = oneshot::channel();
+    // A location that hangs must block neither the caller's thread nor the exit of the process.
+    let thread = std::thread::Builder::new().name("backup-list".to_owned());
+    let started = thread.spawn(move || {
+        let _turn = turn;
+        let catalog = block_on(async {
+            let (location, _) = Scope::split(&location).await?;
+            load(&Repository::open(&location)?).await
+        });
+        // The client may have disconnected.
+        let _ = sender.send(catalog);
+    });
+    started.map_err(|error| error.to_string())?;
+    listed.await.map_err(|error| error.to_string())?
+}
+
+fn block_on(listing: impl Future<Output = Result<Catalog, String>>) -> Result<Catalog, String> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    runtime
+        .map_err(|error| error.to_string())?
+        .block_on(async { tokio::time::timeout(LISTING_TIMEOUT, listing).await })
+        .map_err(|_| format!("no answer within {LISTING_TIMEOUT:?}"))?
+}

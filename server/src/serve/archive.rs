@@ -1,0 +1,113 @@
+//! Lets `cluster recover` look at this member's backups, and restore them.
+//!
+//! The restore runs while the member still has its data, so a failure changes nothing. The finished
+//! restore moves to `<data-dir>/recovered`. The member then retires its data and restarts, and a
+//! start that finds both installs the restored data.
+
+use super::staged_restore::{self, StagedRestore};
+use crate::backup::{BackupPlan, list_catalog, own_hosts};
+use futures_util::future::BoxFuture;
+use std::{
+    fs::{self, File},
+    path::PathBuf,
+    time::Duration,
+};
+use sternpost_autojoin::Archive;
+use sternpost_backup::{Catalog, lineage};
+use sternpost_config::Config;
+use sternpost_proto::internal::{ArchiveEnd, FindArchiveEndResponse, RestoreClusterRequest};
+use sternpost_raft::RaftNode;
+use tokio::sync::Mutex;
+
+/// How often to check whether the restore has finished.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The backup location of a running member.
+pub struct MemberArchive {
+    config: Config,
+    node: RaftNode,
+    /// Restores share one staging directory.
+    restoring: Mutex<()>,
+}
+
+impl MemberArchive {
+    pub fn new(config: &Config, node: &RaftNode) -> Self {
+        Self {
+            config: config.clone(),
+            node: node.clone(),
+            restoring: Mutex::new(()),
+        }
+    }
+
+    fn start_restore(&self, request: &RestoreClusterRequest) -> Result<StagedRestore, String> {
+        let config = &self.config;
+        if !config.wal_dir.as_os_str().is_empty() {
+            return Err("a member with --wal-dir can't restore its backups: run `sternpost snapshot restore`, or add --from member".to_owned());
+        }
+        let state = request.state.ok_or("the request names no state")?;
+        let mut options = config.sternpost_restore_options.clone();
+        // The other options choose a state for a start without data.
+        options.retain(|it| it.starts_with("identity="));
+        if options.is_empty() && !config.sternpost_backup_recipients.is_empty() {
+            return Err("the backups are encrypted: restart the member with --sternpost-restore-options identity=FILE (in the chart: restore.identitySecret), or add --from member".to_owned());
+        }
+        options.push(format!("at-point={}:{}", state.timeline, state.index));
+        options.push(format!("raise-revision={}", !request.keeps_revision));
+        StagedRestore::start(config, &config.sternpost_backup_url, &options)
+    }
+}
+
+/// The directory of a restore that waits for its installation.
+pub fn recovered_dir(config: &Config) -> PathBuf {
+    config.data_dir.join("recovered")
+}
+
+#[tonic::async_trait]
+impl Archive for MemberArchive {
+    async fn find_end(&self) -> Result<FindArchiveEndResponse, String> {
+        let Some(plan) = BackupPlan::new(&self.config)? else {
+            return Ok(FindArchiveEndResponse::default());
+        };
+        let cluster_id = self.node.identity().cluster_id;
+        let lineage = lineage::of(self.node.reads().view().lineage(), cluster_id);
+        let catalog = list_catalog(plan.location, async move |repository| {
+            Catalog::load_around(repository, Some(&format!("{cluster_id:016x}"))).await
+        })
+        .await?;
+        let own = lineage[0].timeline;
+        let timeline = catalog.continuation(own, &own_hosts(&self.config));
+        let last = timeline.and_then(|it| it.ranges().pop()).map(|it| it.last);
+        Ok(FindArchiveEndResponse {
+            end: last.map(|it| ArchiveEnd {
+                timeline: it.timeline,
+                index: it.index,
+                revision: it.revision,
+                unix_millis: it.unix_millis,
+                is_later_timeline: it.timeline != own,
+            }),
+            highest_revision: catalog.highest_revision(&lineage),
+        })
+    }
+
+    async fn restore(
+        &self,
+        request: &RestoreClusterRequest,
+        confirm: BoxFuture<'_, Result<(), String>>,
+    ) -> Result<(), String> {
+        let _turn = self
+            .restoring
+            .try_lock()
+            .map_err(|_| "the member is restoring already")?;
+        let mut restore = self.start_restore(request)?;
+        tracing::warn!("membership: recovery requested; restoring the backups");
+        while !restore.is_done()? {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        confirm.await?;
+        let recovered = recovered_dir(&self.config);
+        staged_restore::discard(&recovered);
+        let kept = fs::rename(&restore.staging, recovered);
+        kept.and_then(|()| File::open(&self.config.data_dir)?.sync_all())
+            .map_err(|error| format!("can't keep the restored data: {error}"))
+    }
+}

@@ -1,0 +1,70 @@
+//! Recovers from a lost quorum with the member's own data, at a revision that no client has seen.
+//!
+//! Before the member serves anything, it runs once as the only member, so that it applies its whole
+//! log. Then it purges that log and changes the store. No other member exists at that point, and
+//! all later ones start from a snapshot, so the change needs no log entry.
+
+use crate::{cluster, member::restart};
+use chrono::Utc;
+use std::time::Duration;
+use sternpost_backup::unused_revision;
+use sternpost_config::Config;
+use sternpost_datadir::bootstrap::DataDir;
+use sternpost_process::descriptors;
+use sternpost_raft::{RaftNode, Stores, purge_log};
+use sternpost_storage::{Importer, StorageOptions};
+
+/// How often to check whether the log is applied.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Executes a requested recovery, and returns whether there was one. `open` opens the node.
+pub fn if_requested(
+    config: &Config,
+    dir: &DataDir,
+    open: impl FnOnce(&Config) -> Result<RaftNode, String>,
+) -> Result<bool, String> {
+    let failed = |error: &dyn std::fmt::Display| format!("can't recover the cluster: {error}");
+    let requested = restart::requested_recovery(&dir.member);
+    let Some(known) = requested.map_err(|error| failed(&error))? else {
+        return Ok(false);
+    };
+    let node = open(&Config {
+        force_new_cluster: true,
+        ..config.clone()
+    })?;
+    super::runtime()?.block_on(apply_log_and_stop(&node));
+    let view = node.reads().view();
+    let lineage = cluster::forced_timeline(&view, node.identity().cluster_id);
+    let (applied, before) = (view.applied().unwrap_or_default(), view.revision());
+    // Both keep the store open.
+    drop((view, node));
+    purge_log(&dir.wal, applied).map_err(|error| failed(&error))?;
+    let store = Stores::new(&dir.state).newest();
+    let options = StorageOptions {
+        open_files_max: descriptors::tables_max(),
+        ..StorageOptions::with_cache(
+            store.map_err(|error| failed(&error))?,
+            config.memory().cache as usize,
+        )
+    };
+    let revision = unused_revision(known.max(before), Utc::now());
+    Importer::raise_revision(&options, revision, lineage).map_err(|error| failed(&error))?;
+    restart::end_recovery(&dir.member).map_err(|error| failed(&error))?;
+    tracing::warn!(
+        before,
+        revision,
+        "membership: raised the revision and compacted the history"
+    );
+    Ok(true)
+}
+
+async fn apply_log_and_stop(node: &RaftNode) {
+    let is_applied = || {
+        let applied = node.reads().view().applied();
+        applied.is_some_and(|it| it.term == node.term() && it.index + 1 == node.log_range().end)
+    };
+    while !(node.status().leadership.leads && is_applied()) {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    node.shutdown().await;
+}
