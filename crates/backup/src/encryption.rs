@@ -1,7 +1,9 @@
 //! Encrypts and decrypts backups with age, <https://age-encryption.org>.
 
+use crate::error::FetchError;
 use age::{
-    Decryptor, Encryptor, Identity, IdentityFile, Recipient, pq, stream::StreamWriter, x25519,
+    DecryptError, Decryptor, Encryptor, Identity, IdentityFile, Recipient, pq,
+    stream::StreamWriter, x25519,
 };
 use parking_lot::Mutex;
 use std::{
@@ -117,10 +119,12 @@ impl Identities {
     /// Reads an identity file in the format of `age-keygen`.
     pub fn read(path: &Path) -> Result<Self, String> {
         let wrong = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
-        let file = File::open(path).map_err(|error| wrong(&error))?;
+        let text = fs::read_to_string(path).map_err(|error| wrong(&error))?;
+        // Editors and YAML add spaces and a byte order mark, which age doesn't accept.
+        let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
+        let text = lines.collect::<Vec<_>>().join("\n");
         // Parse errors give the line number, but not the line's secret content.
-        let keys =
-            IdentityFile::from_buffer(BufReader::new(file)).map_err(|error| wrong(&error))?;
+        let keys = IdentityFile::from_buffer(text.as_bytes()).map_err(|error| wrong(&error))?;
         let keys = keys.into_identities().map_err(|error| wrong(&error))?;
         match keys.is_empty() {
             true => Err(wrong(&"the file contains no age secret key")),
@@ -131,40 +135,56 @@ impl Identities {
     /// Decrypts data that fits into memory.
     pub fn decrypt(&self, data: &[u8], bytes_max: u64) -> Result<Vec<u8>, String> {
         let mut decrypted = Vec::new();
-        let reader = self.reader(data)?;
+        let reader = self.reader(data).map_err(|error| error.to_string())?;
         let read = reader.take(bytes_max).read_to_end(&mut decrypted);
         read.map_err(|error| error.to_string())?;
         Ok(decrypted)
     }
 
-    fn reader<'r, R: io::Read + 'r>(&self, input: R) -> Result<impl io::Read + 'r, String> {
+    fn reader<'r, R: io::Read + 'r>(&self, input: R) -> Result<impl io::Read + 'r, FetchError> {
         let keys = self.0.iter().map(|key| &**key as &dyn Identity);
         let opened = Decryptor::new(input).and_then(|it| it.decrypt(keys));
-        opened.map_err(|error| error.to_string())
+        opened.map_err(|error| match error {
+            DecryptError::NoMatchingKeys => FetchError::Inaccessible(WRONG_IDENTITY.to_owned()),
+            error => FetchError::Damaged(error.to_string()),
+        })
     }
+}
+
+/// Whether a file begins like an encrypted one.
+pub fn is_encrypted(path: &Path) -> io::Result<bool> {
+    let mut begin = Vec::new();
+    File::open(path)?
+        .take(MAGIC.len() as u64)
+        .read_to_end(&mut begin)?;
+    Ok(begin == MAGIC)
 }
 
 /// Replaces a file by its decrypted content, if it is encrypted.
-pub fn decrypt_file(path: &Path, identities: Option<&Identities>) -> Result<(), String> {
-    let text = |error: io::Error| format!("{}: {error}", path.display());
-    let mut begin = Vec::new();
-    let file = File::open(path).map_err(text)?;
-    let read = file.take(MAGIC.len() as u64).read_to_end(&mut begin);
-    read.map_err(text)?;
-    if begin != MAGIC {
+pub fn decrypt_file(path: &Path, identities: Option<&Identities>) -> Result<(), FetchError> {
+    let local = |error: io::Error| FetchError::local(path, &error);
+    if !is_encrypted(path).map_err(local)? {
         return Ok(());
     }
-    let identities = identities.ok_or(NO_IDENTITY)?;
-    let input = BufReader::new(File::open(path).map_err(text)?);
+    let identities = identities.ok_or_else(|| FetchError::Local(NO_IDENTITY.to_owned()))?;
+    let input = BufReader::new(File::open(path).map_err(local)?);
     let mut reader = identities.reader(input)?;
     let decrypted = path.with_extension("decrypted");
-    let mut output = File::create(&decrypted).map_err(text)?;
-    io::copy(&mut reader, &mut output).map_err(text)?;
-    fs::rename(&decrypted, path).map_err(text)
+    let mut output = File::create(&decrypted).map_err(local)?;
+    // Only errors of the operating system have a code.
+    io::copy(&mut reader, &mut output).map_err(|error| match error.raw_os_error() {
+        Some(_) => local(error),
+        None => FetchError::Damaged(error.to_string()),
+    })?;
+    fs::rename(&decrypted, path).map_err(local)
 }
 
+const WRONG_IDENTITY: &str =
+    "the backup is encrypted for another key: pass that secret key with --identity";
+
 /// The error for an encrypted backup without a secret key.
-pub const NO_IDENTITY: &str = "the backup is encrypted: pass the secret key file with --identity";
+pub(crate) const NO_IDENTITY: &str =
+    "the backup is encrypted: pass the secret key file with --identity";
 
 #[cfg(test)]
 #[allow(deprecated, reason = "classic keys, which are short")]
@@ -177,7 +197,10 @@ mod tests {
         let secret = x25519::Identity::generate();
         let path = dir.join(secret.to_public().to_string());
         let text = secret.to_string();
-        let text = format!("# created: today\r\n{}\r\n\r\n", text.expose_secret());
+        let text = format!(
+            "\u{feff}# created: today\r\n  {} \r\n  \r\n",
+            text.expose_secret()
+        );
         fs::write(&path, text).unwrap();
         (
             secret.to_public().to_string(),
@@ -204,7 +227,14 @@ mod tests {
         decrypt_file(&path, None).unwrap();
         assert!(other.1.decrypt(&encrypted, u64::MAX).is_err());
         fs::write(&path, &encrypted).unwrap();
-        assert_eq!(decrypt_file(&path, None).unwrap_err(), NO_IDENTITY);
+        let refused = |identities| decrypt_file(&path, identities).unwrap_err();
+        assert_eq!(refused(None), FetchError::Local(NO_IDENTITY.to_owned()));
+        assert!(matches!(
+            refused(Some(&other.1)),
+            FetchError::Inaccessible(_)
+        ));
+        fs::write(&path, &encrypted[..100_000]).unwrap();
+        assert!(matches!(refused(Some(&all[0].1)), FetchError::Damaged(_)));
     }
 
     #[test]

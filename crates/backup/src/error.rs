@@ -1,7 +1,36 @@
 //! Formats errors from object stores: one line with the cause and the remedy, without secrets.
 
 use crate::secrets;
-use std::error::Error as _;
+use std::{error::Error as _, fmt, io, path::Path};
+
+/// Why a full backup could not be downloaded. Only damage is a fault of the backup.
+#[derive(Debug, PartialEq, Eq)]
+pub enum FetchError {
+    /// The file is missing or damaged.
+    Damaged(String),
+    /// The file may be intact, but a request failed or it needs another key. Another file may work.
+    Inaccessible(String),
+    /// This host lacks something, such as space, that it would need for any file.
+    Local(String),
+}
+
+impl FetchError {
+    /// An error of a file in the temporary directory.
+    #[must_use]
+    pub fn local(path: &Path, error: &io::Error) -> Self {
+        Self::Local(format!(
+            "{}: {error}; set TMPDIR to a writable directory with space for the backup",
+            path.display()
+        ))
+    }
+}
+
+impl fmt::Display for FetchError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (Self::Damaged(text) | Self::Inaccessible(text) | Self::Local(text)) = self;
+        f.write_str(text)
+    }
+}
 
 /// The most characters kept of an error. A proxy may answer with a whole web page.
 const CHARS_MAX: usize = 1000;

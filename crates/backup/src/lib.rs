@@ -59,8 +59,9 @@ mod upload;
 
 pub use catalog::Catalog;
 pub use description::{Description, Reason, TimelineEnd};
-pub use encryption::{Identities, Keys, NO_IDENTITY, Recipients};
+pub use encryption::{Identities, Keys, Recipients};
 pub use entries::Entries;
+pub use error::FetchError;
 pub use goal::{RestoreGoal, RestorePoint, format_time};
 pub use location::Location;
 pub use name::{Backup, Name};

@@ -10,7 +10,7 @@ use crate::{
     description::Description,
     download,
     encryption::{self, Keys, NO_IDENTITY, Recipients},
-    error::text,
+    error::{FetchError, text},
     increment,
     listing::{self, is_cluster},
     location::Location,
@@ -303,12 +303,19 @@ impl Repository {
         backup: &Backup,
         to: &std::path::Path,
         on_progress: &mut (dyn FnMut(u64) + Send),
-    ) -> Result<(), String> {
-        let mut parts = self.get(backup, "").await?.ok_or(MISSING)?.into_stream();
-        let write = |error: std::io::Error| format!("{}: {error}", to.display());
+    ) -> Result<(), FetchError> {
+        let found = self
+            .get(backup, "")
+            .await
+            .map_err(FetchError::Inaccessible)?;
+        let found = found.ok_or_else(|| FetchError::Damaged(MISSING.to_owned()))?;
+        let mut parts = found
+            .into_stream()
+            .map_err(|error| FetchError::Inaccessible(text(error)));
+        let write = |error: std::io::Error| FetchError::local(to, &error);
         let mut file = File::create(to).await.map_err(write)?;
         let mut received = 0;
-        while let Some(part) = parts.try_next().await.map_err(text)? {
+        while let Some(part) = parts.try_next().await? {
             file.write_all(&part).await.map_err(write)?;
             received += part.len() as u64;
             on_progress(received);

@@ -72,6 +72,13 @@ async fn backup_round_trips() {
     );
     backups.fetch(&saved, &copy, &mut |_| {}).await.unwrap();
     assert!(fs::read(&copy).unwrap() == data);
+    let full_disk = backups
+        .fetch(&saved, "/dev/full".as_ref(), &mut |_| {})
+        .await;
+    assert!(
+        matches!(full_disk, Err(FetchError::Local(_))),
+        "{full_disk:?}"
+    );
 }
 
 #[tokio::test]

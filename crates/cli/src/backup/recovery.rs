@@ -1,11 +1,11 @@
 //! Reads a full backup and the increments that lead from it to the target state.
 
-use super::{Backups, scratch, taken_at};
+use super::{Backups, taken_at};
 use crate::progress::progress;
 use futures_util::StreamExt as _;
-use std::pin::pin;
+use std::{env, path::Path, pin::pin};
 use sternpost_backup::{
-    Backup, Description, Entries, Goal, NO_IDENTITY, Replay, RestoreGoal, Target, Timeline,
+    Backup, Description, Entries, FetchError, Goal, Replay, RestoreGoal, Target, Timeline,
     format_time, legacy, lineage,
 };
 use sternpost_datadir::snapshot::{self, Compactions, File};
@@ -52,12 +52,18 @@ impl<'a> Recovery<'a> {
         goal: Goal,
         moment: RestoreGoal,
     ) -> Result<Self, String> {
+        // The first reason, other than damage, why a backup could not be used.
+        let mut obstacle = None;
         loop {
             let full = match &goal {
                 Goal::Legacy(files) => files.full.clone(),
                 Goal::Index(index) => {
                     let base = timeline.base_of(*index).map(|base| base.backup.clone());
-                    base.ok_or_else(|| format!("no intact backup leads to {moment}: choose a restorable state\n{timeline}"))?
+                    base.ok_or_else(|| {
+                        obstacle
+                            .take()
+                            .unwrap_or_else(|| no_backup(&timeline, moment))
+                    })?
                 }
             };
             match download(source, &full) {
@@ -75,10 +81,15 @@ impl<'a> Recovery<'a> {
                         reached_unix_millis,
                     });
                 }
-                Err(error) if error == NO_IDENTITY || full.name.is_legacy() => {
+                Err(error) if matches!(error, FetchError::Local(_)) || full.name.is_legacy() => {
                     return Err(format!("{full}: {error}"));
                 }
-                Err(error) => eprintln!("warning: {full}: {error}"),
+                Err(error) => {
+                    eprintln!("warning: {full}: {error}");
+                    if matches!(error, FetchError::Inaccessible(_)) {
+                        obstacle.get_or_insert_with(|| format!("{full}: {error}"));
+                    }
+                }
             }
             timeline.mark_damaged(&full);
         }
@@ -264,8 +275,12 @@ impl<'a> Recovery<'a> {
     }
 }
 
-/// Downloads a snapshot to a file that is deleted when it is closed, and checks its SHA-256.
-fn download(source: &Backups, full: &Backup) -> Result<(File, Description), String> {
+fn no_backup(timeline: &Timeline, moment: RestoreGoal) -> String {
+    format!("no intact backup leads to {moment}: choose a restorable state\n{timeline}")
+}
+
+/// Downloads a snapshot to a file that is deleted when it is closed.
+fn download(source: &Backups, full: &Backup) -> Result<(File, Description), FetchError> {
     eprintln!("reading the backup {full}, taken at {}", taken_at(full));
     let Backups {
         runtime,
@@ -273,18 +288,26 @@ fn download(source: &Backups, full: &Backup) -> Result<(File, Description), Stri
         ..
     } = source;
     let description = runtime
-        .block_on(repository.describe(full))?
-        .ok_or("its metadata file is damaged")?;
-    let scratch = scratch()?;
+        .block_on(repository.describe(full))
+        .map_err(FetchError::Inaccessible)?
+        .ok_or_else(|| FetchError::Damaged("its metadata file is damaged".to_owned()))?;
+    let scratch =
+        tempfile::tempdir().map_err(|error| FetchError::local(&env::temp_dir(), &error))?;
     let path = scratch.path().join("snapshot");
     let mut received = progress("downloading", full.bytes);
     runtime.block_on(repository.fetch(full, &path, &mut |bytes| received.reach(bytes)))?;
+    let file = open_checked(&path, full).map_err(FetchError::Damaged)?;
+    Ok((file, description))
+}
+
+/// Opens a downloaded snapshot, and checks its SHA-256 and its origin.
+fn open_checked(path: &Path, full: &Backup) -> Result<File, String> {
     eprintln!("checking the SHA-256");
-    let file = File::open(&path)?;
+    let file = File::open(path)?;
     file.check()?;
     let point = snapshot::origin(&file)?.map(|origin| origin.point);
     match full.name.is_legacy() || point == Some(full.name.point()) {
-        true => Ok((file, description)),
+        true => Ok(file),
         false => Err("damaged: its content doesn't match its name".to_owned()),
     }
 }

@@ -84,8 +84,8 @@ fn verify_timeline(source: &Backups, timeline: &Timeline) -> Result<String, Stri
             Goal::Index(index),
             RestoreGoal::Point(timeline.point(index)),
         );
-        let recovery = recovery
-            .map_err(|_| format!("{} can't be restored: see the message above", full.backup))?;
+        let recovery =
+            recovery.map_err(|error| format!("{} can't be restored: {error}", full.backup))?;
         report += &replay(
             recovery,
             next.filter(|_| index == end).map(|next| &next.description),
