@@ -136,9 +136,9 @@ impl Repository {
         Ok(found)
     }
 
-    /// Starts the upload of a snapshot. The backup counts as complete only after
-    /// [`Self::describe_upload`] has written its metadata file.
-    pub async fn upload(&self, cluster: &str, name: Name) -> Result<Upload, String> {
+    /// Starts the upload of a snapshot of about `bytes` bytes. The backup counts as complete only
+    /// after [`Self::describe_upload`] has written its metadata file.
+    pub async fn upload(&self, cluster: &str, name: Name, bytes: u64) -> Result<Upload, String> {
         let cipher = self.keys.recipients.as_ref().map(Recipients::cipher);
         let cipher = cipher.transpose().map_err(|error| error.to_string())?;
         let file = self.path(cluster, &name.to_string());
@@ -146,7 +146,7 @@ impl Repository {
             Some(target) => target.begin().await,
             None => self.store.put_multipart(&file).await,
         };
-        Ok(Upload::new(upload.map_err(text)?, cipher))
+        Ok(Upload::new(upload.map_err(text)?, bytes, cipher))
     }
 
     fn upload_target(&self, cluster: &str, name: &Name) -> Option<UploadTarget> {
@@ -184,7 +184,9 @@ impl Repository {
     ) -> Result<Backup, String> {
         let read = |error: std::io::Error| format!("{}: {error}", file.display());
         let mut source = File::open(file).await.map_err(read)?;
-        let mut upload = self.upload(&description.cluster_id, name).await?;
+        let mut upload = self
+            .upload(&description.cluster_id, name, description.bytes)
+            .await?;
         let mut sent = 0;
         let copied = loop {
             let mut buffer = BytesMut::with_capacity(READ_BYTES);

@@ -1,13 +1,14 @@
-//! A multipart upload, for files of unknown length.
+//! A multipart upload of a file that is produced piece by piece.
 
 use crate::{encryption::Cipher, error::text};
 use aws_lc_rs::digest::{self, Context, Digest};
 use bytes::Bytes;
 use object_store::{MultipartUpload, WriteMultipart};
 
-/// The size of an uploaded part. S3 accepts at most 10,000 parts, which limits a file to about 80
-/// GiB.
+/// The smallest size of an uploaded part.
 pub const PART_BYTES: usize = 8 << 20;
+/// S3 and Google Cloud Storage accept 10,000 parts. The rest is for the overhead of encryption.
+const PARTS_MAX: u64 = 9_900;
 /// The number of parts uploaded concurrently.
 const CONCURRENT_PARTS: usize = 2;
 
@@ -20,10 +21,14 @@ pub struct Upload {
 }
 
 impl Upload {
-    /// Starts an upload with no data yet. If `cipher` is set, the data is encrypted.
-    pub(crate) fn new(upload: Box<dyn MultipartUpload>, cipher: Option<Cipher>) -> Self {
+    /// Starts the upload of about `bytes` bytes. If `cipher` is set, the data is encrypted.
+    pub(crate) fn new(
+        upload: Box<dyn MultipartUpload>,
+        bytes: u64,
+        cipher: Option<Cipher>,
+    ) -> Self {
         Self {
-            writer: WriteMultipart::new_with_chunk_size(upload, PART_BYTES),
+            writer: WriteMultipart::new_with_chunk_size(upload, part_bytes(bytes)),
             cipher,
             digest: Context::new(&digest::SHA256),
         }
@@ -63,5 +68,24 @@ impl Upload {
     pub async fn abort(self) {
         // Ignore errors: the store may be unreachable, and the caller already has an error.
         let _ = self.writer.abort().await;
+    }
+}
+
+/// The size of the parts of a file. Some stores demand that all but the last are equal.
+fn part_bytes(file_bytes: u64) -> usize {
+    PART_BYTES.max(file_bytes.div_ceil(PARTS_MAX) as usize)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_encrypted_file_of_any_size_fits_into_ten_thousand_parts() {
+        assert_eq!(part_bytes(1 << 30), PART_BYTES);
+        for bytes in [78 << 30, 79 << 30, 1 << 40] {
+            let encrypted: u64 = bytes + bytes / 4096 + 4096;
+            assert!(encrypted.div_ceil(part_bytes(bytes) as u64) <= 10_000);
+        }
     }
 }

@@ -249,8 +249,11 @@ async fn upload(
     view: &Arc<ReadView>,
     name: Name,
 ) -> Result<(u64, Digest), String> {
-    let mut upload = repository.upload(&session.cluster, name).await?;
-    match send(session, view, &mut upload).await {
+    let export = measure(session, view).await?;
+    let mut upload = repository
+        .upload(&session.cluster, name, export.bytes())
+        .await?;
+    match send(session, export, &mut upload).await {
         Ok(bytes) => Ok((bytes, upload.finish().await?)),
         Err(error) => {
             upload.abort().await;
@@ -259,12 +262,21 @@ async fn upload(
     }
 }
 
+/// Runs the first pass of an export, which yields no data but the length of the file.
+async fn measure(session: &Session<'_>, view: &Arc<ReadView>) -> Result<Export, String> {
+    let mut export = Export::begin(view.clone()).map_err(|fault| fault.to_string())?;
+    while export.bytes() == 0 {
+        let next = next_piece(&session.context.reader, export).await;
+        (export, _) = next.map_err(|error| error.text().to_owned())?;
+    }
+    Ok(export)
+}
+
 async fn send(
     session: &Session<'_>,
-    view: &Arc<ReadView>,
+    mut export: Export,
     upload: &mut Upload,
 ) -> Result<u64, String> {
-    let mut export = Export::begin(view.clone()).map_err(|fault| fault.to_string())?;
     let mut sent = 0;
     loop {
         let next = next_piece(&session.context.reader, export).await;

@@ -114,7 +114,7 @@ async fn a_damaged_upload_is_detected() {
     let dir = tempfile::tempdir().unwrap();
     let url = dir.path().display().to_string();
     let backups = Repository::open(&Location::parse(&url).unwrap()).unwrap();
-    let mut upload = backups.upload(CLUSTER, name(1000)).await.unwrap();
+    let mut upload = backups.upload(CLUSTER, name(1000), 4).await.unwrap();
     upload.send(vec![7; 100_000].into()).await.unwrap();
     let sent = upload.finish().await.unwrap();
     let description = description(100_000);
@@ -196,20 +196,20 @@ async fn the_parts_of_a_killed_upload_are_deleted_a_day_later() {
         location: Location::parse("s3://bucket").unwrap(),
         keys: Keys::default(),
     };
-    let mut finished = backups.upload(CLUSTER, name(1)).await.unwrap();
+    let mut finished = backups.upload(CLUSTER, name(1), 4).await.unwrap();
     finished.send("data".into()).await.unwrap();
     finished.finish().await.unwrap();
     let saved = backups.describe_upload(name(1), &description(4)).await;
     saved.unwrap();
     backups
-        .upload(CLUSTER, name(2))
+        .upload(CLUSTER, name(2), 4)
         .await
         .unwrap()
         .abort()
         .await;
     assert_eq!(bucket.list(None).count().await, 2, "no record is left");
 
-    drop(backups.upload(CLUSTER, name(3)).await.unwrap());
+    drop(backups.upload(CLUSTER, name(3), 4).await.unwrap());
     let target = backups.upload_target(CLUSTER, &name(3)).unwrap();
     let id = bucket
         .get(&target.record)
