@@ -11,6 +11,7 @@ use object_store::{
     CopyOptions, GetOptions, GetResult, ListResult, MultipartId, MultipartUpload, ObjectMeta,
     ObjectStore, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
     aws::{AmazonS3, AmazonS3Builder, Checksum},
+    list::{PaginatedListOptions, PaginatedListResult, PaginatedListStore},
     multipart::{MultipartStore, PartId},
     path::Path,
 };
@@ -132,6 +133,17 @@ impl MultipartStore for ChecksumsOnDemand {
 
     async fn abort_multipart(&self, path: &Path, id: &MultipartId) -> Result<()> {
         self.client().abort_multipart(path, id).await
+    }
+}
+
+#[async_trait]
+impl PaginatedListStore for ChecksumsOnDemand {
+    async fn list_paginated(
+        &self,
+        prefix: Option<&str>,
+        options: PaginatedListOptions,
+    ) -> Result<PaginatedListResult> {
+        self.client().list_paginated(prefix, options).await
     }
 }
 

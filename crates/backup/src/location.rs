@@ -9,33 +9,47 @@ use crate::{
     recorded_upload::Bucket,
     s3::{self, S3Options},
 };
-use object_store::{ObjectStore, local::LocalFileSystem, path::Path};
+use object_store::{ObjectStore, list::PaginatedListStore, local::LocalFileSystem, path::Path};
 use std::{fs::DirBuilder, os::unix::fs::DirBuilderExt as _, sync::Arc};
 
 /// The accepted forms of a location, for error messages.
 const FORMS: &str = "a directory, file:///DIRECTORY, s3://BUCKET/FOLDER, gs://BUCKET/FOLDER or az://CONTAINER/FOLDER";
 
 /// An open store.
+#[derive(Clone)]
 pub(crate) struct Store {
     pub(crate) objects: Arc<dyn ObjectStore>,
     /// The same store as `objects`, with access to upload IDs. Set only for providers that keep
     /// unfinished uploads forever; Azure deletes them after a week.
     pub(crate) bucket: Option<Arc<dyn Bucket>>,
+    /// The same store, for listings by any prefix. `None` for a directory.
+    pub(crate) pages: Option<Arc<dyn PaginatedListStore>>,
 }
 
 impl Store {
-    fn plain(objects: impl ObjectStore) -> Self {
+    fn directory(objects: LocalFileSystem) -> Self {
         Self {
             objects: Arc::new(objects),
             bucket: None,
+            pages: None,
         }
     }
 
-    fn bucket(bucket: impl Bucket) -> Self {
+    fn container(objects: impl ObjectStore + PaginatedListStore) -> Self {
+        let objects = Arc::new(objects);
+        Self {
+            objects: objects.clone(),
+            bucket: None,
+            pages: Some(objects),
+        }
+    }
+
+    fn bucket(bucket: impl Bucket + PaginatedListStore) -> Self {
         let bucket = Arc::new(bucket);
         Self {
             objects: bucket.clone(),
-            bucket: Some(bucket),
+            bucket: Some(bucket.clone()),
+            pages: Some(bucket),
         }
     }
 }
@@ -128,7 +142,7 @@ impl Location {
                     return Err(format!("{directory}: there is no such directory"));
                 }
                 let store = LocalFileSystem::new_with_prefix(directory).map_err(text)?;
-                Ok((Store::plain(store.with_fsync(true)), Path::default()))
+                Ok((Store::directory(store.with_fsync(true)), Path::default()))
             }
             Self::Bucket {
                 provider,
@@ -140,7 +154,7 @@ impl Location {
                 let store = match provider {
                     Provider::S3 => Store::bucket(s3::open(bucket, options)?),
                     Provider::Google => Store::bucket(google::open(bucket)?),
-                    Provider::Azure => Store::plain(azure::open(bucket)?),
+                    Provider::Azure => Store::container(azure::open(bucket)?),
                 };
                 Ok((store, Path::from(folder.as_str())))
             }

@@ -13,16 +13,16 @@ use crate::{
     error::{FetchError, text},
     increment,
     listing::{self, is_cluster},
-    location::Location,
+    location::{Location, Store},
     name::{Backup, Name},
-    recorded_upload::{Bucket, UploadTarget},
+    recorded_upload::UploadTarget,
     upload::Upload,
 };
 use aws_lc_rs::digest::{self, Digest};
 use bytes::{Bytes, BytesMut};
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
-use object_store::{GetResult, ObjectStore, ObjectStoreExt as _, PutPayload, path::Path};
-use std::{collections::BTreeMap, sync::Arc};
+use object_store::{GetResult, ObjectStoreExt as _, PutPayload, path::Path};
+use std::collections::BTreeMap;
 use sternpost_proto::internal::Increment;
 use tokio::{
     fs::File,
@@ -42,8 +42,7 @@ const MISSING: &str = "the file is missing";
 
 /// An open location.
 pub struct Repository {
-    store: Arc<dyn ObjectStore>,
-    bucket: Option<Arc<dyn Bucket>>,
+    store: Store,
     folder: Path,
     location: Location,
     keys: Keys,
@@ -76,8 +75,7 @@ impl Repository {
     fn of(location: &Location, create: bool) -> Result<Self, String> {
         let (store, folder) = location.open(create)?;
         Ok(Self {
-            store: store.objects,
-            bucket: store.bucket,
+            store,
             folder,
             location: location.clone(),
             keys: Keys::default(),
@@ -96,12 +94,11 @@ impl Repository {
             Some(cluster) => self.folder.clone().join(cluster),
             None => self.folder.clone(),
         };
-        let mut objects = listing::objects(&self.store, &self.location, &folder);
+        let objects = listing::objects(&self.store, &self.location, &folder).await;
         let mut found = Listing::default();
         // For each full backup, collect the snapshot's size and whether its metadata file exists.
         let mut fulls: BTreeMap<(i64, String, Name), (Option<u64>, bool)> = BTreeMap::new();
-        while let Some(object) = objects.next().await {
-            let object = object.map_err(text)?;
+        for object in objects.map_err(text)? {
             let Some((cluster, name, suffix)) = self.parse(&object.location) else {
                 continue;
             };
@@ -144,14 +141,14 @@ impl Repository {
         let file = self.path(cluster, &name.to_string());
         let upload = match self.upload_target(cluster, &name) {
             Some(target) => target.begin().await,
-            None => self.store.put_multipart(&file).await,
+            None => self.store.objects.put_multipart(&file).await,
         };
         Ok(Upload::new(upload.map_err(text)?, bytes, cipher))
     }
 
     fn upload_target(&self, cluster: &str, name: &Name) -> Option<UploadTarget> {
         Some(UploadTarget {
-            bucket: self.bucket.clone()?,
+            bucket: self.store.bucket.clone()?,
             file: self.path(cluster, &name.to_string()),
             record: self.path(cluster, &format!("{name}{UPLOAD_RECORD}")),
         })
@@ -272,14 +269,18 @@ impl Repository {
     }
 
     async fn put(&self, path: &Path, content: Vec<u8>) -> Result<(), String> {
-        let put = self.store.put(path, PutPayload::from(content)).await;
+        let put = self
+            .store
+            .objects
+            .put(path, PutPayload::from(content))
+            .await;
         put.map(drop).map_err(text)
     }
 
     /// Starts a download; `None` if the file doesn't exist.
     async fn get(&self, backup: &Backup, suffix: &str) -> Result<Option<GetResult>, String> {
         let path = self.path(&backup.cluster, &format!("{}{suffix}", backup.name));
-        match download::get(&self.store, &path).await {
+        match download::get(&self.store.objects, &path).await {
             Err(object_store::Error::NotFound { .. }) => Ok(None),
             found => found.map(Some).map_err(text),
         }

@@ -87,7 +87,7 @@ impl Repository {
         };
         for suffix in suffixes {
             let path = self.path(&file.cluster, &format!("{}{suffix}", file.name));
-            match self.store.delete(&path).await {
+            match self.store.objects.delete(&path).await {
                 Ok(()) | Err(object_store::Error::NotFound { .. }) => {}
                 Err(error) => return Err(text(error)),
             }

@@ -1,6 +1,7 @@
 use super::*;
 use crate::{Catalog, Retention, retention::UPLOAD_SECS_MAX};
-use std::fs;
+use object_store::ObjectStore as _;
+use std::{fs, sync::Arc};
 
 const CLUSTER: &str = "00000000000000aa";
 
@@ -190,8 +191,11 @@ async fn the_parts_of_a_killed_upload_are_deleted_a_day_later() {
     use object_store::{memory::InMemory, multipart::MultipartStore as _};
     let bucket = Arc::new(InMemory::new());
     let backups = Repository {
-        store: bucket.clone(),
-        bucket: Some(bucket.clone()),
+        store: Store {
+            objects: bucket.clone(),
+            bucket: Some(bucket.clone()),
+            pages: None,
+        },
         folder: Path::default(),
         location: Location::parse("s3://bucket").unwrap(),
         keys: Keys::default(),
