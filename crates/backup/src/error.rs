@@ -34,6 +34,8 @@ impl fmt::Display for FetchError {
 
 /// The most characters kept of an error. A proxy may answer with a whole web page.
 const CHARS_MAX: usize = 1000;
+/// The status of a request without permission. For listings, only the error's text has it.
+pub const FORBIDDEN: &str = "403 Forbidden";
 const SET_REGION: &str = "set AWS_REGION to the region of the bucket";
 /// Remedies, by a phrase in the error. The first match applies.
 const REMEDIES: [(&str, &str); 9] = [
@@ -57,10 +59,7 @@ const REMEDIES: [(&str, &str); 9] = [
         "ContainerNotFound",
         "create the container or correct the URL",
     ),
-    (
-        "403 Forbidden",
-        "check the credentials and their permissions",
-    ),
+    (FORBIDDEN, "check the credentials and their permissions"),
 ];
 
 /// Formats an error with its innermost cause, such as a refused certificate.

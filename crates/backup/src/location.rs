@@ -125,6 +125,15 @@ impl Location {
         (!last.is_empty()).then_some((parent, last))
     }
 
+    /// The folder in which earlier versions kept the backups. They escaped characters such as `~`
+    /// and `ü` in its name.
+    pub(crate) fn escaped_folder(&self) -> Path {
+        match self {
+            Self::Directory(_) => Path::default(),
+            Self::Bucket { folder, .. } => Path::from(folder.as_str()),
+        }
+    }
+
     /// Opens the store, and returns it with the path of the backup folder. If `create` is set, a
     /// missing directory is created. Credentials and endpoints come from each provider's
     /// environment variables.
@@ -156,7 +165,9 @@ impl Location {
                     Provider::Google => Store::bucket(google::open(bucket)?),
                     Provider::Azure => Store::container(azure::open(bucket)?),
                 };
-                Ok((store, Path::from(folder.as_str())))
+                // Only names that no path can have, such as `..`, are escaped.
+                let path = Path::parse(folder).unwrap_or_else(|_| Path::from(folder.as_str()));
+                Ok((store, path))
             }
         }
     }

@@ -10,7 +10,7 @@ use crate::{
     description::Description,
     download,
     encryption::{self, Keys, NO_IDENTITY, Recipients},
-    error::{FetchError, text},
+    error::{FORBIDDEN, FetchError, text},
     increment,
     listing::{self, is_cluster},
     location::{Location, Store},
@@ -44,6 +44,8 @@ const MISSING: &str = "the file is missing";
 pub struct Repository {
     store: Store,
     folder: Path,
+    /// A second folder that is read and pruned, if earlier versions used another one.
+    escaped: Option<Path>,
     location: Location,
     keys: Keys,
 }
@@ -76,6 +78,7 @@ impl Repository {
         let (store, folder) = location.open(create)?;
         Ok(Self {
             store,
+            escaped: Some(location.escaped_folder()).filter(|it| *it != folder),
             folder,
             location: location.clone(),
             keys: Keys::default(),
@@ -90,19 +93,14 @@ impl Repository {
 
     /// Lists the backups of all clusters, or of one. Other objects are ignored.
     pub async fn list(&self, cluster: Option<&str>) -> Result<Listing, String> {
-        let folder = match cluster {
-            Some(cluster) => self.folder.clone().join(cluster),
-            None => self.folder.clone(),
-        };
-        let objects = listing::objects(&self.store, &self.location, &folder).await;
+        let mut files = self.files(&self.folder, cluster).await?;
+        if let Some(escaped) = &self.escaped {
+            files.extend(unless_forbidden(self.files(escaped, cluster).await)?);
+        }
         let mut found = Listing::default();
         // For each full backup, collect the snapshot's size and whether its metadata file exists.
         let mut fulls: BTreeMap<(i64, String, Name), (Option<u64>, bool)> = BTreeMap::new();
-        for object in objects.map_err(text)? {
-            let Some((cluster, name, suffix)) = self.parse(&object.location) else {
-                continue;
-            };
-            let bytes = object.size;
+        for ((cluster, name, suffix), bytes) in files {
             if !name.is_full() {
                 found.increments.push(Backup {
                     cluster,
@@ -131,6 +129,20 @@ impl Repository {
             });
         }
         Ok(found)
+    }
+
+    /// The files of backups in a folder, with their sizes.
+    async fn files(
+        &self,
+        folder: &Path,
+        cluster: Option<&str>,
+    ) -> Result<BTreeMap<FileName, u64>, String> {
+        let listed = cluster.map_or_else(|| folder.clone(), |it| folder.clone().join(it));
+        let objects = listing::objects(&self.store, &self.location, &listed).await;
+        let objects = objects.map_err(text)?.into_iter();
+        Ok(objects
+            .filter_map(|it| Some((parse(folder, &it.location)?, it.size)))
+            .collect())
     }
 
     /// Starts the upload of a snapshot of about `bytes` bytes. The backup counts as complete only
@@ -279,8 +291,16 @@ impl Repository {
 
     /// Starts a download; `None` if the file doesn't exist.
     async fn get(&self, backup: &Backup, suffix: &str) -> Result<Option<GetResult>, String> {
-        let path = self.path(&backup.cluster, &format!("{}{suffix}", backup.name));
-        match download::get(&self.store.objects, &path).await {
+        let name = format!("{}{suffix}", backup.name);
+        let found = self.get_at(&self.path(&backup.cluster, &name)).await?;
+        match self.escaped_path(&backup.cluster, &name) {
+            Some(path) if found.is_none() => unless_forbidden(self.get_at(&path).await),
+            _ => Ok(found),
+        }
+    }
+
+    async fn get_at(&self, path: &Path) -> Result<Option<GetResult>, String> {
+        match download::get(&self.store.objects, path).await {
             Err(object_store::Error::NotFound { .. }) => Ok(None),
             found => found.map(Some).map_err(text),
         }
@@ -344,20 +364,35 @@ impl Repository {
         self.folder.clone().join(cluster).join(name)
     }
 
-    /// Parses the path of a backup's object into the cluster ID, the backup's name and the suffix.
-    fn parse(&self, path: &Path) -> Option<(String, Name, &'static str)> {
-        let parts: Vec<_> = path.prefix_match(&self.folder)?.collect();
-        let [cluster, name] = &parts[..] else {
-            return None;
-        };
-        let cluster = cluster.as_ref();
-        let name = name.as_ref();
-        let mut suffixes = [DESCRIPTION, UPLOAD_RECORD, ""].into_iter();
-        let (stem, suffix) = suffixes.find_map(|it| Some((name.strip_suffix(it)?, it)))?;
-        let parsed: Name = stem.parse().ok()?;
-        // An increment has no metadata file or upload record, so its name takes no suffix.
-        (is_cluster(cluster) && (parsed.is_full() || suffix.is_empty()))
-            .then(|| (cluster.to_owned(), parsed, suffix))
+    fn escaped_path(&self, cluster: &str, name: &str) -> Option<Path> {
+        Some(self.escaped.clone()?.join(cluster).join(name))
+    }
+}
+
+/// The cluster ID, the backup's name and the suffix in the path of a file.
+type FileName = (String, Name, &'static str);
+
+/// Parses the path of an object below `folder`.
+fn parse(folder: &Path, path: &Path) -> Option<FileName> {
+    let parts: Vec<_> = path.prefix_match(folder)?.collect();
+    let [cluster, name] = &parts[..] else {
+        return None;
+    };
+    let cluster = cluster.as_ref();
+    let name = name.as_ref();
+    let mut suffixes = [DESCRIPTION, UPLOAD_RECORD, ""].into_iter();
+    let (stem, suffix) = suffixes.find_map(|it| Some((name.strip_suffix(it)?, it)))?;
+    let parsed: Name = stem.parse().ok()?;
+    // An increment has no metadata file or upload record, so its name takes no suffix.
+    (is_cluster(cluster) && (parsed.is_full() || suffix.is_empty()))
+        .then(|| (cluster.to_owned(), parsed, suffix))
+}
+
+/// Credentials may be limited to the folder in the URL. The escaped folder then counts as empty.
+fn unless_forbidden<T: Default>(result: Result<T, String>) -> Result<T, String> {
+    match result {
+        Err(error) if error.contains(FORBIDDEN) => Ok(T::default()),
+        result => result,
     }
 }
 

@@ -1,11 +1,11 @@
 //! Deletes backups.
 
-use super::{DESCRIPTION, Repository, UPLOAD_RECORD};
+use super::{DESCRIPTION, Repository, UPLOAD_RECORD, unless_forbidden};
 use crate::{
     Backup, Location, Retention, Timeline, error::text, partial, retention::UPLOAD_SECS_MAX,
 };
 use chrono::{DateTime, TimeDelta, Utc};
-use object_store::ObjectStoreExt as _;
+use object_store::{ObjectStoreExt as _, path::Path};
 
 impl Repository {
     /// Deletes the expired files of a timeline, and the leftovers of uploads that were interrupted
@@ -86,12 +86,19 @@ impl Repository {
             false => &[""],
         };
         for suffix in suffixes {
-            let path = self.path(&file.cluster, &format!("{}{suffix}", file.name));
-            match self.store.objects.delete(&path).await {
-                Ok(()) | Err(object_store::Error::NotFound { .. }) => {}
-                Err(error) => return Err(text(error)),
+            let name = format!("{}{suffix}", file.name);
+            self.delete_at(&self.path(&file.cluster, &name)).await?;
+            if let Some(path) = self.escaped_path(&file.cluster, &name) {
+                unless_forbidden(self.delete_at(&path).await)?;
             }
         }
         Ok(())
+    }
+
+    async fn delete_at(&self, path: &Path) -> Result<(), String> {
+        match self.store.objects.delete(path).await {
+            Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
+            Err(error) => Err(text(error)),
+        }
     }
 }

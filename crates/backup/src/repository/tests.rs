@@ -197,6 +197,7 @@ async fn the_parts_of_a_killed_upload_are_deleted_a_day_later() {
             pages: None,
         },
         folder: Path::default(),
+        escaped: None,
         location: Location::parse("s3://bucket").unwrap(),
         keys: Keys::default(),
     };
@@ -230,4 +231,40 @@ async fn the_parts_of_a_killed_upload_are_deleted_a_day_later() {
         assert_eq!(part.is_ok(), is_open);
     }
     assert_eq!(bucket.list(None).count().await, 2, "no record is left");
+}
+
+#[tokio::test]
+async fn a_folder_with_an_escaped_name_is_read_and_pruned() {
+    let bucket = Arc::new(object_store::memory::InMemory::new());
+    let location = Location::parse("s3://bucket/~ops/zürich").unwrap();
+    let open = |folder, escaped| Repository {
+        store: Store {
+            objects: bucket.clone(),
+            bucket: None,
+            pages: None,
+        },
+        folder,
+        escaped,
+        location: location.clone(),
+        keys: Keys::default(),
+    };
+    let earlier = open(Path::parse("%7Eops/z%C3%BCrich").unwrap(), None);
+    let current = open(
+        Path::parse("~ops/zürich").unwrap(),
+        Some(location.escaped_folder()),
+    );
+    for (backups, secs) in [(&earlier, 1), (&current, 2)] {
+        let mut upload = backups.upload(CLUSTER, name(secs), 4).await.unwrap();
+        upload.send("data".into()).await.unwrap();
+        upload.finish().await.unwrap();
+        backups
+            .describe_upload(name(secs), &description(4))
+            .await
+            .unwrap();
+    }
+    let found = current.list(None).await.unwrap().complete;
+    assert_eq!(found.len(), 2);
+    assert_eq!(current.describe(&found[0]).await, Ok(Some(description(4))));
+    assert_eq!(prune(&current, 1, chrono::Utc::now()).await, found[..1]);
+    assert_eq!(earlier.list(None).await, Ok(Listing::default()));
 }
