@@ -1,5 +1,5 @@
-//! A mock of the StatefulSet's `scale` subresource, the only part of the Kubernetes API that
-//! members read. The suite `chart_accepted` checks the same request against the real API server.
+//! A mock of the Kubernetes API for a role that may read only the StatefulSet's `scale`
+//! subresource. The suite `chart_accepted` checks the chart's role against the real API server.
 
 use super::kubelet::Kubelet;
 use crate::tls::{authority::Subject, credentials::certified, pki::Pki};
@@ -9,7 +9,7 @@ use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 
-/// The replicas of each StatefulSet. A request for any other name gets no response.
+/// The replicas of each StatefulSet. A request for any other scale gets no response.
 pub type Scales = Arc<Mutex<BTreeMap<String, usize>>>;
 
 /// Starts the mock API server on `host`. It reports the current `scales`,
@@ -56,6 +56,8 @@ fn answer(
     if let Some((_, replicas)) = scales.iter().find(|(name, _)| is_asked(name)) {
         let scale = serde_json::json!({"kind": "Scale", "spec": {"replicas": replicas}});
         stream.write_all(format!("HTTP/1.0 200 OK\r\n\r\n{scale}").as_bytes())?;
+    } else if !head.contains("/scale ") {
+        stream.write_all(b"HTTP/1.0 403 Forbidden\r\n\r\n")?;
     }
     stream.conn.send_close_notify();
     stream.flush()

@@ -110,7 +110,7 @@ impl Candidate {
             return Err(wait_reason(&own, &survey).to_owned());
         }
         let size = self.size.get(&survey).await?;
-        if size == Size::Replicas(0) {
+        if matches!(size, Size::Replicas { count: 0, .. }) {
             return Err("the StatefulSet is scaled to zero".to_owned());
         }
         self.election.check(&own, &survey, size.count())?;

@@ -4,10 +4,7 @@
 //! Both clusters may have acknowledged writes, so only the operator may discard one. Until then, no
 //! process joins either cluster, and a cluster is ready only with a majority of the processes.
 
-use crate::{
-    size::{Size, ordinal},
-    survey::Survey,
-};
+use crate::{size::Size, survey::Survey};
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
@@ -26,11 +23,8 @@ impl Rivals {
     /// Records a survey. `size` is `None` if the intended size is unknown.
     pub fn observe(&mut self, survey: &Survey, size: Option<Size>) {
         self.0.retain(|name, seen| {
-            let may_return = match (size, ordinal(name)) {
-                (Some(Size::Replicas(count)), Some(ordinal)) => ordinal < count,
-                (None, _) => true,
-                _ => seen.elapsed() < FORGET_AFTER,
-            };
+            let is_recent = seen.elapsed() < FORGET_AFTER;
+            let may_return = size.is_none_or(|it| it.has_pod(name).unwrap_or(is_recent));
             may_return && survey.statuses().all(|it| it.name != *name)
         });
         self.0.extend(
@@ -82,7 +76,10 @@ mod tests {
             (survey(&[0, 1], &[2]), 5, (1, true)),
             (survey(&[0, 1], &[]), 2, (0, false)),
         ] {
-            let size = Some(Size::Replicas(replicas));
+            let size = Some(Size::Replicas {
+                first: 0,
+                count: replicas,
+            });
             rivals.observe(&survey, size);
             assert_eq!((rivals.count(), rivals.prevail(&survey, size)), expected);
         }

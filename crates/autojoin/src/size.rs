@@ -20,22 +20,30 @@ const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 pub enum Size {
     /// This many members, regardless of their names.
     Members(u64),
-    /// The members are the pods whose ordinal is below this number.
-    Replicas(u64),
+    /// The members are `count` pods, whose ordinals begin at `first`.
+    Replicas { first: u64, count: u64 },
 }
 
 impl Size {
     pub fn count(self) -> u64 {
-        let (Self::Members(count) | Self::Replicas(count)) = self;
+        let (Self::Members(count) | Self::Replicas { count, .. }) = self;
         count
+    }
+
+    /// Whether the StatefulSet has a pod with this name; `None` if names don't tell.
+    pub fn has_pod(self, name: &str) -> Option<bool> {
+        let Self::Replicas { first, count } = self else {
+            return None;
+        };
+        Some((first..first.saturating_add(count)).contains(&ordinal(name)?))
     }
 
     /// The members that are eligible to be removed next.
     pub fn surplus(self, members: &[ListedMember]) -> Vec<u64> {
         let is_surplus = |member: &&ListedMember| match self {
             // Scaling to zero stops the cluster, which must be able to start again.
-            Self::Replicas(0) => false,
-            Self::Replicas(count) => ordinal(&member.name).is_some_and(|it| it >= count),
+            Self::Replicas { count: 0, .. } => false,
+            Self::Replicas { .. } => self.has_pod(&member.name) == Some(false),
             Self::Members(count) => {
                 let others = members
                     .iter()
@@ -80,12 +88,22 @@ impl SizeSource {
         }
         let replicas = tokio::time::timeout(RESPONSE_TIMEOUT, self.replicas()).await;
         let replicas = replicas.unwrap_or_else(|elapsed| Err(elapsed.into()));
-        replicas.map(Size::Replicas).map_err(|error| {
+        replicas.map_err(|error| {
             format!("--sternpost-statefulset: can't read the scale of {} from the Kubernetes API server: {error}; allow the request, or use --sternpost-cluster-size (in the chart: rbac.create=false)", self.stateful_set)
         })
     }
 
-    async fn replicas(&self) -> io::Result<u64> {
+    /// Only the StatefulSet has the first ordinal. Older roles allow only its subresource `scale`.
+    async fn replicas(&self) -> io::Result<Size> {
+        let response = self.request("").await?;
+        match response.split(' ').nth(1) {
+            Some("403") => parse_size(&self.request("/scale").await?),
+            _ => parse_size(&response),
+        }
+    }
+
+    /// Requests the StatefulSet or a subresource, and returns the whole response.
+    async fn request(&self, subresource: &str) -> io::Result<String> {
         let variable =
             |name| env::var(name).map_err(|_| io::Error::other(format!("{name} is not set")));
         let (host, port) = (
@@ -109,7 +127,7 @@ impl SizeSource {
             .map_err(|error| io::Error::other(error.clone()))?;
         // With HTTP/1.0, the body is everything up to the end of the connection.
         let request = format!(
-            "GET /apis/apps/v1/namespaces/{}/statefulsets/{}/scale HTTP/1.0\r\nHost: {authority}\r\nAuthorization: Bearer {}\r\n\r\n",
+            "GET /apis/apps/v1/namespaces/{}/statefulsets/{}{subresource} HTTP/1.0\r\nHost: {authority}\r\nAuthorization: Bearer {}\r\n\r\n",
             fs::read_to_string(account.join("namespace"))?.trim(),
             self.stateful_set,
             fs::read_to_string(account.join("token"))?.trim(),
@@ -122,16 +140,19 @@ impl SizeSource {
             .take(RESPONSE_BYTES_MAX)
             .read_to_string(&mut response)
             .await?;
-        parse_scale(&response)
+        Ok(response)
     }
 }
 
-fn parse_scale(response: &str) -> io::Result<u64> {
+fn parse_size(response: &str) -> io::Result<Size> {
     let (_, body) = response.split_once("\r\n\r\n").unwrap_or_default();
-    let scale: serde_json::Value = serde_json::from_str(body).unwrap_or_default();
-    match scale["kind"] == "Scale" {
-        // Kubernetes omits `spec.replicas` if it is 0.
-        true => Ok(scale["spec"]["replicas"].as_u64().unwrap_or(0)),
+    let object: serde_json::Value = serde_json::from_str(body).unwrap_or_default();
+    match object["kind"] == "StatefulSet" || object["kind"] == "Scale" {
+        // Kubernetes omits both numbers if they are 0.
+        true => Ok(Size::Replicas {
+            first: object["spec"]["ordinals"]["start"].as_u64().unwrap_or(0),
+            count: object["spec"]["replicas"].as_u64().unwrap_or(0),
+        }),
         false => Err(io::Error::other(
             response.lines().next().unwrap_or("no response"),
         )),
@@ -150,17 +171,29 @@ mod tests {
             is_voter: true,
             ..ListedMember::default()
         });
-        assert_eq!(Size::Replicas(1).surplus(&members), [1, 2]);
+        let replicas = |first, count| Size::Replicas { first, count };
+        assert_eq!(replicas(0, 1).surplus(&members), [1, 2]);
+        assert_eq!(replicas(1, 2).surplus(&members), [0]);
         assert_eq!(Size::Members(2).surplus(&members), [0, 1, 2]);
-        for size in [Size::Replicas(0), Size::Replicas(3), Size::Members(3)] {
+        for size in [replicas(0, 0), replicas(0, 3), Size::Members(3)] {
             assert!(size.surplus(&members).is_empty(), "{size:?}");
         }
     }
 
     #[test]
     fn an_error_is_not_zero_replicas() {
-        let parse = |status, body| parse_scale(&format!("HTTP/1.0 {status}\r\n\r\n{body}"));
-        assert_eq!(parse("200 OK", r#"{"kind":"Scale","spec":{}}"#).unwrap(), 0);
+        let parse = |status, body| parse_size(&format!("HTTP/1.0 {status}\r\n\r\n{body}"));
+        assert_eq!(
+            parse("200 OK", r#"{"kind":"Scale","spec":{}}"#)
+                .unwrap()
+                .count(),
+            0
+        );
+        let set = r#"{"kind":"StatefulSet","spec":{"replicas":3,"ordinals":{"start":1}}}"#;
+        assert_eq!(
+            parse("200 OK", set).unwrap(),
+            Size::Replicas { first: 1, count: 3 }
+        );
         let refused = parse("403 Forbidden", r#"{"kind":"Status"}"#).unwrap_err();
         assert_eq!(refused.to_string(), "HTTP/1.0 403 Forbidden");
     }

@@ -15,7 +15,7 @@ kind: Role
 {{ include "sternpost.metadata" (list . "" dict) }}
 rules:
   - apiGroups: [apps]
-    resources: [statefulsets/scale]
+    resources: [statefulsets, statefulsets/scale]
     resourceNames: [{{ include "sternpost.name" . }}]
     verbs: [get]
 ---
