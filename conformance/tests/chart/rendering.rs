@@ -201,3 +201,12 @@ fn a_parent_chart_finds_the_secret_and_keeps_its_helpers() {
     );
     assert_renders("uses: theirs my-etcd");
 }
+
+#[test]
+fn members_trust_the_ca_in_their_secret() {
+    let Some(_) = helm() else { return };
+    let tls = "--set=auth.peer.secureTransport=true,auth.peer.existingSecret=tls";
+    let others = "--set=extraEnvVars[0].name=SSL_CERT_FILE,extraEnvVars[0].value=/ca.pem";
+    assert!(rendered(&[tls]).contains("certs/peer/ca.crt"));
+    assert!(!rendered(&[tls, others]).contains("certs/peer/ca.crt"));
+}

@@ -103,8 +103,20 @@ key: {{ $dir }}/tls.key
 {{- else }}
 {{- fail (printf "auth.%s.secureTransport needs existingSecret, useAutoTLS or certManager.issuerRef" (last .)) }}
 {{- end }}
-{{- if or $tls.enableAuthentication $tls.caFilename (and (eq (last .) "peer") (not $tls.existingSecret)) }}
+{{- if or $tls.enableAuthentication $tls.caFilename (and (eq (last .) "peer") (include "sternpost.hasPeerCA" $root)) }}
 ca: {{ $dir }}/{{ default "ca.crt" $tls.caFilename }}
 {{- end }}
 {{- end }}
+{{- end -}}
+
+{{/*
+Not empty if members verify each other with the ca.crt of their secret. No public CA signs the names
+of pods, so they do unless the secret is known to lack that file, or a variable names other CAs.
+*/}}
+{{- define "sternpost.hasPeerCA" -}}
+{{- $name := tpl .Values.auth.peer.existingSecret . -}}
+{{- $secret := and $name (lookup "v1" "Secret" .Release.Namespace $name) -}}
+{{- $lacksFile := and $secret (not (hasKey (default dict $secret.data) "ca.crt")) -}}
+{{- $hasOthers := and $name (regexMatch "SSL_CERT_(FILE|DIR)" (toJson .Values.extraEnvVars)) -}}
+{{- if not (or $lacksFile $hasOthers) }}true{{ end -}}
 {{- end -}}
