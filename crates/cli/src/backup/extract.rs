@@ -19,7 +19,7 @@ use sternpost_proto::mvccpb::KeyValue;
 ///
 /// Prints the keys, writes them to files, or puts them into a running cluster. --into is a dry run
 /// unless you pass --dry-run=false. It does not delete keys that were created after the point in
-/// time.
+/// time. --into and --as commands skip keys that had a lease, such as locks.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -54,6 +54,9 @@ pub struct Extract {
     #[arg(long, value_name = "true|false", default_value = "true", num_args = 0..=1,
         require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     dry_run: bool,
+    /// Also put keys that had a lease; they get none, so they never expire
+    #[arg(long)]
+    include_leased: bool,
     #[command(flatten)]
     source: SourceFlags,
 }
@@ -77,7 +80,11 @@ impl Extract {
             .as_ref()
             .map(|into| self.source.options("--into", into));
         let cluster = cluster.transpose().map_err(Failure::Arguments)?;
-        let keys = self.keys().map_err(Failure::Work)?;
+        let mut keys = self.keys().map_err(Failure::Work)?;
+        let puts = cluster.is_some() || self.to.is_none() && matches!(self.form, Form::Commands);
+        if puts && !self.include_leased {
+            skip_leased(&mut keys);
+        }
         if let Some(cluster) = cluster {
             let mut on_change = |change: PutBack, key: &[u8]| {
                 println!("{}\t{}", change.name(), printable(key));
@@ -115,6 +122,16 @@ impl Extract {
     }
 }
 
+/// A lock or a registration without its lease would outlive its owner for ever.
+fn skip_leased(keys: &mut Vec<KeyValue>) {
+    let skipped = keys.extract_if(.., |kv| kv.lease != 0).count();
+    if skipped > 0 {
+        eprintln!(
+            "skipped {skipped} keys that had a lease: --include-leased puts them without one, so that they never expire"
+        );
+    }
+}
+
 /// Applies one row of etcd's `key` bucket (a put or a deletion) to `keys`, if the changed key
 /// starts with `prefix`.
 fn apply(
@@ -124,7 +141,8 @@ fn apply(
     value: &[u8],
 ) -> Result<(), String> {
     let changed = KeyValue::decode(value).map_err(|error| error.to_string())?;
-    if !changed.key.starts_with(prefix) {
+    // The row without a key only records that a restore has raised the revision.
+    if changed.key.is_empty() || !changed.key.starts_with(prefix) {
         return Ok(());
     }
     match row.last() {
@@ -324,5 +342,20 @@ mod tests {
         }
         change(&deletion, b"/x/a");
         assert_eq!(keys.into_keys().collect::<Vec<_>>(), [b"/x/b"]);
+    }
+
+    #[test]
+    fn neither_a_raised_revision_nor_a_lock_is_put_back() {
+        let mut keys = BTreeMap::new();
+        let lock = KeyValue {
+            lease: 7,
+            ..kv(b"lock", b"")
+        };
+        for row in [kv(b"", b""), kv(b"config", b"v"), lock] {
+            apply(&mut keys, b"", &[0; 17], &row.encode_to_vec()).unwrap();
+        }
+        let mut keys = keys.into_values().collect();
+        skip_leased(&mut keys);
+        assert_eq!(keys, [kv(b"config", b"v")]);
     }
 }
