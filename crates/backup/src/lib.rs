@@ -59,7 +59,7 @@ mod upload;
 
 pub use catalog::Catalog;
 pub use description::{Description, Reason, TimelineEnd};
-pub use encryption::{Identities, Keys, Recipients};
+pub use encryption::{Identities, Keys, Recipients, is_encrypted};
 pub use entries::Entries;
 pub use error::FetchError;
 pub use goal::{RestoreGoal, RestorePoint, format_time};

@@ -14,6 +14,14 @@ pub struct Full {
     pub description: Description,
 }
 
+impl Full {
+    /// Whether the file is encrypted, which makes it a little longer than its snapshot.
+    #[must_use]
+    pub fn is_encrypted(&self) -> bool {
+        self.backup.bytes > self.description.bytes
+    }
+}
+
 /// The files of a timeline.
 #[derive(Clone, Debug, Default)]
 pub struct Timeline {

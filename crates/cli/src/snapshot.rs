@@ -15,7 +15,7 @@ use std::{
     fs,
     path::{Path, PathBuf},
 };
-use sternpost_backup::lineage;
+use sternpost_backup::{Name, is_encrypted, lineage};
 use sternpost_config::{Config, names, urls_of};
 use sternpost_datadir::bootstrap;
 use sternpost_datadir::snapshot::{self, Compactions, File};
@@ -189,13 +189,22 @@ impl HashKv {
 }
 
 impl Restore {
+    /// The argument, unless it is a plain snapshot file. A full backup in a directory is one too,
+    /// unless it is encrypted or the flags need the archive after it.
+    fn location(&self) -> Option<&str> {
+        let name = self.file.file_name().and_then(|it| it.to_str());
+        let is_backup = name.is_some_and(|it| it.parse::<Name>().is_ok())
+            && (self.moment.is_set() || is_encrypted(&self.file).unwrap_or(false));
+        let text = self.file.to_str()?;
+        (is_backup || text.contains("://") || self.file.is_dir()).then_some(text)
+    }
+
     fn run(&self) -> Result<String, Failure> {
         let bump = self.bump.bump()?;
         let config = self.member.config().map_err(Failure::Work)?;
         bootstrap::check(&config).map_err(Failure::Work)?;
         log::start()?;
-        let is_location = |file: &&str| file.contains("://") || self.file.is_dir();
-        let restored = match self.file.to_str().filter(is_location) {
+        let restored = match self.location() {
             Some(url) => self.moment.open(url, &self.identity).and_then(|source| {
                 restore_backup(
                     Recovery::open(&source, self.moment.moment())?,

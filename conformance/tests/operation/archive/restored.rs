@@ -127,6 +127,38 @@ async fn hosts_agree_even_if_they_use_different_backups() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_encrypted_backup_restores_by_its_path_and_errors_name_their_cause() {
+    let dir = TempDir::new().expect("the temporary directory is writable");
+    let path = |name: &str| dir.path().join(name).display().to_string();
+    let (public, identity) = super::age_key(dir.path());
+    let (target, tool) = (Plan::new(Kind::Sternpost).start(), BackupTool::default());
+    put(&target, vec![1]).await;
+    let url = path("backups");
+    let save = [
+        "backup",
+        "save",
+        "--url",
+        &url,
+        "--endpoints",
+        target.endpoint(),
+    ];
+    tool.done(&[&save[..], &["--recipients", &public]].concat());
+    let file = format!("{url}/{}", tool.names(&url)[0]);
+    let restored = tool.restore(&file, &["--identity", &identity]);
+    assert_eq!(state(&restored.target, 0).await, state(&target, 0).await);
+
+    let without_space = BackupTool {
+        variables: vec![("TMPDIR", path("missing"))],
+    };
+    let errors = without_space.fails(&["snapshot", "restore", &url, "--data-dir", &path("data")]);
+    assert!(
+        errors.contains("TMPDIR") && !errors.contains("unusable"),
+        "{errors}"
+    );
+    assert!(tool.run(&save).errors.contains("not encrypted"));
+}
+
 /// `data/backups.sh` describes the data and the backups, which end at revision 4.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_upgraded_cluster_continues_a_location_of_format_1() {

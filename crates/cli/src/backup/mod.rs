@@ -25,8 +25,8 @@ use list::List;
 use prune::Prune;
 use source::Backups;
 use sternpost_backup::{
-    Backup as Saved, Catalog, Description, Keys, Location, Name, Recipients, Repository, Scope,
-    lineage,
+    Backup as Saved, Catalog, Description, Full, Keys, Location, Name, Recipients, Repository,
+    Scope, lineage,
 };
 use sternpost_datadir::{migrate, snapshot};
 use tempfile::TempDir;
@@ -122,6 +122,7 @@ fn save(
     // Open the repository first, so that a wrong location fails before the snapshot is downloaded.
     let (location, _) = runtime.block_on(Scope::split(location))?;
     let backups = runtime.block_on(async { Repository::create(&location) })?;
+    let is_plaintext = recipients.is_none();
     let backups = backups.with_keys(Keys {
         recipients,
         identities: None,
@@ -141,6 +142,20 @@ fn save(
     let bytes = std::fs::metadata(&path).map_err(|error| error.to_string())?;
     let mut description = Description::of(&file, bytes.len(), cluster, taken_at)?;
     let mut name = Name::full(description.revision, taken_at.timestamp());
+    let catalog = runtime.block_on(Catalog::load_around(
+        &backups,
+        Some(&description.cluster_id),
+    ));
+    // Credentials that may only write are enough for a backup.
+    let catalog = catalog
+        .inspect_err(|error| eprintln!("warning: can't read the other backups: {error}"))
+        .unwrap_or_default();
+    let mut others = catalog.timelines.iter().flat_map(|it| &it.fulls);
+    if is_plaintext && others.any(Full::is_encrypted) {
+        eprintln!(
+            "warning: this backup is not encrypted, unlike others in the location: pass --recipients"
+        );
+    }
     if let Some(origin) = snapshot::origin(&file)?.filter(|it| it.point.revision == name.revision) {
         let lineage = lineage::of(&origin.lineage, cluster);
         name = Name::at(
@@ -148,30 +163,26 @@ fn save(
             origin.point,
             taken_at.timestamp_millis(),
         );
-        let catalog = runtime.block_on(Catalog::load_around(
-            &backups,
-            Some(&description.cluster_id),
-        ));
-        // Credentials that may only write are enough for a backup.
-        let catalog = catalog
-            .inspect_err(|error| eprintln!("warning: can't read the other backups: {error}"))
-            .unwrap_or_default();
-        let is_ahead =
-            |it: Name| it.index > name.index && it.unix_millis < begun.timestamp_millis();
-        if catalog
-            .get(name.timeline)
-            .is_some_and(|own| own.names().any(is_ahead))
-        {
-            eprintln!(
-                "warning: the member lags or runs on an older copy of its data: an earlier backup has a later state, and stays the default of a restore"
-            );
-        }
+        warn_if_behind(&catalog, name, begun);
         let supersedes = catalog.superseded_by(&lineage, &[]);
         description = description.in_timeline(lineage, supersedes);
     }
     let mut sent = progress("uploading", bytes.len());
     let mut on_progress = |bytes| sent.reach(bytes);
     runtime.block_on(backups.save(&path, &description, name, &mut on_progress))
+}
+
+/// Warns if a backup from before `begun` has a later state than the new backup `name`.
+fn warn_if_behind(catalog: &Catalog, name: Name, begun: DateTime<Utc>) {
+    let is_ahead = |it: Name| it.index > name.index && it.unix_millis < begun.timestamp_millis();
+    if catalog
+        .get(name.timeline)
+        .is_some_and(|own| own.names().any(is_ahead))
+    {
+        eprintln!(
+            "warning: the member lags or runs on an older copy of its data: an earlier backup has a later state, and stays the default of a restore"
+        );
+    }
 }
 
 fn location(url: &str) -> Result<Location, Failure> {
