@@ -7,4 +7,5 @@ mod object_stores;
 mod package;
 mod pid1;
 mod prometheus;
+mod recovery;
 mod service_manager;

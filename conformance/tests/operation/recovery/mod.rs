@@ -1,0 +1,87 @@
+//! Leads a cluster with automatic membership and backups through copied volumes, restores and
+//! recoveries. After each step it must have the expected keys, and so must the cache of a client
+//! that has watched throughout.
+//!
+//! `STERNPOST_RECOVERY_SEEDS` (default 2) seeds run from `STERNPOST_SEED` on, each with
+//! `STERNPOST_RECOVERY_STEPS` (default 3) steps.
+
+mod cache;
+mod hosts;
+mod steps;
+mod world;
+
+use hosts::{Hosts, LIMIT};
+use rand::{SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
+use std::{panic::catch_unwind, thread};
+use sternpost_conformance::{ledger::restarts::number, wait};
+use world::World;
+
+const SEEDS_AT_ONCE: usize = 2;
+
+type Step = (&'static str, fn(&mut World));
+
+const STEPS: [Step; 6] = [
+    ("start a copy in any place", World::start_copy),
+    ("start a copy at other hosts", World::start_clone),
+    ("recover from a member", World::recover_from_member),
+    ("recover from the backups", World::recover_from_backups),
+    ("abandon a restore", World::abandon_restore),
+    ("restore twice", World::restore_twice),
+];
+
+#[test]
+fn copies_restores_and_recoveries_keep_the_promise() {
+    let first = number("STERNPOST_SEED", 1);
+    let seeds: Vec<u64> = (first..first + number("STERNPOST_RECOVERY_SEEDS", 2)).collect();
+    let mut failed = Vec::new();
+    for seeds in seeds.chunks(SEEDS_AT_ONCE) {
+        thread::scope(|scope| {
+            let run = |&seed| scope.spawn(move || catch_unwind(|| live(seed)).map_err(|_| seed));
+            let runs: Vec<_> = seeds.iter().map(run).collect();
+            let results = runs
+                .into_iter()
+                .map(|it| it.join().expect("panics are caught"));
+            failed.extend(results.filter_map(Result::err));
+        });
+    }
+    assert!(
+        failed.is_empty(),
+        "repeat with STERNPOST_RECOVERY_SEEDS=1 and STERNPOST_SEED from {failed:?}"
+    );
+}
+
+/// An odd seed and the next one take the two halves of one order, so they cover all steps.
+fn live(seed: u64) {
+    let mut steps = STEPS;
+    steps.shuffle(&mut StdRng::seed_from_u64(seed.div_ceil(2)));
+    steps.rotate_left(seed as usize % 2 * STEPS.len() / 2);
+    let mut world = World::new(seed);
+    let count = number("STERNPOST_RECOVERY_STEPS", 3) as usize;
+    for (name, step) in steps.into_iter().cycle().take(count) {
+        println!("seed {seed}: {name}");
+        world.keep_copy();
+        step(&mut world);
+        world.check();
+    }
+}
+
+/// The other two processes answer, but advertise URLs at which the leader can't add them.
+#[test]
+fn a_restored_member_neither_serves_nor_takes_backups_alone() {
+    let mut hosts = Hosts::new();
+    hosts.launch(0, &hosts.join(0..1));
+    hosts.wait_archived(0..1, 1);
+    let (url, before) = (hosts.path("backups"), hosts.backup_folders());
+    hosts.wipe(0);
+    hosts::tool(&["snapshot", "restore", &url, "--data-dir", &hosts.volume(0)]);
+    hosts.start(0, &[]);
+    for nth in 1..3 {
+        let nowhere = format!("--initial-advertise-peer-urls=http://{}:1", hosts.host(nth));
+        hosts.start(nth, &[nowhere]);
+    }
+    wait::until("the member has waited for a while", LIMIT, || {
+        assert!(!hosts.is_ready(0), "the only voter is ready");
+        (hosts.log(0).matches("waits for a second one").count() > 1).then_some(())
+    });
+    assert_eq!(hosts.backup_folders(), before);
+}
