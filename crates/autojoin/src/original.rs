@@ -17,6 +17,9 @@ pub enum Original {
     Runs(String),
     /// It runs elsewhere, or its claim to the ID is no better. Only an operator can decide.
     Disputed(String),
+    /// It doesn't answer, but this member of its cluster does, and none at a `--sternpost-join`
+    /// address. So the process was meant for another cluster.
+    Elsewhere(String),
     /// It doesn't answer, and this process has the name of a third member.
     Awaited(String),
     /// It doesn't answer, but may have just been renamed.
@@ -54,7 +57,18 @@ impl Displacement {
                 _ => Original::Disputed(name),
             };
         }
-        if has_name(listed, own) || survey.statuses().any(|it| it.name == listed.name) {
+        let others = survey
+            .answers
+            .values()
+            .filter(|it| it.status.member_id != own.member_id);
+        let mut members = others.filter(|it| it.status.cluster_id != 0);
+        if let Some(member) = members
+            .clone()
+            .next()
+            .filter(|_| !members.any(|it| it.is_joined))
+        {
+            Original::Elsewhere(member.status.name.clone())
+        } else if has_name(listed, own) || survey.statuses().any(|it| it.name == listed.name) {
             Original::None
         } else if self.has_name_of_another {
             Original::Awaited(listed.name.clone())
@@ -176,6 +190,24 @@ mod tests {
                 survey.answers.entry(10 + name).or_default().status.name = format!("m{name}");
             }
             assert_eq!(check(&own, &survey), expected, "{own:?}");
+        }
+    }
+
+    #[test]
+    fn a_copy_stays_out_of_a_cluster_that_it_does_not_join() {
+        for (is_joined, expected) in [
+            (false, Original::Elsewhere("m1".into())),
+            (true, Original::None),
+        ] {
+            let mut survey = Survey::default();
+            let answer = survey.answers.entry(1).or_default();
+            answer.is_joined = is_joined;
+            answer.status = PeerStatus {
+                member_id: 1,
+                cluster_id: 7,
+                ..process(1, 1)
+            };
+            assert_eq!(check(&process(2, 9), &survey), expected);
         }
     }
 }

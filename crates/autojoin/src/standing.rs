@@ -65,6 +65,9 @@ fn as_copy(facts: &Facts) -> Option<Standing> {
         Original::Disputed(name) => Standing::Isolated(format!(
             "{name} runs with the same member ID: empty the volumes of the one to give up, or start one with --force-new-cluster and other --sternpost-join addresses"
         )),
+        Original::Elsewhere(name) => Standing::Isolated(format!(
+            "this is the data of a cluster that runs at other addresses: add {name} to --sternpost-join, start once with --force-new-cluster, or empty this volume"
+        )),
         Original::Awaited(name) => Standing::Isolated(format!(
             "this is the data of {name}, which doesn't answer: start that member, or empty this volume"
         )),
@@ -131,6 +134,7 @@ mod tests {
         type Change = fn(&mut Facts);
         let runs: Change = |it| it.original = Original::Runs("m2".into());
         let disputed: Change = |it| it.original = Original::Disputed("m2".into());
+        let elsewhere: Change = |it| it.original = Original::Elsewhere("m1".into());
         let awaited: Change = |it| it.original = Original::Awaited("m2".into());
         let silent: Change = |it| it.original = Original::Silent("m2".into());
         let removed: Change = |it| it.is_removed = true;
@@ -143,13 +147,14 @@ mod tests {
         let no_size: Change = |it| it.size = Err("no API server".into());
         let rival: Change = |it| it.conflict = Some("give one up".into());
         let outnumbered: Change = |it| it.is_outnumbered = true;
-        let table: [(&[Change], &str, &str); 20] = [
+        let table: [(&[Change], &str, &str); 21] = [
             (&[], "Acting", ""),
             (&[no_size], "Acting", ""),
             (&[removed, few], "Retiring", "removed"),
             (&[runs, few], "Retiring", "copy of the data of m2"),
             (&[older, alone], "Retiring", "older copy"),
             (&[disputed, late], "Isolated", "same member ID"),
+            (&[elsewhere, late], "Isolated", "other addresses"),
             (&[awaited, late], "Isolated", "start that member"),
             (&[silent], "Isolated", "silent addresses"),
             (&[silent, late], "Acting", ""),

@@ -21,6 +21,8 @@ pub struct Answer {
     pub reached_at: Option<String>,
     /// Whether it has answered over TLS at an advertised host and port.
     pub has_tls: bool,
+    /// Whether it has answered at a `--sternpost-join` address.
+    pub is_joined: bool,
     pub lists_us: bool,
     pub has_removed_us: bool,
 }

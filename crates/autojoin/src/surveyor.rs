@@ -128,7 +128,7 @@ impl Surveyor {
                     .twins
                     .extend(response.status.map(|status| Twin { status, is_joined }));
             } else if is_ours {
-                record(survey, url.to_string(), response);
+                record(survey, url.to_string(), is_joined, response);
             } else if is_joined {
                 survey.rivals.extend(response.status.map(|it| it.name));
             }
@@ -227,7 +227,7 @@ fn urls_in(status: &PeerStatus) -> impl Iterator<Item = String> {
         .cloned()
 }
 
-fn record(survey: &mut Survey, url: String, response: ExchangeResponse) {
+fn record(survey: &mut Survey, url: String, is_joined: bool, response: ExchangeResponse) {
     let Some(status) = response.status else {
         return;
     };
@@ -245,6 +245,7 @@ fn record(survey: &mut Survey, url: String, response: ExchangeResponse) {
         answer.reached_at = Some(url);
     }
     answer.status = status;
+    answer.is_joined |= is_joined;
     answer.lists_us |= response.caller_is_member;
     answer.has_removed_us |= response.caller_is_removed;
 }
