@@ -91,6 +91,8 @@ impl Recovery {
                 end.revision,
                 format_time(end.unix_millis)
             ));
+        } else if matches!(self.backups, Backups::Listed(_)) && choose(&self.survey, true).is_ok() {
+            lines.push("backups: the newest member finds none of this cluster\n".to_owned());
         }
         lines.concat()
     }

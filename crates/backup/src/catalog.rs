@@ -203,13 +203,19 @@ impl Catalog {
         }
     }
 
-    /// The timeline with the newest backups of a cluster at `hosts` that was last seen on the timeline
-    /// `id`: that one, or the one that has replaced it.
+    /// Drops the timelines of clusters at other hosts, so that they supersede none of the rest.
+    pub fn retain_hosts(&mut self, hosts: &[String]) {
+        self.timelines
+            .retain(|it| it.was_taken_at(hosts) != Some(false));
+    }
+
+    /// The timeline with the newest backups of a cluster that was last seen on the timeline `id`:
+    /// that one, or the one that has replaced it.
     #[must_use]
-    pub fn continuation(&self, id: u64, hosts: &[String]) -> Option<&Timeline> {
+    pub fn continuation(&self, id: u64) -> Option<&Timeline> {
         let replaces = |it: &Timeline| it.supersedes.iter().flatten().any(|end| end.timeline == id);
         let mut current = self.current(&Scope::default());
-        current.retain(|it| !it.fulls.is_empty() && it.was_taken_at(hosts) != Some(false));
+        current.retain(|it| !it.fulls.is_empty());
         current.retain(|it| it.descends_from(id) || replaces(it));
         let rank = |it: &&Timeline| (it.id == id, it.lineage[0].began_unix_millis);
         current.into_iter().max_by_key(rank)

@@ -110,7 +110,8 @@ pub async fn own_timeline(
     let member = &session.context.reader.member;
     if timeline.was_taken_at(&own_hosts(&member.config)) == Some(false) {
         tracing::warn!(
-            "a cluster with other --sternpost-join hosts took the backups of this data: beginning a new timeline"
+            timeline = timeline.id,
+            "a cluster with other --sternpost-join hosts took the backups of this data: beginning a new timeline; if the cluster has moved, restores need --timeline until the old one is deleted with `backup prune --timeline ID --all`"
         );
     } else if let Some(foreign) = foreign_file(session, repository, &timeline).await? {
         tracing::warn!(file = %foreign, "the backups contain changes that this cluster doesn't have: beginning a new timeline");

@@ -1,8 +1,8 @@
 //! Lets `cluster recover` look at this member's backups, and restore them.
 //!
 //! The restore runs while the member still has its data, so a failure changes nothing. The finished
-//! restore moves to `<data-dir>/recovered`. The member then retires its data and restarts, and a
-//! start that finds both installs the restored data.
+//! restore moves to `<data-dir>/sternpost-recovered`. The member then retires its data and restarts,
+//! and a start that finds both installs the restored data.
 
 use super::staged_restore::{self, StagedRestore};
 use crate::backup::{BackupPlan, list_catalog, own_hosts};
@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 use sternpost_autojoin::Archive;
-use sternpost_backup::{Catalog, lineage};
+use sternpost_backup::{Catalog, Location, lineage};
 use sternpost_config::Config;
 use sternpost_proto::internal::{ArchiveEnd, FindArchiveEndResponse, RestoreClusterRequest};
 use sternpost_raft::RaftNode;
@@ -59,23 +59,30 @@ impl MemberArchive {
 
 /// The directory of a restore that waits for its installation.
 pub fn recovered_dir(config: &Config) -> PathBuf {
-    config.data_dir.join("recovered")
+    config.data_dir.join("sternpost-recovered")
 }
 
 #[tonic::async_trait]
 impl Archive for MemberArchive {
     async fn find_end(&self) -> Result<FindArchiveEndResponse, String> {
-        let Some(plan) = BackupPlan::new(&self.config)? else {
+        // Only a member that has taken backups has created their directory.
+        let exists = |plan: &BackupPlan| match &plan.location {
+            Location::Directory(path) => fs::exists(path).unwrap_or(true),
+            Location::Bucket { .. } => true,
+        };
+        let Some(plan) = BackupPlan::new(&self.config)?.filter(exists) else {
             return Ok(FindArchiveEndResponse::default());
         };
         let cluster_id = self.node.identity().cluster_id;
         let lineage = lineage::of(self.node.reads().view().lineage(), cluster_id);
-        let catalog = list_catalog(plan.location, async move |repository| {
+        let mut catalog = list_catalog(plan.location, async move |repository| {
             Catalog::load_around(repository, Some(&format!("{cluster_id:016x}"))).await
         })
         .await?;
         let own = lineage[0].timeline;
-        let timeline = catalog.continuation(own, &own_hosts(&self.config));
+        let highest_revision = catalog.highest_revision(&lineage);
+        catalog.retain_hosts(&own_hosts(&self.config));
+        let timeline = catalog.continuation(own);
         let last = timeline.and_then(|it| it.ranges().pop()).map(|it| it.last);
         Ok(FindArchiveEndResponse {
             end: last.map(|it| ArchiveEnd {
@@ -85,7 +92,7 @@ impl Archive for MemberArchive {
                 unix_millis: it.unix_millis,
                 is_later_timeline: it.timeline != own,
             }),
-            highest_revision: catalog.highest_revision(&lineage),
+            highest_revision,
         })
     }
 

@@ -4,6 +4,7 @@
 //! probes and surveying the others. The result is installed only if it is still elected afterwards.
 
 use super::staged_restore::{self, StagedRestore};
+use crate::backup::own_hosts;
 use std::time::{Duration, Instant};
 use sternpost_backup::{BackupPlan, Catalog, Location, Repository, Scope};
 use sternpost_config::{Config, IfBackupsExist};
@@ -102,10 +103,8 @@ impl<'a> InitialData<'a> {
                 "can't look for backups in --sternpost-backup-url: {error}; repair that, {CHOICES}"
             )
         })?;
-        let hosts = config.join_hosts();
-        catalog
-            .timelines
-            .retain(|it| it.was_taken_at(&hosts) != Some(false));
+        let hosts = own_hosts(config);
+        catalog.retain_hosts(&hosts);
         // An attempt that was given up before its first full backup must not block the next.
         if catalog.timelines.iter().any(|it| !it.is_unfinished()) {
             catalog.timelines.retain(|it| !it.is_unfinished());

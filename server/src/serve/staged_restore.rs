@@ -82,9 +82,9 @@ impl Drop for StagedRestore {
     }
 }
 
-/// The directory of a running restore.
+/// The directory of a running restore. Each start deletes it, so no operator may choose its name.
 pub fn staging_dir(config: &Config) -> PathBuf {
-    config.data_dir.join("initial")
+    config.data_dir.join("sternpost-restoring")
 }
 
 /// Deletes what a restore has left. A failure costs only space.

@@ -209,6 +209,9 @@ fn only_a_restore_supersedes_a_cluster_at_other_hosts() {
         let description = files.0.last_mut().unwrap().1.as_mut().unwrap();
         description.join_hosts = vec![host.to_owned()];
     }
+    let mut own = files.catalog();
+    own.retain_hosts(&["production".to_owned()]);
+    assert_eq!(own.continuation(1).map(|it| it.id), Some(1));
     for (cause, ids, host, expected) in [
         ("diverged", &[3, 1][..], "test", &[][..]),
         ("forced", &[3, 1], "production", &[1]),
@@ -245,7 +248,7 @@ fn a_member_from_before_a_recovery_finds_the_later_timeline() {
     let mut files = Files::default();
     files.full(&[1], 15, 1, Reason::Schedule);
     files.full(&[2], 99, 2, Reason::Schedule);
-    let found = |files: &Files| files.catalog().continuation(1, &[]).map(|it| it.id);
+    let found = |files: &Files| files.catalog().continuation(1).map(|it| it.id);
     assert_eq!(found(&files), Some(1));
     files.full(&[3, 1], 11, 3, Reason::Schedule);
     assert_eq!(found(&files), Some(3));
