@@ -22,7 +22,10 @@ use aws_lc_rs::digest::{self, Digest};
 use bytes::{Bytes, BytesMut};
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
 use object_store::{GetResult, ObjectStoreExt as _, PutPayload, path::Path};
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+};
 use sternpost_proto::internal::Increment;
 use tokio::{
     fs::File,
@@ -46,6 +49,8 @@ pub struct Repository {
     folder: Path,
     /// A second folder that is read and pruned, if earlier versions used another one.
     escaped: Option<Path>,
+    /// Set once a listing has shown that the credentials allow only that second folder.
+    is_confined: AtomicBool,
     location: Location,
     keys: Keys,
 }
@@ -80,6 +85,7 @@ impl Repository {
             store,
             escaped: Some(location.escaped_folder()).filter(|it| *it != folder),
             folder,
+            is_confined: AtomicBool::new(false),
             location: location.clone(),
             keys: Keys::default(),
         })
@@ -93,10 +99,7 @@ impl Repository {
 
     /// Lists the backups of all clusters, or of one. Other objects are ignored.
     pub async fn list(&self, cluster: Option<&str>) -> Result<Listing, String> {
-        let mut files = self.files(&self.folder, cluster).await?;
-        if let Some(escaped) = &self.escaped {
-            files.extend(unless_forbidden(self.files(escaped, cluster).await)?);
-        }
+        let files = self.all_files(cluster).await?;
         let mut found = Listing::default();
         // For each full backup, collect the snapshot's size and whether its metadata file exists.
         let mut fulls: BTreeMap<(i64, String, Name), (Option<u64>, bool)> = BTreeMap::new();
@@ -129,6 +132,20 @@ impl Repository {
             });
         }
         Ok(found)
+    }
+
+    async fn all_files(&self, cluster: Option<&str>) -> Result<BTreeMap<FileName, u64>, String> {
+        let files = self.files(&self.folder, cluster).await;
+        let Some(escaped) = &self.escaped else {
+            return files;
+        };
+        match (files, self.files(escaped, cluster).await) {
+            (Err(error), Ok(older)) if error.contains(FORBIDDEN) => {
+                self.is_confined.store(true, Relaxed);
+                Ok(older)
+            }
+            (files, older) => Ok(files?.into_iter().chain(unless_forbidden(older)?).collect()),
+        }
     }
 
     /// The files of backups in a folder, with their sizes.
@@ -361,7 +378,10 @@ impl Repository {
     }
 
     fn path(&self, cluster: &str, name: &str) -> Path {
-        self.folder.clone().join(cluster).join(name)
+        let confined = self
+            .escaped_path(cluster, name)
+            .filter(|_| self.is_confined.load(Relaxed));
+        confined.unwrap_or_else(|| self.folder.clone().join(cluster).join(name))
     }
 
     fn escaped_path(&self, cluster: &str, name: &str) -> Option<Path> {

@@ -198,6 +198,7 @@ async fn the_parts_of_a_killed_upload_are_deleted_a_day_later() {
         },
         folder: Path::default(),
         escaped: None,
+        is_confined: false.into(),
         location: Location::parse("s3://bucket").unwrap(),
         keys: Keys::default(),
     };
@@ -245,6 +246,7 @@ async fn a_folder_with_an_escaped_name_is_read_and_pruned() {
         },
         folder,
         escaped,
+        is_confined: false.into(),
         location: location.clone(),
         keys: Keys::default(),
     };
