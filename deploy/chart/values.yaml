@@ -63,7 +63,7 @@ auth:
     # Defaults to ca.crt. Setting it also makes client certificates mandatory.
     caFilename: ""
   # Peer certificates must be valid for NAME-headless.NAMESPACE.svc.DOMAIN and for *. before it.
-  # Members verify each other with the secret's ca.crt, unless extraEnvVars sets SSL_CERT_FILE.
+  # Members verify each other with the secret's ca.crt, unless other values may provide CAs.
   peer: *tls
   # Lets a rolling update turn on peer TLS: members of a cluster without it keep accepting
   # plaintext, and log that, until all have TLS. If false, delete all pods after the upgrade.

@@ -111,12 +111,13 @@ ca: {{ $dir }}/{{ default "ca.crt" $tls.caFilename }}
 
 {{/*
 Not empty if members verify each other with the ca.crt of their secret. No public CA signs the names
-of pods, so they do unless the secret is known to lack that file, or a variable names other CAs.
+of pods, so they do unless the secret is known to lack that file, or other values may provide CAs.
 */}}
 {{- define "sternpost.hasPeerCA" -}}
 {{- $name := tpl .Values.auth.peer.existingSecret . -}}
 {{- $secret := and $name (lookup "v1" "Secret" .Release.Namespace $name) -}}
 {{- $lacksFile := and $secret (not (hasKey (default dict $secret.data) "ca.crt")) -}}
-{{- $hasOthers := and $name (regexMatch "SSL_CERT_(FILE|DIR)" (toJson .Values.extraEnvVars)) -}}
+{{- $extras := toJson (list .Values.extraEnvVars .Values.extraVolumeMounts) -}}
+{{- $hasOthers := and $name (or .Values.extraEnvVarsCM .Values.extraEnvVarsSecret (regexMatch "SSL_CERT_(FILE|DIR)|/etc/(ssl|pki)" $extras)) -}}
 {{- if not (or $lacksFile $hasOthers) }}true{{ end -}}
 {{- end -}}
