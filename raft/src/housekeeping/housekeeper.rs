@@ -317,7 +317,7 @@ impl HousekeeperLoop {
     /// The time until the next compaction step, if one is pending and its deletions have room.
     fn next_compaction_step(&self) -> Option<Duration> {
         self.compaction.wanted_since?;
-        if self.volume.holds_deletions(self.reclaims.drops_garbage()) {
+        if self.volume.holds_deletions(self.reclaims.is_rewriting()) {
             return None;
         }
         // A step takes only a millisecond on the apply thread, and committed entries have priority.

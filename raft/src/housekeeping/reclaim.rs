@@ -135,7 +135,7 @@ impl Reclaims {
     }
 
     /// Whether garbage is being dropped from all families.
-    pub(super) fn drops_garbage(&self) -> bool {
+    fn drops_garbage(&self) -> bool {
         self.garbage.is_running() || self.defragmentation.rewrites.is_running()
     }
 

@@ -17,6 +17,9 @@ use sternpost_storage::{DiskUse, Fault, FlushPace, Flusher};
 /// The time between measurements of a roomy volume, and of any other.
 const ROOMY_INTERVAL: Duration = Duration::from_secs(1);
 const INTERVAL: Duration = Duration::from_millis(50);
+/// The reserve takes the space of the store's work only after a pause of this length. Jobs come in
+/// series, and one that begins right after a measurement would find no space.
+const IDLE_AFTER: Duration = Duration::from_millis(400);
 /// The last garbage in blob files takes the most copying. So this fraction of the room may remain, up
 /// to a limit.
 const TOLERATED_DIVISOR: u64 = 4;
@@ -41,6 +44,8 @@ pub(super) struct Volume {
     /// The directory of the stores.
     dir: PathBuf,
     measured_at: Option<Instant>,
+    /// When the store last flushed or rewrote files.
+    worked_at: Instant,
     disk: Option<DiskUse>,
     /// The bytes that were flushed since garbage was last dropped. Each may have replaced one.
     unreclaimed: u64,
@@ -55,6 +60,7 @@ impl Volume {
             log,
             dir,
             measured_at: None,
+            worked_at: Instant::now(),
             disk: None,
             unreclaimed: UNKNOWN_BYTES,
             has_reserve_failed: false,
@@ -73,6 +79,7 @@ impl Volume {
 
     pub(super) fn flushed(&mut self, bytes: u64) {
         self.unreclaimed += bytes;
+        self.worked_at = Instant::now();
         self.outdate();
     }
 
@@ -101,9 +108,9 @@ impl Volume {
     }
 
     /// Whether the deletion of compacted rows must wait: for a rewrite that is running, or for a flush.
-    pub(super) fn holds_deletions(&self, drops_garbage: bool) -> bool {
+    pub(super) fn holds_deletions(&self, is_rewriting: bool) -> bool {
         self.usage().is_some_and(|usage| {
-            drops_garbage && usage.room() < 0
+            is_rewriting && usage.room() < 0
                 || !usage.can_flush_more() && usage.unflushed >= usage.gain_min()
         })
     }
@@ -165,24 +172,28 @@ impl Volume {
             log_max,
         };
         self.log.set_limits(log_max, usage.log_share());
-        self.resize_reserve(&usage, prospects.is_rewriting || disk.is_compacting);
+        if prospects.is_rewriting || disk.is_compacting {
+            self.worked_at = Instant::now();
+        }
+        self.resize_reserve(&usage);
         self.publish(usage, prospects);
         Ok(())
     }
 
     /// Frees the part of the reserve that a flush or a rewrite may need.
     pub(super) fn prepare_work(&mut self) {
+        self.worked_at = Instant::now();
         if let Some(usage) = self.usage() {
-            self.resize_reserve(&usage, true);
+            self.resize_reserve(&usage);
         }
     }
 
-    fn resize_reserve(&mut self, usage: &Usage, is_working: bool) {
+    fn resize_reserve(&mut self, usage: &Usage) {
         let Some(DiskUse { reserve, .. }) = &self.disk else {
             return;
         };
         let present = reserve.bytes();
-        let wanted = usage.reserve(present, is_working);
+        let wanted = usage.reserve(present, self.worked_at.elapsed() < IDLE_AFTER);
         if wanted != present {
             let resized = reserve.resize(wanted);
             if let (Err(error), false) = (&resized, self.has_reserve_failed) {
