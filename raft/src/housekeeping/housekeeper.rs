@@ -171,8 +171,9 @@ impl HousekeeperLoop {
             is_rewriting: self.reclaims.is_rewriting(),
             can_drop_garbage: !self.reclaims.garbage.has_failed(),
         };
-        self.volume
-            .measure(self.housekeeper.purger.log_bytes_max(), prospects)
+        let has_peers = self.housekeeper.reads.view().members().len() > 1;
+        let log_max = self.housekeeper.purger.log_bytes_max();
+        self.volume.measure(log_max, has_peers, prospects)
     }
 
     /// Checks once whether to flush and to purge, on the caller's thread.

@@ -141,7 +141,12 @@ impl Volume {
     }
 
     /// Measures the volume if that is due. `log_max` is the size of the log on a roomy volume.
-    pub(super) fn measure(&mut self, log_max: u64, prospects: Prospects) -> Result<(), Fault> {
+    pub(super) fn measure(
+        &mut self,
+        log_max: u64,
+        has_peers: bool,
+        prospects: Prospects,
+    ) -> Result<(), Fault> {
         let interval = match self.space.is_roomy() {
             true => ROOMY_INTERVAL,
             false => INTERVAL,
@@ -170,6 +175,7 @@ impl Volume {
             incoming: self.space.incoming(),
             log,
             log_max,
+            has_peers,
         };
         self.log.set_limits(log_max, usage.log_share());
         if prospects.is_rewriting || disk.is_compacting {

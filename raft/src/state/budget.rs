@@ -34,6 +34,8 @@ pub(crate) struct Usage {
     pub(crate) log: Option<u64>,
     /// The size that the log may have on a roomy volume.
     pub(crate) log_max: u64,
+    /// Whether other members must apply the writes that this one admits.
+    pub(crate) has_peers: bool,
 }
 
 impl Usage {
@@ -61,9 +63,10 @@ impl Usage {
         self.available as i64 - (self.promised() + self.log_growth()) as i64
     }
 
-    /// The space for new puts.
+    /// The space for new puts. They leave a second margin for the other members, which can't refuse
+    /// them, and may have dropped less of their garbage.
     pub(crate) fn room_for_puts(&self) -> i64 {
-        self.room() - self.margin() as i64
+        self.room() - (self.margin() * (1 + u64::from(self.has_peers))) as i64
     }
 
     /// The space for deletions. They are the way out, so small ones may borrow from the compactions.
@@ -145,6 +148,15 @@ mod tests {
         };
         assert!(usage.room_for_puts() < 0);
         assert_eq!(usage.room_for_deletions(), 1 << 20);
+    }
+
+    #[test]
+    fn puts_leave_more_room_if_other_members_must_apply_them() {
+        let usage = Usage {
+            has_peers: true,
+            ..with_available(12)
+        };
+        assert_eq!((usage.room_for_puts(), usage.room()), (0, 6 << 20));
     }
 
     #[test]

@@ -79,7 +79,9 @@ impl Measured {
     /// compaction sooner. A few pass after each attempt to free space, since a deletion may follow.
     fn delays_entries(&self, bytes: usize) -> bool {
         let usage = self.usage;
-        usage.room() < (SPACE_PER_BYTE * bytes as u64) as i64
+        // An entry with long keys takes several times its size, so a follower begins to wait early.
+        let early = u64::from(usage.has_peers) * usage.margin();
+        usage.room() < (SPACE_PER_BYTE * bytes as u64 + early) as i64
             && (self.unreclaimed + usage.unflushed >= usage.margin() / 2
                 || self.is_busy && bytes > SMALL_ENTRIES_BYTES)
     }
