@@ -4,7 +4,7 @@ use super::load::GROUPS;
 use super::run::{LIMIT, MIB, Run};
 use bytes::Bytes;
 use rand::RngExt as _;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use sternpost_conformance::volume::space::Space;
 use sternpost_conformance::wait;
 use sternpost_proto::etcdserverpb::{self as pb, request_op::Request};
@@ -18,6 +18,8 @@ const CHURN_ROUNDS: usize = 6;
 const WORKING_BYTES: u64 = 32 * MIB;
 /// How long a volume stays full if a defragmentation waits for space.
 const FULL_FOR: Duration = Duration::from_secs(2);
+/// A member that reports a full volume may still free enough space within this time.
+const STUCK_AFTER: Duration = Duration::from_secs(10);
 /// The start of the error of a member that has no space for a snapshot.
 const SNAPSHOT_REFUSED: &str = "no space left on device: a snapshot of";
 
@@ -102,10 +104,19 @@ impl Run {
         let space = &self.volumes.all()[away];
         space.resize(5 * self.quota).expect("the files fit");
         self.wait_caught_up(away).await;
+        let dir = self.cluster.member(away).data_dir().join("member");
         wait::until("the old store is removed", LIMIT, || {
-            (space.free_bytes() >= 3 * self.quota + 8 * MIB).then_some(())
+            let names = std::fs::read_dir(&dir)
+                .ok()?
+                .flatten()
+                .map(|it| it.file_name());
+            let stores = names.filter(|it| it.to_string_lossy().starts_with("state"));
+            (stores.count() == 1).then_some(())
         });
-        space.resize(2 * self.quota).expect("the files fit");
+        // The larger volume has let the member take a larger reserve.
+        let used = 5 * self.quota - space.free_bytes();
+        let bytes = (2 * self.quota).max(used + 4 * MIB);
+        space.resize(bytes).expect("the files fit");
     }
 
     /// Another program fills all volumes while the members rewrite their files, and so takes the
@@ -160,11 +171,34 @@ impl Run {
             .await;
         self.delete_groups(GROUPS / 2).await;
         self.compact(true).await;
+        let mut stuck = 0;
         for nth in 0..self.cluster.size() {
-            self.defragment(nth).await;
+            match self.catches_up_on_a_full_volume(nth).await {
+                true => self.defragment(nth).await,
+                false => stuck += 1,
+            }
         }
+        assert!(2 * stuck < self.cluster.size(), "{stuck} members are stuck");
         self.disarm().await;
         self.free_volumes().await;
+    }
+
+    /// A quorum may have had room for more puts than this member. It then can't reach the deletions
+    /// behind them, and must say why.
+    async fn catches_up_on_a_full_volume(&self, nth: usize) -> bool {
+        let began = Instant::now();
+        let check = || async {
+            if self.has_caught_up(nth).await {
+                return Some(true);
+            }
+            let page = self
+                .cluster
+                .credentials()
+                .get(self.cluster.endpoint(nth), "/health");
+            let is_full = page.is_ok_and(|it| it.body.contains("no space left on device"));
+            (is_full && nth != self.member && began.elapsed() >= STUCK_AFTER).then_some(false)
+        };
+        wait::until_async("a member has caught up or reports its disk", LIMIT, check).await
     }
 
     async fn free_volumes(&mut self) {
@@ -220,7 +254,7 @@ impl Run {
     }
 
     async fn wait_accepts_puts(&mut self) {
-        let began = std::time::Instant::now();
+        let began = Instant::now();
         while !self.put_small().await {
             assert!(began.elapsed() < LIMIT, "puts are still refused");
         }
