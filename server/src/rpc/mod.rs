@@ -185,6 +185,7 @@ impl RpcServer {
     ) -> Result<(RequestContext, CallLimits), Status> {
         let headers = request.headers();
         let mut recorder = CallRecorder::new(method.clone(), self.slow);
+        recorder.remote = connection.remote;
         if traces::is_enabled() {
             recorder.trace = CallTrace::begin(&method.path, headers);
         }

@@ -1,13 +1,13 @@
 //! Records a call in the metrics, its trace, the audit log and the log of slow calls.
 
 use super::{
-    slow::{MESSAGE_BYTES_MAX, SlowCallLog},
+    slow::{MESSAGE_BYTES_MAX, SlowCall, SlowCallLog},
     spans,
 };
 use crate::audit::{AuditContext, describe_request};
 use bytes::Bytes;
 use serde_json::Value;
-use std::{sync::Arc, time::Instant};
+use std::{net::SocketAddr, sync::Arc, time::Instant};
 use sternpost_inspect::ClientMeter;
 use sternpost_metrics::Method;
 use sternpost_telemetry::traces::CallTrace;
@@ -28,6 +28,8 @@ pub struct CallRecorder {
     audit_entry: Option<Box<AuditEntry>>,
     /// Records the call in the per-client usage statistics, if enabled.
     pub meter: Option<Arc<ClientMeter>>,
+    /// The client's address, for the slow-call warning.
+    pub remote: Option<SocketAddr>,
     /// The spans of the call, if it is sampled.
     pub trace: Option<Arc<CallTrace>>,
 }
@@ -53,6 +55,7 @@ impl CallRecorder {
             finished: false,
             audit_entry: None,
             meter: None,
+            remote: None,
             trace: None,
         }
     }
@@ -120,7 +123,12 @@ impl CallRecorder {
         if let Some(handling) = self.method.handling.as_ref().filter(|_| self.is_counted) {
             handling.observe(took.as_secs_f64());
         }
-        self.slow.check(&self.method, &self.message, code, took);
+        let call = SlowCall {
+            method: &self.method,
+            message: &self.message,
+            remote: self.remote,
+        };
+        self.slow.check(call, code, took);
     }
 
     fn count_start(&mut self) {

@@ -4,7 +4,7 @@ use crate::audit::{describe_request, is_read_only};
 use bytes::Bytes;
 use prost::Message as _;
 use serde_json::Value;
-use std::time::Duration;
+use std::{net::SocketAddr, time::Duration};
 use sternpost_metrics::Method;
 use sternpost_proto::etcdserverpb::TxnRequest;
 use tonic::Code;
@@ -21,6 +21,17 @@ pub struct SlowCallLog {
     pub read: Duration,
 }
 
+/// The call that a warning is about.
+#[derive(Clone, Copy)]
+pub struct SlowCall<'a> {
+    /// Its method.
+    pub method: &'a Method,
+    /// Its request. Empty if that was too long to keep.
+    pub message: &'a Bytes,
+    /// The client's address, unless it uses a Unix socket.
+    pub remote: Option<SocketAddr>,
+}
+
 impl SlowCallLog {
     /// Logs nothing.
     #[cfg(test)]
@@ -29,15 +40,21 @@ impl SlowCallLog {
         read: Duration::MAX,
     };
 
-    /// Logs a call that took too long. `message` is empty if the request was too long to keep.
-    pub fn check(&self, method: &Method, message: &Bytes, code: Code, took: Duration) {
-        if !method.streams && (took > self.read || took > self.call) {
-            self.log(method, message, code, took);
+    /// Logs a call that took too long.
+    pub fn check(&self, call: SlowCall<'_>, code: Code, took: Duration) {
+        if !call.method.streams && (took > self.read || took > self.call) {
+            self.log(call, code, took);
         }
     }
 
     #[cold]
-    fn log(&self, method: &Method, message: &Bytes, code: Code, took: Duration) {
+    fn log(&self, call: SlowCall<'_>, code: Code, took: Duration) {
+        let SlowCall {
+            method,
+            message,
+            remote,
+        } = call;
+        let remote = remote.map(tracing::field::display);
         let request = match message.is_empty() {
             true => Value::Null,
             false => describe_request(&method.path, message),
@@ -50,6 +67,7 @@ impl SlowCallLog {
                 took = ?took,
                 "expected-duration" = ?self.read,
                 prefix,
+                remote,
                 request = %request,
                 "apply request took too long"
             );
@@ -57,6 +75,7 @@ impl SlowCallLog {
         if took > self.call {
             tracing::warn!(
                 "time spent" = ?took,
+                remote,
                 "response type" = method.path,
                 code = ?code,
                 "expected-duration" = ?self.call,
@@ -107,7 +126,15 @@ mod tests {
         };
         let check = |path, message: &Bytes, millis| {
             let method = metrics.grpc.method(path).unwrap();
-            slow.check(method, message, Code::Ok, Duration::from_millis(millis));
+            slow.check(
+                SlowCall {
+                    method,
+                    message,
+                    remote: None,
+                },
+                Code::Ok,
+                Duration::from_millis(millis),
+            );
             metrics.server.slow_apply.get()
         };
         let (range, kv) = (RangeRequest::default(), "/etcdserverpb.KV/Txn");
