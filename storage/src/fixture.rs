@@ -101,7 +101,11 @@ impl Store {
             index: self.index,
         };
         self.index += 1;
-        Entry { mark, payload }
+        Entry {
+            mark,
+            payload,
+            is_awaited: true,
+        }
     }
 
     pub(crate) fn command(&mut self, verb: Verb) -> Entry {

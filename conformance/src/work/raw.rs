@@ -11,6 +11,7 @@ use tonic::body::Body;
 use tonic::codegen::{Service, http};
 
 /// A connection for gRPC calls whose responses are not decoded.
+#[derive(Clone)]
 pub struct RawGrpcClient {
     wire: Wire,
     endpoint: String,
@@ -45,7 +46,15 @@ impl RawGrpcClient {
         self.send("Range", framed(request)).await
     }
 
-    async fn send(&mut self, method: &str, frame: Bytes) -> Result<http::Response<Body>, String> {
+    /// Like [`Self::begin`], with an encoded request for any method of KV.
+    ///
+    /// # Errors
+    /// With the server's error, or that of the connection.
+    pub async fn send(
+        &mut self,
+        method: &str,
+        frame: Bytes,
+    ) -> Result<http::Response<Body>, String> {
         let path = format!("http://{}/etcdserverpb.KV/{method}", self.endpoint);
         let request = http::Request::post(path)
             .header("content-type", "application/grpc")

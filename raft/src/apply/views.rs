@@ -56,6 +56,7 @@ mod tests {
         let mut held = Vec::new();
         for index in 0..2 * VIEWS_MAX as u64 {
             let entry = Entry {
+                is_awaited: true,
                 mark: LogMark { term: 1, index },
                 payload: EntryPayload::Blank,
             };

@@ -75,7 +75,10 @@ impl ApplyWorker {
         apply: impl FnOnce(&mut StateMachine, &[StoredEntry]) -> Result<Option<AppliedBatch>, Fault>,
     ) -> Option<bool> {
         let started = Instant::now();
-        let stored: Result<Vec<_>, _> = entries.iter().map(stored_entry).collect();
+        let stored: Result<Vec<_>, _> = entries
+            .iter()
+            .map(|it| stored_entry(it, &self.pending))
+            .collect();
         let applied = stored.and_then(|stored| Ok((apply(&mut self.machine, &stored)?, stored)));
         let (batch, stored) = match applied {
             Ok((batch, stored)) => (batch?, stored),
@@ -229,7 +232,7 @@ impl ApplyWorker {
 }
 
 /// Converts an entry to the type that the store applies.
-fn stored_entry(entry: &Entry) -> Result<StoredEntry, Fault> {
+fn stored_entry(entry: &Entry, pending: &Forwarded) -> Result<StoredEntry, Fault> {
     let mark = LogMark {
         term: entry.log_id.committed_leader_id().term,
         index: entry.log_id.index,
@@ -253,5 +256,10 @@ fn stored_entry(entry: &Entry) -> Result<StoredEntry, Fault> {
         EntryPayload::Membership(membership) => stored(membership.clone()),
         EntryPayload::EtcdChange(change) => stored(settled(&change.membership)),
     };
-    Ok(StoredEntry { mark, payload })
+    let is_awaited = matches!(&entry.payload, EntryPayload::Normal(data) if data.is_awaited() || pending.contains(data));
+    Ok(StoredEntry {
+        mark,
+        payload,
+        is_awaited,
+    })
 }

@@ -111,6 +111,15 @@ impl Forwarded {
         data
     }
 
+    /// Whether a request may be waiting for this entry.
+    pub(crate) fn contains(&self, entry: &Data) -> bool {
+        let header = entry.command().ok().and_then(|it| it.header.as_ref());
+        !self.is_empty()
+            && header.is_some_and(|it| {
+                it.member_id == self.member && self.table.lock().sent.contains_key(&it.id)
+            })
+    }
+
     /// Finds the request that is waiting for this entry. Returns the request's reply channel and
     /// the size of its proposal. Called by the apply thread.
     pub(crate) fn answered(&self, entry: &Data, outcome: &Applied) -> Option<(Reply, usize)> {

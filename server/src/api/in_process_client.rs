@@ -52,7 +52,9 @@ impl InProcessClient {
     /// Executes a transaction that writes.
     pub async fn txn(&self, request: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
         let cost = txn::check(&self.services, &request).await?;
-        Ok(txn::write(&self.services, &self.actor, request, cost).await?)
+        Ok(txn::write(&self.services, &self.actor, request, cost)
+            .await?
+            .answer)
     }
 
     /// Deletes a key.
@@ -61,7 +63,9 @@ impl InProcessClient {
             key,
             ..Default::default()
         };
-        kv::delete_range(self.services.clone(), self.actor.clone(), request).await
+        Ok(kv::delete(&self.services, &self.actor, request)
+            .await?
+            .answer)
     }
 
     /// Reads the first key of a range. Also returns the response header.

@@ -1,6 +1,8 @@
 //! The KV service: ranges, puts, deletes, transactions, compactions.
 
-use super::{generated::kv_server::Kv, long_txn, timing::record_duration, txn, validate};
+use super::{
+    generated::kv_server::Kv, long_txn, timing::record_duration, txn, validate, written::Written,
+};
 use crate::{
     actor::Actor,
     audit::is_read_only,
@@ -104,7 +106,7 @@ async fn put(
     services: Arc<Services>,
     actor: Actor,
     request: pb::PutRequest,
-) -> Result<pb::PutResponse, Status> {
+) -> Result<Reply<pb::PutResponse>, Status> {
     let cost = quota::put_cost(&request);
     // etcd checks the quota before it validates the request.
     services.quota.check(cost).await?;
@@ -120,7 +122,7 @@ async fn put(
         }
         false => None,
     };
-    let _permit = match request.prev_kv {
+    let permit = match request.prev_kv {
         true => Some(services.proposer.acquire_response_permit(&actor).await?),
         false => None,
     };
@@ -131,35 +133,53 @@ async fn put(
         return Err(ApiError::UnexpectedAnswer.into());
     };
     answer.header = Some(services.member.header(outcome.revision));
-    Ok(answer)
+    let memory = None;
+    Ok(Written {
+        answer,
+        memory,
+        permit,
+    }
+    .into_reply(&actor)
+    .await)
 }
 
-/// Deletes a key or a range of keys.
-pub async fn delete_range(
+async fn delete_range(
     services: Arc<Services>,
     actor: Actor,
     request: pb::DeleteRangeRequest,
-) -> Result<pb::DeleteRangeResponse, Status> {
+) -> Result<Reply<pb::DeleteRangeResponse>, Status> {
+    let written = delete(&services, &actor, request).await?;
+    Ok(written.into_reply(&actor).await)
+}
+
+/// Deletes a key or a range of keys.
+pub async fn delete<'a>(
+    services: &'a Services,
+    actor: &Actor,
+    request: pb::DeleteRangeRequest,
+) -> Result<Written<'a, pb::DeleteRangeResponse>, Status> {
     validate::delete_range(&request)?;
     let _space = services
         .quota
         .admit(&services.reader, Footprint::of(&request))
         .await?;
-    let returned = Vec::from_iter(returned_by_delete(&request));
-    let _memory = services.reader.reserve_for_write(&actor, returned).await?;
-    let _permit = match request.prev_kv {
-        true => Some(services.proposer.acquire_response_permit(&actor).await?),
+    let returned = returned_by_delete(&request);
+    let memory = services.reader.reserve_for_write(actor, returned).await?;
+    let permit = match memory.is_none() && request.prev_kv {
+        true => Some(services.proposer.acquire_response_permit(actor).await?),
         false => None,
     };
-    let proposed = services
-        .proposer
-        .propose(&actor, Verb::DeleteRange(request));
+    let proposed = services.proposer.propose(actor, Verb::DeleteRange(request));
     let outcome = proposed.await?;
     let Answer::DeleteRange(mut answer) = outcome.response else {
         return Err(ApiError::UnexpectedAnswer.into());
     };
     answer.header = Some(services.member.header(outcome.revision));
-    Ok(answer)
+    Ok(Written {
+        answer,
+        memory,
+        permit,
+    })
 }
 
 /// Takes the request in encoded form, because a transaction with very many operations must not be
@@ -175,7 +195,8 @@ async fn txn(
     let request = decode(bytes)?;
     let cost = txn::check(&services, &request).await?;
     if !is_read_only(&request) {
-        return Ok(txn::write(&services, &actor, request, cost).await?.into());
+        let written = txn::write(&services, &actor, request, cost).await?;
+        return Ok(written.into_reply(&actor).await);
     }
     txn::read(&services, &actor, request).await
 }

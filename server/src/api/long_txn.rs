@@ -7,7 +7,10 @@ use crate::{
     actor::Actor,
     audit::is_read_only,
     error::ApiError,
-    read::{ReadClass, of_write::returned_by_txn},
+    read::{
+        ReadClass,
+        of_write::{Returned, returned_by_txn},
+    },
     rpc::{Reply, decode},
     services::Services,
     write::{
@@ -38,13 +41,9 @@ const PUT_KEY: u8 = 2 << 3 | WireType::LengthDelimited as u8;
 enum Checked {
     /// Contains only ranges.
     Reads(pb::TxnRequest),
-    /// Contains writes, so it needs a log entry. Also lists the ranges that it may return, and its
+    /// Contains writes, so it needs a log entry. Also has the values that it may return, and its
     /// footprint.
-    Writes(
-        Result<Counted<Prepared>, ApiError>,
-        Vec<pb::RangeRequest>,
-        Footprint,
-    ),
+    Writes(Result<Counted<Prepared>, ApiError>, Returned, Footprint),
 }
 
 /// Whether an encoded transaction may hold very many operations. Values of puts don't count,
@@ -93,13 +92,18 @@ pub async fn answer(
         Checked::Writes(prepared, returned, footprint) => (prepared, returned, footprint),
     };
     let _space = services.quota.admit(&services.reader, footprint).await?;
-    let _memory = services.reader.reserve_for_write(&actor, returned).await?;
+    let memory = services.reader.reserve_for_write(&actor, returned).await?;
     let outcome = services.proposer.propose_prepared(prepared).await?;
     let answer = txn::applied(services, outcome, cost).await?;
     let encoded = pool
         .run(ReadClass::Short, move || encode_answer(&answer))
         .await?;
-    Ok(Reply::Encoded(vec![actor.account().attach(encoded.into())]))
+    let mut buffers = vec![Bytes::from(encoded)];
+    match memory {
+        Some(memory) => memory.attach(&mut buffers),
+        None => buffers[0] = actor.account().attach(buffers[0].clone()),
+    }
+    Ok(Reply::Encoded(buffers))
 }
 
 fn check(proposer: &Proposer, actor: &Actor, request: pb::TxnRequest) -> Result<Checked, ApiError> {

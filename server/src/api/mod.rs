@@ -31,6 +31,7 @@ mod timing;
 mod txn;
 mod validate;
 mod watch;
+mod written;
 
 pub use root_password::RootPassword;
 

@@ -1,7 +1,7 @@
 //! Transactions: the steps shared by ordinary transactions and by those with very many operations
 //! (`long_txn.rs`).
 
-use super::{timing::record_duration, validate};
+use super::{timing::record_duration, validate, written::Written};
 use crate::{
     actor::Actor,
     error::ApiError,
@@ -50,25 +50,30 @@ pub async fn read(
 }
 
 /// Executes a validated transaction that needs a log entry.
-pub async fn write(
-    services: &Services,
+pub async fn write<'a>(
+    services: &'a Services,
     actor: &Actor,
     request: pb::TxnRequest,
     cost: u64,
-) -> Result<pb::TxnResponse, ApiError> {
+) -> Result<Written<'a, pb::TxnResponse>, ApiError> {
     let _space = services
         .quota
         .admit(&services.reader, Footprint::of_txn(&request))
         .await?;
     let returned = returned_by_txn(&request);
-    let _memory = services.reader.reserve_for_write(actor, returned).await?;
-    let _permit = match returns_values(&request) {
+    let memory = services.reader.reserve_for_write(actor, returned).await?;
+    let permit = match memory.is_none() && returns_values(&request) {
         true => Some(services.proposer.acquire_response_permit(actor).await?),
         false => None,
     };
     let proposed = services.proposer.propose(actor, Verb::Txn(request));
     let outcome = proposed.await?;
-    applied(services, outcome, cost).await
+    let answer = applied(services, outcome, cost).await?;
+    Ok(Written {
+        answer,
+        memory,
+        permit,
+    })
 }
 
 /// Whether the response may contain values.

@@ -1,7 +1,8 @@
 //! Memory for the values that a write returns: ranges in a transaction, and `prev_kv`.
 //!
 //! Such a response is built when the entry is applied, where no local limit may change the result.
-//! So it is measured before the write is proposed.
+//! So it is measured before the write is proposed. The values of a few single keys are not, since
+//! that would slow down every conditional update. Permits limit how many of those are built at once.
 
 use super::{ReadClass, Reader, branches, may_range};
 use crate::{
@@ -10,7 +11,11 @@ use crate::{
     memory::{ReadReservation, SMALL_MESSAGE_BYTES},
 };
 use bytes::Bytes;
-use sternpost_proto::etcdserverpb::{self as pb, request_op::Request};
+use prost::Message as _;
+use sternpost_proto::{
+    etcdserverpb::{self as pb, range_request::SortTarget, request_op::Request},
+    every_operation,
+};
 use sternpost_storage::{EncodedResponse, Growth};
 
 /// The values exist twice while the response is encoded.
@@ -21,14 +26,25 @@ const UNMEASURED_DIVISOR: usize = 8;
 /// The single keys of a transaction with at most this many operations are not measured.
 const FEW_OPERATIONS: usize = 4;
 
-/// The range whose values a deletion of several keys returns.
-pub fn returned_by_delete(delete: &pb::DeleteRangeRequest) -> Option<pb::RangeRequest> {
-    (delete.prev_kv && !delete.range_end.is_empty())
-        .then(|| range_of(&delete.key, &delete.range_end))
+/// The values that a write may return.
+#[derive(Default)]
+pub struct Returned {
+    ranges: Vec<pb::RangeRequest>,
+    /// The size of the write's own puts, once for each of those ranges that contains them.
+    written_bytes: usize,
 }
 
-/// The ranges that a transaction may return, in either branch.
-pub fn returned_by_txn(txn: &pb::TxnRequest) -> Vec<pb::RangeRequest> {
+/// The values that a deletion of several keys returns.
+pub fn returned_by_delete(delete: &pb::DeleteRangeRequest) -> Returned {
+    let is_large = delete.prev_kv && !delete.range_end.is_empty();
+    Returned {
+        ranges: Vec::from_iter(is_large.then(|| range_of(&delete.key, &delete.range_end))),
+        written_bytes: 0,
+    }
+}
+
+/// The values that a transaction may return, in either branch.
+pub fn returned_by_txn(txn: &pb::TxnRequest) -> Returned {
     let is_single = |operation: &pb::RequestOp| match &operation.request {
         Some(Request::RequestRange(range)) => range.range_end.is_empty(),
         Some(Request::RequestDeleteRange(delete)) => delete.range_end.is_empty(),
@@ -39,7 +55,37 @@ pub fn returned_by_txn(txn: &pb::TxnRequest) -> Vec<pb::RangeRequest> {
     if branches(txn).count() > FEW_OPERATIONS || !branches(txn).all(is_single) {
         push_returned(txn, &mut ranges);
     }
-    ranges
+    Returned {
+        written_bytes: written_bytes(txn, &ranges),
+        ranges,
+    }
+}
+
+/// See [`Returned::written_bytes`]. A transaction may have 100,000 of both, so the puts are sorted.
+fn written_bytes(txn: &pb::TxnRequest, ranges: &[pb::RangeRequest]) -> usize {
+    if ranges.is_empty() {
+        return 0;
+    }
+    let puts = every_operation(txn).filter_map(|request| match request {
+        Request::RequestPut(put) => Some((&put.key, put.encoded_len())),
+        _ => None,
+    });
+    let mut puts: Vec<_> = puts.collect();
+    puts.sort_unstable();
+    let mut before = vec![0];
+    for (_, bytes) in &puts {
+        before.push(before[before.len() - 1] + bytes);
+    }
+    let bytes_in = |range: &pb::RangeRequest| {
+        let first = puts.partition_point(|(key, _)| **key < range.key);
+        let end = match &range.range_end[..] {
+            [] => puts.partition_point(|(key, _)| **key <= range.key),
+            [0] => puts.len(),
+            _ => puts.partition_point(|(key, _)| **key < range.range_end),
+        };
+        before[end].saturating_sub(before[first])
+    };
+    ranges.iter().map(bytes_in).sum()
 }
 
 fn push_returned(txn: &pb::TxnRequest, ranges: &mut Vec<pb::RangeRequest>) {
@@ -67,22 +113,25 @@ fn range_of(key: &Bytes, range_end: &Bytes) -> pb::RangeRequest {
 }
 
 impl Reader {
-    /// Waits for the memory of a write's response that contains `ranges`. Fails if it can never fit.
+    /// Waits for the memory of a write's response. Fails if it can never fit.
     pub async fn reserve_for_write(
         &self,
         actor: &Actor,
-        ranges: Vec<pb::RangeRequest>,
+        returned: Returned,
     ) -> Result<Option<ReadReservation>, ApiError> {
-        if ranges.is_empty() {
+        if returned.ranges.is_empty() {
             return Ok(None);
         }
-        Box::pin(self.measure_and_reserve(actor, ranges)).await
+        Box::pin(self.measure_and_reserve(actor, returned)).await
     }
 
     async fn measure_and_reserve(
         &self,
         actor: &Actor,
-        ranges: Vec<pb::RangeRequest>,
+        Returned {
+            ranges,
+            written_bytes,
+        }: Returned,
     ) -> Result<Option<ReadReservation>, ApiError> {
         let (account, principal) = (actor.account(), actor.principal());
         let (view, bytes_max) = (
@@ -96,16 +145,20 @@ impl Reader {
             _ => view.count_at_most(&range.key, &range.range_end) as usize,
         });
         let keys = keys.fold(0, usize::saturating_add);
-        if keys.saturating_mul(self.member.config.max_request_bytes)
+        if keys
+            .saturating_mul(self.member.config.max_request_bytes)
+            .saturating_add(written_bytes)
             <= bytes_max / UNMEASURED_DIVISOR
         {
             return Ok(None);
         }
         let measure = move || {
-            let mut all = 0;
+            let mut all = written_bytes;
             for range in ranges {
                 if all <= bytes_max && may_range(&principal, &view, &range).is_ok() {
                     let in_key_order = pb::RangeRequest {
+                        // Sorting by value loads the values.
+                        keys_only: range.keys_only && range.sort_target() != SortTarget::Value,
                         sort_order: 0,
                         sort_target: 0,
                         ..range
@@ -123,6 +176,43 @@ impl Reader {
             bytes if bytes > bytes_max => Err(ApiError::ResponseTooLarge),
             bytes if bytes <= SMALL_MESSAGE_BYTES => Ok(None),
             bytes => account.reserve_read(bytes * COPIES).await.map(Some),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn own_puts_count_once_for_each_range_that_contains_them() {
+        let put = |key: &'static str| {
+            let put = pb::PutRequest {
+                key: key.into(),
+                value: "value".into(),
+                ..Default::default()
+            };
+            let request = Some(Request::RequestPut(put));
+            pb::RequestOp { request }
+        };
+        let txn = pb::TxnRequest {
+            success: vec![put("d"), put("b")],
+            failure: vec![put("c")],
+            ..Default::default()
+        };
+        for (key, end, puts) in [
+            ("b", "", 1),
+            ("a", "", 0),
+            ("b", "d", 2),
+            ("c", "\0", 2),
+            ("d", "a", 0),
+        ] {
+            let range = range_of(&key.into(), &end.into());
+            assert_eq!(
+                written_bytes(&txn, &[range.clone(), range]),
+                2 * puts * 10,
+                "{key}..{end}"
+            );
         }
     }
 }

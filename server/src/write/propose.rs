@@ -151,7 +151,7 @@ impl Proposer {
 
     /// Waits for a permit. A write needs one if its response contains values. The values are copied
     /// when the command is applied, and their size is not known in advance. The caller keeps the
-    /// permit until it has the response.
+    /// permit until the response has its memory.
     pub async fn acquire_response_permit(
         &self,
         actor: &Actor,

@@ -16,6 +16,9 @@ pub struct Entry {
     pub mark: LogMark,
     /// The content.
     pub payload: EntryPayload,
+    /// Whether a client of this member waits for the response. Otherwise it has no keys and values,
+    /// so that only one member needs the memory for them.
+    pub is_awaited: bool,
 }
 
 /// The types of log entries.

@@ -69,7 +69,7 @@ struct Old {
 }
 
 fn read_old(txn: &WriteTxn<'_>, request: &pb::PutRequest) -> Result<Option<Old>, Fault> {
-    let values = Values::wanted(request.prev_kv || request.ignore_value);
+    let values = Values::wanted(request.prev_kv && txn.is_awaited || request.ignore_value);
     current::get(&txn.pending(), &request.key, values, |version| Old {
         header: version.header,
         value: match values {
@@ -95,7 +95,7 @@ fn write(txn: &mut WriteTxn<'_>, request: &pb::PutRequest, old: Option<Old>) -> 
         old.as_ref().map(|old| old.header),
     );
     let prev_kv = old
-        .filter(|_| request.prev_kv)
+        .filter(|_| request.prev_kv && txn.is_awaited)
         .map(|old| key_value(request.key.clone(), &old.header, old.value));
     pb::PutResponse {
         header: None,
@@ -122,10 +122,11 @@ pub(super) fn delete(
     let mut to_delete: Vec<(Bytes, Header)> = Vec::new();
     let mut prev_kvs: Vec<mvccpb::KeyValue> = Vec::new();
     let span = KeySpan::new(&request.key, &request.range_end);
-    let (counts, values) = (Some(txn.counts()), Values::wanted(request.prev_kv));
+    let returns_values = request.prev_kv && txn.is_awaited;
+    let (counts, values) = (Some(txn.counts()), Values::wanted(returns_values));
     current::walk(&txn.pending(), counts, span, values, &mut |version| {
         let key = Bytes::copy_from_slice(version.key);
-        if request.prev_kv {
+        if returns_values {
             prev_kvs.push(version.to_kv(key.clone()));
         }
         to_delete.push((key, version.header));

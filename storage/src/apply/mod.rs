@@ -41,6 +41,7 @@ pub(crate) fn entry(writer: &mut Writer, entry: &Entry) -> Result<Applied, Fault
         writer.write_out()?;
     }
     let mut txn = WriteTxn::begin(writer);
+    txn.is_awaited = entry.is_awaited;
     let response = match payload(&mut txn, entry) {
         Ok(response) => Ok(response),
         Err(ReadError::Rejected(rejection)) => Err(rejection),

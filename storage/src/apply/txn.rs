@@ -141,7 +141,9 @@ fn run_put(txn: &mut WriteTxn<'_>, put: &pb::PutRequest) -> Result<pb::PutRespon
 }
 
 fn run_range(txn: &WriteTxn<'_>, range: &pb::RangeRequest) -> Result<pb::RangeResponse, ReadError> {
-    let mut answer = if range.revision > 0 && range.revision <= txn.begin_revision() {
+    let mut answer = if !txn.is_awaited {
+        pb::RangeResponse::default()
+    } else if range.revision > 0 && range.revision <= txn.begin_revision() {
         // The changes of this transaction aren't visible at the requested revision.
         txn.before().range(range)?
     } else {

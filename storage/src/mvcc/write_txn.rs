@@ -34,6 +34,8 @@ pub(crate) struct WriteTxn<'w> {
     changes: Vec<StateChange>,
     /// The keys that existed in the prefetched range before this entry. Set by `prefetch`.
     prefetched: Option<PrefetchedKeys>,
+    /// See [`crate::Entry::is_awaited`].
+    pub is_awaited: bool,
 }
 
 /// The results of an entry.
@@ -53,6 +55,7 @@ impl<'w> WriteTxn<'w> {
             events: Vec::new(),
             changes: Vec::new(),
             prefetched: None,
+            is_awaited: true,
         }
     }
 

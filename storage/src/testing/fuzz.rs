@@ -203,6 +203,7 @@ pub(super) fn applied(verbs: impl IntoIterator<Item = Verb>) -> StateMachine {
             verb: Some(verb),
         };
         let entry = Entry {
+            is_awaited: true,
             mark: LogMark { term: 1, index },
             payload: EntryPayload::Command(Arc::new(command)),
         };

@@ -3,6 +3,7 @@
 #![expect(unsafe_code, reason = "test code calls libc directly")]
 
 mod limit;
+mod writes;
 
 use std::fs;
 use sternpost_conformance::target::{Kind, Plan};

@@ -46,6 +46,7 @@ impl Users {
             change: Some(change),
         });
         let entry = Entry {
+            is_awaited: true,
             mark: LogMark {
                 term: 1,
                 index: self.index,

@@ -88,6 +88,7 @@ impl World {
             .map(|payload| {
                 self.index += 1;
                 Entry {
+                    is_awaited: true,
                     mark: LogMark {
                         term: 1,
                         index: self.index,

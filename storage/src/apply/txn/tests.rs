@@ -1,8 +1,8 @@
-//! Tests how many lookups and writes a transaction causes in the engine.
+//! Tests how much a transaction reads and writes in the engine.
 
 use super::*;
 use crate::{
-    StateMachine,
+    Entry, StateMachine,
     backend::Instrumented,
     fixture::{Store, delete_op, op, put_op, put_request, range_request, success},
 };
@@ -81,4 +81,37 @@ fn a_batch_is_split_only_if_an_old_revision_is_read_after_a_change() {
         let found = backend.writes.load(Ordering::Relaxed);
         assert_eq!(found, writes, "{entries:?}");
     }
+}
+
+#[test]
+fn a_write_that_no_client_awaits_has_the_same_effect_but_returns_no_values() {
+    let apply = |is_awaited| {
+        let mut store = Store::memory();
+        store.put("a", "old value");
+        store.put("b", "old value");
+        let put = pb::PutRequest {
+            prev_kv: true,
+            ignore_value: true,
+            ..put_request("a", "", 0)
+        };
+        let delete = pb::DeleteRangeRequest {
+            key: "b".into(),
+            prev_kv: true,
+            ..Default::default()
+        };
+        let requests = [
+            Request::RequestRange(range_request("a", "z")),
+            Request::RequestPut(put),
+            Request::RequestDeleteRange(delete),
+        ];
+        let txn = success(requests.map(op).into());
+        let entry = Entry {
+            is_awaited,
+            ..store.command(Verb::Txn(txn))
+        };
+        let response = format!("{:?}", store.apply(entry).response.unwrap());
+        (response.matches("KeyValue").count(), store.view().point())
+    };
+    let (returned, state) = apply(true);
+    assert_eq!((returned, apply(false)), (4, (0, state)));
 }

@@ -43,6 +43,7 @@ impl Session {
             let mark = self.next;
             self.next.index += 1;
             Entry {
+                is_awaited: true,
                 mark,
                 payload: payload.clone(),
             }
