@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
 # Builds the previous release from git, once, and prints the path of its binary. The tests of
-# upgrades read that path from STERNPOST_PREVIOUS_BIN. An argument selects another commit.
+# upgrades read that path from STERNPOST_PREVIOUS_BIN. An argument, or
+# STERNPOST_PREVIOUS_COMMIT, selects another commit.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-previous=56154e20
+previous=${STERNPOST_PREVIOUS_COMMIT:-d6c36144}
 # `--chart DIR` only extracts the release's deploy/ into DIR.
 if [ "${1:-}" = --chart ]; then
     git archive "$previous" deploy | tar -x -C "$2"

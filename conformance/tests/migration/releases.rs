@@ -71,3 +71,8 @@ fn data_and_snapshot_of_0d3ba78_open_whole() {
 fn data_snapshot_and_backups_of_56154e20_open_whole() {
     assert_opens("56154e20", &["snapshot.db", "backups"]);
 }
+
+#[test]
+fn data_snapshot_and_backups_of_d6c36144_open_whole() {
+    assert_opens("d6c36144", &["snapshot.db", "backups"]);
+}
