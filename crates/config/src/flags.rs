@@ -360,6 +360,8 @@ flags! {
     peer_client_key_file: PathBuf as Path = "" => Built at "peer-transport-security.client-key-file";
     /// CA bundle for the members' certificates; if set, members must present a certificate.
     peer_trusted_ca_file: PathBuf as Path = "" => Built at "peer-transport-security.trusted-ca-file";
+    /// The default of --peer-trusted-ca-file, if this file exists at startup. Not in etcd.
+    sternpost_peer_default_ca_file: PathBuf as Path = "" => Built;
     /// Allowed common names; a peer certificate must have one of them.
     peer_cert_allowed_cn: Vec<String> as List = "" => Built at "peer-transport-security.allowed-cn";
     /// Allowed host names; a peer certificate must contain one of them.

@@ -97,6 +97,12 @@ impl Config {
         if self.data_dir.as_os_str().is_empty() {
             self.data_dir = format!("{}.etcd", self.name).into();
         }
+        if self.peer_trusted_ca_file.as_os_str().is_empty()
+            && self.sternpost_peer_default_ca_file.is_file()
+        {
+            self.peer_trusted_ca_file
+                .clone_from(&self.sternpost_peer_default_ca_file);
+        }
     }
 
     /// Sets `--initial-cluster` to this member alone. If `--name` is empty, the entry is called

@@ -522,3 +522,16 @@ fn a_negative_quota_is_no_quota() {
     };
     assert_eq!(config.effective_quota_bytes(), None);
 }
+
+#[test]
+fn the_default_peer_ca_counts_only_if_it_exists_and_no_other_is_set() {
+    let ca = |flags: &str| {
+        config(&format!("--sternpost-peer-default-ca-file {flags}")).peer_trusted_ca_file
+    };
+    assert_eq!(ca("Cargo.toml").to_str(), Some("Cargo.toml"));
+    assert_eq!(ca("missing").to_str(), Some(""));
+    assert_eq!(
+        ca("Cargo.toml --peer-trusted-ca-file own").to_str(),
+        Some("own")
+    );
+}

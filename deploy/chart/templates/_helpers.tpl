@@ -103,21 +103,20 @@ key: {{ $dir }}/tls.key
 {{- else }}
 {{- fail (printf "auth.%s.secureTransport needs existingSecret, useAutoTLS or certManager.issuerRef" (last .)) }}
 {{- end }}
-{{- if or $tls.enableAuthentication $tls.caFilename (and (eq (last .) "peer") (include "sternpost.hasPeerCA" $root)) }}
+{{- if or $tls.enableAuthentication $tls.caFilename (and (eq (last .) "peer") (not $tls.existingSecret)) }}
 ca: {{ $dir }}/{{ default "ca.crt" $tls.caFilename }}
+{{- else if and (eq (last .) "peer") (include "sternpost.hasPeerCA" $root) }}
+defaultCa: {{ $dir }}/ca.crt
 {{- end }}
 {{- end }}
 {{- end -}}
 
 {{/*
-Not empty if members verify each other with the ca.crt of their secret. No public CA signs the names
-of pods, so they do unless the secret is known to lack that file, or other values may provide CAs.
+Not empty if members verify each other with the ca.crt of their secret, if it has one. No public CA
+signs the names of pods, so they do unless other values may provide CAs.
 */}}
 {{- define "sternpost.hasPeerCA" -}}
-{{- $name := tpl .Values.auth.peer.existingSecret . -}}
-{{- $secret := and $name (lookup "v1" "Secret" .Release.Namespace $name) -}}
-{{- $lacksFile := and $secret (not (hasKey (default dict $secret.data) "ca.crt")) -}}
 {{- $extras := toJson (list .Values.extraEnvVars .Values.extraVolumeMounts) -}}
-{{- $hasOthers := and $name (or .Values.extraEnvVarsCM .Values.extraEnvVarsSecret (regexMatch "SSL_CERT_(FILE|DIR)|/etc/(ssl|pki)" $extras)) -}}
-{{- if not (or $lacksFile $hasOthers) }}true{{ end -}}
+{{- $hasOthers := or .Values.extraEnvVarsCM .Values.extraEnvVarsSecret (regexMatch "SSL_CERT_(FILE|DIR)|/etc/(ssl|pki)" $extras) -}}
+{{- if not $hasOthers }}true{{ end -}}
 {{- end -}}

@@ -45,6 +45,9 @@ ETCD_STERNPOST_RESTORE_OPTIONS: {{ include "sternpost.restoreOptions" .Values.re
 {{ $prefix }}_CERT_FILE: {{ $tls.cert }}
 {{ $prefix }}_KEY_FILE: {{ $tls.key }}
 {{ $prefix }}_TRUSTED_CA_FILE: {{ $tls.ca | quote }}
+{{- with $tls.defaultCa }}
+ETCD_STERNPOST_PEER_DEFAULT_CA_FILE: {{ . | quote }}
+{{- end }}
 {{ $prefix }}_CLIENT_CERT_AUTH: {{ (get $.Values.auth $side).enableAuthentication | quote }}
 {{- else if eq $tls.scheme "https" }}
 {{ $prefix }}_AUTO_TLS: "true"
