@@ -48,7 +48,9 @@ pub mod etcdlog {
 mod nested;
 mod routes;
 
-pub use nested::{encode_answer, encode_command, every_operation};
+pub use nested::{
+    TXN_DEPTH_MAX, decode_command, decode_txn, encode_answer, encode_command, every_operation,
+};
 pub use routes::ROUTES;
 
 mod sternpost {

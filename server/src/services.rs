@@ -130,6 +130,7 @@ impl Services {
         self.spawn(cluster::raise_feature_level(
             self.prober.clone(),
             self.proposer.clone(),
+            self.published.clone(),
         ));
         self.spawn(cluster::mixed(
             self.proposer.clone(),

@@ -6,7 +6,7 @@ use crate::{
     auth::AuthStore,
     backend::{Read, get_owned, prefix_end},
     error::Fault,
-    etcd_rules::EtcdRules,
+    etcd_rules::{EtcdMembers, EtcdRules},
     feature_level,
     ids::MemberId,
     schema::{
@@ -47,10 +47,9 @@ pub(crate) struct ClusterState {
     pub membership: Option<Bytes>,
     /// Users and roles.
     pub auth: Arc<AuthStore>,
-    /// Whether this member started its state digest (a rolling checksum of all changes)
-    /// independently of the other members, as after a migration from etcd. If so, the digest can't
-    /// be compared with the digests of other members.
-    pub digest_is_local: bool,
+    /// While there may be etcd members, the state digest (a rolling checksum of all changes) can't be
+    /// compared, because each member has started it at its own takeover.
+    pub etcd_members: EtcdMembers,
     /// The terms at which etcd's raft log ended, if the data was migrated from etcd.
     pub takeover_terms: Option<TakeoverTerms>,
     /// The cluster's timeline, followed by its ancestors.
@@ -68,7 +67,9 @@ impl ClusterState {
             removed: Arc::new(load_removed(read)?),
             membership: get_owned(read, Family::Meta, meta::MEMBERSHIP)?.map(Bytes::from),
             auth: Arc::new(AuthStore::load(read)?),
-            digest_is_local: get_owned(read, Family::Meta, meta::LOCAL_DIGEST)?.is_some(),
+            etcd_members: EtcdMembers::of_row(
+                get_owned(read, Family::Meta, meta::ETCD_MEMBERS)?.as_deref(),
+            ),
             lineage: load_lineage(read)?.into(),
             ..Self::default()
         };
@@ -91,10 +92,12 @@ impl ClusterState {
         self.raised_level.unwrap_or(feature_level::FIRST)
     }
 
-    /// The rules of the etcd members, while there may be some.
+    /// The version of etcd whose rules are in force. The level rises only without etcd members.
     pub(crate) fn etcd_rules(&self) -> Option<EtcdRules> {
-        self.digest_is_local
-            .then(|| EtcdRules::of(self.version.as_deref()))
+        if self.feature_level() >= feature_level::ETCD_RULES {
+            return Some(EtcdRules::V3_7);
+        }
+        (self.etcd_members == EtcdMembers::Followed).then(|| EtcdRules::of(self.version.as_deref()))
     }
 
     /// Whether any member has raised this alarm.

@@ -1,7 +1,34 @@
-//! The rules by which entries are applied while etcd members may apply them too.
+//! The rules of etcd that the first feature level lacks. docs/architecture/mixed.md lists them.
 //!
-//! They are in force from the takeover of etcd's data until the entry that makes the state digests
-//! comparable, so they end at the same entry on all members. docs/architecture/mixed.md lists them.
+//! A log that an earlier version has applied without them must replay unchanged. So they begin with
+//! a takeover by this version, or at a log entry.
+
+/// Whether etcd members may apply the same log. That is so from the takeover of etcd's data until
+/// the next `DigestBase` command, which ends it at the same entry on all members.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum EtcdMembers {
+    /// There are none, and none can join.
+    #[default]
+    None,
+    /// There may be some, but an earlier version took the data over, and applied it by its own rules.
+    Ignored,
+    /// There may be some, and entries are applied by their rules.
+    Followed,
+}
+
+impl EtcdMembers {
+    /// The value of the row `meta::ETCD_MEMBERS` for [`Self::Followed`]. Earlier versions write an
+    /// empty one, and accept any.
+    pub(crate) const FOLLOWED_ROW: &[u8] = &[1];
+
+    pub(crate) fn of_row(row: Option<&[u8]>) -> Self {
+        match row {
+            None => Self::None,
+            Some([]) => Self::Ignored,
+            Some(_) => Self::Followed,
+        }
+    }
+}
 
 /// The version of etcd whose followers this member imitates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -14,8 +14,12 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 /// The level of a new cluster. Every version supports it, and it is not stored.
 pub const FIRST: u32 = 1;
 
+/// From this level on, the order of a role's permissions and the access to empty ranges are those
+/// of etcd 3.7.
+pub const ETCD_RULES: u32 = 2;
+
 /// The newest level that this version implements.
-const NEWEST: u32 = 1;
+const NEWEST: u32 = ETCD_RULES;
 
 #[cfg(feature = "testing")]
 static PLAYS_NEXT: AtomicBool = AtomicBool::new(false);

@@ -166,7 +166,7 @@ impl Importer {
     /// committed entry and of the last entry in etcd's raft log.
     pub fn mark_digest_local(&mut self, takeover_terms: TakeoverTerms) {
         let overlay = &mut self.writer.overlay;
-        overlay.put_meta(meta::LOCAL_DIGEST, &[]);
+        overlay.put_meta(meta::ETCD_MEMBERS, crate::EtcdMembers::FOLLOWED_ROW);
         overlay.put_meta(meta::TAKEOVER_TERMS, &takeover_terms.encode());
     }
 

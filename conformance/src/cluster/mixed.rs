@@ -3,6 +3,7 @@
 use super::{Cluster, START_LIMIT};
 use crate::target::Kind;
 use crate::{metrics, wait};
+use std::path::PathBuf;
 
 impl Cluster {
     /// Makes one member run this server when it is next started.
@@ -11,6 +12,11 @@ impl Cluster {
             true => self.exceptions.remove(&nth),
             false => self.exceptions.insert(nth, (kind, kind.program())),
         };
+    }
+
+    /// Makes one member of an etcd cluster run this build of Sternpost when it is next started.
+    pub fn run_release(&mut self, nth: usize, program: PathBuf) {
+        self.exceptions.insert(nth, (Kind::Sternpost, program));
     }
 
     /// Stops an etcd member if it runs, and starts Sternpost on its directory.

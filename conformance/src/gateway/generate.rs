@@ -51,8 +51,7 @@ const RARELY: [&str; 25] = [
     "Auth/RoleList",
     "Auth/RoleGrantPermission",
     "Auth/RoleRevokePermission",
-    // This method is listed twice so that roles are deleted often and stay small. If a role has
-    // more than twelve permissions, etcd returns them in an undefined order.
+    // This method is listed twice so that roles are deleted often and stay small.
     "Auth/RoleDelete",
     "Auth/RoleDelete",
 ];

@@ -1,7 +1,7 @@
 //! Tools look at `member/snap/db`. Every member has that file, and it never passes for a current
 //! database.
 
-use super::rolling_upgrade::previous_release;
+use super::rolling_upgrade::{keep_feature_level, previous_release};
 use std::path::PathBuf;
 use sternpost_conformance::binaries;
 use sternpost_conformance::cluster::{Cluster, Plan, START_LIMIT};
@@ -114,6 +114,7 @@ fn the_previous_release_starts_next_to_a_placeholder() {
     ] {
         let mut cluster = written_by(plan);
         cluster.switch_to(Kind::Sternpost);
+        keep_feature_level(&mut cluster, 0);
         let mut expected = "first".to_owned();
         for program in programs {
             cluster.set_program(program.clone());

@@ -211,6 +211,31 @@ async fn random_requests_leave_all_members_equal() {
     differential::mixed::run(&Kind::Etcd.program()).await;
 }
 
+/// Sternpost accepts only 46 levels from its own clients.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deep_transaction_through_etcd_is_applied_and_taken_over() {
+    let mut cluster = mixed(1);
+    let txn = |request| pb::TxnRequest {
+        success: vec![pb::RequestOp {
+            request: Some(request),
+        }],
+        ..Default::default()
+    };
+    let put = txn(pb::request_op::Request::RequestPut(pb::PutRequest {
+        key: "deep".into(),
+        ..Default::default()
+    }));
+    let deep = (0..120).fold(put, |inner, _| {
+        txn(pb::request_op::Request::RequestTxn(inner))
+    });
+    // This client can't decode the response.
+    cluster.client(THEIRS).kv.txn(deep).await.unwrap_err();
+    assert!(ctl(&cluster, OURS, "get deep").contains("deep"));
+    cluster.kill(1);
+    cluster.switch_in_place(1);
+    assert_eq!(cluster.wait_equal().await.revision, 2);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_from_either_kind_is_valid_on_both() {
     let cluster = mixed(1);

@@ -1,7 +1,9 @@
 //! Upgrades a cluster of the previous release one member at a time under load, and goes back.
 //! `STERNPOST_PREVIOUS_BIN` names that release's binary; `scripts/previous-release.sh` builds it.
 
+use futures_util::future::join_all;
 use std::{
+    ops::Range,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -27,6 +29,7 @@ const PUTS_PER_STEP: i64 = 20;
 const PUTS_UNTIL_PURGE: i64 = 500;
 const PUT_PAUSE: Duration = Duration::from_millis(5);
 const LIMIT: Duration = Duration::from_secs(120);
+const RULES_BEGIN: &str = "now apply entries by etcd's rules";
 
 /// The connection to a member. The test locks it during a restart, as a load balancer drains a
 /// server. Requests to the other members go on, and none of them may fail.
@@ -138,6 +141,19 @@ pub fn previous_release() -> PathBuf {
         .into()
 }
 
+/// Keeps the way back open. The previous release ignores the variable, but would refuse the flag.
+pub fn keep_feature_level(cluster: &mut Cluster, nth: usize) {
+    let variable = "ETCD_STERNPOST_KEEP_FEATURE_LEVEL".to_owned();
+    cluster.set_environment(nth, vec![(variable, "true".into())]);
+}
+
+fn wait_for_log(cluster: &Cluster, members: Range<usize>, text: &str) {
+    let has_logged = |nth| cluster.member(nth).log_text().contains(text);
+    wait::until(text, LIMIT, || {
+        members.clone().any(has_logged).then_some(())
+    });
+}
+
 /// Only planned changes of the leader are wanted, even on a busy machine.
 fn plan(program: &Path) -> Plan {
     Plan::new(Kind::Sternpost, MEMBERS)
@@ -152,9 +168,13 @@ async fn an_upgrade_and_the_way_back_lose_no_request() {
     let (old, new) = (previous_release(), binaries::sternpost());
     let mut cluster = plan(&old).start();
     let load = Load::start(&cluster).await;
-    for program in [&new, &old, &new] {
-        load.roll(&mut cluster, program).await;
-    }
+    keep_feature_level(&mut cluster, 0);
+    load.roll(&mut cluster, &new).await;
+    load.roll(&mut cluster, &old).await;
+    cluster.set_environment(0, Vec::new());
+    load.roll(&mut cluster, &new).await;
+    wait_for_log(&cluster, 0..MEMBERS, "feature level has risen");
+    load.wait_for_puts().await;
     load.finish().await;
     println!("all members agree on {:?}", cluster.wait_equal().await);
     let alarms = cluster
@@ -173,7 +193,10 @@ async fn each_version_installs_a_snapshot_of_the_other() {
         let mut cluster = plan(sender)
             .flag("--snapshot-count=100")
             .flag("--snapshot-catchup-entries=10")
-            .start();
+            .prepare();
+        keep_feature_level(&mut cluster, 1);
+        (0..MEMBERS).for_each(|nth| cluster.spawn(nth));
+        cluster.wait_healthy_all();
         let load = Load::start(&cluster).await;
         let mut client = load.routes[0].write().await;
         cluster.stop(0);
@@ -185,17 +208,46 @@ async fn each_version_installs_a_snapshot_of_the_other() {
         drop(done);
         cluster.set_program(receiver.clone());
         cluster.start(0);
-        wait::until("a snapshot is installed", LIMIT, || {
-            cluster
-                .member(0)
-                .log_text()
-                .contains("installed snapshot from leader")
-                .then_some(())
-        });
+        wait_for_log(&cluster, 0..1, "installed snapshot from leader");
         *client = cluster.client(0);
         drop(client);
         load.wait_for_puts().await;
         load.finish().await;
         cluster.wait_equal().await;
     }
+}
+
+/// The leader changes only between requests, because etcd drops those that it forwards meanwhile.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: make conformance"]
+async fn a_mixed_cluster_upgrades_its_sternpost_members_without_a_lost_request() {
+    let plan = Plan::new(Kind::Etcd, MEMBERS).flag("--heartbeat-interval=500");
+    let mut cluster = plan.flag("--election-timeout=5000").start();
+    for nth in 0..2 {
+        cluster.stop(nth);
+        cluster.run_release(nth, previous_release());
+        cluster.start(nth);
+    }
+    let load = Load::start(&cluster).await;
+    // Each kind of member leads during a restart: the previous release, this version, and etcd.
+    let (old, new) = (previous_release(), binaries::sternpost());
+    for (leader, nth, program) in [(1, 0, &new), (0, 1, &old), (2, 1, &new)] {
+        let drained = join_all(load.routes.iter().map(|route| route.write())).await;
+        cluster.make_leader(leader).await;
+        drop(drained);
+        load.wait_for_puts().await;
+        let has_begun = |nth| cluster.member(nth).log_text().contains(RULES_BEGIN);
+        assert!(!(0..2).any(has_begun), "the previous release still runs");
+        let mut client = load.routes[nth].write().await;
+        cluster.stop(nth);
+        cluster.run_release(nth, program.clone());
+        cluster.start(nth);
+        *client = cluster.client(nth);
+        drop(client);
+        load.wait_for_puts().await;
+    }
+    wait_for_log(&cluster, 0..2, RULES_BEGIN);
+    load.wait_for_puts().await;
+    load.finish().await;
+    println!("all members agree on {:?}", cluster.wait_equal().await);
 }

@@ -134,7 +134,11 @@ fn writes_by_etcd_after_a_trial_are_taken_over() {
             }
             serve(&mut cluster, Kind::Etcd, |etcd| {
                 ctl(etcd, &format!("put a {round}"));
-                ctl(etcd, &format!("put b{round} x"));
+                // Without a note, the logs must share an entry. The next takeover keeps only those
+                // after the end of Sternpost's log.
+                for _ in 0..5 {
+                    ctl(etcd, &format!("put b{round} x"));
+                }
             });
         }
         serve(&mut cluster, Kind::Sternpost, |ours| {

@@ -470,6 +470,8 @@ flags! {
     sternpost_keep_mixed: bool as Bool = "false" => Built;
     /// Stop accepting etcd members once all members have run Sternpost this long. Not in etcd.
     sternpost_mixed_settle_time: Duration as GoDuration = "10m0s" => Built;
+    /// Keep the feature level, so that the previous version can run again. One member's flag suffices. Not in etcd.
+    sternpost_keep_feature_level: bool as Bool = "false" => Built;
     /// Audit log file: one line per call, with caller, address, request and result. Not in etcd.
     audit_log: PathBuf as Path = "" => Built;
     /// Size in bytes above which the audit log is rotated. Not in etcd.

@@ -19,7 +19,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use sternpost_config::{Config, version::etcd_upgrade_for};
 use sternpost_datadir::takeover::StoredMode;
 use sternpost_raft::{MembershipChange, MembershipError, RaftNode, peer::Caller};
-use sternpost_storage::MemberId;
+use sternpost_storage::{EtcdMembers, MemberId};
 use tokio::time::{Instant, sleep};
 
 /// The pause between the probes of a member that answers.
@@ -71,7 +71,7 @@ impl Mixed {
         self.metrics.mode.set(1);
         let links = &self.network.links;
         let mut kinds = Vec::new();
-        while !self.local.node.reads().view().digest_is_comparable() {
+        while self.local.node.reads().view().etcd_members() != EtcdMembers::None {
             self.follow_members();
             self.report(&mut kinds);
             self.unchanged_for();
@@ -225,6 +225,11 @@ impl Mixed {
         let link = self.network.links.get(id)?;
         let runs_sternpost = matches!(link.status.borrow().kind, Kind::Sternpost(_));
         (!runs_sternpost).then_some(EtcdMember(link))
+    }
+
+    /// Whether this member has answered as etcd.
+    pub fn runs_etcd(&self, id: u64) -> bool {
+        self.network.links.get(id).is_some_and(|it| it.runs_etcd())
     }
 
     /// Begins to compare this member's state with that of the etcd members.

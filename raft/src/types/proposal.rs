@@ -3,14 +3,14 @@
 use super::reply::Reply;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use prost::{DecodeError, Message as _};
+use prost::DecodeError;
 use std::{
     fmt,
     ops::Deref,
     sync::{Arc, OnceLock},
 };
 use sternpost_proto::{
-    encode_command,
+    decode_command, encode_command,
     internal::{Command, command::Verb},
 };
 
@@ -25,7 +25,7 @@ impl Data {
     /// command back from the log.
     pub fn propose(command: &Command, reply: Option<Reply>) -> Result<Self, DecodeError> {
         let encoded = Bytes::from(encode_command(command));
-        let own = Command::decode(encoded.clone())?;
+        let own = decode_command(&encoded)?;
         Ok(Self(Arc::new(Proposal {
             encoded,
             command: OnceLock::from(Arc::new(own)),
@@ -99,7 +99,7 @@ impl Proposal {
         if let Some(command) = self.command.get() {
             return Ok(command);
         }
-        let command = Arc::new(Command::decode(self.encoded.clone())?);
+        let command = Arc::new(decode_command(&self.encoded)?);
         Ok(self.command.get_or_init(|| command))
     }
 

@@ -18,7 +18,7 @@ use sternpost_proto::{
 
 /// Maximum depth of nested transactions. The protobuf decoder allows 100 levels of nested messages.
 /// Each nested transaction takes two levels, and the log entry around the request adds two more.
-/// Without this limit, a deeper request could be written to the log but not decoded again. Such a
+/// Members of earlier versions couldn't decode a deeper request from their log. Such a
 /// request is rejected with "too many operations". etcd limits only the number of operations.
 pub const NESTED_TXN_DEPTH_MAX: usize = 46;
 

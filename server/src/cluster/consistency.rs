@@ -12,9 +12,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use sternpost_mixed::Mixed;
 use sternpost_proto::{
     etcdserverpb::AlarmType,
-    internal::{
-        AlarmChange, HashKvRequest, HashKvResponse, command::Verb, duties_client::DutiesClient,
-    },
+    internal::{AlarmChange, HashKvRequest, command::Verb, duties_client::DutiesClient},
 };
 use sternpost_raft::peer::MemberConnection;
 use sternpost_storage::{HashKv, ReadView, Rejection};
@@ -202,28 +200,34 @@ impl ConsistencyChecker {
     /// within `limit`.
     async fn hashes(&self, limit: Duration) -> Result<(HashKv, Vec<(u64, u32)>), ApiError> {
         let own = self.reader.hash_kv(0).await?;
-        let revision = own.hash_revision;
         let others = self.prober.others().into_iter();
         let asked = others.map(|(id, client)| async move {
-            let found = timeout(limit, self.hash_of(id, client, revision))
-                .await
-                .ok()??;
-            let is_same = found.compact_revision == own.compact_revision;
-            is_same.then_some((id, found.hash))
+            let found = timeout(limit, self.hash_of(id, client, &own)).await;
+            Some((id, found.ok()??))
         });
         let mut found = vec![(self.reader.member.identity.member_id, own.hash)];
         found.extend(join_all(asked).await.into_iter().flatten());
         Ok((own, found))
     }
 
+    /// Another member's hash at the revision of `own`.
     async fn hash_of(
         &self,
         id: u64,
         mut client: DutiesClient<MemberConnection>,
-        revision: i64,
-    ) -> Option<HashKvResponse> {
+        own: &HashKv,
+    ) -> Option<u32> {
+        let (member, revision) = (&self.reader.member, own.hash_revision);
+        // A probe reports the number of applied entries.
+        let applied = member
+            .node
+            .reads()
+            .view()
+            .applied()
+            .map_or(0, |it| it.index + 1);
+        let mut has_caught_up = false;
         for _ in 0..LAG_ATTEMPTS {
-            let answer = match self.reader.member.etcd_member(id) {
+            let answer = match member.etcd_member(id) {
                 Some(etcd) => etcd.hash_kv(revision).await,
                 None => {
                     let answer =
@@ -233,10 +237,25 @@ impl ConsistencyChecker {
                 }
             };
             match answer {
-                Err(text) if text.ends_with(&Rejection::FutureRevision.to_string()) => {}
-                answer => return answer.ok(),
+                Ok(found) => {
+                    return (found.compact_revision == own.compact_revision).then_some(found.hash);
+                }
+                Err(text) if !text.ends_with(&Rejection::FutureRevision.to_string()) => {
+                    return None;
+                }
+                // The same entries have led to fewer revisions there.
+                Err(_) if has_caught_up => return Some(!own.hash),
+                Err(_) => {}
             }
             tokio::time::sleep(LAG_INTERVAL).await;
+            // Otherwise the state digests show such a difference, and for etcd members the facts do.
+            has_caught_up = member.mixed().is_some()
+                && member.etcd_member(id).is_none()
+                && self
+                    .prober
+                    .ask(id, &mut client)
+                    .await
+                    .is_some_and(|it| it.applied_index >= applied);
         }
         tracing::warn!(
             member = format!("{id:x}"),

@@ -144,6 +144,20 @@ impl Prober {
         self.leader_link.request(to, message)
     }
 
+    /// Probes one member, without recording the result.
+    pub async fn ask(
+        &self,
+        id: u64,
+        client: &mut DutiesClient<MemberConnection>,
+    ) -> Option<pb::ProbeResponse> {
+        let message = ProbeRequest {
+            take_backups: self.backup_duty.is_assigned_to(id),
+            ..ProbeRequest::default()
+        };
+        let answer = client.probe(self.request(id, message)).await;
+        answer.ok().map(tonic::Response::into_inner)
+    }
+
     /// Returns the index of the last entry applied on this member, and each member's state digest
     /// at that index. A member is omitted if it doesn't answer in time or has no digest for that
     /// index, because it is too far ahead or too far behind.

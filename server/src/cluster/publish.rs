@@ -1,5 +1,5 @@
 //! At startup, publishes this member's name and client URLs in the member list if they changed. The
-//! same command begins timelines.
+//! same command begins timelines, and etcd's rules.
 
 use crate::{
     actor::Actor,
@@ -9,7 +9,10 @@ use crate::{
     read::Reader,
     write::propose::Proposer,
 };
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 use sternpost_config::version::CLUSTER_VERSION;
 use sternpost_proto::internal::{
     MemberAttributes, MemberRecord, Timeline, command::Verb, timeline::Cause,
@@ -49,6 +52,12 @@ async fn try_publish(reader: &Reader, proposer: &Proposer) -> Result<(), ApiErro
     let attributes = attributes(member, timeline::at_start(member, &view));
     let is_known = known.is_some_and(|record| matches(record, &attributes));
     let has_version = view.cluster_version().is_some();
+    if view.members().len() == 1 && known.is_some() && member.mixed().is_none() {
+        // No other member needs to be asked, so the first command raises the level.
+        proposer
+            .feature_level
+            .store(member.offered_level(), Relaxed);
+    }
     drop(view);
     if !is_known || !attributes.lineage.is_empty() {
         tracing::info!(name = attributes.name, client_urls = ?attributes.client_urls, "publishing this member");
@@ -73,6 +82,15 @@ pub async fn diverge(
     proposer.propose(&Actor::System, command).await.map(drop)
 }
 
+/// Publishes the same attributes again. The entry can raise the feature level, or begin etcd's rules.
+pub async fn repeat(proposer: &Proposer, begins_etcd_rules: bool) -> Result<(), ApiError> {
+    let command = Verb::MemberAttributes(MemberAttributes {
+        begins_etcd_rules,
+        ..attributes(&proposer.member, Vec::new())
+    });
+    proposer.propose(&Actor::System, command).await.map(drop)
+}
+
 fn attributes(member: &Member, lineage: Vec<Timeline>) -> MemberAttributes {
     let mut client_urls: Vec<String> = member
         .config
@@ -86,6 +104,7 @@ fn attributes(member: &Member, lineage: Vec<Timeline>) -> MemberAttributes {
         name: member.config.name.clone(),
         client_urls,
         lineage,
+        begins_etcd_rules: false,
     }
 }
 

@@ -99,6 +99,14 @@ impl Member {
         }
     }
 
+    /// The newest feature level to which this member lets the cluster rise.
+    pub fn offered_level(&self) -> u32 {
+        match self.config.sternpost_keep_feature_level {
+            true => self.node.reads().view().feature_level(),
+            false => sternpost_storage::feature_level::supported(),
+        }
+    }
+
     /// Mixed mode, while other members may run etcd.
     pub fn mixed(&self) -> Option<&Arc<Mixed>> {
         self.mixed.as_ref().filter(|_| self.node.is_mixed())

@@ -67,7 +67,7 @@ impl Duties for DutiesService {
             can_take_backups,
             takes_backups,
             backed_up_index: duty.backed_up(),
-            feature_level: sternpost_storage::feature_level::supported(),
+            feature_level: self.0.member.offered_level(),
             backups_fail: duty.is_failing(),
             archivable_after: self
                 .0

@@ -4,6 +4,7 @@ use super::Response;
 use crate::{
     cluster,
     error::Fault,
+    etcd_rules::EtcdMembers,
     event::StateChange,
     failpoint,
     ids::{LogMark, MemberId},
@@ -63,6 +64,12 @@ pub(super) fn membership(
 pub(super) fn attributes(txn: &mut WriteTxn<'_>, published: &MemberAttributes) -> Response {
     let id = MemberId(published.member_id);
     let writer = txn.writer();
+    if published.begins_etcd_rules && writer.cluster.etcd_members == EtcdMembers::Ignored {
+        writer.cluster.etcd_members = EtcdMembers::Followed;
+        writer
+            .overlay
+            .put_meta(meta::ETCD_MEMBERS, EtcdMembers::FOLLOWED_ROW);
+    }
     let Some(at) = writer
         .cluster
         .members

@@ -3,6 +3,7 @@
 
 use super::{Response, alarm};
 use crate::{
+    etcd_rules::EtcdMembers,
     event::StateChange,
     mvcc::{digest::DigestRecord, write_txn::WriteTxn},
     schema::meta::{self, TakeoverTerms},
@@ -21,9 +22,8 @@ pub(super) fn begin(txn: &mut WriteTxn<'_>, index: u64, etcd_term: u64) -> Respo
     set_credential_indexes(txn, index);
     let revision = txn.revision();
     let writer = txn.writer();
-    if writer.cluster.digest_is_local {
-        writer.cluster.digest_is_local = false;
-        writer.overlay.delete_meta(meta::LOCAL_DIGEST);
+    if std::mem::take(&mut writer.cluster.etcd_members) != EtcdMembers::None {
+        writer.overlay.delete_meta(meta::ETCD_MEMBERS);
         alarm::set_lifted(writer, None);
         // A leader that runs an earlier version doesn't set `etcd_term`.
         let takeover_terms = (etcd_term > 0).then_some(TakeoverTerms {

@@ -1,16 +1,21 @@
-//! The rules that apply only while the cluster may have etcd members.
+//! The rules of etcd, and the entries at which they begin and end.
 
 use crate::{
-    Importer, LogMark, StateMachine, TakeoverTerms,
-    backend::Memory,
+    EntryPayload, Importer, LogMark, StateMachine, TakeoverTerms,
+    backend::{Backend as _, Memory, WriteBatch},
     error::Rejection,
-    fixture::{Store, op, put_op, range_request, success},
+    fixture::{Store, command, op, put_op, range_request, success},
+    schema::{Family, meta},
 };
 use bytes::Bytes;
 use std::sync::Arc;
 use sternpost_proto::{
+    authpb::Permission,
     etcdserverpb::{self as pb, AlarmType, request_op::Request},
-    internal::{AlarmChange, DigestBase, command::Verb},
+    internal::{
+        AlarmChange, AuthChange, DigestBase, LeaseCheckpoints, MemberAttributes,
+        auth_change::Change, command::Verb,
+    },
 };
 
 fn open(backend: &Arc<Memory>) -> Store {
@@ -87,4 +92,70 @@ fn in_etcd_3_5_the_end_of_one_type_of_alarm_lifts_the_other() {
         end_mixed_mode(&mut store);
         assert_eq!(put(&mut store), Some(Rejection::NoSpace));
     }
+}
+
+/// Makes a role with sixteen permissions. Returns whether those with equal keys have changed places.
+fn sorts_as_etcd(store: &mut Store, name: &str) -> bool {
+    let mut change = |change| {
+        let change = Some(change);
+        store
+            .run(Verb::Auth(AuthChange { change }))
+            .response
+            .unwrap();
+    };
+    change(Change::RoleAdd(pb::AuthRoleAddRequest {
+        name: name.into(),
+    }));
+    for key in ["h", "g", "f", "e", "d", "c", "b", "a"] {
+        for range_end in ["z", ""] {
+            change(Change::RoleGrantPermission(
+                pb::AuthRoleGrantPermissionRequest {
+                    name: name.into(),
+                    perm: Some(Permission {
+                        perm_type: 0,
+                        key: key.into(),
+                        range_end: range_end.into(),
+                    }),
+                },
+            ));
+        }
+    }
+    let view = store.view();
+    let (_, role) = view.auth().roles().find(|it| it.0 == name).unwrap();
+    role.permissions
+        .chunks(2)
+        .any(|two| two[0].range_end.is_empty())
+}
+
+#[test]
+fn a_new_takeover_follows_etcd_at_once() {
+    assert!(sorts_as_etcd(&mut open(&taken_over("3.7.0")), "a"));
+}
+
+#[test]
+fn the_takeover_of_an_earlier_version_keeps_its_rules_until_an_entry_ends_them() {
+    let (backend, mut batch) = (taken_over("3.7.0"), WriteBatch::default());
+    batch.put(Family::Meta, meta::ETCD_MEMBERS, &[]);
+    backend.write(&batch).unwrap();
+    let mut store = open(&backend);
+    assert!(!sorts_as_etcd(&mut store, "before"));
+    store.run(Verb::MemberAttributes(MemberAttributes {
+        begins_etcd_rules: true,
+        ..Default::default()
+    }));
+    assert!(sorts_as_etcd(&mut store, "after"));
+    drop(store);
+    assert!(sorts_as_etcd(&mut open(&backend), "after a restart"));
+}
+
+#[test]
+fn without_etcd_members_the_rules_begin_with_the_second_level() {
+    let mut store = open(&taken_over("3.7.0"));
+    end_mixed_mode(&mut store);
+    assert!(!sorts_as_etcd(&mut store, "before"));
+    let mut raise = command(Verb::LeaseCheckpoints(LeaseCheckpoints::default()));
+    raise.header.as_mut().unwrap().feature_level = 2;
+    let entry = store.next(EntryPayload::Command(Arc::new(raise)));
+    store.apply(entry);
+    assert!(sorts_as_etcd(&mut store, "after"));
 }

@@ -600,7 +600,7 @@ fn members_follow_membership_and_attributes() {
         member_id,
         name: name.to_owned(),
         client_urls: vec!["http://c".to_owned()],
-        lineage: Vec::new(),
+        ..Default::default()
     };
     assert!(
         store

@@ -11,15 +11,12 @@ use crate::{
     span::KeySpan,
 };
 use std::{cmp::Ordering, ops::ControlFlow};
+use sternpost_proto::TXN_DEPTH_MAX;
 use sternpost_proto::etcdserverpb::{
     self as pb, TxnRequest,
     compare::{CompareResult, CompareTarget, TargetUnion},
     request_op::Request,
 };
-
-/// The maximum depth of nested transactions. Deeper requests can't be decoded anyway, so this limit
-/// is only a safeguard against stack overflow.
-const TXN_DEPTH_MAX: usize = 128;
 
 /// Records whether the conditions of each transaction hold, in execution order. The outer
 /// transaction comes first, followed by the transactions nested in its chosen branch.

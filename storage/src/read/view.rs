@@ -6,6 +6,7 @@ use crate::{
     backend::Read,
     cluster::ClusterState,
     error::{Fault, ReadError, Rejection},
+    etcd_rules::EtcdMembers,
     event::{Event, RevisionEvents},
     ids::{LeaseId, LogMark, MemberId},
     lease::{self, LeaseInfo},
@@ -131,7 +132,12 @@ impl ReadView {
     /// false until the leader's `DigestBase` command, which resets the digest on all members, is
     /// applied.
     pub fn digest_is_comparable(&self) -> bool {
-        !self.cluster.digest_is_local
+        self.etcd_members() == EtcdMembers::None
+    }
+
+    /// Whether etcd members may apply the same log.
+    pub fn etcd_members(&self) -> EtcdMembers {
+        self.cluster.etcd_members
     }
 
     /// The terms at which etcd's raft log ended, if the data was migrated from etcd. At first, they

@@ -24,10 +24,8 @@ pub(crate) const DOWNGRADE: &[u8] = b"W";
 pub(crate) const INSTALLED: &[u8] = b"I";
 /// `internal::AuthStatusRecord`; written with the first user or role.
 pub(crate) const AUTH: &[u8] = b"A";
-/// A marker with an empty value. It exists while the state digest (a rolling checksum of all
-/// changes) can't be compared with the digests of other members, as is the case after a migration
-/// from etcd.
-pub(crate) const LOCAL_DIGEST: &[u8] = b"D";
+/// [`crate::EtcdMembers`]. Exists only while there may be some.
+pub(crate) const ETCD_MEMBERS: &[u8] = b"D";
 /// [`TakeoverTerms`]. Exists only if the data was migrated from etcd.
 pub(crate) const TAKEOVER_TERMS: &[u8] = b"E";
 /// The name of a type of alarm that is active but blocks nothing. Exists only beside etcd 3.5.
@@ -63,7 +61,7 @@ pub(crate) fn is_bookkeeping(key: &[u8]) -> bool {
         STATE,
         FEATURE_LEVEL,
         INSTALLED,
-        LOCAL_DIGEST,
+        ETCD_MEMBERS,
         LINEAGE,
     ]
     .contains(&key)

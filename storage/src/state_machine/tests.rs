@@ -335,7 +335,7 @@ fn unknown_commands_stop_the_node() {
         matches!(fault, Err(Fault::Entry { index: 1, .. }))
     };
     let mut later = command(Verb::Put(put_request("k", "v", 0)));
-    later.header.as_mut().unwrap().feature_level = 2;
+    later.header.as_mut().unwrap().feature_level = crate::feature_level::supported() + 1;
     assert!(refuses(later));
     assert!(refuses(sternpost_proto::internal::Command {
         header: None,

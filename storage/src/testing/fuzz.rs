@@ -220,12 +220,13 @@ fn entries(data: &[u8]) -> Vec<Entry> {
         let length = usize::from(rest.get_u16_le()).min(rest.len());
         let bytes = Bytes::copy_from_slice(&rest[..length]);
         rest.advance(length);
-        let payload = match Command::decode(bytes) {
+        let payload = match sternpost_proto::decode_command(&bytes) {
             Ok(command) => EntryPayload::Command(Arc::new(command)),
             Err(_) => EntryPayload::Blank,
         };
         let index = u64::try_from(entries.len()).expect("few entries");
         entries.push(Entry {
+            is_awaited: true,
             mark: LogMark { term: 1, index },
             payload,
         });

@@ -228,28 +228,28 @@ fn step() -> impl Strategy<Value = Step> {
 
 fn payload() -> impl Strategy<Value = EntryPayload> {
     let verb = prop_oneof![
-            30 => put().prop_map(Verb::Put),
-            3 => large_put().prop_map(Verb::Put),
-            12 => delete().prop_map(Verb::DeleteRange),
-            16 => txn(write_operation()).prop_map(Verb::Txn),
-            5 => raw().prop_map(|revision| Verb::Compaction(pb::CompactionRequest { revision, physical: false })),
-            6 => (lease_id(), 0..100_i64)
-                .prop_map(|(id, ttl_secs)| Verb::LeaseGrant(internal::LeaseGrant { id, ttl_secs })),
-            4 => (lease_id(), select(vec![0, 0, 1, 2_u64])).prop_map(|(id, expired_in_term)| {
-                Verb::LeaseRevoke(internal::LeaseRevoke { id, expired_in_term })
-            }),
-            2 => vec(checkpoint(), 0..3)
-                .prop_map(|leases| Verb::LeaseCheckpoints(internal::LeaseCheckpoints { leases })),
-            3 => alarm().prop_map(Verb::Alarm),
-            1 => (1..4_u64).prop_map(|member_id| Verb::MemberAttributes(internal::MemberAttributes {
-                member_id,
-                name: format!("n{member_id}"),
-                client_urls: vec![format!("http://n{member_id}:2379")],
-    lineage: Vec::new(),
-            })),
-            1 => Just(Verb::DigestBase(internal::DigestBase::default())),
-            1 => Just(Verb::ClusterVersion(internal::ClusterVersion { version: "3.7.0".to_owned() })),
-        ];
+        30 => put().prop_map(Verb::Put),
+        3 => large_put().prop_map(Verb::Put),
+        12 => delete().prop_map(Verb::DeleteRange),
+        16 => txn(write_operation()).prop_map(Verb::Txn),
+        5 => raw().prop_map(|revision| Verb::Compaction(pb::CompactionRequest { revision, physical: false })),
+        6 => (lease_id(), 0..100_i64)
+            .prop_map(|(id, ttl_secs)| Verb::LeaseGrant(internal::LeaseGrant { id, ttl_secs })),
+        4 => (lease_id(), select(vec![0, 0, 1, 2_u64])).prop_map(|(id, expired_in_term)| {
+            Verb::LeaseRevoke(internal::LeaseRevoke { id, expired_in_term })
+        }),
+        2 => vec(checkpoint(), 0..3)
+            .prop_map(|leases| Verb::LeaseCheckpoints(internal::LeaseCheckpoints { leases })),
+        3 => alarm().prop_map(Verb::Alarm),
+        1 => (1..4_u64).prop_map(|member_id| Verb::MemberAttributes(internal::MemberAttributes {
+            member_id,
+            name: format!("n{member_id}"),
+            client_urls: vec![format!("http://n{member_id}:2379")],
+            ..Default::default()
+        })),
+        1 => Just(Verb::DigestBase(internal::DigestBase::default())),
+        1 => Just(Verb::ClusterVersion(internal::ClusterVersion { version: "3.7.0".to_owned() })),
+    ];
     prop_oneof![
         40 => verb.prop_map(|verb| EntryPayload::Command(Arc::new(Command { header: None, verb: Some(verb) }))),
         1 => Just(EntryPayload::Blank),

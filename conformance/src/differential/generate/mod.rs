@@ -58,9 +58,6 @@ pub struct Generator {
     /// Whether the last operation came from the queue.
     queued: bool,
     users: Option<AuthState>,
-    /// Whether the run is on a mixed cluster, where Sternpost must also match the quirks of etcd's
-    /// permissions.
-    is_mixed: bool,
 }
 
 impl Generator {
@@ -83,7 +80,6 @@ impl Generator {
             watches: BTreeSet::new(),
             queued: false,
             users: None,
-            is_mixed: false,
         }
     }
 

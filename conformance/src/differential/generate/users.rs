@@ -12,7 +12,7 @@ use crate::differential::op::{Op, Reply};
 use crate::differential::users::{AuthRequest, CallerIdentity};
 use rand::RngExt;
 use sternpost_proto::authpb::{Permission, UserAddOptions};
-use sternpost_proto::etcdserverpb::{self as pb, request_op::Request};
+use sternpost_proto::etcdserverpb as pb;
 
 /// The user and role with all permissions.
 const ROOT: &str = "root";
@@ -23,11 +23,6 @@ const ROLES: [&str; 4] = ["r0", "r1", "r2", "r3"];
 pub const PASSWORDS: [&str; 3] = ["one", "two", ""];
 /// Number of operations after which disabled authentication is enabled again.
 const AUTH_OFF_OPS: usize = 60;
-/// Maximum number of permissions of a role. etcd sorts a role's permissions by key with Go's sort,
-/// which is stable only up to this number of elements. With more, permissions that have the same
-/// key could be in a different order on the two servers. That would change the results, because a
-/// later grant for that key updates the first of these permissions.
-const PERMISSIONS_MAX: usize = 12;
 /// Number of random grants with which a run on a mixed cluster begins.
 const MIXED_GRANTS: usize = 100;
 /// One in this many operations is about users.
@@ -66,12 +61,10 @@ impl Generator {
         generator
     }
 
-    /// Creates a generator for a mixed cluster in which root has logged in. Its roles grow large, and
-    /// all users send ranges that end before they begin.
+    /// Creates a generator for a mixed cluster in which root has logged in. Its roles begin large.
     #[must_use]
     pub fn for_mixed_cluster(seed: u64) -> Self {
         let mut generator = Self::with_users(seed, false);
-        generator.is_mixed = true;
         for role in ROLES.into_iter().cycle().take(MIXED_GRANTS) {
             let grant = generator.grant_permission(role.to_owned());
             generator.queue.push_back(grant);
@@ -86,7 +79,7 @@ impl Generator {
         };
         // `Op::LargeRevision` consists of several requests, and hangs if one of them is denied.
         let is_large = matches!(op, Op::LargeRevision { .. });
-        if !users.enabled || self.queued || is_large || goes_backward(op) && !self.is_mixed {
+        if !users.enabled || self.queued || is_large {
             return CallerIdentity::InitialConnection;
         }
         let certified = users.certified;
@@ -220,10 +213,6 @@ impl Generator {
     }
 
     fn grant_permission(&mut self, role: String) -> Op {
-        let granted = self.users.iter().flat_map(|users| &users.granted);
-        if granted.filter(|(of, _)| *of == role).count() >= PERMISSIONS_MAX && !self.is_mixed {
-            return Op::Users(AuthRequest::RoleDelete(pb::AuthRoleDeleteRequest { role }));
-        }
         let (key, range_end) = self.span();
         let permission = Permission {
             perm_type: [0, 1, 2, 2, 7][self.rng.random_range(0..5)],
@@ -295,39 +284,4 @@ fn grant(role: &str, permission: Permission) -> Op {
             perm: Some(permission),
         },
     ))
-}
-
-/// Whether an operation contains a range that ends before it begins. For such a range, etcd's
-/// permission check depends on the current shape of its interval tree.
-fn goes_backward(op: &Op) -> bool {
-    match op {
-        Op::Range(request) | Op::RangeStream(request) | Op::RequireLeader(request) => {
-            is_backward(&request.key, &request.range_end)
-        }
-        Op::Delete(request) => is_backward(&request.key, &request.range_end),
-        Op::Txn(request) => txn_goes_backward(request),
-        Op::WatchOnce(requests) => {
-            let mut requests = requests.iter();
-            requests.any(|(request, _)| is_backward(&request.key, &request.range_end))
-        }
-        _ => false,
-    }
-}
-
-fn txn_goes_backward(txn: &pb::TxnRequest) -> bool {
-    let mut compares = txn.compare.iter();
-    let ops = txn.success.iter().chain(&txn.failure);
-    compares.any(|compare| is_backward(&compare.key, &compare.range_end))
-        || ops
-            .filter_map(|op| op.request.as_ref())
-            .any(|request| match request {
-                Request::RequestRange(range) => is_backward(&range.key, &range.range_end),
-                Request::RequestDeleteRange(range) => is_backward(&range.key, &range.range_end),
-                Request::RequestTxn(txn) => txn_goes_backward(txn),
-                Request::RequestPut(_) => false,
-            })
-}
-
-fn is_backward(key: &[u8], range_end: &[u8]) -> bool {
-    !range_end.is_empty() && range_end != b"\0" && range_end <= key
 }

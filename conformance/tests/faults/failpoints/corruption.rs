@@ -151,10 +151,11 @@ async fn a_leader_that_diverges_from_etcd_members_stops_and_stays_down() {
     cluster.switch_in_place(0);
     cluster.make_leader(0).await;
     points.arm(POINT, "1*return");
-    let begun = Instant::now();
     put(&mut cluster.client(1), "k").await.expect("a put");
+    let begun = Instant::now();
     let (_, reason) = cluster.wait_end(0);
     println!("stopped after {:?}", begun.elapsed());
+    assert!(begun.elapsed() < Duration::from_secs(10));
     assert!(reason.contains("differs"), "{reason}");
     wait::until_async("etcd accepts a write", DETECTION_TIMEOUT, || async {
         put(&mut cluster.client(1), "k").await.ok()
@@ -174,4 +175,22 @@ async fn a_leader_that_diverges_from_etcd_members_stops_and_stays_down() {
         line.contains("mixed.diverged") && starts(&cluster) == before,
         "{line}"
     );
+}
+
+/// Such a member can't be compared at its own revision, which no other member has.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn in_mixed_mode_a_member_with_more_revisions_than_the_majority_stops() {
+    let plan = Plan::new(Kind::Etcd, 3).flag("--sternpost-keep-mixed");
+    let mut cluster = plan.without_fsync().start();
+    let points = [0, 1].map(|nth| Failpoints::on_host(cluster.endpoint(nth)));
+    for (nth, points) in points.iter().enumerate() {
+        cluster.set_environment(nth, points.environment());
+    }
+    (0..3).for_each(|nth| cluster.switch_in_place(nth));
+    points.iter().for_each(|it| it.arm(POINT, "1*return"));
+    put(&mut cluster.client(2), "k").await.expect("a put");
+    cluster.kill(2);
+    cluster.spawn(2);
+    let (_, reason) = cluster.wait_end(2);
+    assert!(reason.contains("HashKV differs"), "{reason}");
 }

@@ -15,15 +15,17 @@ fn upgrade(cluster: &mut Cluster, nth: usize) {
     cluster.start(nth);
 }
 
-fn wait_for_log(cluster: &Cluster, nth: usize, text: &str) {
-    wait::until(text, LIMIT, || {
-        cluster.member(nth).log_text().contains(text).then_some(())
+fn wait_for_level(cluster: &Cluster, nth: usize, level: u32) {
+    let text = format!("feature level has risen\",\"feature_level\":{level}");
+    wait::until(&text, LIMIT, || {
+        cluster.member(nth).log_text().contains(&text).then_some(())
     });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_level_rises_only_when_every_member_supports_it() {
     let mut cluster = Plan::new(Kind::Sternpost, 3).start();
+    (0..3).for_each(|nth| wait_for_level(&cluster, nth, 2));
     upgrade(&mut cluster, 0);
     upgrade(&mut cluster, 1);
     let waits = |cluster: &Cluster, why: &str| {
@@ -40,9 +42,7 @@ async fn the_level_rises_only_when_every_member_supports_it() {
     cluster.wait_equal().await;
 
     upgrade(&mut cluster, 2);
-    for nth in 0..3 {
-        wait_for_log(&cluster, nth, "feature level has risen");
-    }
+    (0..2).for_each(|nth| wait_for_level(&cluster, nth, 3));
     cluster.wait_equal().await;
 
     cluster.stop(2);
@@ -50,5 +50,28 @@ async fn the_level_rises_only_when_every_member_supports_it() {
     cluster.spawn(2);
     let (status, line) = cluster.wait_end(2);
     assert_eq!(status.code(), Some(1), "{line}");
-    assert!(line.contains("the cluster has feature level 2"), "{line}");
+    assert!(line.contains("the cluster has feature level 3"), "{line}");
+}
+
+#[test]
+fn a_member_that_keeps_the_level_can_go_back() {
+    let plan = Plan::new(Kind::Sternpost, 1).flag("--sternpost-keep-feature-level");
+    let mut cluster = plan.start();
+    let times_kept = |cluster: &Cluster| {
+        cluster
+            .member(0)
+            .log_text()
+            .matches("keeping the feature level")
+            .count()
+    };
+    wait::until("the level is kept", LIMIT, || {
+        (times_kept(&cluster) == 1).then_some(())
+    });
+    upgrade(&mut cluster, 0);
+    wait::until("the level is kept again", LIMIT, || {
+        (times_kept(&cluster) == 2).then_some(())
+    });
+    cluster.stop(0);
+    cluster.set_environment(0, Vec::new());
+    cluster.start(0);
 }

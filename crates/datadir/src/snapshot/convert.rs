@@ -3,7 +3,10 @@
 
 use super::{
     File, leases,
-    schema::{self, CLUSTER, CLUSTER_VERSION_KEY, LEASE, META, Reader, Row, STORAGE_VERSION},
+    schema::{
+        self, AUTH_ROLES, AUTH_USERS, CLUSTER, CLUSTER_VERSION_KEY, LEASE, META, Reader, Row,
+        STORAGE_VERSION,
+    },
 };
 use aws_lc_rs::digest;
 use std::io::Write;
@@ -69,6 +72,14 @@ fn changed_rows(
             return Ok(Some(
                 schema::leases(leases(file)?, Reader::Restore).collect(),
             ));
+        }
+        Ok(name @ (AUTH_ROLES | AUTH_USERS)) if target < (3, 7) => {
+            let mut rows = Vec::new();
+            file.each(bucket, &mut |key, value| {
+                schema::respelled(name, key, value).map(|row| rows.push(row))
+            })?;
+            rows.sort_unstable();
+            return Ok(Some(rows));
         }
         Ok(CLUSTER) => CLUSTER_VERSION_KEY,
         Ok(META) => STORAGE_VERSION,

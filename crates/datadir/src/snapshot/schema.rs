@@ -9,7 +9,7 @@ use sternpost_proto::{
     authpb,
     internal::{RoleRecord, SnapshotOrigin, UserRecord},
 };
-use sternpost_storage::{LeaseId, LeaseInfo, MemberId, ReadView};
+use sternpost_storage::{EtcdMembers, LeaseId, LeaseInfo, MemberId, ReadView};
 
 /// The history: one row for each change of a key, in revision order.
 pub const KEY: &str = "key";
@@ -102,9 +102,9 @@ type Spell = fn(&str) -> Vec<u8>;
 
 /// The version of etcd that a file is written for: the cluster's while it may have etcd members.
 fn etcd_version(view: &ReadView) -> Option<&str> {
-    match view.digest_is_comparable() {
-        true => Some(CLUSTER_VERSION),
-        false => view.cluster_version(),
+    match view.etcd_members() {
+        EtcdMembers::None => Some(CLUSTER_VERSION),
+        EtcdMembers::Ignored | EtcdMembers::Followed => view.cluster_version(),
     }
 }
 
@@ -206,6 +206,23 @@ fn user((name, record): (&str, &UserRecord), spell: Spell) -> Row {
     (spell(name), user.encode_to_vec())
 }
 
+/// A row of [`AUTH_ROLES`] or [`AUTH_USERS`], with the names as etcd 3.5 and 3.6 spell them.
+pub(super) fn respelled(bucket: &str, key: &[u8], value: &[u8]) -> Result<Row, String> {
+    let spell = |name: &[u8]| str::from_utf8(name).map_or_else(|_| name.to_vec(), names::to_etcd);
+    let damaged = |error| format!("a row of {bucket} is damaged: {error}");
+    let value = if bucket == AUTH_ROLES {
+        let mut role = authpb::Role::decode(value).map_err(damaged)?;
+        role.name = spell(&role.name).into();
+        role.encode_to_vec()
+    } else {
+        let mut user = StoredUser::decode(value).map_err(damaged)?;
+        user.name = spell(&user.name);
+        user.roles = sorted(user.roles.iter().map(|role| spell(role)));
+        user.encode_to_vec()
+    };
+    Ok((spell(key), value))
+}
+
 fn member((id, record): &(MemberId, sternpost_proto::internal::MemberRecord)) -> Row {
     let mut member = json!({ "id": id.0, "peerURLs": record.peer_urls });
     if record.is_learner || record.is_joining {
@@ -298,5 +315,23 @@ mod tests {
                 (360, remaining_secs)
             );
         }
+    }
+
+    #[test]
+    fn escaped_names_get_their_bytes_back() {
+        let (name, record) = (names::from_etcd(b"b\xe4r"), RoleRecord::default());
+        let of_user = UserRecord {
+            roles: vec!["c".to_owned(), name.clone()],
+            ..UserRecord::default()
+        };
+        let rows = |spell: Spell| {
+            [
+                (AUTH_ROLES, role((&name, &record), spell)),
+                (AUTH_USERS, user((&name, &of_user), spell)),
+            ]
+        };
+        let converted = rows(|name| name.into())
+            .map(|(bucket, (key, value))| (bucket, respelled(bucket, &key, &value).unwrap()));
+        assert_eq!(converted, rows(names::to_etcd));
     }
 }

@@ -9,12 +9,13 @@ use base64::{
 use bytes::Bytes;
 use sternpost_config::{Config, LEASE_TTL_MAX_SECS};
 use sternpost_proto::{
+    decode_txn,
     etcdlog::{Attributes, InternalRaftRequest, V2Request, internal_raft_request::Request},
     etcdserverpb::{AlarmRequest, alarm_request::AlarmAction},
     internal::{
         AlarmChange, AuthChange, ClusterVersion, Command, CommandHeader, LeaseCheckpoints,
-        LeaseGrant, LeaseRemaining, LeaseRevoke, MemberAttributes, UserAdd, UserChangePassword,
-        auth_change::Change, command::Verb,
+        LeaseGrant, LeaseRemaining, LeaseRevoke, MemberAttributes, RelayedRequest, UserAdd,
+        UserChangePassword, auth_change::Change, command::Verb, relayed_request,
     },
 };
 
@@ -173,11 +174,26 @@ impl Translator {
 pub fn decode_request(data: &Bytes) -> Option<InternalRaftRequest> {
     match names::decode::<InternalRaftRequest>(data, &STRINGS) {
         Ok(request) if request.request.is_some() => Some(request),
-        _ => bare_v2(data).map(|request| InternalRaftRequest {
-            request: Some(Request::V2(request)),
-            ..InternalRaftRequest::default()
+        _ => deep_txn(data).or_else(|| {
+            Some(InternalRaftRequest {
+                request: Some(Request::V2(bare_v2(data)?)),
+                ..InternalRaftRequest::default()
+            })
         }),
     }
+}
+
+/// A transaction with more levels than prost decodes.
+fn deep_txn(data: &Bytes) -> Option<InternalRaftRequest> {
+    let relayed: RelayedRequest = names::decode(data, &[&[100, 2]]).ok()?;
+    let relayed_request::Request::Txn(txn) = relayed.request? else {
+        return None;
+    };
+    Some(InternalRaftRequest {
+        id: relayed.id,
+        header: Some(relayed.header?),
+        request: Some(Request::Txn(decode_txn(txn)?)),
+    })
 }
 
 /// The ID of a request, which is stored in one of two fields.
@@ -206,7 +222,7 @@ fn attributes(member_id: u64, published: Attributes) -> Verb {
         member_id,
         name: published.name,
         client_urls: published.client_urls,
-        lineage: Vec::new(),
+        ..MemberAttributes::default()
     })
 }
 
@@ -307,7 +323,7 @@ mod tests {
             member_id: 10,
             name: "m".to_owned(),
             client_urls: vec!["http://c".to_owned()],
-            lineage: Vec::new(),
+            ..MemberAttributes::default()
         });
         assert_eq!(
             command(Request::V2(published.clone())),

@@ -5,11 +5,11 @@
 //! a write: it only removes history, so losing it loses no data.
 
 use super::request;
-use prost::Message as _;
 use sternpost_proto::{
+    decode_command,
     etcdlog::{Entry, EntryType, internal_raft_request::Request},
     etcdserverpb::alarm_request::AlarmAction,
-    internal::{Command, LogEntry, command::Verb, log_entry::Payload},
+    internal::{LogEntry, command::Verb, log_entry::Payload},
 };
 
 /// The term of the entries that add the initial members when etcd bootstraps a cluster.
@@ -56,7 +56,7 @@ impl Trace {
     pub fn of_ours(entry: &LogEntry) -> Self {
         let at = entry.log_id.unwrap_or_default();
         let (id, is_write) = match &entry.payload {
-            Some(Payload::Command(encoded)) => match Command::decode(encoded.clone()) {
+            Some(Payload::Command(encoded)) => match decode_command(encoded) {
                 Ok(command) => {
                     let header = command.header.unwrap_or_default();
                     // Commands converted from etcd's log have no member ID, and don't count as
@@ -131,7 +131,11 @@ fn is_client_write(verb: &Verb) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sternpost_proto::{etcdserverpb::PutRequest, internal::CommandHeader};
+    use prost::Message as _;
+    use sternpost_proto::{
+        etcdserverpb::PutRequest,
+        internal::{Command, CommandHeader},
+    };
 
     #[test]
     fn commands_from_etcds_log_are_not_writes_of_sternpost() {

@@ -12,6 +12,7 @@ use sternpost_datadir::{
     takeover::{Translator, decode_request, writes_v2_key},
 };
 use sternpost_proto::{
+    decode_command,
     etcdlog::{
         Entry, EntryType, InternalRaftRequest, RequestHeader, internal_raft_request::Request,
     },
@@ -141,7 +142,7 @@ pub(crate) fn from_etcd(entry: &Entry, translator: &Translator) -> Result<Payloa
     });
     let encoded = Bytes::from(command.encode_to_vec());
     // A member that can't decode a committed entry stops, so the entry must not reach the log.
-    Command::decode(encoded.clone()).map_err(unreadable)?;
+    decode_command(&encoded).map_err(unreadable)?;
     Ok(Payload::Command(encoded))
 }
 

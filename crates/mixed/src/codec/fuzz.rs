@@ -1,13 +1,13 @@
 //! The fuzz target for the bytes of an etcd member's stream.
 
 use super::{appends::Appends, change, entry, frame::Decoder};
-use prost::Message as _;
 use std::iter::from_fn;
 use sternpost_config::Config;
 use sternpost_datadir::takeover::Translator;
 use sternpost_proto::{
+    decode_command,
     etcdlog::Entry,
-    internal::{Command, LogEntry, LogId, log_entry::Payload},
+    internal::{LogEntry, LogId, log_entry::Payload},
 };
 
 /// Decodes messages and their entries. An entry that is accepted must be one that the state machine
@@ -35,7 +35,7 @@ fn check_round_trip(received: &Entry, translator: &Translator) {
     let Ok(Payload::Command(encoded)) = entry::from_etcd(received, translator) else {
         return;
     };
-    let command = Command::decode(encoded.clone()).expect("accepted commands can be decoded");
+    let command = decode_command(&encoded).expect("accepted commands can be decoded");
     assert!(command.verb.is_some());
     let term = command.header.map_or(0, |header| header.proposed_in_term);
     let ours = LogEntry {
@@ -44,7 +44,7 @@ fn check_round_trip(received: &Entry, translator: &Translator) {
     };
     let back = entry::to_etcd(&ours).and_then(|sent| entry::from_etcd(&sent, translator));
     if let Ok(Payload::Command(back)) = back {
-        let back = Command::decode(back).expect("accepted commands can be decoded");
+        let back = decode_command(&back).expect("accepted commands can be decoded");
         assert!(back.verb.is_some());
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{Local, follower::Follower};
 use crate::{
-    codec::{change, entry, frame::TRANSFER},
+    codec::{change, frame::TRANSFER},
     link::Link,
 };
 use futures_util::future::join_all;
@@ -178,7 +178,7 @@ impl Inbox {
                 continue;
             }
             let is_normal = proposed.r#type == EntryType::EntryNormal as i32;
-            match entry::from_etcd(&proposed, &self.local.translator) {
+            match self.local.translate(&proposed) {
                 Ok(Payload::Command(command)) if is_normal => {
                     proposals.push(
                         self.local

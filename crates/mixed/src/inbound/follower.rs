@@ -1,10 +1,7 @@
 //! Follows an etcd leader: passes its entries and heartbeats to openraft, in order and pipelined.
 
 use super::{Local, coalesce::coalesce};
-use crate::{
-    codec::{change, entry},
-    link::Link,
-};
+use crate::{codec::change, link::Link};
 use futures_util::{StreamExt as _, stream};
 use std::{collections::VecDeque, sync::Arc};
 use sternpost_proto::{
@@ -299,7 +296,7 @@ impl Follower {
 /// The content of an entry from a leader whose commit index is `commit`.
 async fn payload(local: &Local, received: Entry, commit: u64) -> Result<Payload, String> {
     if received.r#type == EntryType::EntryNormal as i32 {
-        return entry::from_etcd(&received, &local.translator);
+        return local.translate(&received);
     }
     if received.r#type != EntryType::EntryConfChange as i32 {
         return Err("the entry has a membership change of an unsupported kind".to_owned());

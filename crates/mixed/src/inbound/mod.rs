@@ -11,11 +11,17 @@ mod streams;
 pub(crate) use self::{dispatch::Inbox, routes::Routes, streams::exchange};
 pub use duties::Host;
 
-use crate::link::Links;
+use crate::{codec::entry, link::Links};
+use prost::Message as _;
 use std::{path::PathBuf, sync::Arc, time::Duration};
 use sternpost_config::Config;
 use sternpost_datadir::takeover::Translator;
+use sternpost_proto::{
+    etcdlog::Entry,
+    internal::{Command, log_entry::Payload},
+};
 use sternpost_raft::RaftNode;
+use sternpost_storage::EtcdMembers;
 use tokio::sync::{Mutex, RwLock};
 use tokio_util::sync::CancellationToken;
 
@@ -23,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) struct Local {
     pub(crate) node: RaftNode,
     pub(crate) links: Arc<Links>,
-    pub(crate) translator: Translator,
+    translator: Translator,
     pub(crate) learners_max: u64,
     pub(crate) election_timeout: Duration,
     pub(crate) request_timeout: Duration,
@@ -51,5 +57,18 @@ impl Local {
             changing: RwLock::new(()),
             removed: CancellationToken::new(),
         }
+    }
+
+    /// Our form of a normal entry of etcd. While members of an earlier version may run, it must be one
+    /// that they can decode, or they would exit.
+    pub(crate) fn translate(&self, received: &Entry) -> Result<Payload, String> {
+        let payload = entry::from_etcd(received, &self.translator)?;
+        if let Payload::Command(command) = &payload
+            && self.node.reads().view().etcd_members() == EtcdMembers::Ignored
+        {
+            let unreadable = |error| format!("entry {} can't be read: {error}", received.index);
+            Command::decode(command.clone()).map_err(unreadable)?;
+        }
+        Ok(payload)
     }
 }

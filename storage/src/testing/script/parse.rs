@@ -291,7 +291,7 @@ impl Parser {
                     member_id,
                     name,
                     client_urls,
-                    lineage: Vec::new(),
+                    ..Default::default()
                 })
             }
             "cluster_version" => Verb::ClusterVersion(internal::ClusterVersion {
