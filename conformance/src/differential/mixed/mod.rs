@@ -20,7 +20,8 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use std::collections::BTreeMap;
 use std::path::Path;
-use sternpost_proto::etcdserverpb::{self as pb, request_op::Request};
+use sternpost_proto::etcdserverpb::{self as pb, range_request::SortTarget, request_op::Request};
+use sternpost_proto::every_operation;
 use tonic::Status;
 
 const MEMBERS: usize = 3;
@@ -99,7 +100,8 @@ impl Run {
         loop {
             let op = self.generator.draw();
             let caller = self.generator.caller(&op);
-            let nth = match self.drops_ranges && may_split_etcd(&op, &caller) {
+            let nth = match self.drops_ranges && (may_split_etcd(&op, &caller) || crashes_etcd(&op))
+            {
                 true => OURS,
                 false => self.rng.random_range(0..MEMBERS),
             };
@@ -123,6 +125,15 @@ fn may_split_etcd(op: &Op, caller: &CallerIdentity) -> bool {
     let is_root = *caller == CallerIdentity::InitialConnection;
     txn.success.iter().chain(&txn.failure).any(|it| {
         matches!(&it.request, Some(Request::RequestRange(range)) if range.revision != 0 || !is_root)
+    })
+}
+
+/// etcd 3.5 accepts a range with an unknown sort target, and all its members crash when they apply it.
+/// A Sternpost member must refuse it.
+fn crashes_etcd(op: &Op) -> bool {
+    let Op::Txn(txn) = op else { return false };
+    every_operation(txn).any(|it| {
+        matches!(it, Request::RequestRange(range) if SortTarget::try_from(range.sort_target).is_err())
     })
 }
 
