@@ -6,9 +6,9 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 previous=${STERNPOST_PREVIOUS_COMMIT:-d6c36144}
-# `--chart DIR` only extracts the release's deploy/ into DIR.
+# `--chart DIR [COMMIT]` only extracts the release's deploy/ into DIR.
 if [ "${1:-}" = --chart ]; then
-    git archive "$previous" deploy | tar -x -C "$2"
+    git archive "${3:-$previous}" deploy | tar -x -C "$2"
     exit
 fi
 

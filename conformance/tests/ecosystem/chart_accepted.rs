@@ -108,9 +108,12 @@ fn keeps_its_password(run: impl Fn(&Path, &str) -> String, helm: &Path, kubectl:
     );
 }
 
-/// A value that the previous chart ignored doesn't stop an upgrade, but can't be added later.
+/// A value that an earlier chart ignored doesn't stop an upgrade, but can't be added later.
 fn upgrades_with_ignored_values(helm: &Path, dir: &Path, variables: &[(&str, String)]) {
-    let (old, new) = (super::chart_upgrade::previous_chart(dir), chart_dir());
+    let (old, new) = (
+        super::chart_upgrade::previous_chart(dir, Some("56154e20")),
+        chart_dir(),
+    );
     for (chart, is_set, code, text) in [
         (&old, true, 0, "deployed"),
         (&new, true, 0, "WARNING: a value has no effect"),
