@@ -93,7 +93,7 @@ impl Recover {
         let urls = urls.map_err(|error| format!("--join: {error}"))?;
         let pair =
             given(&self.cert, "ETCD_PEER_CERT_FILE").zip(given(&self.key, "ETCD_PEER_KEY_FILE"));
-        let default_ca = env::var_os("ETCD_STERNPOST_PEER_DEFAULT_CA_FILE").map(PathBuf::from);
+        let default_ca = given::<PathBuf>(&None, "ETCD_STERNPOST_PEER_DEFAULT_CA_FILE");
         let tls = TlsDialer::of_client(ClientFiles {
             authorities: given(&self.cacert, "ETCD_PEER_TRUSTED_CA_FILE")
                 .or(default_ca.filter(|it| it.is_file())),

@@ -253,7 +253,7 @@ impl ConsistencyChecker {
                 && member.etcd_member(id).is_none()
                 && self
                     .prober
-                    .ask(id, &mut client)
+                    .ask(id, &mut client, None)
                     .await
                     .is_some_and(|it| it.applied_index >= applied);
         }

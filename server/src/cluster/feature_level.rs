@@ -94,7 +94,7 @@ async fn common_level(prober: &Prober) -> Option<u32> {
         others
     };
     let asked = others().into_iter().map(|(id, mut client)| async move {
-        Some((id, prober.ask(id, &mut client).await?.feature_level))
+        Some((id, prober.ask(id, &mut client, None).await?.feature_level))
     });
     let answers = timeout(INTERVAL, join_all(asked)).await.ok()?;
     // Read the members again, because one may have been added meanwhile.

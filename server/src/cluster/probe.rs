@@ -149,10 +149,11 @@ impl Prober {
         &self,
         id: u64,
         client: &mut DutiesClient<MemberConnection>,
+        digest_at: Option<u64>,
     ) -> Option<pb::ProbeResponse> {
         let message = ProbeRequest {
+            digest_at,
             take_backups: self.backup_duty.is_assigned_to(id),
-            ..ProbeRequest::default()
         };
         let answer = client.probe(self.request(id, message)).await;
         answer.ok().map(tonic::Response::into_inner)
@@ -180,12 +181,7 @@ impl Prober {
         index: u64,
     ) -> Option<u32> {
         loop {
-            let message = ProbeRequest {
-                digest_at: Some(index),
-                take_backups: self.backup_duty.is_assigned_to(id),
-            };
-            let request = self.leader_link.request(id, message);
-            let state = client.probe(request).await.ok()?.into_inner().state?;
+            let state = self.ask(id, &mut client, Some(index)).await?.state?;
             if state.index == index {
                 return Some(state.digest);
             }

@@ -27,7 +27,6 @@ const UNMEASURED_DIVISOR: usize = 8;
 const FEW_OPERATIONS: usize = 4;
 
 /// The values that a write may return.
-#[derive(Default)]
 pub struct Returned {
     ranges: Vec<pb::RangeRequest>,
     /// The size of the write's own puts, once for each of those ranges that contains them.
