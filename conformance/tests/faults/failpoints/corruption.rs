@@ -151,8 +151,8 @@ async fn a_leader_that_diverges_from_etcd_members_stops_and_stays_down() {
     cluster.switch_in_place(0);
     cluster.make_leader(0).await;
     points.arm(POINT, "1*return");
-    put(&mut cluster.client(1), "k").await.expect("a put");
     let begun = Instant::now();
+    put(&mut cluster.client(1), "k").await.expect("a put");
     let (_, reason) = cluster.wait_end(0);
     println!("stopped after {:?}", begun.elapsed());
     assert!(begun.elapsed() < Duration::from_secs(10));

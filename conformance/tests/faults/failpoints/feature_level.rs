@@ -42,7 +42,7 @@ async fn the_level_rises_only_when_every_member_supports_it() {
     cluster.wait_equal().await;
 
     upgrade(&mut cluster, 2);
-    (0..2).for_each(|nth| wait_for_level(&cluster, nth, 3));
+    (0..3).for_each(|nth| wait_for_level(&cluster, nth, 3));
     cluster.wait_equal().await;
 
     cluster.stop(2);
