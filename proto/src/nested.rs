@@ -23,7 +23,7 @@ use std::iter;
 /// The field number of a nested transaction, both in an operation and in its response.
 const NESTED: u32 = 4;
 
-/// The deepest nesting that a log entry may have. etcd 3.7 accepts no more.
+/// The deepest nesting that a log entry may have. By default, etcd accepts no more.
 pub const TXN_DEPTH_MAX: usize = 128;
 
 /// Returns the operations of both branches at every depth. Doesn't recurse,
