@@ -45,7 +45,7 @@ help:
 	@echo 'make planted      plant known bugs one by one, and check that the named tests detect them (takes hours)'
 	@echo 'make sim          simulate a cluster with one seed and print every event (SEED=17)'
 	@echo 'make fuzz         fuzz the parsers, SECS=120 for each; MERGE=1 adds new inputs to the corpora'
-	@echo 'make bench        compare the performance with etcd and update docs/benchmarks.md (BENCH="--only put-1 ..." selects sections)'
+	@echo 'make bench        compare the performance with etcd and update docs/reference/benchmarks.md (BENCH="--only put-1 ..." selects sections)'
 	@echo 'make instructions update bench/instructions.tsv, the expected CPU instructions of six kinds of requests'
 	@echo 'make reference    build etcd and its tools, which the tests compare with'
 	@echo 'make deps         check for a C++ compiler and libclang, and install them if possible'
@@ -161,7 +161,7 @@ fuzz: deps
 # The benchmark contains the null server, which is a floor only if it is optimised like the real one.
 bench: release reference
 	scripts/kubernetes.sh
-	STERNPOST_BIN=$(RELEASE) cargo run --locked --release -p sternpost-bench -- --out docs/benchmarks.md $(BENCH)
+	STERNPOST_BIN=$(RELEASE) cargo run --locked --release -p sternpost-bench -- --out docs/reference/benchmarks.md $(BENCH)
 
 instructions: build release
 	for build in $(BIN) $(RELEASE); do \

@@ -224,7 +224,7 @@ mod tests {
     /// only some sections would lose or change the rows of the other sections.
     #[test]
     fn docs_page_has_the_generated_format() {
-        let page = include_str!("../../docs/benchmarks.md");
+        let page = include_str!("../../docs/reference/benchmarks.md");
         assert_eq!(update_page(page, &[], "Monday"), page);
     }
 

@@ -206,7 +206,7 @@ fn install_bitnami(set: &mut StatefulSet, replicas: u64) {
     ));
 }
 
-/// Follows the migration steps in docs/kubernetes.md.
+/// Follows the migration steps in docs/start/kubernetes.md.
 fn move_from_bitnami(values: &str, stops_all: bool) {
     const PASSWORD: &str = "from-the-old-secret";
     StatefulSet::run(|set| {

@@ -198,7 +198,7 @@ fn every_path_responds_like_etcd() {
             BAD.iter().for_each(|body| check("POST", path, &[], body));
         }
         // Skip the compaction path: an empty request compacts at revision 0, after which etcd would
-        // return outdated hashes (docs/compat.md).
+        // return outdated hashes (docs/reference/compat.md).
         if !may_wait && *path != SNAPSHOT && *path != "/v3/kv/compaction" {
             check("POST", path, &[], "{}");
             check("POST", path, &[], " \n");

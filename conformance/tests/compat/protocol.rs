@@ -259,7 +259,7 @@ async fn a_half_closed_watch_still_delivers_events() {
 }
 
 /// After a compaction has canceled a watch, etcd keeps the watch registered and stops answering
-/// progress requests on its stream. Sternpost doesn't imitate that (docs/compat.md).
+/// progress requests on its stream. Sternpost doesn't imitate that (docs/reference/compat.md).
 #[tokio::test]
 async fn a_watch_that_a_compaction_canceled_is_gone() {
     let target = new_server(Kind::Sternpost);

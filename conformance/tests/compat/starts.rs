@@ -64,7 +64,7 @@ fn missing_message(start: &Start, log: &str) -> Option<String> {
     ))
 }
 
-/// Every flag in etcd's help is in Sternpost's help, or docs/compat.md explains why not.
+/// Every flag in etcd's help is in Sternpost's help, or docs/reference/compat.md explains why not.
 #[test]
 fn every_etcd_flag_is_in_the_help_or_documented() {
     let help = |kind: Kind| {
@@ -72,7 +72,7 @@ fn every_etcd_flag_is_in_the_help_or_documented() {
         let output = output.expect("it is built");
         String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
     };
-    let ours = help(Kind::Sternpost) + include_str!("../../../docs/compat.md");
+    let ours = help(Kind::Sternpost) + include_str!("../../../docs/reference/compat.md");
     let is_named = |flag: &str| {
         let behind = |end: usize| ours[end..].chars().next();
         ours.match_indices(flag).any(|(at, _)| {
@@ -90,7 +90,7 @@ fn every_etcd_flag_is_in_the_help_or_documented() {
     unknown.retain(|flag| !is_named(&format!("--{flag}")));
     assert!(
         unknown.is_empty(),
-        "neither in --help nor in docs/compat.md: {unknown:?}"
+        "neither in --help nor in docs/reference/compat.md: {unknown:?}"
     );
 }
 
