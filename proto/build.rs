@@ -3,7 +3,7 @@
 use prost::Message as _;
 use std::{env, fs, path::PathBuf};
 
-const FILES: [&str; 17] = [
+const FILES: [&str; 18] = [
     "proto/etcd/kv.proto",
     "proto/etcd/auth.proto",
     "proto/etcd/rpc.proto",
@@ -16,6 +16,7 @@ const FILES: [&str; 17] = [
     "proto/internal/duties.proto",
     "proto/internal/inspect.proto",
     "proto/internal/join.proto",
+    "proto/internal/limits.proto",
     "proto/internal/mixed.proto",
     "proto/internal/peer.proto",
     "proto/internal/raft.proto",

@@ -20,6 +20,7 @@ mod cluster;
 mod connection_load;
 mod console;
 mod cost;
+mod floods;
 mod housekeeping;
 mod large_cluster;
 mod large_store;

@@ -104,7 +104,9 @@ pub async fn section(options: &Options) -> Section {
         let pairs = measure_pairs(&target, options, async || txn(&target).await).await;
         table.add(kind, "a transaction of 138,240 deletes", &pairs);
     }
-    table.section("Effect of an unread response and of a huge transaction on other clients")
+    let mut section = table.section("Effect of an unread response, a huge transaction and floods on other clients");
+    crate::floods::add_to(&mut section, options).await;
+    section
 }
 
 /// The servers that a section measures.

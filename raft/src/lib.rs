@@ -42,6 +42,6 @@ pub use node::{
 pub use state::{Admitted, EXHAUSTED, Growth, NoRoom, Space, Stores, is_older_copy};
 pub use types::{
     AppendGuard, Bootstrap, Identity, LeaderPreference, Leadership, MembershipError, Observer,
-    OpenError, ProposeError, ReadIndexError, TransferDirection, TransferError,
+    OpenError, ProposalGuard, ProposeError, ReadIndexError, TransferDirection, TransferError,
 };
 pub use wal::{LogStore, Recovered, WalOptions};

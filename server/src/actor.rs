@@ -13,7 +13,7 @@ use crate::{audit::AuditContext, error::ApiError, memory::ConnectionMemory};
 use serde_json::Value;
 use std::{fmt, net::SocketAddr, sync::Arc};
 use sternpost_auth::{AuthError, AuthenticatedUser, Credentials};
-use sternpost_inspect::ClientMeter;
+use sternpost_inspect::{Caller, ClientMeter};
 use sternpost_storage::{AuthInfo, AuthStore, ReadView, Rights};
 use tonic::Code;
 
@@ -58,6 +58,19 @@ pub struct Client {
     pub audit: Option<Arc<AuditContext>>,
     /// Records the call in the per-client usage statistics, if enabled.
     pub meter: Option<Arc<ClientMeter>>,
+}
+
+impl Client {
+    /// The names of this client. A token that isn't valid in `auth` names no user.
+    pub fn caller(&self, auth: &AuthStore) -> Caller {
+        let credentials = self.credentials.as_ref().filter(|_| auth.is_enabled());
+        let login = credentials.and_then(|it| it.authenticate_ongoing(auth).ok());
+        Caller {
+            user: login.map(|it| it.user),
+            certificate: self.connection.certificate.clone(),
+            address: self.connection.remote.map(|it| it.ip()),
+        }
+    }
 }
 
 /// The part of an actor that permission checks need. It is cheap to clone, so work that outlives
@@ -106,6 +119,16 @@ impl Actor {
             && let Some(audit_context) = &client.audit
         {
             audit_context.write_line(what(), code, None);
+        }
+    }
+
+    /// Adds the fields of an object to the result in the call's audit line, if auditing is enabled.
+    pub fn audit_result(&self, fields: impl FnOnce() -> Value) {
+        if let Self::Client(client) = self
+            && let Some(audit_context) = &client.audit
+            && let Value::Object(fields) = fields()
+        {
+            audit_context.result.lock().extend(fields);
         }
     }
 

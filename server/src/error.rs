@@ -5,6 +5,8 @@
 //! a status text only for errors that aren't in etcd's table, such as protocol errors.
 
 use sternpost_auth::AuthError;
+use sternpost_inspect::rules::describe;
+use sternpost_proto::sternpostpb::LimitRule;
 use sternpost_raft::{MembershipError, ProposeError, ReadIndexError};
 use sternpost_storage::{Fault, ReadError, Rejection};
 use tonic::{Code, Status};
@@ -123,6 +125,8 @@ errors! {
     ResponseTooLarge = ResourceExhausted, "etcdserver: the response is too large for the member's memory: request fewer keys, or raise --sternpost-memory-limit";
     NotWhileMixed = FailedPrecondition, "etcdserver: etcd members would apply this request differently, so it is refused until mixed mode has ended";
     LearnerFirst = FailedPrecondition, "etcdserver: in mixed mode, the second member must be added as a learner";
+    LimitsUnsupported = FailedPrecondition, "etcdserver: limits need feature level 2: upgrade all members, and remove --sternpost-keep-feature-level";
+    TooManyRules = InvalidArgument, "etcdserver: the cluster has too many rules: remove some first";
     UnexpectedAnswer = Internal, "etcdserver: the answer does not belong to the request";
 }
 
@@ -194,6 +198,7 @@ impl From<Rejection> for ApiError {
             Rejection::AuthOldRevision => Self::AuthOldRevision,
             Rejection::NoPasswordUser => Self::NoPasswordUser,
             Rejection::AuthNotEnabled => Self::AuthNotEnabled,
+            Rejection::TooManyRules => Self::TooManyRules,
             Rejection::AuthFailed => Self::AuthFailed,
             // This rejection is normally handled earlier, either by the code that forwards commands
             // to the leader or by the code that expires leases.
@@ -281,6 +286,14 @@ pub fn message_too_large(bytes: usize, max: usize) -> Status {
     Status::resource_exhausted(text)
 }
 
+/// The error for a write that would grow a prefix beyond its quota.
+pub fn quota_exceeded(rule: &LimitRule) -> Status {
+    Status::resource_exhausted(format!(
+        "etcdserver: the write would exceed the quota of {}",
+        describe(rule)
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -335,6 +348,8 @@ mod tests {
             ApiError::ResponseTooLarge,
             ApiError::NotWhileMixed,
             ApiError::LearnerFirst,
+            ApiError::LimitsUnsupported,
+            ApiError::TooManyRules,
             ApiError::UnexpectedAnswer,
         ];
         for error in ApiError::ALL {

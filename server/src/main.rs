@@ -3,6 +3,7 @@
 //! Every subsystem is a module here. `serve` wires the server together.
 
 mod actor;
+mod admission;
 mod allocator;
 mod api;
 mod audit;

@@ -9,7 +9,7 @@ use crate::{
     member::{Member, MemberRole},
     read::{Reader, scrub, stream::Streams},
     watch::hub::{HubOptions, Hubs},
-    write::{compactor, propose::Proposer, quota::Quota},
+    write::{admission::WriteAdmission, compactor, propose::Proposer, quota::Quota},
 };
 use futures_util::{FutureExt as _, future::BoxFuture};
 use std::{panic::AssertUnwindSafe, sync::Arc};
@@ -32,8 +32,8 @@ pub struct Services {
     pub snapshots: Snapshots,
     /// Proposes commands.
     pub proposer: Arc<Proposer>,
-    /// Enforces the limit on `dbSize`.
-    pub quota: Quota,
+    /// Admits the writes of clients.
+    pub writes: WriteAdmission,
     /// Hashes and verifies passwords.
     pub passwords: Passwords,
     /// The watch hubs, which deliver events to watchers. Each RPC thread has one.
@@ -85,7 +85,7 @@ impl Services {
             hubs,
             streams: Streams::new(reader.clone()),
             snapshots: Snapshots::new(reader.clone()),
-            quota: Quota::new(proposer.clone()),
+            writes: WriteAdmission::new(reader.clone(), Quota::new(proposer.clone())),
             passwords: Passwords::new(&member.config),
             leases: Arc::new(Leases::new(reader.clone(), proposer.clone(), link)),
             membership: Arc::new(membership),
@@ -106,6 +106,7 @@ impl Services {
         // Admission depends on the member's role and on whether calls need authentication, so both
         // must be known before the first call.
         member.update_role();
+        member.rates.update(member.node.reads());
         let all = self.clone();
         self.spawn(async move { all.member.leadership.follow(&all.member.metrics).await });
         let all = self.clone();
@@ -119,7 +120,7 @@ impl Services {
         let all = self.clone();
         self.spawn(async move { all.streams.follow_compactions().await });
         let all = self.clone();
-        self.spawn(async move { all.quota.disarm_when_free().await });
+        self.spawn(async move { all.writes.quota.disarm_when_free().await });
         let all = self.clone();
         self.spawn(async move { all.member.record_history().await });
         self.spawn(cluster::follow(self.prober.clone()));

@@ -55,7 +55,12 @@ pub(crate) fn rows(read: &dyn Read, on_row: &mut OnRowRead<'_>) -> Result<Rows, 
         return Err(corrupt(Family::Meta, &[meta::LEASE_KEY], &detail));
     }
     lease::all(read)?;
-    ClusterState::load(read)?;
+    for stored in ClusterState::load(read)?.limits.sizes() {
+        if crate::limits::size::measure(read, &stored.prefix)? != *stored {
+            let key = meta::prefix_size(&stored.prefix);
+            return Err(corrupt(Family::Meta, &key, "the prefix has another size"));
+        }
+    }
     Ok(Rows { keys, events })
 }
 

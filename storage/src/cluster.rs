@@ -9,6 +9,7 @@ use crate::{
     etcd_rules::{EtcdMembers, EtcdRules},
     feature_level,
     ids::MemberId,
+    limits::Limits,
     schema::{
         Family, corrupt,
         meta::{self, TakeoverTerms},
@@ -54,6 +55,8 @@ pub(crate) struct ClusterState {
     pub takeover_terms: Option<TakeoverTerms>,
     /// The cluster's timeline, followed by its ancestors.
     pub lineage: Arc<[Timeline]>,
+    /// The rules that limit clients and prefixes.
+    pub limits: Limits,
 }
 
 impl ClusterState {
@@ -71,6 +74,7 @@ impl ClusterState {
                 get_owned(read, Family::Meta, meta::ETCD_MEMBERS)?.as_deref(),
             ),
             lineage: load_lineage(read)?.into(),
+            limits: Limits::load(read)?,
             ..Self::default()
         };
         let takeover_terms = get_owned(read, Family::Meta, meta::TAKEOVER_TERMS)?;

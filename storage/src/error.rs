@@ -83,6 +83,9 @@ pub enum Rejection {
     /// The password hash in the request can't be decoded.
     #[error("password was given for no password user")]
     NoPasswordUser,
+    /// The change would leave more than [`crate::limits::RULES_MAX`] rules.
+    #[error("too many rules")]
+    TooManyRules,
     /// The command is only valid in a specific raft term, but it was appended to the log in a
     /// different term. Clients never get this error.
     #[error("proposed in another term")]

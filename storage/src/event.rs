@@ -101,6 +101,8 @@ pub enum StateChange {
     Members,
     /// Users, roles or the authentication status changed.
     Auth,
+    /// The rules that limit clients and prefixes changed.
+    Limits,
     /// A user has logged in; the value is the index of the login entry. The stored state is
     /// unchanged.
     LoggedIn(u64),

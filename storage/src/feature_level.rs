@@ -18,6 +18,9 @@ pub const FIRST: u32 = 1;
 /// of etcd 3.7.
 pub const ETCD_RULES: u32 = 2;
 
+/// From this level on, the cluster can have the rules of `sternpost limit`.
+pub const LIMITS: u32 = ETCD_RULES;
+
 /// The newest level that this version implements.
 const NEWEST: u32 = ETCD_RULES;
 

@@ -13,6 +13,7 @@
 //! skips the rows that are already stored.
 
 mod archive;
+mod limits;
 mod raise;
 
 use crate::{
@@ -45,6 +46,7 @@ use std::{
 use sternpost_proto::{
     etcdserverpb::AlarmMember,
     internal::{AuthStatusRecord, MemberRecord, RoleRecord, StoredMembership, UserRecord},
+    sternpostpb::LimitRule,
 };
 
 /// Pending rows are written when they reach this size.
@@ -68,6 +70,8 @@ pub struct Importer {
     bumped: Option<Revision>,
     /// Whether the store uses zstd, which only the last level of its files gets.
     uses_zstd: bool,
+    /// The rules of `sternpost limit`, which are stored once the keys are complete.
+    rules: Vec<LimitRule>,
 }
 
 impl Importer {
@@ -109,6 +113,7 @@ impl Importer {
             last: None,
             bumped: None,
             uses_zstd: false,
+            rules: Vec::new(),
         })
     }
 
@@ -366,6 +371,7 @@ impl Importer {
         membership: &Bytes,
     ) -> Result<u32, Fault> {
         self.set_compaction(compactions);
+        self.store_limits()?;
         let state = &mut self.writer.state;
         let revision = state.compact_revision;
         state.digest = digest::record(state.digest, DigestRecord::Compaction { revision });

@@ -1,16 +1,19 @@
 //! Keeps in memory what the backup archive needs in addition to the MVCC history: the order of the
-//! recent log entries, and their changes to leases, users, roles and the compact revision.
+//! recent log entries, and their changes to leases, users, roles, limits and the compact revision.
 //!
 //! The writer records each entry. The backup thread reads slices, and trims the journal once they
 //! are archived. The journal never affects the replicated state.
 
-use crate::{Applied, AuthStore, ReadView, StateChange};
+use crate::{Applied, AuthStore, ReadView, StateChange, cluster::ClusterState};
 use prost::Message as _;
 use std::{
     collections::VecDeque,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
-use sternpost_proto::internal::{ArchivedLease, ChangedRole, ChangedUser, EntryChanges};
+use sternpost_proto::{
+    internal::{ArchivedLease, ChangedRole, ChangedUser, EntryChanges},
+    sternpostpb::LimitRules,
+};
 
 /// The oldest entries are dropped at this number of entries, which take 16 MiB.
 const ENTRIES_MAX: usize = 2 << 20;
@@ -80,8 +83,8 @@ impl Journal {
         };
     }
 
-    /// Adds an entry. `digest` and `auth` describe the state after it.
-    pub(crate) fn record(&self, applied: &Applied, digest: u32, auth: &Arc<AuthStore>) {
+    /// Adds an entry. `digest` and `cluster` describe the state after it.
+    pub(crate) fn record(&self, applied: &Applied, digest: u32, cluster: &ClusterState) {
         let (index, revision) = (applied.mark.index, applied.revision);
         let mut entries = self.lock();
         let count = entries.states.len();
@@ -96,14 +99,14 @@ impl Journal {
                     revision,
                     digest,
                 }),
-                auth,
+                &cluster.auth,
             );
         };
         if count >= ENTRIES_MAX || entries.change_bytes >= CHANGE_BYTES_MAX {
             entries.trim(base.index + count.div_ceil(16) as u64);
         }
         entries.states.push_back((revision as u32, digest));
-        if let Some(changes) = entries.changes_of(applied, auth) {
+        if let Some(changes) = entries.changes_of(applied, cluster) {
             entries.change_bytes += memory(&changes);
             entries.changes.push_back(changes);
         }
@@ -216,11 +219,11 @@ impl Entries {
             .retain(|view| view.compact_revision() > base.revision);
     }
 
-    fn changes_of(&mut self, applied: &Applied, auth: &Arc<AuthStore>) -> Option<EntryChanges> {
+    fn changes_of(&mut self, applied: &Applied, cluster: &ClusterState) -> Option<EntryChanges> {
         if applied.changes.is_empty() {
             return None;
         }
-        let mut all = EntryChanges::default();
+        let (mut all, auth) = (EntryChanges::default(), &cluster.auth);
         for change in &applied.changes {
             match *change {
                 StateChange::LeaseGranted(lease) | StateChange::LeaseCheckpointed(lease) => {
@@ -241,6 +244,10 @@ impl Entries {
                     let roles = difference(before.roles(), auth.roles());
                     all.roles
                         .extend(roles.map(|(name, record)| ChangedRole { name, record }));
+                }
+                StateChange::Limits => {
+                    let rules = cluster.limits.rules().to_vec();
+                    all.limits = Some(LimitRules { rules });
                 }
                 // A restored cluster has new members, and alarms belong to members.
                 StateChange::Alarms | StateChange::Members | StateChange::LoggedIn(_) => {}
@@ -291,7 +298,7 @@ mod tests {
     }
 
     fn journal(indexes: impl Iterator<Item = u64>, changes: &[StateChange]) -> Journal {
-        let (journal, auth) = (Journal::default(), Arc::default());
+        let (journal, cluster) = (Journal::default(), ClusterState::default());
         for index in indexes {
             let applied = Applied {
                 mark: LogMark { term: 1, index },
@@ -300,7 +307,7 @@ mod tests {
                 events: None,
                 changes: changes.to_vec(),
             };
-            journal.record(&applied, point(index).digest, &auth);
+            journal.record(&applied, point(index).digest, &cluster);
         }
         journal
     }

@@ -31,6 +31,7 @@ mod import;
 mod install;
 mod journal;
 mod lease;
+pub mod limits;
 mod lineage;
 mod mvcc;
 pub mod offline;

@@ -222,9 +222,7 @@ impl StateMachine {
             self.record_digest();
             if let Some(applied) = outcomes.last().filter(|_| self.keeps_journal) {
                 let Writer { state, cluster, .. } = &self.writer;
-                self.shared
-                    .journal
-                    .record(applied, state.digest, &cluster.auth);
+                self.shared.journal.record(applied, state.digest, cluster);
             }
             if self.writer.overlay.changes().bytes() >= BATCH_BYTES_MAX {
                 self.write_out()?;

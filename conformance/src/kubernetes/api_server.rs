@@ -100,6 +100,18 @@ impl ApiServer {
     /// # Errors
     /// When the API server refuses or doesn't respond.
     pub fn try_create(&self, path: &str, body: &str) -> Result<(), String> {
+        self.send("POST", path, body, 201)
+    }
+
+    /// Deletes an object.
+    ///
+    /// # Panics
+    /// When the API server refuses.
+    pub fn delete(&self, path: &str) {
+        self.send("DELETE", path, "{}", 200).expect("the object is deleted");
+    }
+
+    fn send(&self, method: &str, path: &str, body: &str, expected: u16) -> Result<(), String> {
         let bearer = format!("Bearer {TOKEN}");
         let headers = &[
             ("Authorization", bearer.as_str()),
@@ -107,7 +119,7 @@ impl ApiServer {
         ];
         let request = Request {
             host: &self.endpoint,
-            method: "POST",
+            method,
             path,
             headers,
             body,
@@ -117,7 +129,7 @@ impl ApiServer {
             .open(&self.endpoint)
             .and_then(|stream| request.send(stream));
         let answer = answer.map_err(|error| error.to_string())?;
-        (answer.status == 201).then_some(()).ok_or(answer.body)
+        (answer.status == expected).then_some(()).ok_or(answer.body)
     }
 
     /// The process ID.

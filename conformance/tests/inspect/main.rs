@@ -1,5 +1,5 @@
-//! Tests `sternpost usage`, `sternpost doctor`, and the console's routes. `make browser` tests the
-//! console's pages.
+//! Tests the commands `usage`, `doctor`, `top` and `limit`, and the console's routes. `make browser`
+//! tests the console's pages.
 
 mod access;
 mod command_line;
@@ -9,8 +9,10 @@ mod doctor_cluster;
 mod doctor_etcd;
 mod doctor_member;
 mod doctor_outage;
+mod limits;
 mod secrets;
 mod slow_calls;
+mod top;
 mod usage;
 
 use serde_json::Value;

@@ -1,8 +1,8 @@
 //! Decides whether the process is a server or the offline tool, and runs the offline tool.
 //!
-//! The offline tool has etcdutl's commands and a few that Sternpost adds. They work on the files of
-//! a member that is not running. The module `line` parses the command line, and each command has a
-//! file with its flags and implementation.
+//! The tool has etcdutl's commands, which work on the files of a stopped member, and Sternpost's own,
+//! some of which call a running cluster. The module `line` parses the command line, and each command
+//! has a file with its flags and implementation.
 
 mod backup;
 mod bump;
@@ -14,6 +14,7 @@ mod database;
 mod defrag;
 mod doctor;
 mod failure;
+mod limit;
 mod line;
 mod log;
 mod man;
@@ -26,6 +27,7 @@ mod refusal;
 mod remote;
 mod snapshot;
 mod source;
+mod top;
 mod unlock_etcd;
 mod usage;
 mod version;
@@ -104,6 +106,11 @@ fn answer(program: &'static str, arguments: Vec<OsString>) -> Result<String, Fai
             Some(cluster::ClusterCommand::Recover(command)) => command.run().map_err(Failure::Work),
             None => Ok(line::help(program, &["cluster"])),
         },
+        Some(Command::Limit(limit)) => match limit.command {
+            Some(command) => command.run(form),
+            None => Ok(line::help(program, &["limit"])),
+        },
+        Some(Command::Top(command)) => command.run(form),
         Some(Command::Usage(command)) => command.run(form),
         Some(Command::Doctor(command)) => command.run(form),
         Some(Command::Hashkv(command)) => command.run(form),

@@ -12,10 +12,12 @@ use super::{
     completion::Completion,
     defrag::Defrag,
     doctor::Doctor,
+    limit::Limit,
     man::WriteManPages,
     migrate::Migrate,
     snapshot,
     source::{boolean, given},
+    top::Top,
     unlock_etcd::UnlockEtcd,
     usage::Usage,
     version::Version,
@@ -29,7 +31,7 @@ use std::ffi::OsString;
 /// The heading of flags that all commands take.
 const GLOBAL: &str = "Global options";
 
-/// These commands work with files, snapshots and backups; for keys and users, use etcdctl.
+/// These commands work with files, backups and running clusters; for keys and users, use etcdctl.
 #[derive(Debug, Parser)]
 #[command(after_help = "\
 Examples:
@@ -65,6 +67,8 @@ pub enum Command {
     #[command(alias = "u")]
     Usage(Usage),
     Doctor(Doctor),
+    Top(Top),
+    Limit(Limit),
     Hashkv(snapshot::HashKv),
     // etcdutl accepts `d` for `defrag`. Without this alias, `d` would be ambiguous, because
     // `doctor` also starts with it.
@@ -84,8 +88,10 @@ impl CommandLine {
     pub fn parse(program: &'static str, arguments: Vec<OsString>) -> Result<Self, clap::Error> {
         let matches = definition(program).try_get_matches_from(arguments)?;
         let mut line = Self::from_arg_matches(&matches)?;
-        if matches!(line.command, Some(Command::Usage(_) | Command::Doctor(_)))
-            && matches.value_source("write_out") == Some(ValueSource::DefaultValue)
+        if matches!(
+            line.command,
+            Some(Command::Usage(_) | Command::Doctor(_) | Command::Top(_) | Command::Limit(_))
+        ) && matches.value_source("write_out") == Some(ValueSource::DefaultValue)
             && let Some(form) = given(&None, "ETCDCTL_WRITE_OUT")
         {
             line.write_out = form;

@@ -133,6 +133,15 @@ fn table(columns: &[String], rows: &[Vec<&str>]) -> String {
     format!("{top}{head}│\n{middle}{cells}{bottom}")
 }
 
+/// Formats a row of numbers. The name is the last column, because its width is unknown.
+pub fn row(numbers: &[&str], name: &str) -> String {
+    let numbers: Vec<String> = numbers
+        .iter()
+        .map(|number| format!("{number:>9}"))
+        .collect();
+    format!("{}  {name}\n", numbers.join(" "))
+}
+
 /// Formats a size as etcd's tools do: in powers of 1000, with one decimal place for values below 10
 /// (`1.5 MB`, but `15 MB`). Sizes in plain bytes have no decimals.
 pub fn length(bytes: u64) -> String {

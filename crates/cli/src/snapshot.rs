@@ -260,6 +260,8 @@ fn import(file: &File, store: &mut Importer) -> Result<Compactions, String> {
     let mut progress = progress("restoring", file.bytes());
     snapshot::import(file, store, &mut |bytes| progress.add(bytes as u64))?;
     if let Some(origin) = snapshot::origin(file)? {
+        // Without an origin, the file has been through etcd, where its rules were not in force.
+        snapshot::import_limits(file, store)?;
         // The file doesn't name its cluster, so a timeline without a random ID stays unknown.
         let parent = lineage::of(&origin.lineage, 0);
         store.lineage(lineage::branch_off(&parent, origin.point, Cause::Restored));

@@ -36,7 +36,7 @@ pub use features::Stage;
 pub use flags::Config;
 pub use help::help;
 pub use limits::LEASE_TTL_MAX_SECS;
-pub use memory::MemoryShares;
+pub use memory::{MemoryShares, bytes as parse_bytes};
 pub use notice::ConfigMessage;
 pub use rotation::Rotation;
 pub use sources::{EarlyExit, Loaded, load};

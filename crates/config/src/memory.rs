@@ -81,7 +81,8 @@ impl Format for MemorySize {
     }
 }
 
-fn bytes(text: &str) -> Option<u64> {
+/// Parses a number of bytes as [`MemorySize`] does, without its minimum.
+pub fn bytes(text: &str) -> Option<u64> {
     let text = text.trim().to_ascii_lowercase();
     let number = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let unit = &text[number.len()..];

@@ -11,19 +11,21 @@ import { drafts } from "./editor.js";
 import { key } from "./key.js";
 import { keys } from "./keys.js";
 import { lease, leases } from "./leases.js";
+import { limits } from "./limits.js";
 import { overview } from "./overview.js";
 import { signInAgain, signInPage } from "./sign-in.js";
 import { unescaped } from "./text.js";
+import { top } from "./top.js";
 import { Tree } from "./tree.js";
 import { usage } from "./usage.js";
 import { users } from "./users.js";
 
-const PAGES = new Map(Object.entries({ overview, keys, key, usage, leases, lease, users }));
+const PAGES = new Map(Object.entries({ overview, keys, key, usage, top, limits, leases, lease, users }));
 const main = document.querySelector("main");
 let current, tree, user;
 
 function header(session, page) {
-  const titles = !session ? [] : session.is_admin ? ["Overview", "Keys", "Usage", "Leases", "Users"] : ["Keys", "Users"];
+  const titles = !session ? [] : session.is_admin ? ["Overview", "Keys", "Usage", "Top", "Limits", "Leases", "Users"] : ["Keys", "Users"];
   const links = titles.map((title) => {
     const own = title.toLowerCase();
     return h("a", { href: address(own), "aria-current": own.startsWith(page) ? "page" : undefined }, title);

@@ -3,7 +3,9 @@
 
 import { call } from "./api.js";
 import { card, fill, h, name, note, table, tableRow } from "./dom.js";
+import { poll } from "./poll.js";
 import { id, number, size, visible } from "./text.js";
+import { clusterTraffic } from "./top.js";
 
 const REPORT_EVERY_MS = 2000;
 const DIAGNOSE_EVERY_MS = 30_000;
@@ -66,15 +68,6 @@ function restorable({ is_configured, ranges }) {
   return [table(["From", "To", "Revisions"], rows), rows.length > 1 && note("The states between these ranges can't be restored.")];
 }
 
-/** Repeats a call until the page is left. While it fails, `status` says that the page is out of date. */
-async function poll([method, request], pause, signal, status, show) {
-  while (!signal.aborted) {
-    const failed = (error) => fill(status, h("p", { class: "critical" }, `Out of date: ${visible(error.message)}`));
-    await call(method, request, signal).then(show, failed);
-    await new Promise((resolve) => setTimeout(resolve, pause));
-  }
-}
-
 export async function overview(_, __, signal) {
   const [figures, rates] = [0, 1].map(() => h("div", { class: "cards" }));
   const [status, findings] = [h("div", { role: "status" }), h("div", {}, h("p", { class: "banner" }, "Checking…"))];
@@ -95,5 +88,5 @@ export async function overview(_, __, signal) {
   poll(["Report", { diagnose: true }], DIAGNOSE_EVERY_MS, signal, findings, (state) => fill(findings, worstFirst(state)));
   const backups = h("div", {}, note("Listing the backups…"));
   poll(["Backups"], LIST_BACKUPS_EVERY_MS, signal, backups, (listed) => fill(backups, restorable(listed)));
-  return [h("h1", {}, "Overview"), status, findings, figures, rates, card("Members", members), card("Restorable from backups", backups)];
+  return [h("h1", {}, "Overview"), status, findings, figures, rates, card("Calls on all members", clusterTraffic(signal)), card("Members", members), card("Restorable from backups", backups)];
 }

@@ -39,6 +39,39 @@ interface Permission {
 }
 
 /** The responses that the pages read, by method. */
+interface LimitRule {
+  kind: string;
+  client?: string;
+  prefix?: Base64;
+  limit?: string;
+  only_warns?: boolean;
+  expires_unix_millis?: string;
+}
+
+interface TrafficRow {
+  client?: string;
+  address?: string;
+  method?: string;
+  prefix?: Base64;
+  requests?: string;
+  errors?: string;
+  received_bytes?: string;
+  sent_bytes?: string;
+  micros?: string;
+  slowest_micros?: string;
+}
+
+interface Traffic {
+  window_millis?: string;
+  flows?: TrafficRow[];
+  clients?: TrafficRow[];
+  methods?: TrafficRow[];
+  prefixes?: TrafficRow[];
+  total?: TrafficRow;
+  keys?: { key: Base64; requests: string }[];
+  silent_members?: string[];
+}
+
 interface Responses {
   Browse: { revision: string; count?: string; entries?: BrowseEntry[]; next?: Base64 };
   History: { changes?: KeyValue[]; more?: boolean };
@@ -46,11 +79,13 @@ interface Responses {
   LeaseKeepAlive: { TTL?: string };
   LeaseLeases: { leases?: { ID: string }[] };
   LeaseTimeToLive: { TTL?: string; grantedTTL?: string; keys?: Base64[] };
+  Limits: { rules?: LimitRule[]; sizes?: { prefix: Base64; keys?: string; bytes?: string }[]; unix_millis: string };
   RangeStream: { range_response: { header?: { revision: string }; kvs?: KeyValue[]; count?: string } };
   RoleGet: { perm?: Permission[] };
   RoleList: { roles?: string[] };
   Search: { keys?: Base64[]; examined?: string; count?: string; next?: Base64 };
   Session: Session;
+  Traffic: Traffic;
   Txn: { succeeded?: boolean; responses: { response_range: { kvs?: KeyValue[] } }[] };
   UserGet: { roles?: string[] };
   UserList: { users?: string[] };

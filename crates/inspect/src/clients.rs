@@ -1,6 +1,7 @@
 //! Counts requests, bytes, watches and errors for each client. A client is identified by its user
 //! name or its address.
 
+use crate::traffic::load;
 use parking_lot::Mutex;
 use std::{
     cmp::Reverse,
@@ -35,18 +36,16 @@ pub struct Clients(Mutex<HashMap<Name, Totals>>);
 impl Clients {
     /// All clients, most active first.
     pub fn list(&self) -> Vec<ClientUsage> {
-        let mut all: Vec<_> = self.0.lock().values().map(|it| it.lock().clone()).collect();
-        all.sort_by_key(|it| Reverse(it.requests));
-        all
+        heaviest_first(self.0.lock().values().map(|it| it.lock().clone()).collect())
     }
 
     /// If the table is full, drops the less active half of the idle clients.
     pub fn trim(&self) {
         let mut table = self.0.lock();
         if table.len() >= CLIENTS_MAX {
-            let mut requests: Vec<u64> = table.values().map(|it| it.lock().requests).collect();
-            let median = *requests.select_nth_unstable(CLIENTS_MAX / 2).1;
-            table.retain(|_, it| Arc::strong_count(it) > 1 || it.lock().requests > median);
+            let mut loads: Vec<u64> = table.values().map(|it| load_of(&it.lock())).collect();
+            let median = *loads.select_nth_unstable(CLIENTS_MAX / 2).1;
+            table.retain(|_, it| Arc::strong_count(it) > 1 || load_of(&it.lock()) > median);
         }
     }
 
@@ -69,6 +68,30 @@ impl Clients {
             });
         totals.clone()
     }
+}
+
+fn load_of(client: &ClientUsage) -> u64 {
+    load(client.requests, client.received_bytes + client.sent_bytes)
+}
+
+fn heaviest_first(mut clients: Vec<ClientUsage>) -> Vec<ClientUsage> {
+    clients.sort_by_key(|it| Reverse(load_of(it)));
+    clients
+}
+
+/// Adds up the totals that several members have for the same client.
+pub fn merge_clients(all: impl IntoIterator<Item = ClientUsage>) -> Vec<ClientUsage> {
+    let mut sums = HashMap::<String, ClientUsage>::new();
+    for one in all {
+        let sum = sums.entry(one.client.clone()).or_default();
+        sum.client = one.client;
+        sum.requests += one.requests;
+        sum.errors += one.errors;
+        sum.received_bytes += one.received_bytes;
+        sum.sent_bytes += one.sent_bytes;
+        sum.watches += one.watches;
+    }
+    heaviest_first(sums.into_values().collect())
 }
 
 /// Returns the caller's user name, once the call has been authenticated.

@@ -29,7 +29,7 @@ macro_rules! methods {
 }
 
 const READS: &[(&str, &str)] = methods! {
-    "sternpostpb.Inspect": Session Report Usage Backups Browse Search History;
+    "sternpostpb.Inspect": Session Report Usage Backups Browse Search History Traffic Limits;
     "etcdserverpb.KV": RangeStream;
     "etcdserverpb.Watch": Watch;
     "etcdserverpb.Lease": LeaseLeases LeaseTimeToLive;
@@ -37,6 +37,7 @@ const READS: &[(&str, &str)] = methods! {
 };
 
 const WRITES: &[(&str, &str)] = methods! {
+    "sternpostpb.Inspect": ChangeLimits;
     "etcdserverpb.KV": Txn;
     "etcdserverpb.Lease": LeaseGrant LeaseKeepAlive LeaseRevoke;
     "etcdserverpb.Auth": UserAdd UserDelete UserChangePassword UserGrantRole UserRevokeRole
@@ -61,8 +62,9 @@ macro_rules! files {
 const FILES: &[(&str, &str)] = files! {
     "index.html" "style.css" "icon.svg" "kubernetes.txt"
     "api.js" "dialog.js" "difference.js" "dom.js" "editor.js" "formats.js" "key.js" "keys.js"
-    "kubernetes.js" "leases.js" "main.js" "overview.js" "permissions.js" "search.js" "sign-in.js"
-    "syntax.js" "text.js" "transfer.js" "tree.js" "usage.js" "users.js" "value.js" "writes.js"
+    "kubernetes.js" "leases.js" "limits.js" "main.js" "overview.js" "permissions.js" "poll.js"
+    "search.js" "sign-in.js" "syntax.js" "text.js" "top.js" "transfer.js" "tree.js" "usage.js"
+    "users.js" "value.js" "writes.js"
     "vendor/LICENSES.txt" "vendor/diff.min.js" "vendor/js-yaml.umd.min.js"
     "vendor/prism-core.min.js" "vendor/prism-json.min.js" "vendor/prism-yaml.min.js"
 };

@@ -2,6 +2,8 @@
 //!
 //! - [`UsageScan`] measures the space that each prefix uses. [`Usage`] repeats the census in the
 //!   background, and counts the traffic by prefix and by client.
+//! - [`traffic`] observes the calls for `sternpost top`, and [`rules`] checks those of
+//!   `sternpost limit`.
 //! - [`doctor`] turns a member's state into findings.
 //! - [`browse`], [`search`] and [`history`] read keys for the [`console`].
 //!
@@ -9,6 +11,7 @@
 //! input: [`escape`] them before displaying them.
 
 mod browse;
+mod caller;
 mod census;
 mod clients;
 pub mod console;
@@ -16,13 +19,16 @@ pub mod doctor;
 mod frequent;
 mod gauges;
 mod prefix;
+pub mod rules;
 mod tally;
+pub mod traffic;
 mod usage;
 
 pub use browse::{browse, history, search};
+pub use caller::{Caller, ClientName};
 pub use census::UsageScan;
-pub use clients::ClientMeter;
-pub use prefix::{escape, parent, range_of};
+pub use clients::{ClientMeter, merge_clients};
+pub use prefix::{escape, group, parent, range_of};
 pub use tally::KeyTally;
 pub use usage::Usage;
 

@@ -61,6 +61,18 @@ pub(crate) fn is_group(prefix: &[u8]) -> bool {
     }
 }
 
+/// The group of a key (see `is_group`), or else its longest prefix.
+pub fn group(key: &[u8]) -> &[u8] {
+    let slashes = match key.strip_prefix(b"/registry/") {
+        Some(path) => {
+            let name = path.split(|byte| *byte == b'/').next().unwrap_or(path);
+            3 + usize::from(name == b"services" || name.contains(&b'.'))
+        }
+        None => 1 + usize::from(key.starts_with(b"/")),
+    };
+    of(key).take(slashes + 1).last().unwrap_or_default()
+}
+
 /// Converts bytes to text that is safe for terminals. Control characters, direction marks and
 /// invalid UTF-8 are replaced by escape sequences.
 pub fn escape(bytes: &[u8]) -> String {
@@ -111,6 +123,7 @@ mod tests {
                 .map(|it| resource(it).unwrap_or(escape(it)))
                 .collect();
             assert_eq!(names, expected);
+            assert_eq!(is_group(group(key.as_bytes())), !expected.is_empty());
         }
     }
 

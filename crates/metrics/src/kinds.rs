@@ -75,6 +75,8 @@ kinds! {
     AuthRoleGet,
     /// A list of all roles.
     AuthRoleList,
+    /// A change of the rules that limit clients and prefixes.
+    LimitChange,
 }
 
 impl RequestKind {
@@ -94,6 +96,7 @@ impl RequestKind {
             // cluster-wide settings that the leader proposes.
             Verb::ClusterVersion(_) | Verb::DigestBase(_) => Self::ClusterVersionSet,
             Verb::Downgrade(_) => Self::DowngradeInfoSet,
+            Verb::Limits(_) => Self::LimitChange,
             Verb::Login(_) => Self::Authenticate,
             Verb::Auth(auth) => match &auth.change {
                 Some(Change::Enabled(true)) => Self::AuthEnable,

@@ -5,6 +5,7 @@
 //! Values that the node already tracks (revisions, sizes, indexes) aren't updated continuously.
 //! Instead, the server's `http` module reads them at each scrape.
 
+mod admission;
 mod applied;
 mod backup;
 mod build;
@@ -19,6 +20,7 @@ mod rpc;
 mod server;
 mod traffic;
 
+pub use admission::AdmissionEvent;
 pub use backup::Backup;
 pub use data::{Disk, Lease, Mvcc, Watch};
 pub use kinds::RequestKind;
@@ -102,6 +104,7 @@ impl Metrics {
         let registry = Registry::new();
         let add = Builder(&registry);
         data::register_unsupported(&add);
+        add.collector(admission::family());
         let (network, server) = (Network::new(&add), Server::new(&add));
         let extensive = level == MetricsLevel::Extensive;
         let families = Families {

@@ -3,10 +3,6 @@
 //! A successful proposal is answered by the apply thread, when its entry is applied. This task
 //! responds only to failed proposals, so that no proposal waits forever. Proposals that this member
 //! can't append, because it is not the leader, go to the forwarder, which sends them to the leader.
-//!
-//! The log is totally ordered, so a large entry delays all entries after it. Large proposals
-//! therefore wait in a queue here while small ones go ahead. This reordering is allowed, because
-//! proposals that are in flight at the same time have no guaranteed order.
 
 use crate::{
     apply::Raft,
@@ -23,20 +19,12 @@ use openraft::{
     errors::{ClientWriteError, Fatal},
     raft::{WriteOption, WriteResult},
 };
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 use tokio::sync::{mpsc, watch};
 
 /// The maximum number of batches merged into one append. A higher number would only delay the first
 /// batch.
 const JOINED_MAX: usize = 64;
-
-/// Proposals of at least this size are large.
-const LARGE_BYTES: usize = 64 << 10;
-
-/// The maximum total size of large proposals that are appended but not yet applied. The limit may
-/// be exceeded by one proposal. It is high enough to keep a disk busy, and it bounds the data that
-/// is queued ahead of a small proposal.
-const LARGE_INFLIGHT_MAX: usize = 2 << 20;
 
 /// The pause before each append while the storage engine is stalling writes. Proposals are
 /// throttled before they enter the log, because after that they must be applied regardless.
@@ -68,13 +56,12 @@ impl Batcher {
     /// submitted ones some time to finish.
     pub(crate) async fn run(mut self) {
         let mut pending = FuturesUnordered::new();
-        let mut large = LargeProposals::default();
         let mut batches = Vec::with_capacity(JOINED_MAX);
         loop {
             tokio::select! {
                 biased;
                 () = stopped(&mut self.stop) => break,
-                Some(bytes) = pending.next(), if !pending.is_empty() => large.in_flight -= bytes,
+                Some(()) = pending.next(), if !pending.is_empty() => {}
                 received = self.proposals.recv_many(&mut batches, JOINED_MAX) => {
                     if received == 0 {
                         break;
@@ -83,22 +70,14 @@ impl Batcher {
                     if !self.leadership.borrow().leads {
                         batches.drain(..).for_each(|batch| forward(&self.forward, &self.counters, batch));
                     }
-                    batches.iter_mut().for_each(|batch| large.hold_back(batch));
                     for batch in join(batches.drain(..)) {
                         if let Some(written) = self.submit(batch).await {
-                            pending.push(ended(written, 0));
+                            pending.push(written);
                         }
                     }
                 }
             }
-            while let Some((batch, bytes)) = large.next() {
-                match self.submit(batch).await {
-                    Some(written) => pending.push(ended(written, bytes)),
-                    None => large.in_flight -= bytes,
-                }
-            }
         }
-        refuse(&self.counters, large.waiting, ProposeError::Stopped);
         self.proposals.close();
         while let Some(batch) = self.proposals.recv().await {
             refuse(&self.counters, batch, ProposeError::Stopped);
@@ -131,44 +110,6 @@ impl Batcher {
             }
         })
     }
-}
-
-/// Large proposals that are waiting to be submitted. The queue needs no separate limit, because the
-/// node already limits the proposals in flight.
-#[derive(Default)]
-struct LargeProposals {
-    waiting: VecDeque<Data>,
-    /// The total size of the large proposals that were submitted and have no result yet.
-    in_flight: usize,
-}
-
-impl LargeProposals {
-    /// Moves the large proposals of a batch into the queue.
-    fn hold_back(&mut self, batch: &mut Vec<Data>) {
-        let is_large = |data: &mut Data| data.encoded().len() >= LARGE_BYTES;
-        self.waiting.extend(batch.extract_if(.., is_large));
-    }
-
-    /// Takes the next batch that may be submitted. Returns the batch and its size.
-    fn next(&mut self) -> Option<(Vec<Data>, usize)> {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
-        while self.in_flight < LARGE_INFLIGHT_MAX
-            && let Some(next) = self.waiting.front()
-            && (batch.is_empty() || bytes + next.encoded().len() <= APPEND_BYTES_MAX)
-            && let Some(data) = self.waiting.pop_front()
-        {
-            bytes += data.encoded().len();
-            self.in_flight += data.encoded().len();
-            batch.push(data);
-        }
-        (!batch.is_empty()).then_some((batch, bytes))
-    }
-}
-
-/// Waits for the results of a submission. Returns how many bytes of large proposals it contained.
-async fn ended(written: impl Future<Output = ()>, large_bytes: usize) -> usize {
-    written.await;
-    large_bytes
 }
 
 /// Regroups batches into appends of up to `APPEND_BYTES_MAX` bytes each.
@@ -258,24 +199,6 @@ mod tests {
     }
 
     #[test]
-    fn small_proposals_pass_large_ones() {
-        let mut large = LargeProposals::default();
-        let sizes = |batch: &[Data]| -> Vec<usize> {
-            batch.iter().map(|data| data.encoded().len()).collect()
-        };
-        let half = LARGE_INFLIGHT_MAX / 2;
-        let mut mixed = batch(&[half, 1, half, half + 1, LARGE_BYTES - 1]);
-        large.hold_back(&mut mixed);
-        assert_eq!(sizes(&mixed), [1, LARGE_BYTES - 1]);
-        let (first, bytes) = large.next().unwrap();
-        assert_eq!((sizes(&first), bytes), (vec![half, half], 2 * half));
-        assert!(large.next().is_none(), "the third waits for the first two");
-        large.in_flight -= bytes;
-        assert_eq!(large.next().map(|(_, bytes)| bytes), Some(half + 1));
-        assert!(large.next().is_none());
-    }
-
-    #[test]
     fn batches_are_joined_in_order_up_to_the_limit_of_bytes() {
         let half = APPEND_BYTES_MAX / 2;
         let batches = [
@@ -305,11 +228,5 @@ mod tests {
         let burst = batch(&[APPEND_BYTES_MAX / 100; 250]);
         let lengths: Vec<usize> = join([burst].into_iter()).iter().map(Vec::len).collect();
         assert_eq!(lengths, [100, 100, 50]);
-
-        let mut large = LargeProposals::default();
-        large.hold_back(&mut batch(&[LARGE_BYTES, APPEND_BYTES_MAX + 1]));
-        for size in [LARGE_BYTES, APPEND_BYTES_MAX + 1] {
-            assert_eq!(large.next().map(|(_, bytes)| bytes), Some(size));
-        }
     }
 }

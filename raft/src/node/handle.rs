@@ -12,8 +12,8 @@ use crate::{
     state::Space,
     status::now_us,
     types::{
-        Data, Identity, Leadership, MembershipError, ProposeError, ReadIndexError, Reply,
-        TransferError, etcd_change::WITNESS,
+        Data, Identity, Leadership, MembershipError, ProposalGuard, ProposeError, ReadIndexError,
+        Reply, TransferError, etcd_change::WITNESS,
     },
 };
 use bytes::Bytes;
@@ -64,7 +64,7 @@ pub struct Prepared(Result<Data, DecodeError>);
 impl Prepared {
     /// Encodes a command.
     pub fn new(command: &Command) -> Self {
-        Self(Data::propose(command, None))
+        Self(Data::propose(command))
     }
 
     /// Takes a command that is already encoded. The log keeps its unknown fields.
@@ -150,33 +150,32 @@ impl RaftNode {
         &self,
         command: Command,
     ) -> impl Future<Output = Result<Applied, ProposeError>> + use<> {
-        answered(self.make_proposal(|reply| Data::propose(&command, Some(reply))))
+        self.propose_prepared(Prepared::new(&command), None)
     }
 
     /// Like [`RaftNode::propose`], for a command that is already encoded.
     pub fn propose_prepared(
         &self,
         prepared: Prepared,
+        guard: Option<ProposalGuard>,
     ) -> impl Future<Output = Result<Applied, ProposeError>> + use<> {
-        answered(self.make_proposal(|reply| {
-            let proposal = prepared.0?;
-            proposal.answer_to(reply);
-            Ok(proposal)
-        }))
+        answered(self.make_proposal(prepared, guard))
     }
 
     fn make_proposal(
         &self,
-        make: impl FnOnce(Reply) -> Result<Data, DecodeError>,
+        prepared: Prepared,
+        guard: Option<ProposalGuard>,
     ) -> Result<Outcome, ProposeError> {
         self.inner.context.counters.admit()?;
+        let proposal = prepared.0.map_err(|_| ProposeError::TooDeep)?;
         let (sender, outcome) = oneshot::channel();
         let proposal_queue = self.inner.callers.proposal_queues.local();
-        let reply = Reply {
+        proposal.answer_to(Reply {
             thread: proposal_queue.thread(),
             sender,
-        };
-        let proposal = make(reply).map_err(|_| ProposeError::TooDeep)?;
+            _guard: guard,
+        });
         proposal_queue.propose(proposal);
         Ok(outcome)
     }

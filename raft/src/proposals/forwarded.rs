@@ -210,8 +210,14 @@ mod tests {
             }),
             verb: Some(Verb::Put(PutRequest::default())),
         };
-        let reply = Reply { thread: 0, sender };
-        (Data::propose(&command, Some(reply)).unwrap(), outcome)
+        let reply = Reply {
+            thread: 0,
+            sender,
+            _guard: None,
+        };
+        let data = Data::propose(&command).unwrap();
+        data.answer_to(reply);
+        (data, outcome)
     }
 
     fn applied(term: u64, response: Result<Response, Rejection>) -> Applied {

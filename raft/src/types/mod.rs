@@ -33,5 +33,5 @@ pub use self::{
         CommittedLeaderId, Entry, LogId, Membership, Node, StoredMembership, TypeConfig, Vote,
         log_id,
     },
-    reply::Reply,
+    reply::{ProposalGuard, Reply},
 };

@@ -23,13 +23,13 @@ impl Data {
     /// copy, so that the proposal does not keep the buffers of the request in memory. Fails if the
     /// command is nested more deeply than decoding allows, because no member could read such a
     /// command back from the log.
-    pub fn propose(command: &Command, reply: Option<Reply>) -> Result<Self, DecodeError> {
+    pub fn propose(command: &Command) -> Result<Self, DecodeError> {
         let encoded = Bytes::from(encode_command(command));
         let own = decode_command(&encoded)?;
         Ok(Self(Arc::new(Proposal {
             encoded,
             command: OnceLock::from(Arc::new(own)),
-            reply: Mutex::new(reply),
+            reply: Mutex::new(None),
         })))
     }
 
@@ -55,7 +55,7 @@ impl Data {
 }
 
 impl Data {
-    /// Sets the reply channel of a proposal that was created without one.
+    /// Sets the reply channel.
     pub(crate) fn answer_to(&self, reply: Reply) {
         *self.reply.lock() = Some(reply);
     }
@@ -145,6 +145,7 @@ fn verb_name(command: &Command) -> &'static str {
         Some(Verb::MemberAttributes(_)) => "member_attributes",
         Some(Verb::ClusterVersion(_)) => "cluster_version",
         Some(Verb::Downgrade(_)) => "downgrade",
+        Some(Verb::Limits(_)) => "limits",
         Some(Verb::Auth(_)) => "auth",
         Some(Verb::Login(_)) => "login",
         Some(Verb::DigestBase(_)) => "digest_base",

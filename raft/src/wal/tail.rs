@@ -191,8 +191,13 @@ mod tests {
     fn entries_stay_in_memory_until_they_are_answered() {
         let mut tail = tail(0);
         let (sender, _receiver) = oneshot::channel();
-        let reply = Reply { thread: 0, sender };
-        let data = Data::propose(&Command::default(), Some(reply)).unwrap();
+        let reply = Reply {
+            thread: 0,
+            sender,
+            _guard: None,
+        };
+        let data = Data::propose(&Command::default()).unwrap();
+        data.answer_to(reply);
         let awaited = Entry {
             log_id: log_id(1, 0),
             payload: EntryPayload::Normal(data.clone()),

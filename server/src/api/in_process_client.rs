@@ -54,7 +54,7 @@ impl InProcessClient {
         let cost = txn::check(&self.services, &request).await?;
         Ok(txn::write(&self.services, &self.actor, request, cost)
             .await?
-            .answer)
+            .1)
     }
 
     /// Deletes a key.
@@ -63,9 +63,7 @@ impl InProcessClient {
             key,
             ..Default::default()
         };
-        Ok(kv::delete(&self.services, &self.actor, request)
-            .await?
-            .answer)
+        Ok(kv::delete(&self.services, &self.actor, request).await?.1)
     }
 
     /// Reads the first key of a range. Also returns the response header.

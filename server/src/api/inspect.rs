@@ -1,6 +1,6 @@
 //! Sternpost's own service `Inspect`. The crate `inspect` does the counting and checking.
 
-use super::generated::inspect_server::Inspect;
+use super::{generated::inspect_server::Inspect, limits, traffic};
 use crate::{
     actor::Actor,
     error::ApiError,
@@ -75,6 +75,27 @@ impl Inspect for Services {
     ) -> rpc::Response<pb::SessionResponse> {
         rpc::unary(self, request, session).await
     }
+
+    async fn traffic(
+        self: Arc<Self>,
+        request: rpc::Request<pb::TrafficRequest>,
+    ) -> rpc::Response<pb::TrafficResponse> {
+        rpc::unary(self, request, traffic::of_cluster).await
+    }
+
+    async fn limits(
+        self: Arc<Self>,
+        request: rpc::Request<pb::LimitsRequest>,
+    ) -> rpc::Response<pb::LimitsResponse> {
+        rpc::unary(self, request, limits::list).await
+    }
+
+    async fn change_limits(
+        self: Arc<Self>,
+        request: rpc::Request<pb::ChangeLimitsRequest>,
+    ) -> rpc::Response<pb::LimitsResponse> {
+        rpc::unary(self, request, limits::change).await
+    }
 }
 
 async fn usage(
@@ -87,7 +108,10 @@ async fn usage(
         .usage
         .as_ref()
         .is_some_and(|it| it.census().is_some());
-    Ok(counts(&services, request.recount || !has_census).await?)
+    Ok(pb::UsageResponse {
+        member_id: services.member.identity.member_id,
+        ..counts(&services, request.recount || !has_census).await?
+    })
 }
 
 /// Returns traffic statistics and a census. If `recount` is set, it takes a new census. Otherwise
@@ -138,14 +162,20 @@ async fn report(
     if request.diagnose {
         let usage = counts(&services, request.recount).await?;
         services.prober.probe_all().await;
-        diagnosis = Some((usage, on_reader(&services, |it| Ok(observe(it))).await?));
+        let before = on_reader(&services, |it| Ok(observe(it))).await?;
+        let traffic = services.member.traffic.observe();
         tokio::time::sleep(OBSERVATION_PERIOD).await;
+        diagnosis = Some((
+            usage,
+            before,
+            traffic.map(|it| it.finish()).unwrap_or_default(),
+        ));
         services.prober.probe_all().await;
     }
     on_reader(&services, move |services| {
         let (member, mut now) = (&services.member, observe(services));
         let (config, view) = (&member.config, &member.node.reads().view());
-        if let Some((usage, before)) = &diagnosis {
+        if let Some((usage, before, traffic)) = &diagnosis {
             now.report.findings = doctor::diagnose(&Facts {
                 name: &config.name,
                 config: Some(config),
@@ -154,6 +184,7 @@ async fn report(
                 history: &member.history.counters(),
                 stored: &StoredData::read(view, usage)?,
                 clients: &member.history.recent(usage.clients.clone()),
+                traffic,
             });
         }
         if request.details {

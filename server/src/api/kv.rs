@@ -1,22 +1,22 @@
 //! The KV service: ranges, puts, deletes, transactions, compactions.
 
-use super::{
-    generated::kv_server::Kv, long_txn, timing::record_duration, txn, validate, written::Written,
-};
+use super::{generated::kv_server::Kv, long_txn, timing::record_duration, txn, validate};
 use crate::{
     actor::Actor,
+    admission::Charges,
     audit::is_read_only,
     error::ApiError,
-    read::of_write::returned_by_delete,
+    member::Member,
+    read::stream::RangeStream,
     rpc::{self, Reply, ReplyStream, decode},
     services::Services,
-    write::{compactor, footprint::Footprint, quota},
+    write::{admission::Ticket, compactor, demand::Demand, quota},
 };
 use bytes::Bytes;
-use futures_util::StreamExt as _;
+use futures_util::{StreamExt as _, stream};
 use std::{sync::Arc, time::Instant};
 use sternpost_metrics::RequestKind;
-use sternpost_proto::{etcdserverpb as pb, internal::command::Verb};
+use sternpost_proto::{etcdserverpb as pb, internal::command::Verb, sternpostpb::limit_rule::Kind};
 use sternpost_storage::Response as Answer;
 use tonic::Status;
 
@@ -76,11 +76,20 @@ async fn range(
     reader.check_learner(&request)?;
     validate::range(&request)?;
     member.count_read(&request);
+    let mut charges = read_charges(member, &actor, &request);
+    charges.wait(member).await?;
     let started = Instant::now();
     let ranged = reader.encoded_range(&actor, request).await;
     let buffers = record_duration(member, RequestKind::Range, started, ranged)?;
     member.metrics.mvcc.range_total.inc();
+    charges.settle(|| buffers.iter().map(Bytes::len).sum());
     Ok(Reply::Encoded(buffers))
+}
+
+fn read_charges(member: &Member, actor: &Actor, range: &pb::RangeRequest) -> Charges {
+    Charges::of(member, actor, Kind::ReadBytes, || {
+        [(&range.key[..], &range.range_end[..])]
+    })
 }
 
 async fn range_stream(
@@ -90,6 +99,8 @@ async fn range_stream(
 ) -> Result<ReplyStream<pb::RangeStreamResponse>, Status> {
     validate::range_stream(&request)?;
     services.member.count_read(&request);
+    let mut charges = read_charges(&services.member, &actor, &request);
+    charges.wait(&services.member).await?;
     let stream = record_duration(
         &services.member,
         RequestKind::Range,
@@ -97,9 +108,31 @@ async fn range_stream(
         services.streams.start(&actor, request).await,
     )?;
     services.member.metrics.mvcc.range_total.inc();
+    let stream = paced(stream, services.member.clone(), charges);
     Ok(Box::pin(
         stream.map(|chunk| Ok(Reply::Encoded(vec![chunk?]))),
     ))
+}
+
+/// Makes each chunk of a stream pay for its size before the next one is read.
+fn paced(chunks: RangeStream, member: Arc<Member>, charges: Charges) -> RangeStream {
+    if charges.is_empty() {
+        return chunks;
+    }
+    let next = |(mut chunks, member, mut charges, is_first): (
+        RangeStream,
+        Arc<Member>,
+        Charges,
+        bool,
+    )| async move {
+        if !is_first {
+            charges.wait(&member).await?;
+        }
+        let chunk = chunks.next().await.transpose()?;
+        charges.settle(|| chunk.as_ref().map_or(0, Bytes::len));
+        Ok(chunk.map(|chunk| (chunk, (chunks, member, charges, false))))
+    };
+    Box::pin(stream::try_unfold((chunks, member, charges, true), next))
 }
 
 async fn put(
@@ -107,40 +140,26 @@ async fn put(
     actor: Actor,
     request: pb::PutRequest,
 ) -> Result<Reply<pb::PutResponse>, Status> {
-    let cost = quota::put_cost(&request);
+    let Services {
+        member,
+        writes,
+        proposer,
+        ..
+    } = &*services;
     // etcd checks the quota before it validates the request.
-    services.quota.check(cost).await?;
+    writes.quota.check(quota::put_cost(&request)).await?;
     validate::put(&request)?;
-    let _space = match request.ignore_value {
-        true => {
-            Box::pin(
-                services
-                    .quota
-                    .admit(&services.reader, Footprint::of_put(&request)),
-            )
-            .await?
-        }
-        false => None,
-    };
-    let permit = match request.prev_kv {
-        true => Some(services.proposer.acquire_response_permit(&actor).await?),
-        false => None,
-    };
-    let proposed = services.proposer.propose(&actor, Verb::Put(request));
-    let outcome = proposed.await?;
-    services.quota.recheck(cost).await?;
+    let mut ticket = writes
+        .admit(&actor, Demand::of_put(member, &actor, &request))
+        .await?;
+    let command = proposer.prepare(&actor, Verb::Put(request));
+    let outcome = proposer.propose_prepared(command, ticket.guard()).await?;
+    ticket.applied(&actor, &outcome).await?;
     let Answer::Put(mut answer) = outcome.response else {
         return Err(ApiError::UnexpectedAnswer.into());
     };
-    answer.header = Some(services.member.header(outcome.revision));
-    let memory = None;
-    Ok(Written {
-        answer,
-        memory,
-        permit,
-    }
-    .into_reply(&actor)
-    .await)
+    answer.header = Some(member.header(outcome.revision));
+    Ok(ticket.reply(&actor, answer).await)
 }
 
 async fn delete_range(
@@ -148,8 +167,8 @@ async fn delete_range(
     actor: Actor,
     request: pb::DeleteRangeRequest,
 ) -> Result<Reply<pb::DeleteRangeResponse>, Status> {
-    let written = delete(&services, &actor, request).await?;
-    Ok(written.into_reply(&actor).await)
+    let (ticket, answer) = delete(&services, &actor, request).await?;
+    Ok(ticket.reply(&actor, answer).await)
 }
 
 /// Deletes a key or a range of keys.
@@ -157,29 +176,25 @@ pub async fn delete<'a>(
     services: &'a Services,
     actor: &Actor,
     request: pb::DeleteRangeRequest,
-) -> Result<Written<'a, pb::DeleteRangeResponse>, Status> {
+) -> Result<(Ticket<'a>, pb::DeleteRangeResponse), Status> {
+    let Services {
+        member,
+        writes,
+        proposer,
+        ..
+    } = services;
     validate::delete_range(&request)?;
-    let _space = services
-        .quota
-        .admit(&services.reader, Footprint::of(&request))
+    let mut ticket = writes
+        .admit(actor, Demand::of_delete(member, actor, &request))
         .await?;
-    let returned = returned_by_delete(&request);
-    let memory = services.reader.reserve_for_write(actor, returned).await?;
-    let permit = match memory.is_none() && request.prev_kv {
-        true => Some(services.proposer.acquire_response_permit(actor).await?),
-        false => None,
-    };
-    let proposed = services.proposer.propose(actor, Verb::DeleteRange(request));
-    let outcome = proposed.await?;
+    let command = proposer.prepare(actor, Verb::DeleteRange(request));
+    let outcome = proposer.propose_prepared(command, ticket.guard()).await?;
+    ticket.applied(actor, &outcome).await?;
     let Answer::DeleteRange(mut answer) = outcome.response else {
         return Err(ApiError::UnexpectedAnswer.into());
     };
-    answer.header = Some(services.member.header(outcome.revision));
-    Ok(Written {
-        answer,
-        memory,
-        permit,
-    })
+    answer.header = Some(member.header(outcome.revision));
+    Ok((ticket, answer))
 }
 
 /// Takes the request in encoded form, because a transaction with very many operations must not be
@@ -195,8 +210,8 @@ async fn txn(
     let request = decode(bytes)?;
     let cost = txn::check(&services, &request).await?;
     if !is_read_only(&request) {
-        let written = txn::write(&services, &actor, request, cost).await?;
-        return Ok(written.into_reply(&actor).await);
+        let (ticket, answer) = txn::write(&services, &actor, request, cost).await?;
+        return Ok(ticket.reply(&actor, answer).await);
     }
     txn::read(&services, &actor, request).await
 }

@@ -1,7 +1,14 @@
 //! The Lease service: grant, revoke, renew, time to live, list.
 
 use super::{generated::lease_server::Lease, keep_alive};
-use crate::{actor::Actor, error::ApiError, rpc, services::Services, write::quota};
+use crate::{
+    actor::Actor,
+    error::ApiError,
+    rpc,
+    services::Services,
+    write::{demand::Demand, propose::Outcome, quota},
+};
+use serde_json::json;
 use std::sync::Arc;
 use sternpost_proto::{
     etcdserverpb::{self as pb, AlarmType},
@@ -55,8 +62,32 @@ pub async fn grant(
     actor: Actor,
     request: pb::LeaseGrantRequest,
 ) -> Result<pb::LeaseGrantResponse, Status> {
-    services.quota.check(quota::LEASE_COST_BYTES).await?;
-    Ok(grant_lease(&services, &actor, request).await?)
+    services.writes.quota.check(quota::LEASE_COST_BYTES).await?;
+    grant_lease(&services, &actor, request).await
+}
+
+/// Applies a grant or a revocation, and waits until the countdown of the leases knows it.
+async fn write(
+    services: &Services,
+    actor: &Actor,
+    verb: Verb,
+    growth: u64,
+) -> Result<Outcome, Status> {
+    let Services {
+        member,
+        writes,
+        proposer,
+        ..
+    } = services;
+    let mut ticket = writes
+        .admit(actor, Demand::of_lease(member, actor, growth))
+        .await?;
+    let outcome = proposer
+        .propose_prepared(proposer.prepare(actor, verb), ticket.guard())
+        .await?;
+    ticket.applied(actor, &outcome).await?;
+    services.leases.wait_followed(&outcome).await;
+    Ok(outcome)
 }
 
 async fn revoke(
@@ -68,11 +99,7 @@ async fn revoke(
         id: request.id,
         expired_in_term: 0,
     };
-    let outcome = services
-        .proposer
-        .propose(&actor, Verb::LeaseRevoke(revoke))
-        .await?;
-    services.leases.wait_followed(&outcome).await;
+    let outcome = write(&services, &actor, Verb::LeaseRevoke(revoke), 0).await?;
     Ok(pb::LeaseRevokeResponse {
         header: Some(services.member.header(outcome.revision)),
     })
@@ -82,12 +109,12 @@ async fn grant_lease(
     services: &Services,
     actor: &Actor,
     request: pb::LeaseGrantRequest,
-) -> Result<pb::LeaseGrantResponse, ApiError> {
+) -> Result<pb::LeaseGrantResponse, Status> {
     services
         .member
         .check_permission(actor, |rights| rights.login())?;
     if request.ttl > sternpost_config::LEASE_TTL_MAX_SECS {
-        return Err(alarm_or(services, ApiError::LeaseTTLTooLarge));
+        return Err(alarm_or(services, ApiError::LeaseTTLTooLarge).into());
     }
     let id = if request.id == 0 {
         rand::random_range(1..=i64::MAX)
@@ -95,12 +122,9 @@ async fn grant_lease(
         request.id
     };
     let ttl_secs = services.leases.granted_ttl_secs(request.ttl);
-    let outcome = services
-        .proposer
-        .propose(actor, Verb::LeaseGrant(LeaseGrant { id, ttl_secs }))
-        .await?;
-    services.leases.wait_followed(&outcome).await;
-    services.quota.recheck(quota::LEASE_COST_BYTES).await?;
+    actor.audit_result(|| json!({ "lease": id }));
+    let grant = Verb::LeaseGrant(LeaseGrant { id, ttl_secs });
+    let outcome = write(services, actor, grant, quota::LEASE_COST_BYTES).await?;
     let header = Some(services.member.header(outcome.revision));
     Ok(pb::LeaseGrantResponse {
         header,

@@ -5,16 +5,14 @@
 use super::{txn, validate};
 use crate::{
     actor::Actor,
+    admission::Flow,
     audit::is_read_only,
     error::ApiError,
-    read::{
-        ReadClass,
-        of_write::{Returned, returned_by_txn},
-    },
+    read::ReadClass,
     rpc::{Reply, decode},
     services::Services,
     write::{
-        footprint::Footprint,
+        demand::Demand,
         propose::{Counted, Proposer},
         quota,
     },
@@ -41,9 +39,8 @@ const PUT_KEY: u8 = 2 << 3 | WireType::LengthDelimited as u8;
 enum Checked {
     /// Contains only ranges.
     Reads(pb::TxnRequest),
-    /// Contains writes, so it needs a log entry. Also has the values that it may return, and its
-    /// footprint.
-    Writes(Result<Counted<Prepared>, ApiError>, Returned, Footprint),
+    /// Contains writes, so it needs a log entry.
+    Writes(Result<Counted<Prepared>, ApiError>, Box<Demand>),
 }
 
 /// Whether an encoded transaction may hold very many operations. Values of puts don't count,
@@ -77,43 +74,53 @@ pub async fn answer(
     actor: Actor,
     bytes: Bytes,
 ) -> Result<Reply<pb::TxnResponse>, Status> {
-    let proposer = services.proposer.clone();
+    let Services {
+        member,
+        reader,
+        writes,
+        proposer,
+        ..
+    } = services;
+    let work = (
+        Flow::of(member, &actor, &[]),
+        (bytes.len() / OPERATION_BYTES) as u64,
+    );
+    let (encoder, caller) = (proposer.clone(), actor.clone());
     let read = move || -> Result<_, Status> {
         let request = decode(bytes)?;
         let cost = quota::txn_cost(&request);
-        let checked = check(&proposer, &actor, request);
-        Ok((cost, checked, actor))
+        Ok((cost, check(&encoder, &caller, request, cost)))
     };
-    let pool = &services.reader.pool;
-    let (cost, checked, actor) = pool.run(ReadClass::Short, read).await??;
-    services.quota.check(cost).await?;
-    let (prepared, returned, footprint) = match checked? {
+    let (cost, checked) = reader.pool.run_for(work, ReadClass::Short, read).await??;
+    writes.quota.check(cost).await?;
+    let (command, demand) = match checked? {
         Checked::Reads(request) => return txn::read(services, &actor, request).await,
-        Checked::Writes(prepared, returned, footprint) => (prepared, returned, footprint),
+        Checked::Writes(command, demand) => (command, demand),
     };
-    let _space = services.quota.admit(&services.reader, footprint).await?;
-    let memory = services.reader.reserve_for_write(&actor, returned).await?;
-    let outcome = services.proposer.propose_prepared(prepared).await?;
-    let answer = txn::applied(services, outcome, cost).await?;
-    let encoded = pool
-        .run(ReadClass::Short, move || encode_answer(&answer))
-        .await?;
-    let mut buffers = vec![Bytes::from(encoded)];
-    match memory {
-        Some(memory) => memory.attach(&mut buffers),
-        None => buffers[0] = actor.account().attach(buffers[0].clone()),
-    }
-    Ok(Reply::Encoded(buffers))
+    let mut ticket = writes.admit(&actor, *demand).await?;
+    let outcome = proposer.propose_prepared(command, ticket.guard()).await?;
+    ticket.applied(&actor, &outcome).await?;
+    let answer = txn::response(services, outcome)?;
+    let encode = move || encode_answer(&answer);
+    let encoded = reader.pool.run_for(work, ReadClass::Short, encode).await?;
+    Ok(ticket.reply_with(&actor, encoded.len(), || encoded).await)
 }
 
-fn check(proposer: &Proposer, actor: &Actor, request: pb::TxnRequest) -> Result<Checked, ApiError> {
+fn check(
+    proposer: &Proposer,
+    actor: &Actor,
+    request: pb::TxnRequest,
+    cost: u64,
+) -> Result<Checked, ApiError> {
     validate::txn(&request, proposer.member.config.max_txn_ops)?;
     if is_read_only(&request) {
         return Ok(Checked::Reads(request));
     }
-    let (returned, footprint) = (returned_by_txn(&request), Footprint::of_txn(&request));
-    let prepared = proposer.prepare(actor, Verb::Txn(request));
-    Ok(Checked::Writes(prepared, returned, footprint))
+    let demand = Box::new(Demand::of_txn(&proposer.member, actor, &request, cost));
+    Ok(Checked::Writes(
+        proposer.prepare(actor, Verb::Txn(request)),
+        demand,
+    ))
 }
 
 #[cfg(test)]

@@ -21,6 +21,7 @@ mod inspect;
 mod keep_alive;
 mod kv;
 mod lease;
+mod limits;
 mod lock;
 mod lock_queue;
 mod long_txn;
@@ -28,10 +29,10 @@ mod maintenance;
 mod observe;
 mod root_password;
 mod timing;
+pub mod traffic;
 mod txn;
 mod validate;
 mod watch;
-mod written;
 
 pub use root_password::RootPassword;
 

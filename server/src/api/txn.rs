@@ -1,28 +1,27 @@
 //! Transactions: the steps shared by ordinary transactions and by those with very many operations
 //! (`long_txn.rs`).
 
-use super::{timing::record_duration, validate, written::Written};
+use super::{timing::record_duration, validate};
 use crate::{
     actor::Actor,
+    admission::Charges,
     error::ApiError,
-    read::of_write::returned_by_txn,
+    read::ranges,
     rpc::Reply,
     services::Services,
-    write::{footprint::Footprint, propose::Outcome, quota},
+    write::{admission::Ticket, demand::Demand, propose::Outcome, quota},
 };
+use bytes::Bytes;
 use std::time::Instant;
 use sternpost_metrics::RequestKind;
-use sternpost_proto::{
-    etcdserverpb::{self as pb, request_op::Request},
-    internal::command::Verb,
-};
+use sternpost_proto::{etcdserverpb as pb, internal::command::Verb, sternpostpb::limit_rule::Kind};
 use sternpost_storage::Response as Answer;
 use tonic::Status;
 
 /// Checks the quota and validates the request. Returns the transaction's quota cost.
 pub async fn check(services: &Services, request: &pb::TxnRequest) -> Result<u64, Status> {
     let cost = quota::txn_cost(request);
-    services.quota.check(cost).await?;
+    services.writes.quota.check(cost).await?;
     validate::txn(request, services.member.config.max_txn_ops)?;
     Ok(cost)
 }
@@ -36,6 +35,9 @@ pub async fn read(
     if let Some(usage) = &services.member.usage {
         usage.read_txn(&request);
     }
+    let spans = || ranges(&request).map(|it| (&it.key[..], &it.range_end[..]));
+    let mut charges = Charges::of(&services.member, actor, Kind::ReadBytes, spans);
+    charges.wait(&services.member).await?;
     let started = Instant::now();
     let answered = services.reader.encoded_txn(actor, request).await;
     let answered = record_duration(
@@ -46,6 +48,7 @@ pub async fn read(
     );
     let (buffers, ranges) = answered?;
     services.member.metrics.mvcc.count_ranges(ranges);
+    charges.settle(|| buffers.iter().map(Bytes::len).sum());
     Ok(Reply::Encoded(buffers))
 }
 
@@ -55,45 +58,24 @@ pub async fn write<'a>(
     actor: &Actor,
     request: pb::TxnRequest,
     cost: u64,
-) -> Result<Written<'a, pb::TxnResponse>, ApiError> {
-    let _space = services
-        .quota
-        .admit(&services.reader, Footprint::of_txn(&request))
+) -> Result<(Ticket<'a>, pb::TxnResponse), Status> {
+    let Services {
+        member,
+        writes,
+        proposer,
+        ..
+    } = services;
+    let mut ticket = writes
+        .admit(actor, Demand::of_txn(member, actor, &request, cost))
         .await?;
-    let returned = returned_by_txn(&request);
-    let memory = services.reader.reserve_for_write(actor, returned).await?;
-    let permit = match memory.is_none() && returns_values(&request) {
-        true => Some(services.proposer.acquire_response_permit(actor).await?),
-        false => None,
-    };
-    let proposed = services.proposer.propose(actor, Verb::Txn(request));
-    let outcome = proposed.await?;
-    let answer = applied(services, outcome, cost).await?;
-    Ok(Written {
-        answer,
-        memory,
-        permit,
-    })
+    let command = proposer.prepare(actor, Verb::Txn(request));
+    let outcome = proposer.propose_prepared(command, ticket.guard()).await?;
+    ticket.applied(actor, &outcome).await?;
+    Ok((ticket, response(services, outcome)?))
 }
 
-/// Whether the response may contain values.
-fn returns_values(request: &pb::TxnRequest) -> bool {
-    let mut operations = request.success.iter().chain(&request.failure);
-    operations.any(|operation| match &operation.request {
-        Some(Request::RequestPut(put)) => put.prev_kv,
-        Some(Request::RequestDeleteRange(delete)) => delete.prev_kv,
-        Some(Request::RequestRange(_) | Request::RequestTxn(_)) => true,
-        None => false,
-    })
-}
-
-/// Completes an applied transaction: checks the quota again and builds the response.
-pub async fn applied(
-    services: &Services,
-    outcome: Outcome,
-    cost: u64,
-) -> Result<pb::TxnResponse, ApiError> {
-    services.quota.recheck(cost).await?;
+/// The response to an applied transaction.
+pub fn response(services: &Services, outcome: Outcome) -> Result<pb::TxnResponse, ApiError> {
     let Answer::Txn(mut answer) = outcome.response else {
         return Err(ApiError::UnexpectedAnswer);
     };

@@ -1,6 +1,7 @@
 //! The audit context of a call: the caller and the method, which appear in each audit line.
 
 use super::Audit;
+use parking_lot::Mutex;
 use serde_json::{Map, Value};
 use std::{
     fmt,
@@ -27,6 +28,8 @@ pub struct AuditContext {
     pub credentials: Option<Arc<Credentials>>,
     /// Whether the call came through the JSON gateway.
     pub by_gateway: bool,
+    /// What the call has changed.
+    pub result: Mutex<Map<String, Value>>,
 }
 
 impl AuditContext {
@@ -51,6 +54,10 @@ impl AuditContext {
         put("method", self.method.as_str().into());
         if !what.is_null() {
             put("what", what);
+        }
+        let result = std::mem::take(&mut *self.result.lock());
+        if !result.is_empty() {
+            put("result", result.into());
         }
         put("code", CODES[code as usize].into());
         if let Some(took) = took {

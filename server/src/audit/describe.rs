@@ -3,8 +3,11 @@
 use bytes::Bytes;
 use prost::Message;
 use serde_json::{Value, json};
+use sternpost_inspect::rules::kind_name;
 use sternpost_proto::etcdserverpb::{self as pb, request_op::Request};
-use sternpost_proto::sternpostpb::{BrowseRequest, HistoryRequest, SearchRequest};
+use sternpost_proto::sternpostpb::{
+    BrowseRequest, ChangeLimitsRequest, HistoryRequest, LimitRule, SearchRequest,
+};
 
 /// Longer keys are truncated.
 const KEY_BYTES_MAX: usize = 1 << 10;
@@ -129,6 +132,12 @@ fn describe_txn(txn: &pb::TxnRequest) -> Value {
 
 fn describe_inspect_call(name: &str, message: &Bytes) -> Value {
     match name {
+        "ChangeLimits" => decode_with(message, |change: ChangeLimitsRequest| {
+            let list = |rules: &[LimitRule]| {
+                Value::from_iter(rules.iter().take(OPERATIONS_MAX).map(describe_rule))
+            };
+            json!({ "removed": list(&change.removed), "set": list(&change.set), "lifetime_ms": change.lifetime_millis })
+        }),
         "History" => decode_with(message, |history: HistoryRequest| span(&history.key, b"")),
         "Browse" => decode_with(
             message,
@@ -140,6 +149,13 @@ fn describe_inspect_call(name: &str, message: &Bytes) -> Value {
         ),
         _ => Value::Null,
     }
+}
+
+fn describe_rule(rule: &LimitRule) -> Value {
+    json!({
+        "kind": kind_name(rule.kind()), "client": text(rule.client.as_bytes()),
+        "prefix": text(&rule.prefix), "limit": rule.limit, "only_warns": rule.only_warns,
+    })
 }
 
 fn describe_member_call(name: &str, message: &Bytes) -> Value {

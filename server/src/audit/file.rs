@@ -5,7 +5,7 @@ use serde_json::json;
 use std::{
     fs::{self, File, OpenOptions},
     io::{self, Write as _},
-    os::unix::fs::OpenOptionsExt as _,
+    os::unix::fs::{MetadataExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
     time::SystemTime,
 };
@@ -24,6 +24,8 @@ pub(super) struct LogFile {
     pub(super) lost: u64,
     /// The last write failed, so the file may end in an incomplete line.
     pub(super) is_torn: bool,
+    /// The file is no longer at its path, and that was logged.
+    is_gone: bool,
 }
 
 impl LogFile {
@@ -37,6 +39,7 @@ impl LogFile {
             bytes,
             lost: 0,
             is_torn: false,
+            is_gone: false,
         })
     }
 
@@ -50,6 +53,7 @@ impl LogFile {
             );
         }
         self.lost += unqueued;
+        self.reopen_if_gone();
         if self.bytes > 0 && self.bytes + lines.len() as u64 > self.bytes_max {
             self.rotate(append);
         }
@@ -81,6 +85,29 @@ impl LogFile {
                 self.lost += count;
                 self.is_torn = true;
             }
+        }
+    }
+
+    /// Starts a new file if the old one was deleted or moved, for example by logrotate.
+    fn reopen_if_gone(&mut self) {
+        let id = |file: io::Result<fs::Metadata>| file.ok().map(|it| (it.dev(), it.ino()));
+        if id(fs::metadata(&self.path)) == id(self.file.metadata()) {
+            return;
+        }
+        match Self::open(self.path.clone(), self.bytes_max) {
+            Ok(new) => {
+                *self = Self {
+                    lost: self.lost,
+                    ..new
+                }
+            }
+            Err(error) if !std::mem::replace(&mut self.is_gone, true) => {
+                let path = self.path.display();
+                tracing::error!(
+                    "audit log: {path} is gone, and can't be created again: {error}; lines go to the old file"
+                );
+            }
+            Err(_) => {}
         }
     }
 
@@ -132,6 +159,16 @@ fn rotated_path(path: &Path, number: u32) -> PathBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_deleted_file_is_created_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("audit.log");
+        let mut log = LogFile::open(path.clone(), 100).unwrap();
+        fs::remove_file(&path).unwrap();
+        log.write("line\n", 1, 0);
+        assert_eq!(fs::read_to_string(&path).unwrap(), "line\n");
+    }
 
     #[test]
     fn a_rotation_without_a_free_descriptor_loses_nothing() {

@@ -12,6 +12,7 @@ fn audit_context(audit: &Arc<Audit>, method: &str) -> AuditContext {
         certificate: None,
         credentials: None,
         by_gateway: false,
+        result: Default::default(),
     }
 }
 

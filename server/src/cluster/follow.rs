@@ -1,5 +1,5 @@
-//! Updates this member's role and the list of members to probe. Runs whenever the member list or
-//! the authentication state changes.
+//! Updates this member's role, its rate limits and the list of members to probe. Runs whenever the
+//! members, the authentication state or the rules change.
 
 use super::probe::Prober;
 use std::sync::Arc;
@@ -14,6 +14,7 @@ pub async fn run(prober: Arc<Prober>) {
     loop {
         prober.probe_soon();
         member.update_role();
+        member.rates.update(member.node.reads());
         loop {
             match changes.next().await {
                 None => return,
@@ -25,5 +26,8 @@ pub async fn run(prober: Arc<Prober>) {
 }
 
 fn is_relevant(change: &StateChange) -> bool {
-    matches!(change, StateChange::Members | StateChange::Auth)
+    matches!(
+        change,
+        StateChange::Members | StateChange::Auth | StateChange::Limits
+    )
 }

@@ -12,6 +12,7 @@ use std::{
     io::{self, Write as _},
     sync::Arc,
 };
+use sternpost_inspect::{escape, rules::kind_name};
 use sternpost_metrics::CONTENT_TYPE;
 
 /// Serves a scrape. As in etcd, any HTTP method is accepted. The page has thousands of lines, so it
@@ -116,6 +117,15 @@ fn update_gauges(services: &Services) {
     }
     member.usage.iter().for_each(|usage| usage.update_gauges());
     mirror_members(services);
+    server.prefix_quotas.reset();
+    for (rule, used) in view.limits().quotas() {
+        let percent = used.saturating_mul(100).checked_div(rule.limit);
+        let labels = [&escape(&rule.prefix), kind_name(rule.kind())];
+        server
+            .prefix_quotas
+            .with_label_values(&labels)
+            .set(signed(percent.unwrap_or(100)));
+    }
     server.alarms.reset();
     for alarm in view.alarms() {
         let member_id = format!("{:x}", alarm.member_id);

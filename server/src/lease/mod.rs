@@ -251,6 +251,7 @@ impl CountdownTask {
                 | StateChange::Members
                 | StateChange::Alarms
                 | StateChange::Auth
+                | StateChange::Limits
                 | StateChange::LoggedIn(_) => {}
             }
         }

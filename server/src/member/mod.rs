@@ -13,6 +13,7 @@ pub use role::MemberRole;
 
 use crate::{
     actor::{Actor, Connection},
+    admission::Rates,
     error::ApiError,
     memory::MemoryBudget,
     rpc::{Admission, MethodPolicy},
@@ -25,6 +26,7 @@ use sternpost_config::{Config, ConsoleMode};
 use sternpost_inspect::{
     Usage,
     doctor::{Counters, History},
+    traffic::Traffic,
 };
 use sternpost_metrics::Metrics;
 use sternpost_mixed::{EtcdMember, Mixed};
@@ -61,6 +63,10 @@ pub struct Member {
     pub stopping: CancellationToken,
     /// Usage statistics by prefix and by client, if enabled.
     pub usage: Option<Arc<Usage>>,
+    /// The rates of `sternpost limit`.
+    pub rates: Rates,
+    /// The observations of `sternpost top` and the doctor.
+    pub traffic: Arc<Traffic>,
     /// When this member started.
     pub started: Instant,
     /// The counters of the last hour, for the doctor's checks.
@@ -84,6 +90,8 @@ impl Member {
         let counts = config.sternpost_usage || config.sternpost_console != ConsoleMode::Off;
         Self {
             usage: counts.then(Arc::default),
+            rates: Rates::default(),
+            traffic: Arc::default(),
             started: Instant::now(),
             history: History::default(),
             identity,
@@ -223,6 +231,10 @@ impl Member {
 impl Admission for Member {
     fn usage(&self) -> Option<&Usage> {
         self.usage.as_deref()
+    }
+
+    fn traffic(&self) -> Option<&Arc<Traffic>> {
+        Some(&self.traffic)
     }
 
     fn is_learner(&self) -> bool {

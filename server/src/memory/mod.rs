@@ -7,7 +7,7 @@
 //! | sum | effect |
 //! |---|---|
 //! | the budget | streams stop buffering ahead of their clients; stalled connections with unread large events are closed |
-//! | 1.5 times | the watchdog (`transport/watchdog.rs`) closes other stalled connections too |
+//! | 1.5 times | the watchdog (`transport/watchdog.rs`) closes other stalled connections too; a connection that holds the whole budget gets no new calls |
 //! | 1.75 times | large requests fail with "etcdserver: too many requests" |
 //! | 2 times | so do all calls on connections that hold more than 1 MiB |
 
@@ -235,7 +235,13 @@ impl ConnectionMemory {
 
     /// Whether all new calls on this connection are refused.
     pub fn is_over_limit(&self) -> bool {
-        self.exceeds(Level::RefuseAll) && self.load().held > SMALL_BYTES
+        self.0.as_ref().is_some_and(|entry| {
+            let held_max = match entry.budget.above(Level::RefuseAll) {
+                0 => entry.budget.bytes_max.max(SMALL_BYTES),
+                _ => SMALL_BYTES,
+            };
+            self.exceeds(Level::CloseStalled) && self.load().held > held_max
+        })
     }
 
     /// Whether a request of this size is refused.
@@ -393,8 +399,9 @@ mod tests {
             ]
         };
         for (percent, expected) in [
-            (170, [false; 3]),
-            (180, [true, false, false]),
+            (140, [false; 3]),
+            (170, [false, true, false]),
+            (180, [true, true, false]),
             (210, [true, true, false]),
         ] {
             let _held = greedy.charge(BOUND as usize * percent / 100);

@@ -10,6 +10,7 @@ use crate::error::ApiError;
 use bytes::Bytes;
 use std::{sync::Arc, time::Duration};
 use sternpost_config::MemoryShares;
+use sternpost_metrics::AdmissionEvent;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::timeout,
@@ -125,7 +126,14 @@ impl ConnectionMemory {
                 })
                 .await
             };
-            let taken = timeout(WAIT_MAX, waiting).await;
+            let mut waiting = std::pin::pin!(waiting);
+            let taken = match futures_util::poll!(&mut waiting) {
+                std::task::Poll::Ready(taken) => Ok(taken),
+                std::task::Poll::Pending => {
+                    AdmissionEvent::MemoryAwaited.count();
+                    timeout(WAIT_MAX, waiting).await
+                }
+            };
             reservation.permit = Some(taken.map_err(|_elapsed| ApiError::RequestTooManyRequests)?);
         }
         Ok(reservation)
@@ -161,6 +169,11 @@ impl ReadReservation {
             .saturating_sub(held.num_permits() as u32);
         let more = held.semaphore().clone().try_acquire_many_owned(missing);
         more.map(|more| held.merge(more)).is_ok()
+    }
+
+    /// The size of the reservation.
+    pub fn bytes(&self) -> usize {
+        self.permit.as_ref().map_or(0, |it| it.num_permits())
     }
 
     /// Divides the reservation among the buffers of the response, and releases the rest. If the

@@ -1,8 +1,11 @@
 //! The gRPC service `Duties`: the calls between members that are not part of raft.
 
-use crate::{cluster::Change, error::ApiError, services::Services};
+use crate::{api::traffic, cluster::Change, error::ApiError, services::Services};
 use std::sync::Arc;
-use sternpost_proto::internal::{self as pb, duties_server::Duties};
+use sternpost_proto::{
+    internal::{self as pb, duties_server::Duties},
+    sternpostpb::{TrafficRequest, TrafficResponse},
+};
 use sternpost_raft::peer::Caller;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
@@ -95,6 +98,14 @@ impl Duties for DutiesService {
             hash_revision: found.hash_revision,
             compact_revision: found.compact_revision,
         }))
+    }
+
+    async fn traffic(
+        &self,
+        request: Request<TrafficRequest>,
+    ) -> Result<Response<TrafficResponse>, Status> {
+        let observed = traffic::of_member(&self.0, self.open(request)?).await;
+        observed.map(Response::new)
     }
 
     async fn change_members(

@@ -25,6 +25,7 @@ use crate::{
     member::Member,
 };
 use std::{sync::Arc, time::Duration};
+use sternpost_metrics::AdmissionEvent;
 use sternpost_proto::etcdserverpb::{self as pb, range_request::SortTarget, request_op::Request};
 use sternpost_raft::ReadIndexError;
 use sternpost_storage::{Grow, ReadBudget, ReadError, ReadView};
@@ -158,13 +159,13 @@ impl Reader {
         let observe: Observe = |metrics, is_ok, duration| {
             metrics.server.range_duration.observe(is_ok, duration);
         };
-        let principal = actor.principal();
+        let (principal, key) = (actor.principal(), request.key.clone());
         let read = move |view: &ReadView, grow: &mut Grow<'_>| {
             may_range(&principal, view, &request)?;
             read(view, &request, grow)
         };
         let task = self.task(read, observe);
-        task.run(actor, view, weight).await
+        task.run((actor, key), view, weight).await
     }
 
     /// Calls `read` to execute a validated transaction that only contains ranges. See
@@ -180,6 +181,10 @@ impl Reader {
         }
         let view = self.member.node.reads().view();
         let weight = txn_weight(&view, &request);
+        let key = ranges(&request)
+            .next()
+            .map(|it| it.key.clone())
+            .unwrap_or_default();
         let principal = actor.principal();
         let read = move |view: &ReadView, grow: &mut Grow<'_>| {
             principal.check_permission(view, |rights| {
@@ -189,7 +194,7 @@ impl Reader {
             read(view, &request, grow)
         };
         let task = self.task(read, |_, _, _| ());
-        task.run(actor, view, weight).await
+        task.run((actor, key), view, weight).await
     }
 
     fn task<F>(self: &Arc<Self>, read: F, observe: Observe) -> Task<F> {
@@ -199,6 +204,11 @@ impl Reader {
             observe,
         }
     }
+}
+
+fn response_too_large() -> ApiError {
+    AdmissionEvent::ResponseRefused.count();
+    ApiError::ResponseTooLarge
 }
 
 /// Checks the permission to read a range.
@@ -257,7 +267,7 @@ fn txn_weight(view: &ReadView, request: &pb::TxnRequest) -> Weight {
         rows: INLINE_KEYS_MAX + INLINE_COUNT_ROWS,
         bytes: INLINE_BYTES_MAX,
     };
-    for range in branches(request).filter_map(as_range) {
+    for range in ranges(request) {
         all += match range_weight(view, range) {
             Weight::Point => 1,
             Weight::TryInline(keys, alone) => {
@@ -281,16 +291,15 @@ fn branches(request: &pb::TxnRequest) -> impl Iterator<Item = &pb::RequestOp> {
     request.success.iter().chain(&request.failure)
 }
 
-fn as_range(op: &pb::RequestOp) -> Option<&pb::RangeRequest> {
-    match &op.request {
+/// The ranges of both branches.
+pub fn ranges(request: &pb::TxnRequest) -> impl Iterator<Item = &pb::RangeRequest> {
+    branches(request).filter_map(|operation| match &operation.request {
         Some(Request::RequestRange(range)) => Some(range),
         _ => None,
-    }
+    })
 }
 
 /// Whether a read-only transaction needs no read index. True if all its ranges are serializable.
 fn is_serializable(request: &pb::TxnRequest) -> bool {
-    branches(request)
-        .filter_map(as_range)
-        .all(|range| range.serializable)
+    ranges(request).all(|range| range.serializable)
 }

@@ -2,11 +2,12 @@
 //!
 //! Such a response is built when the entry is applied, where no local limit may change the result.
 //! So it is measured before the write is proposed. The values of a few single keys are not, since
-//! that would slow down every conditional update. Permits limit how many of those are built at once.
+//! that would slow down every conditional update. A queue limits how many of those are built at once.
 
-use super::{ReadClass, Reader, branches, may_range};
+use super::{ReadClass, Reader, branches, may_range, response_too_large};
 use crate::{
     actor::Actor,
+    admission::Flow,
     error::ApiError,
     memory::{ReadReservation, SMALL_MESSAGE_BYTES},
 };
@@ -27,6 +28,7 @@ const UNMEASURED_DIVISOR: usize = 8;
 const FEW_OPERATIONS: usize = 4;
 
 /// The values that a write may return.
+#[derive(Default)]
 pub struct Returned {
     ranges: Vec<pb::RangeRequest>,
     /// The size of the write's own puts, once for each of those ranges that contains them.
@@ -151,6 +153,7 @@ impl Reader {
         {
             return Ok(None);
         }
+        let flow = Flow::of(&self.member, actor, &ranges[0].key);
         let measure = move || {
             let mut all = written_bytes;
             for range in ranges {
@@ -171,8 +174,12 @@ impl Reader {
             }
             all
         };
-        match self.pool.run(ReadClass::Writes, measure).await? {
-            bytes if bytes > bytes_max => Err(ApiError::ResponseTooLarge),
+        match self
+            .pool
+            .run_for((flow, keys as u64), ReadClass::Writes, measure)
+            .await?
+        {
+            bytes if bytes > bytes_max => Err(response_too_large()),
             bytes if bytes <= SMALL_MESSAGE_BYTES => Ok(None),
             bytes => account.reserve_read(bytes * COPIES).await.map(Some),
         }

@@ -1,12 +1,13 @@
 //! The thread pool for long reads.
 
-use crate::error::ApiError;
-use std::{sync::Arc, thread::available_parallelism};
-use sternpost_telemetry::traces;
-use tokio::{
-    sync::{Semaphore, oneshot},
-    task::spawn_blocking,
+use crate::{
+    admission::{CALL_COST, FairQueue, Flow, ROW_COST, Window},
+    error::ApiError,
 };
+use std::{sync::Arc, thread::available_parallelism};
+use sternpost_metrics::AdmissionEvent;
+use sternpost_telemetry::traces;
+use tokio::{sync::oneshot, task::spawn_blocking};
 
 /// The class of a read. Each class has its own threads, so that the classes don't delay each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +29,7 @@ pub enum ReadClass {
 /// Limits the number of concurrent reads outside of the RPC threads.
 pub struct ReadPool {
     threads: usize,
-    classes: [Arc<Semaphore>; 6],
+    classes: [Arc<FairQueue>; 6],
 }
 
 impl ReadPool {
@@ -37,18 +38,18 @@ impl ReadPool {
         let threads = available_parallelism().map_or(1, usize::from);
         Self {
             threads,
-            classes: [(); 6].map(|()| Arc::new(Semaphore::new(threads))),
+            classes: [(); 6].map(|()| FairQueue::new(Window::fixed(threads as u64))),
         }
     }
 
     /// Whether reads use at least as many threads as there are cores.
     pub fn is_saturated(&self) -> bool {
-        let free: usize = self
-            .classes
-            .iter()
-            .map(|class| class.available_permits())
-            .sum();
-        self.classes.len() * self.threads - free >= self.threads
+        self.classes.iter().map(|class| class.used()).sum::<u64>() >= self.threads as u64
+    }
+
+    /// Charges the bytes that a read has returned to its flow.
+    pub fn charge(&self, flow: Flow, class: ReadClass, bytes: usize) {
+        self.classes[class as usize].charge(flow, bytes as u64);
     }
 
     /// Runs a read. The caller accounts for the memory of the result.
@@ -57,9 +58,25 @@ impl ReadPool {
         class: ReadClass,
         read: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, ApiError> {
-        let thread = self.classes[class as usize].clone().acquire_owned();
-        let queued = traces::enter("queue");
-        let thread = thread.await.expect("the semaphore is never closed");
+        self.run_for((Flow::default(), 0), class, read).await
+    }
+
+    /// Like [`Self::run`], for a client's flow and at most this many keys.
+    pub async fn run_for<T: Send + 'static>(
+        &self,
+        (flow, keys): (Flow, u64),
+        class: ReadClass,
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, ApiError> {
+        let (threads, queued) = (&self.classes[class as usize], traces::enter("queue"));
+        let thread = match threads.try_enter(1) {
+            Some(thread) => thread,
+            None => {
+                AdmissionEvent::ReadQueued.count();
+                let cost = CALL_COST + keys.min(u32::MAX.into()) * ROW_COST;
+                threads.enter(flow, 1, cost).await
+            }
+        };
         drop(queued);
         // If the caller is dropped, the read continues, and counts toward the limit on concurrent
         // reads until it ends.

@@ -4,6 +4,7 @@
 use super::{ReadClass, Reader, may_range};
 use crate::{
     actor::Actor,
+    admission::Flow,
     error::ApiError,
     memory::{ConnectionMemory, ReadReservation, SHORT_RESPONSE_BYTES},
 };
@@ -114,13 +115,16 @@ impl Streams {
             true => ReadClass::Long,
             false => ReadClass::Short,
         };
-        let principal = actor.principal();
+        let (principal, flow) = (
+            actor.principal(),
+            Flow::of(&reader.member, actor, &request.key),
+        );
         let opened = move || -> Result<_, ApiError> {
             let view = reads.view();
             may_range(&principal, &view, &request)?;
             Ok((view.cursor(&request)?, view.revision()))
         };
-        let (cursor, current) = reader.pool.run(class, opened).await??;
+        let (cursor, current) = reader.pool.run_for((flow, 0), class, opened).await??;
         let revision = cursor.revision();
         let range = ChunkedRange {
             bytes_max: reader
@@ -132,6 +136,7 @@ impl Streams {
             cursor: self.add(revision, cursor),
             reader: reader.clone(),
             account: actor.account(),
+            flow,
             current,
             revision,
         };
@@ -216,6 +221,7 @@ struct ChunkedRange {
     revision: i64,
     cursor: Arc<Pinned>,
     account: ConnectionMemory,
+    flow: Flow,
     keys_max: usize,
     bytes_max: usize,
 }
@@ -228,7 +234,9 @@ impl ChunkedRange {
         let reader = self.reader.clone();
         reader
             .pool
-            .run(ReadClass::Short, || self.read(reservation))
+            .run_for((self.flow, self.keys_max as u64), ReadClass::Short, || {
+                self.read(reservation)
+            })
             .await?
     }
 

@@ -1,11 +1,13 @@
 //! Runs a read within the limits of its thread, and within the memory for reads.
 
-use super::{ReadClass, Reader, Weight, throttle::Throttle};
+use super::{ReadClass, Reader, Weight, response_too_large, throttle::Throttle};
 use crate::{
     actor::Actor,
+    admission::Flow,
     error::ApiError,
     memory::{ConnectionMemory, ReadReservation, SHORT_RESPONSE_BYTES, SMALL_MESSAGE_BYTES},
 };
+use bytes::Bytes;
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -53,7 +55,7 @@ where
     /// Runs the read on this thread if it is short, otherwise on the pool.
     pub(super) async fn run(
         self,
-        actor: &Actor,
+        (actor, key): (&Actor, Bytes),
         view: Arc<ReadView>,
         weight: Weight,
     ) -> Reserved<T> {
@@ -69,32 +71,41 @@ where
         }
         // A read on the pool takes a new view when it starts, so don't pin this view while waiting.
         drop(view);
-        Box::pin(self.on_pool(account(), keys, attempt)).await
+        let flow = Flow::of(&self.reader.member, actor, &key);
+        Box::pin(self.on_pool(account(), (flow, keys), attempt)).await
     }
 
     async fn on_pool(
         mut self,
         account: ConnectionMemory,
-        keys: u64,
+        (flow, keys): (Flow, u64),
         mut attempt: Attempt<T>,
     ) -> Reserved<T> {
         let reader = self.reader.clone();
         if matches!(attempt, Attempt::TooLong) && keys <= SHORT_READ.rows {
             let account = account.clone();
             let short = move || (self.bounded(&self.view(), SHORT_READ, || account), self);
-            (attempt, self) = reader.pool.run(ReadClass::Short, short).await?;
+            (attempt, self) = reader
+                .pool
+                .run_for((flow, keys), ReadClass::Short, short)
+                .await?;
         }
         let class = match attempt {
-            Attempt::Needs(_) => ReadClass::Short,
-            _ => ReadClass::Long,
+            Attempt::TooLong => ReadClass::Long,
+            _ => ReadClass::Short,
         };
         let (mut reserved, bytes_max) = (0, account.response_max());
         loop {
             let reservation = match attempt {
-                Attempt::Done(result) => return result,
+                Attempt::Done(result) => {
+                    if let Ok((_, Some(memory))) = &result {
+                        reader.pool.charge(flow, class, memory.bytes());
+                    }
+                    return result;
+                }
                 Attempt::TooLong => account.begin_read(),
                 Attempt::Needs(bytes) if bytes > bytes_max => {
-                    return Err(ApiError::ResponseTooLarge);
+                    return Err(response_too_large());
                 }
                 Attempt::Needs(bytes) => {
                     // The range may grow meanwhile. Doubling bounds the number of attempts.
@@ -103,7 +114,7 @@ where
                 }
             };
             let read = move || (self.growing(reservation, bytes_max), self);
-            (attempt, self) = reader.pool.run(class, read).await?;
+            (attempt, self) = reader.pool.run_for((flow, keys), class, read).await?;
         }
     }
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
 use std::sync::Arc;
-use sternpost_metrics::Method;
+use sternpost_metrics::{AdmissionEvent, Method};
 use sternpost_telemetry::traces::CallTrace;
 use tonic::Code;
 
@@ -101,6 +101,7 @@ impl Call {
     /// Charges a request, or the received part of one, until the call ends.
     pub fn hold(&self, bytes: usize) -> Result<(), ApiError> {
         if self.account.refuses(bytes) {
+            AdmissionEvent::MemoryRefused.count();
             return Err(ApiError::RequestTooManyRequests);
         }
         // The charge for the call itself covers a short request.

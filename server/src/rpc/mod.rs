@@ -58,7 +58,7 @@ use futures_util::future::BoxFuture;
 use http::HeaderMap;
 use http_body::Body;
 use limits::CallLimits;
-use recorder::CallRecorder;
+use recorder::{CallRecorder, Origin};
 use request_body::RequestBody;
 use response_body::CallBody;
 use router::{ServiceFuture, unknown_method};
@@ -68,8 +68,8 @@ use std::{
     task::Poll,
 };
 use sternpost_auth::Credentials;
-use sternpost_inspect::Usage;
-use sternpost_metrics::{Method, Metrics};
+use sternpost_inspect::{Usage, traffic::Traffic};
+use sternpost_metrics::{AdmissionEvent, Method, Metrics};
 use sternpost_telemetry::traces::{self, CallTrace};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -105,6 +105,10 @@ pub trait Admission: Send + Sync {
     }
     /// Per-client usage statistics, if enabled.
     fn usage(&self) -> Option<&Usage> {
+        None
+    }
+    /// The observations that count calls.
+    fn traffic(&self) -> Option<&Arc<Traffic>> {
         None
     }
     /// Checks the policy of a method.
@@ -185,7 +189,6 @@ impl RpcServer {
     ) -> Result<(RequestContext, CallLimits), Status> {
         let headers = request.headers();
         let mut recorder = CallRecorder::new(method.clone(), self.slow);
-        recorder.remote = connection.remote;
         if traces::is_enabled() {
             recorder.trace = CallTrace::begin(&method.path, headers);
         }
@@ -202,17 +205,26 @@ impl RpcServer {
                 certificate: connection.certificate.clone(),
                 credentials: credentials.clone(),
                 by_gateway,
+                result: Default::default(),
             })
         });
+        recorder.origin = Origin {
+            remote: connection.remote,
+            certificate: connection.certificate.clone(),
+            credentials: credentials.clone(),
+            traffic: self.admission.traffic().cloned(),
+        };
         recorder.set_audit(audit_context.as_ref());
         if let Some(usage) = self.admission.usage() {
             let credentials = credentials.clone();
             let user = Box::new(move || credentials.as_ref()?.resolved_user().cloned());
             recorder.meter = Some(usage.meter(connection.remote.map(|it| it.ip()), user));
         }
-        let checked = match connection.account.is_over_limit() {
-            true => Err(ApiError::RequestTooManyRequests.into()),
-            false => self.check(method, headers, deadline),
+        let checked = if connection.account.is_over_limit() {
+            AdmissionEvent::MemoryRefused.count();
+            Err(ApiError::RequestTooManyRequests.into())
+        } else {
+            self.check(method, headers, deadline)
         };
         if let Err(status) = checked {
             recorder.finish(status.code());

@@ -1,4 +1,5 @@
-//! Records a call in the metrics, its trace, the audit log and the log of slow calls.
+//! Records a call in the metrics, its trace, the audit log, the log of slow calls, and for
+//! `sternpost top`.
 
 use super::{
     slow::{MESSAGE_BYTES_MAX, SlowCall, SlowCallLog},
@@ -8,8 +9,13 @@ use crate::audit::{AuditContext, describe_request};
 use bytes::Bytes;
 use serde_json::Value;
 use std::{net::SocketAddr, sync::Arc, time::Instant};
-use sternpost_inspect::ClientMeter;
+use sternpost_auth::Credentials;
+use sternpost_inspect::{
+    Caller, ClientMeter,
+    traffic::{REQUEST_HEAD_BYTES, Traffic},
+};
 use sternpost_metrics::Method;
+use sternpost_proto::sternpostpb::TrafficRow;
 use sternpost_telemetry::traces::CallTrace;
 use tonic::Code;
 
@@ -19,8 +25,9 @@ pub struct CallRecorder {
     method: Arc<Method>,
     started: Instant,
     slow: SlowCallLog,
-    /// The request message, kept for the slow-call warning. Only a short message is kept.
+    /// The request message, or only the beginning of a long one.
     message: Bytes,
+    message_bytes: usize,
     /// Whether the metrics count the call as started.
     is_counted: bool,
     finished: bool,
@@ -28,10 +35,23 @@ pub struct CallRecorder {
     audit_entry: Option<Box<AuditEntry>>,
     /// Records the call in the per-client usage statistics, if enabled.
     pub meter: Option<Arc<ClientMeter>>,
-    /// The client's address, for the slow-call warning.
-    pub remote: Option<SocketAddr>,
+    /// The client.
+    pub origin: Origin,
     /// The spans of the call, if it is sampled.
     pub trace: Option<Arc<CallTrace>>,
+}
+
+/// Where a call comes from, and where that is counted.
+#[derive(Default)]
+pub struct Origin {
+    /// `None` for a Unix socket.
+    pub remote: Option<SocketAddr>,
+    /// The common name of the client's certificate.
+    pub certificate: Option<Arc<str>>,
+    /// They know the user once a permission has been checked.
+    pub credentials: Option<Arc<Credentials>>,
+    /// The member's observations.
+    pub traffic: Option<Arc<Traffic>>,
 }
 
 /// The audit log entry, which is written when the call ends.
@@ -52,10 +72,11 @@ impl CallRecorder {
             started: Instant::now(),
             slow,
             message: Bytes::new(),
+            message_bytes: 0,
             finished: false,
             audit_entry: None,
             meter: None,
-            remote: None,
+            origin: Origin::default(),
             trace: None,
         }
     }
@@ -82,9 +103,11 @@ impl CallRecorder {
         if let Some(trace) = &self.trace {
             spans::open(trace, &self.method.path, message);
         }
-        if message.len() <= MESSAGE_BYTES_MAX {
-            self.message = message.clone();
-        }
+        self.message_bytes = message.len();
+        self.message = match message.len() {
+            ..=MESSAGE_BYTES_MAX => message.clone(),
+            _ => Bytes::copy_from_slice(&message[..REQUEST_HEAD_BYTES]),
+        };
     }
 
     /// Properties and metrics of the method.
@@ -98,6 +121,10 @@ impl CallRecorder {
         if let Some(meter) = &self.meter {
             meter.sent(bytes);
         }
+        self.observe(|| TrafficRow {
+            sent_bytes: bytes,
+            ..TrafficRow::default()
+        });
     }
 
     /// Records the result. Further calls have no effect.
@@ -106,9 +133,8 @@ impl CallRecorder {
             return;
         }
         self.count_result(code);
-        if let Some(meter) = &self.meter
-            && !matches!(code, Code::Ok | Code::Cancelled)
-        {
+        let has_failed = !matches!(code, Code::Ok | Code::Cancelled);
+        if let Some(meter) = self.meter.as_ref().filter(|_| has_failed) {
             meter.failed();
         }
         if let Some(trace) = &self.trace {
@@ -123,12 +149,41 @@ impl CallRecorder {
         if let Some(handling) = self.method.handling.as_ref().filter(|_| self.is_counted) {
             handling.observe(took.as_secs_f64());
         }
-        let call = SlowCall {
+        let micros = u64::from(!self.method.streams) * took.as_micros() as u64;
+        self.observe(|| TrafficRow {
+            requests: 1,
+            errors: has_failed.into(),
+            received_bytes: self.message_bytes as u64,
+            micros,
+            slowest_micros: micros,
+            ..TrafficRow::default()
+        });
+        if self.message_bytes > MESSAGE_BYTES_MAX {
+            self.slow.check(self.slow_call(&Bytes::new()), code, took);
+        } else {
+            self.slow.check(self.slow_call(&self.message), code, took);
+        }
+    }
+
+    fn slow_call<'a>(&'a self, message: &'a Bytes) -> SlowCall<'a> {
+        SlowCall {
             method: &self.method,
-            message: &self.message,
-            remote: self.remote,
-        };
-        self.slow.check(call, code, took);
+            message,
+            remote: self.origin.remote,
+        }
+    }
+
+    fn observe(&self, counts: impl FnOnce() -> TrafficRow) {
+        let origin = &self.origin;
+        if let Some(traffic) = origin.traffic.as_ref().filter(|it| it.is_observed()) {
+            let credentials = origin.credentials.as_ref();
+            let caller = Caller {
+                user: credentials.and_then(|it| it.resolved_user().cloned()),
+                certificate: origin.certificate.clone(),
+                address: origin.remote.map(|it| it.ip()),
+            };
+            traffic.record(&caller, &self.method.path, &self.message, counts());
+        }
     }
 
     fn count_start(&mut self) {

@@ -22,11 +22,10 @@ use super::{
     registry::{Form, Recipient, Registry, Selector, Watch, WatcherKey},
     response::{Notice, Response},
     session::{End, Session},
-    throttle::Throttle,
 };
 use crate::error::{ApiError, cancel_reason};
 use slab::Slab;
-use std::{sync::Arc, task::Waker};
+use std::{collections::BTreeSet, sync::Arc, task::Waker};
 use sternpost_storage::ReadView;
 
 /// The key of a stream in its hub.
@@ -79,7 +78,8 @@ pub struct Delivery {
     queued: Load,
     /// The memory of the queues' items. Encoded events have their own charges.
     items_charge: QueueCharge,
-    throttle: Throttle,
+    /// The streams whose next response waits for memory.
+    blocked: BTreeSet<SessionKey>,
     events_ever: u64,
     /// Streams with a progress request for a revision beyond `matched`.
     awaiting_progress: Vec<SessionKey>,
@@ -99,7 +99,7 @@ impl Delivery {
             limits,
             items_charge: memory.charge(0),
             memory,
-            throttle: Throttle::default(),
+            blocked: BTreeSet::new(),
             queued: Load::default(),
             events_ever: 0,
             awaiting_progress: Vec::new(),
@@ -130,7 +130,7 @@ impl Delivery {
         let session = self.sessions.remove(key as usize);
         self.queued -= session.queue.load();
         self.charge_items();
-        self.throttle.remove(key);
+        self.blocked.remove(&key);
         for watcher in session.watches.values() {
             self.registry.remove(*watcher);
         }

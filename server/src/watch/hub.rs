@@ -53,9 +53,8 @@ const LAST_TURN_REVISIONS: i64 = 64;
 /// While the feed has more items, the hub lets the connections of its thread run after this time.
 const TIME_SLICE: Duration = Duration::from_millis(1);
 
-/// The interval between two rounds of the throttle, and between two checks whether there is memory for
-/// a turn.
-const MEMORY_RETRY: Duration = Duration::from_millis(1);
+/// The interval between two checks whether there is memory for a response or a turn.
+const MEMORY_RETRY: Duration = Duration::from_millis(2);
 
 /// While events are queued, the hub checks at this interval whether it has to evict them.
 const EVICTION_INTERVAL: Duration = Duration::from_millis(50);
@@ -126,7 +125,7 @@ pub struct Hub {
     history_wanted: Notify,
     /// Has one permit, which a short turn holds; see [`LAST_TURN_REVISIONS`].
     last_turn: Semaphore,
-    throttling: Notify,
+    blocked: Notify,
     events_queued: Notify,
 }
 
@@ -148,7 +147,7 @@ impl Hub {
             state: Arc::new(Mutex::new(state)),
             history_wanted: Notify::new(),
             last_turn: Semaphore::new(1),
-            throttling: Notify::new(),
+            blocked: Notify::new(),
             events_queued: Notify::new(),
         }
     }
@@ -172,8 +171,8 @@ impl Hub {
         if state.delivery.wants_history() {
             self.history_wanted.notify_one();
         }
-        if state.delivery.is_throttling() {
-            self.throttling.notify_one();
+        if state.delivery.has_blocked() {
+            self.blocked.notify_one();
         }
         if state.reported.pending_events > 0 {
             self.events_queued.notify_one();
@@ -216,7 +215,7 @@ impl Hub {
             () = self.follow(feed) => self.with(|delivery| delivery.end_all(End::Stopped)),
             () = self.serve_history() => {},
             () = self.follow_leadership() => {},
-            () = self.repeat(&self.throttling, MEMORY_RETRY, Delivery::run_throttle_round) => {},
+            () = self.repeat(&self.blocked, MEMORY_RETRY, Delivery::unblock) => {},
             () = self.repeat(&self.events_queued, EVICTION_INTERVAL, Delivery::evict) => {},
         }
     }

@@ -11,8 +11,10 @@ use std::sync::{
     atomic::{AtomicU64, Ordering::Relaxed},
 };
 
-/// Responses up to this size are sent however much memory unsent events hold.
-const SMALL_RESPONSE_BYTES: usize = 32 << 10;
+/// Responses up to this size are always sent. A stream is charged as much for its call.
+const SMALL_RESPONSE_BYTES: u64 = 4 << 10;
+/// Under pressure, a response may take one part in this many of what unsent events have left.
+const RESPONSE_DIVISOR: u64 = 256;
 
 /// How much more the queues may hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,11 +62,7 @@ impl QueueMemory {
         let mut charge = self.charge(overhead);
         charge.bytes += encoded.len() as u64;
         self.queued.fetch_add(encoded.len() as u64, Relaxed);
-        let buffer = ChargedBuffer {
-            _reservation: self.account.charge(encoded.len()),
-            encoded,
-        };
-        (Bytes::from_owner(buffer), charge)
+        (self.account.attach(encoded), charge)
     }
 
     /// The bytes that the queues hold.
@@ -73,25 +71,19 @@ impl QueueMemory {
     }
 
     /// Whether the whole budget is exceeded.
-    pub fn is_exceeded(&self) -> bool {
+    fn is_exceeded(&self) -> bool {
         self.budget.excess() > 0
     }
 
-    /// The largest response that may leave a queue. Large ones wait while the budget is exceeded, and
-    /// events that have left the queues hold half of it.
+    /// The largest response that may leave a queue, after which it can't be evicted. The limit sets in
+    /// while the budget is exceeded and such events hold half of it, and falls as they hold more.
     pub fn response_bytes_max(&self) -> usize {
-        let unsent = self.account.load().held.saturating_sub(self.bytes());
-        if self.is_exceeded() && unsent >= self.budget.bytes_max() / 2 {
-            SMALL_RESPONSE_BYTES
-        } else {
-            usize::MAX
+        let (budget, held) = (self.budget.bytes_max(), self.account.load().held);
+        let unsent = held.saturating_sub(self.bytes());
+        if !self.is_exceeded() || unsent < budget / 2 {
+            return usize::MAX;
         }
-    }
-
-    /// By how many sixteenths the budget is exceeded without the queues. Their events don't count,
-    /// because only sending them frees their memory.
-    pub fn excess_sixteenths(&self) -> u64 {
-        self.budget.excess().saturating_sub(self.bytes()) * 16 / self.budget.bytes_max()
+        SMALL_RESPONSE_BYTES.max(budget.saturating_sub(unsent) / RESPONSE_DIVISOR) as usize
     }
 
     /// How much more the queues may hold.
@@ -132,17 +124,6 @@ impl Drop for QueueCharge {
     }
 }
 
-struct ChargedBuffer {
-    encoded: Bytes,
-    _reservation: MemoryReservation,
-}
-
-impl AsRef<[u8]> for ChargedBuffer {
-    fn as_ref(&self) -> &[u8] {
-        &self.encoded
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -154,8 +135,8 @@ mod tests {
         assert_eq!(memory.bytes(), 150_010);
         assert_eq!(memory.response_bytes_max(), usize::MAX);
         drop(charge);
-        assert_eq!(memory.response_bytes_max(), SMALL_RESPONSE_BYTES);
-        assert_eq!((memory.bytes(), memory.excess_sixteenths()), (0, 8));
+        assert_eq!(memory.response_bytes_max() as u64, SMALL_RESPONSE_BYTES);
+        assert_eq!(memory.bytes(), 0);
         drop(encoded);
         assert!(!memory.is_exceeded());
     }

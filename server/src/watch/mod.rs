@@ -27,7 +27,6 @@ pub mod registry;
 pub mod response;
 pub mod session;
 pub mod stream;
-mod throttle;
 mod timing;
 mod turn;
 

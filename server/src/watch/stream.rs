@@ -14,7 +14,12 @@ use super::{
     session::End,
     timing::Burst,
 };
-use crate::{actor::Actor, audit::describe_watch, error::ApiError, memory::MemoryReservation};
+use crate::{
+    actor::Actor,
+    audit::describe_watch,
+    error::ApiError,
+    memory::{MemoryReservation, UnsentKind, UnsentMark},
+};
 use futures_util::Stream;
 use std::{
     pin::Pin,
@@ -32,6 +37,9 @@ use pb::{watch_create_request::FilterType, watch_request::RequestUnion};
 /// A batch of responses ends at this size. The stream checks for a new request after each batch, so
 /// that requests don't starve.
 const BATCH_BYTES_MAX: usize = 32 << 10;
+
+/// A batch up to this size is no reason to close a stalled connection.
+const UNMARKED_BYTES_MAX: usize = 1 << 10;
 
 /// The maximum number of requests handled in one poll. The limit keeps a stream from delaying other
 /// connections.
@@ -68,6 +76,8 @@ pub struct WatchStream<R> {
     finished: bool,
     /// The memory of the stream's watches, charged to the connection.
     charge: MemoryReservation,
+    /// Shows the watchdog the last batch, until the connection asks for the next.
+    unsent: Option<UnsentMark>,
 }
 
 impl<R> WatchStream<R> {
@@ -92,6 +102,7 @@ impl<R> WatchStream<R> {
             burst: Burst::default(),
             ticker,
             finished: false,
+            unsent: None,
         }
     }
 
@@ -139,17 +150,21 @@ impl<R> WatchStream<R> {
     /// as much as encoding a response, so they are touched once per batch.
     fn take_responses(&mut self, cx: &Context<'_>) -> Result<Vec<Response>, End> {
         let (key, burst) = (self.key, &mut self.burst);
-        self.hub.with(|delivery| {
+        let (responses, bytes) = self.hub.with(|delivery| {
             let (mut responses, mut bytes) = (Vec::new(), 0);
-            while (bytes < BATCH_BYTES_MAX || delivery.is_between_fragments(key))
+            let bytes_max = BATCH_BYTES_MAX.min(delivery.response_bytes_max());
+            while (bytes < bytes_max || delivery.is_between_fragments(key))
                 && let Some((response, events)) = delivery.poll(key, cx.waker()).transpose()?
             {
                 bytes += response.encoded_bytes();
                 burst.add(&response, events);
                 responses.push(response);
             }
-            Ok(responses)
-        })
+            Ok((responses, bytes))
+        })?;
+        let mark = || self.actor.account().mark_unsent(UnsentKind::Stream, bytes);
+        self.unsent = (bytes > UNMARKED_BYTES_MAX).then(mark);
+        Ok(responses)
     }
 
     /// Returns the next batch, unless the queue is empty.

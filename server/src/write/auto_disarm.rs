@@ -90,7 +90,7 @@ mod tests {
         };
         let server = TestServer::on(Arc::new(tempfile::tempdir().unwrap()), config).await;
         let own = server.member.identity.member_id;
-        let quota = &server.services.quota;
+        let quota = &server.services.writes.quota;
         for member_id in [own, own + 1] {
             let raised = AlarmChange {
                 clear: false,

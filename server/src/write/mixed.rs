@@ -17,7 +17,7 @@ pub fn check(actor: &Actor, user: &str, verb: &Verb, view: &ReadView) -> Result<
         Verb::Auth(auth) if auth.change.iter().any(has_escaped_name) => {
             Err(ApiError::NotWhileMixed)
         }
-        Verb::Downgrade(_) => Err(ApiError::NotWhileMixed),
+        Verb::Downgrade(_) | Verb::Limits(_) => Err(ApiError::NotWhileMixed),
         Verb::Txn(txn) => {
             // Before 3.7, etcd members other than the proposer drop a transaction's ranges before
             // they apply it, and so miss the errors of those ranges.

@@ -2,8 +2,10 @@
 //! This module also contains the automatic compaction, and the automatic reset of the NOSPACE
 //! alarm.
 
+pub mod admission;
 mod auto_disarm;
 pub mod compactor;
+pub mod demand;
 pub mod footprint;
 mod mixed;
 pub mod propose;

@@ -1,29 +1,22 @@
 //! Proposes validated requests and waits until they are applied. This module also checks the size
 //! limit, assigns the request ID and enforces the deadline.
 //!
-//! The command is encoded once, in [`sternpost_raft::RaftNode::propose`]. Keys and values are not
+//! The command is encoded once, in [`Prepared::new`]. Keys and values are not
 //! copied here.
 
 use crate::{actor::Actor, error::ApiError, member::Member};
 use prost::{Message as _, encoding::encoded_len_varint};
+use serde_json::{Value, json};
 use std::sync::{
     Arc,
     atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
 };
-use sternpost_metrics::RequestKind;
+use sternpost_metrics::{AdmissionEvent, RequestKind};
 use sternpost_proto::internal::{Command, CommandHeader, command::Verb};
-use sternpost_raft::{Prepared, ProposeError, RaftNode};
-use sternpost_storage::{Applied, Response};
+use sternpost_raft::{Prepared, ProposalGuard, ProposeError};
+use sternpost_storage::Response;
 use sternpost_telemetry::traces;
-use tokio::{
-    sync::{Semaphore, SemaphorePermit},
-    time::{Instant, timeout, timeout_at},
-};
-
-/// Bounds on the number of concurrent writes whose responses may contain values. Between them, the
-/// number is as many values of maximum size as fit into the memory for connections.
-const RESPONSE_PERMITS_MIN: usize = 8;
-const RESPONSE_PERMITS_MAX: usize = 128;
+use tokio::time::{Instant, timeout_at};
 
 /// The result of a command.
 #[derive(Debug)]
@@ -36,6 +29,22 @@ pub struct Outcome {
     pub changed: bool,
     /// The response for the client.
     pub response: Response,
+    /// The number of keys that it changed.
+    pub events: usize,
+}
+
+impl Outcome {
+    /// The field `result` in the audit log. Only a write that has changed keys has a revision.
+    pub fn describe(&self) -> Value {
+        let mut result = json!({ "changed_keys": self.events });
+        if self.events > 0 {
+            result["revision"] = self.revision.into();
+        }
+        if let Response::Txn(answer) = &self.response {
+            result["succeeded"] = answer.succeeded.into();
+        }
+        result
+    }
 }
 
 /// Generates request IDs that are unique across members and restarts. As in etcd, the first 16 bits
@@ -73,6 +82,7 @@ fn size_in_etcd(id: u64, verb: &Verb) -> usize {
         Verb::MemberAttributes(request) => request.encoded_len(),
         Verb::ClusterVersion(request) => request.encoded_len(),
         Verb::Downgrade(request) => request.encoded_len(),
+        Verb::Limits(request) => request.encoded_len(),
         Verb::Auth(request) => request.encoded_len(),
         Verb::Login(request) => request.encoded_len(),
         Verb::DigestBase(request) => request.encoded_len(),
@@ -130,50 +140,16 @@ pub struct Proposer {
     request_ids: RequestIds,
     /// The feature level that new commands carry. `cluster::feature_level` keeps it up to date.
     pub feature_level: AtomicU32,
-    /// Permits for writes whose responses contain values.
-    response_permits: Semaphore,
 }
 
 impl Proposer {
     /// A proposer with a new range of request IDs.
     pub fn new(member: Arc<Member>) -> Self {
-        let permits =
-            member.config.memory().connections as usize / member.config.grpc_receive_max();
-        let permits = permits.clamp(RESPONSE_PERMITS_MIN, RESPONSE_PERMITS_MAX);
         let level = member.node.reads().view().feature_level();
         Self {
             feature_level: AtomicU32::new(level),
             request_ids: RequestIds::new(member.identity.member_id),
             member,
-            response_permits: Semaphore::new(permits),
-        }
-    }
-
-    /// Waits for a permit. A write needs one if its response contains values. The values are copied
-    /// when the command is applied, and their size is not known in advance. The caller keeps the
-    /// permit until the response has its memory.
-    pub async fn acquire_response_permit(
-        &self,
-        actor: &Actor,
-    ) -> Result<SemaphorePermit<'_>, ApiError> {
-        let permit = match self.response_permits.try_acquire() {
-            Ok(permit) => permit,
-            Err(_) => {
-                let _span = traces::enter("queue");
-                let started = Instant::now();
-                let permit = timeout(
-                    self.member.config.request_timeout(),
-                    self.response_permits.acquire(),
-                );
-                // Boxed, so that this rare case doesn't enlarge the future of every request.
-                let permit = Box::pin(permit).await;
-                let permit = permit.map_err(|_elapsed| self.timeout_cause(started))?;
-                permit.expect("the semaphore is never closed")
-            }
-        };
-        match actor.account().is_over_limit() {
-            true => Err(ApiError::RequestTooManyRequests),
-            false => Ok(permit),
         }
     }
 
@@ -185,7 +161,7 @@ impl Proposer {
         actor: &Actor,
         verb: Verb,
     ) -> impl Future<Output = Result<Outcome, ApiError>> + use<'a> {
-        self.propose_by(self.command(actor, verb, 0), RaftNode::propose)
+        self.propose_prepared(self.prepare(actor, verb), None)
     }
 
     /// Proposes a command that is only valid while this member leads in `term`. In another term,
@@ -195,40 +171,28 @@ impl Proposer {
         verb: Verb,
         term: u64,
     ) -> impl Future<Output = Result<Outcome, ApiError>> + use<'_> {
-        self.propose_by(self.command(&Actor::System, verb, term), RaftNode::propose)
+        self.propose_prepared(self.encode(&Actor::System, verb, term), None)
+    }
+
+    /// Encodes a command on the calling thread.
+    pub fn prepare(&self, actor: &Actor, verb: Verb) -> Result<Counted<Prepared>, ApiError> {
+        self.encode(actor, verb, 0)
     }
 
     /// Proposes a command that [`Proposer::prepare`] has encoded.
     pub fn propose_prepared(
         &self,
-        prepared: Result<Counted<Prepared>, ApiError>,
+        command: Result<Counted<Prepared>, ApiError>,
+        guard: Option<ProposalGuard>,
     ) -> impl Future<Output = Result<Outcome, ApiError>> + use<'_> {
-        self.propose_by(prepared, RaftNode::propose_prepared)
-    }
-
-    /// Encodes a command on the calling thread.
-    pub fn prepare(&self, actor: &Actor, verb: Verb) -> Result<Counted<Prepared>, ApiError> {
-        let (kind, command) = self.command(actor, verb, 0)?;
-        Ok((kind, Prepared::new(&command)))
-    }
-
-    fn propose_by<C, P, F>(
-        &self,
-        command: Result<Counted<C>, ApiError>,
-        propose: P,
-    ) -> impl Future<Output = Result<Outcome, ApiError>> + use<'_, C, P, F>
-    where
-        P: Fn(&RaftNode, C) -> F,
-        F: Future<Output = Result<Applied, ProposeError>>,
-    {
         let span = traces::enter("propose");
         // A command that is rejected before this point doesn't count as a proposal.
         let proposed = command.map(|(kind, command)| {
             let pending = Pending::new(&self.member, kind);
             let proposal = match self.member.leadership.has_leader() {
-                true => Ok(propose(&self.member.node, command)),
+                true => Ok(self.member.node.propose_prepared(command, guard)),
                 // Boxed, so that this rare case doesn't enlarge the future of every request.
-                false => Err(Box::new(command)),
+                false => Err(Box::new((command, guard))),
             };
             (pending, proposal)
         });
@@ -242,7 +206,7 @@ impl Proposer {
                     let elected = Box::pin(self.member.leadership.wait_for_leader(deadline)).await;
                     // etcd returns its own deadline error here.
                     elected.map_err(|_| ApiError::ContextDeadlineExceeded)?;
-                    propose(&self.member.node, *command)
+                    self.member.node.propose_prepared(command.0, command.1)
                 }
             };
             let applied = match timeout_at(deadline, proposal).await {
@@ -254,7 +218,12 @@ impl Proposer {
                 Ok(Err(ProposeError::OutcomeUnknown)) => {
                     return Err(self.unknown_cause(pending.started));
                 }
-                Ok(Err(error)) => return Err(error.into()),
+                Ok(Err(error)) => {
+                    if error == ProposeError::Overloaded {
+                        AdmissionEvent::BacklogRefused.count();
+                    }
+                    return Err(error.into());
+                }
                 Err(_elapsed) => return Err(self.timeout_cause(pending.started)),
             };
             pending.applied = true;
@@ -264,16 +233,17 @@ impl Proposer {
                 revision: applied.revision,
                 changed: !applied.changes.is_empty(),
                 response: applied.response?,
+                events: applied.events.map_or(0, |it| it.events.len()),
             })
         }
     }
 
-    fn command(
+    fn encode(
         &self,
         actor: &Actor,
         verb: Verb,
         proposed_in_term: u64,
-    ) -> Result<Counted<Command>, ApiError> {
+    ) -> Result<Counted<Prepared>, ApiError> {
         let (user, auth_revision) = actor.proposal_identity(|| self.member.node.reads().view())?;
         if self.member.mixed().is_some() {
             super::mixed::check(actor, &user, &verb, &self.member.node.reads().view())?;
@@ -296,7 +266,7 @@ impl Proposer {
             header: Some(header),
             verb: Some(verb),
         };
-        Ok((kind, command))
+        Ok((kind, Prepared::new(&command)))
     }
 
     /// The error for a proposal that was interrupted with an unknown outcome.

@@ -17,6 +17,7 @@ use std::sync::{
     Arc,
     atomic::{AtomicBool, Ordering::Relaxed},
 };
+use sternpost_metrics::AdmissionEvent;
 use sternpost_proto::{
     etcdserverpb::{self as pb, AlarmType, request_op::Request},
     internal::{AlarmChange, command::Verb},
@@ -123,6 +124,7 @@ impl Quota {
         if !self.exceeds(cost) {
             return Ok(());
         }
+        AdmissionEvent::SpaceRefused.count();
         self.raise_no_space().await;
         Err(ApiError::NoSpace)
     }
@@ -133,6 +135,7 @@ impl Quota {
         self.in_time(fits)
             .await?
             .map_err(|NoRoom| ApiError::NoSpace)
+            .inspect_err(|_| AdmissionEvent::SpaceRefused.count())
     }
 
     /// Waits for space to be freed, at most for the request timeout.
@@ -141,6 +144,7 @@ impl Quota {
         freed
             .await
             .map_err(|_elapsed| ApiError::RequestTooManyRequests)
+            .inspect_err(|_| AdmissionEvent::SpaceRefused.count())
     }
 
     fn exceeds(&self, cost: u64) -> bool {

@@ -29,7 +29,7 @@ pub(super) fn admit(
         // A lease expiry needs no check, because the leader proposes it, not a user.
         Verb::LeaseRevoke(revoke) if revoke.expired_in_term != 0 => Ok(()),
         Verb::LeaseRevoke(revoke) => rights.write_lease(LeaseId(revoke.id)),
-        Verb::Auth(_) => Ok(rights.admin()?),
+        Verb::Auth(_) | Verb::Limits(_) => Ok(rights.admin()?),
         // The caller of `Login` is not authenticated yet.
         Verb::Login(_) => Ok(()),
         // No check here, because members also propose these commands internally. When a client

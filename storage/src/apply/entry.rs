@@ -7,7 +7,7 @@ use crate::{
 };
 use bytes::Bytes;
 use std::sync::Arc;
-use sternpost_proto::{etcdserverpb as pb, internal::Command};
+use sternpost_proto::{etcdserverpb as pb, internal::Command, sternpostpb::LimitRule};
 
 /// One committed log entry.
 #[derive(Clone, Debug)]
@@ -71,4 +71,7 @@ pub enum Response {
     LeaseRevoke,
     /// The alarm that was raised or cleared; empty if there was none to clear.
     Alarm(Vec<pb::AlarmMember>),
+    /// A put or a transaction has changed nothing, because it would exceed this quota. It is no
+    /// [`Rejection`], which can't name a prefix.
+    OverQuota(LimitRule),
 }

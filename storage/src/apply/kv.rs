@@ -1,11 +1,15 @@
 //! Applies puts, deletes and compactions.
 
-use super::Response;
+use super::{
+    Response,
+    quota::{self, Write},
+};
 use crate::{
     error::{Fault, ReadError, Rejection},
     event::StateChange,
     failpoint,
     ids::LeaseId,
+    limits::size,
     mvcc::{
         compaction, current,
         digest::DigestRecord,
@@ -30,7 +34,12 @@ pub(super) fn put(txn: &mut WriteTxn<'_>, request: &pb::PutRequest) -> Result<Re
     if old.is_none() && needs_old(request) {
         return Err(Rejection::KeyNotFound.into());
     }
-    Ok(Response::Put(write(txn, request, old)))
+    if quota::has_any(txn)
+        && let Some(rule) = quota::exceeded(txn, &[Write::Put(request)])?
+    {
+        return Ok(Response::OverQuota(rule));
+    }
+    Ok(Response::Put(write(txn, request, old)?))
 }
 
 /// Applies a put inside a transaction. [`check_put`] has already validated it.
@@ -39,7 +48,7 @@ pub(super) fn put_checked(
     request: &pb::PutRequest,
 ) -> Result<pb::PutResponse, Fault> {
     let old = read_old(txn, request)?;
-    Ok(write(txn, request, old))
+    write(txn, request, old)
 }
 
 /// Checks a put inside a transaction against the state before the transaction.
@@ -79,7 +88,11 @@ fn read_old(txn: &WriteTxn<'_>, request: &pb::PutRequest) -> Result<Option<Old>,
     })
 }
 
-fn write(txn: &mut WriteTxn<'_>, request: &pb::PutRequest, old: Option<Old>) -> pb::PutResponse {
+fn write(
+    txn: &mut WriteTxn<'_>,
+    request: &pb::PutRequest,
+    old: Option<Old>,
+) -> Result<pb::PutResponse, Fault> {
     let lease = match &old {
         Some(old) if request.ignore_lease => old.header.lease,
         _ => request.lease,
@@ -88,6 +101,7 @@ fn write(txn: &mut WriteTxn<'_>, request: &pb::PutRequest, old: Option<Old>) -> 
         Some(old) if request.ignore_value => &old.value,
         _ => &request.value,
     };
+    size::count(txn.writer(), &request.key, Some(value.len()))?;
     txn.put(
         &request.key,
         value,
@@ -97,10 +111,10 @@ fn write(txn: &mut WriteTxn<'_>, request: &pb::PutRequest, old: Option<Old>) -> 
     let prev_kv = old
         .filter(|_| request.prev_kv && txn.is_awaited)
         .map(|old| key_value(request.key.clone(), &old.header, old.value));
-    pb::PutResponse {
+    Ok(pb::PutResponse {
         header: None,
         prev_kv,
-    }
+    })
 }
 
 /// Applies a delete outside of a transaction.

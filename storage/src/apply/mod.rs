@@ -16,7 +16,9 @@ mod dropped_ranges;
 mod entry;
 mod kv;
 mod lease;
+mod limits;
 mod login;
+mod quota;
 mod txn;
 
 pub use entry::{Applied, Entry, EntryPayload, Response};
@@ -32,11 +34,10 @@ use sternpost_proto::internal::{Command, command::Verb};
 /// Applies one entry. A rejected command changes nothing.
 pub(crate) fn entry(writer: &mut Writer, entry: &Entry) -> Result<Applied, Fault> {
     if let EntryPayload::Command(command) = &entry.payload
-        && let Some(Verb::Txn(request)) = &command.verb
         && writer.overlay.changes().len() > 0
-        && txn::reads_old_revision(request)
+        && command.verb.as_ref().is_some_and(reads_history)
     {
-        // Reads at an old revision go straight to the storage engine, and would miss the buffered
+        // Reads of the history go straight to the storage engine, and would miss the buffered
         // changes of earlier entries. So write those changes to the engine first.
         writer.write_out()?;
     }
@@ -55,6 +56,13 @@ pub(crate) fn entry(writer: &mut Writer, entry: &Entry) -> Result<Applied, Fault
         events: done.events.map(Arc::new),
         changes: done.changes,
     })
+}
+
+fn reads_history(verb: &Verb) -> bool {
+    match verb {
+        Verb::Txn(request) => txn::reads_old_revision(request),
+        verb => matches!(verb, Verb::Limits(_)),
+    }
 }
 
 fn payload(txn: &mut WriteTxn<'_>, entry: &Entry) -> Result<Response, ReadError> {
@@ -119,6 +127,7 @@ fn verb(txn: &mut WriteTxn<'_>, entry: &Entry, command: &Command) -> Result<Resp
         Verb::MemberAttributes(attributes) => Ok(cluster::attributes(txn, attributes)),
         Verb::ClusterVersion(version) => Ok(cluster::version(txn, version)),
         Verb::Downgrade(request) => Ok(cluster::downgrade(txn, request)),
+        Verb::Limits(change) => limits::change(txn, change),
         Verb::Auth(change) => auth::change(txn, change, entry.mark),
         Verb::Login(request) => login::login(txn, request, entry.mark.index),
         Verb::DigestBase(base) => Ok(digest_base::begin(txn, entry.mark.index, base.etcd_term)),

@@ -2,7 +2,10 @@
 //! Then the operations of the chosen branches run in order, and each sees the changes of those
 //! before it.
 
-use super::{Response, kv};
+use super::{
+    Response, kv,
+    quota::{self, Write},
+};
 use crate::{
     error::{Fault, ReadError},
     mvcc::{
@@ -61,6 +64,14 @@ pub(super) fn apply(txn: &mut WriteTxn<'_>, request: &TxnRequest) -> Result<Resp
     };
     let mut written = WrittenKeys::default();
     check(txn, request, &mut path, &mut written)?;
+    if quota::has_any(txn) {
+        let mut writes = Vec::new();
+        path.rewind();
+        push_writes(request, &mut path, &mut writes);
+        if let Some(rule) = quota::exceeded(txn, &writes)? {
+            return Ok(Response::OverQuota(rule));
+        }
+    }
     if let Some(ends) = written.ends
         && written.count >= PREFETCH_KEYS_MIN
     {
@@ -96,6 +107,18 @@ fn check<'a>(
         }
     }
     Ok(())
+}
+
+/// Lists the puts and deletions of the chosen branches.
+fn push_writes<'a>(request: &'a TxnRequest, path: &mut TxnPath, writes: &mut Vec<Write<'a>>) {
+    for operation in compare::branch(request, path.step()) {
+        match &operation.request {
+            Some(Request::RequestPut(put)) => writes.push(Write::Put(put)),
+            Some(Request::RequestDeleteRange(delete)) => writes.push(Write::Delete(delete)),
+            Some(Request::RequestTxn(nested)) => push_writes(nested, path, writes),
+            Some(Request::RequestRange(_)) | None => {}
+        }
+    }
 }
 
 fn run(

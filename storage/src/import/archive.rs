@@ -10,7 +10,7 @@ use crate::{
 use sternpost_proto::internal::{AuthStatusRecord, EntryChanges, Timeline, UserRecord};
 
 impl Importer {
-    /// Applies an archived entry's changes to leases, users and roles. The entry's history rows must
+    /// Applies an archived entry's changes to leases, users, roles and limits. Its history rows must
     /// have been added. Afterwards, the caller must call [`Self::reset_digest`].
     pub fn apply_changes(&mut self, changes: &EntryChanges) -> Result<(), Fault> {
         for lease in &changes.leases {
@@ -53,6 +53,9 @@ impl Importer {
                 Some(record) => self.role(&role.name, record),
                 None => self.writer.overlay.delete_meta(&meta::role(&role.name)),
             }
+        }
+        if let Some(limits) = &changes.limits {
+            self.limits(&limits.rules);
         }
         self.write_if_full()
     }

@@ -34,6 +34,8 @@ pub(crate) enum DigestRecord<'a> {
     },
     ClusterVersion(&'a str),
     FeatureLevel(u32),
+    /// The encoded rules of `sternpost limit`.
+    Limits(&'a [u8]),
     /// The target version; empty if the downgrade has ended.
     Downgrade(&'a str),
     /// Resets the digest, regardless of its previous value.
@@ -102,6 +104,10 @@ pub(crate) fn record(digest: u32, record: DigestRecord<'_>) -> u32 {
         DigestRecord::FeatureLevel(level) => {
             out.push(b'f');
             numbers(&mut out, [i64::from(level)]);
+        }
+        DigestRecord::Limits(rules) => {
+            out.push(b'q');
+            out.extend_from_slice(rules);
         }
         DigestRecord::Downgrade(target) => {
             out.push(b'w');

@@ -12,6 +12,7 @@ use crate::{
     event::{Change, Event, RevisionEvents, StateChange},
     ids::{LeaseId, Revision},
     lease::{self, LeaseInfo},
+    limits::size,
     schema::{
         Family, meta,
         rows::{self, CurrentValue, Header, LogChange, LogRow, VerRow},
@@ -238,6 +239,7 @@ impl<'w> WriteTxn<'w> {
     /// Deletes a key whose current version is `old`.
     pub(crate) fn delete(&mut self, key: &Bytes, old: &Header) -> Result<(), Fault> {
         let revision = self.next_revision();
+        size::count(self.writer, key, None)?;
         self.put_deletion(key, revision, Some(old))?;
         self.move_lease(key, old.lease, 0);
         self.events.push(Event {

@@ -32,6 +32,8 @@ pub(crate) const TAKEOVER_TERMS: &[u8] = b"E";
 pub(crate) const LIFTED_ALARM: &[u8] = b"O";
 /// `internal::Lineage`. Not part of the state digest.
 pub(crate) const LINEAGE: &[u8] = b"T";
+/// `sternpostpb::LimitRules`. Exists only while there are rules.
+pub(crate) const LIMITS: &[u8] = b"Q";
 
 /// Prefix of alarm rows, followed by the member ID and the alarm type.
 pub(crate) const ALARM: u8 = b'a';
@@ -45,6 +47,8 @@ pub(crate) const LEASE_KEY: u8 = b'k';
 pub(crate) const LEASE: u8 = b'l';
 /// Prefix of role rows (`internal::RoleRecord`), followed by the name.
 pub(crate) const ROLE: u8 = b'p';
+/// Prefix of the rows with the size of a prefix (`sternpostpb::PrefixSize`), followed by that prefix.
+const PREFIX_SIZE: u8 = b'q';
 /// Prefix of the rows of removed members, followed by the member ID.
 pub(crate) const REMOVED: u8 = b'r';
 /// Prefix of the rows that hold a member's published attributes (`internal::MemberRecord`). The
@@ -280,6 +284,11 @@ pub(crate) fn decode_name(key: &[u8]) -> Result<&str, Fault> {
 /// The key of a count block.
 pub(crate) fn count(first: &[u8]) -> Vec<u8> {
     named(COUNT, first)
+}
+
+/// The key of the size of a prefix that has a quota.
+pub(crate) fn prefix_size(prefix: &[u8]) -> Vec<u8> {
+    named(PREFIX_SIZE, prefix)
 }
 
 const SIGN: u64 = 1 << 63;

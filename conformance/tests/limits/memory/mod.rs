@@ -2,6 +2,7 @@
 
 #![expect(unsafe_code, reason = "test code calls libc directly")]
 
+mod cluster;
 mod limit;
 mod writes;
 

@@ -140,6 +140,7 @@ fn diagnose(
             ..stored
         },
         clients: &[],
+        traffic: &Default::default(),
     });
     if now
         .report

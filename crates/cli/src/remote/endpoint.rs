@@ -4,7 +4,12 @@ use super::{
     cause::{self, RemoteError},
     cluster::RemoteCluster,
 };
-use std::{any::type_name, cell::RefCell, error::Error as _, time::Duration};
+use std::{
+    any::type_name,
+    cell::{Cell, RefCell},
+    error::Error as _,
+    time::Duration,
+};
 use sternpost_datadir::migrate::{Login, needs_login};
 use sternpost_proto::etcdserverpb::{AuthenticateRequest, auth_client::AuthClient};
 use tokio::time::{Instant, sleep, timeout};
@@ -21,6 +26,7 @@ pub struct Endpoint<'a> {
     pub(super) url: &'a str,
     channel: Channel,
     token: RefCell<Option<String>>,
+    is_new: Cell<bool>,
 }
 
 impl<'a> Endpoint<'a> {
@@ -31,6 +37,7 @@ impl<'a> Endpoint<'a> {
             url,
             channel: cluster.transport.connection(&[url.to_owned()]),
             token: RefCell::new(cluster.token.clone()),
+            is_new: Cell::new(true),
         }
     }
 
@@ -41,7 +48,10 @@ impl<'a> Endpoint<'a> {
         message: Q,
         method: impl AsyncFn(Channel, Request<Q>) -> Result<Response<A>, Status>,
     ) -> Result<A, RemoteError> {
-        let mut answer = self.send(limit, &message, &method).await;
+        let mut answer = match self.log_in_first().await {
+            Ok(()) => self.send(limit, &message, &method).await,
+            Err(status) => Err(status),
+        };
         if let (Err(status), Some(login)) = (&answer, &self.cluster.login)
             && (needs_login(status) || matches!(cause::of_response(status), RemoteError::Denied(_)))
         {
@@ -63,6 +73,21 @@ impl<'a> Endpoint<'a> {
             }
             Err(status) => Err(cause::of_response(&status)),
         }
+    }
+
+    /// Logs in before the first request, which would otherwise be a failure in the audit log. Fails
+    /// only without a connection: the request may need no login.
+    async fn log_in_first(&self) -> Result<(), Status> {
+        if let (Some(login), None) = (&self.cluster.login, &self.cluster.token)
+            && self.is_new.replace(false)
+        {
+            match self.authenticate(login).await {
+                Ok(token) => drop(self.token.replace(Some(token))),
+                Err(status) if status.source().is_some() => return Err(status),
+                Err(_) => {}
+            }
+        }
+        Ok(())
     }
 
     pub(super) async fn explain(&self, seen: &str) -> RemoteError {

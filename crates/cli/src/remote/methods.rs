@@ -1,4 +1,4 @@
-//! The requests that `usage` and `doctor` send. None of them changes data.
+//! The requests that the commands send. None of them changes keys.
 
 use super::{cause::RemoteError, endpoint::Endpoint};
 use std::time::Duration;
@@ -8,7 +8,9 @@ use sternpost_proto::{
         maintenance_client::MaintenanceClient,
     },
     sternpostpb::{
-        ReportRequest, ReportResponse, UsageRequest, UsageResponse, inspect_client::InspectClient,
+        ChangeLimitsRequest, LimitsRequest, LimitsResponse, ReportRequest, ReportResponse,
+        TrafficRequest, TrafficResponse, UsageRequest, UsageResponse,
+        inspect_client::InspectClient,
     },
 };
 use tonic::{Request, Response, Status, transport::Channel};
@@ -24,6 +26,36 @@ impl Endpoint<'_> {
     pub async fn usage(&self, request: UsageRequest) -> Result<UsageResponse, RemoteError> {
         self.call(SCAN_TIMEOUT, request, async |channel, request| {
             InspectClient::new(channel).usage(request).await
+        })
+        .await
+    }
+
+    /// The calls on all members.
+    pub async fn traffic(&self, request: TrafficRequest) -> Result<TrafficResponse, RemoteError> {
+        let limit = self.cluster.command_timeout + Duration::from_millis(request.window_millis);
+        self.call(limit, request, async |channel, request| {
+            InspectClient::new(channel).traffic(request).await
+        })
+        .await
+    }
+
+    /// The rules, after the change if there is one. A new quota reads all keys of its prefix.
+    pub async fn limits(
+        &self,
+        change: Option<ChangeLimitsRequest>,
+    ) -> Result<LimitsResponse, RemoteError> {
+        let Some(change) = change else {
+            let list = async |channel, request| InspectClient::new(channel).limits(request).await;
+            return self
+                .call(self.cluster.command_timeout, LimitsRequest {}, list)
+                .await;
+        };
+        let limit = match sternpost_storage::limits::quota_prefixes(&change.set).len() {
+            0 => self.cluster.command_timeout,
+            _ => SCAN_TIMEOUT,
+        };
+        self.call(limit, change, async |channel, request| {
+            InspectClient::new(channel).change_limits(request).await
         })
         .await
     }

@@ -1,4 +1,4 @@
-//! The client of `usage` and `doctor`, for Sternpost and for etcd.
+//! The client of `usage`, `doctor`, `top` and `limit`, for Sternpost and for etcd.
 //!
 //! An [`Endpoint`] never fails over, because these commands describe particular members. Its errors
 //! name the cause, such as a peer port or a missing certificate.

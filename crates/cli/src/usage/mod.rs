@@ -5,13 +5,13 @@ mod etcd;
 use crate::{
     backup::runtime,
     failure::Failure,
-    print::{self, length},
+    print::{self, length, row},
     progress::waiting,
     remote::{ClusterFlags, Endpoint, RemoteError},
 };
 use clap::Args;
 use serde_json::{Value, json};
-use sternpost_inspect::{escape, parent};
+use sternpost_inspect::{escape, merge_clients, parent};
 use sternpost_proto::sternpostpb::{PrefixUsage, UsageRequest, UsageResponse};
 
 /// The table lists a single key if it holds this share of the displayed tree.
@@ -23,8 +23,8 @@ type ShowKey = fn(&[u8]) -> String;
 /// Shows which prefixes take up space in a running cluster, and which clients use the cluster
 ///
 /// SIZE counts current keys and values; HELD also counts uncompacted revisions. Request rates and
-/// the client list require --sternpost-usage on the server. The read rates and the client list
-/// cover only the first endpoint that responds. From etcd, the command downloads all keys and
+/// the client list require --sternpost-usage on the server. The client list covers all
+/// endpoints, and the read rates only the first that responds. From etcd, the command downloads all keys and
 /// values with the prefix, and shows only SIZE and KEYS.
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -69,11 +69,6 @@ impl Usage {
         let usage =
             runtime().and_then(|it| it.block_on(waiting("counting keys", self.fetch(&root))));
         let usage = usage.map_err(Failure::Work)?;
-        if self.clients && usage.window_millis == 0 && usage.clients.is_empty() {
-            return Err(Failure::Work(
-                "the server has no client statistics: start it with --sternpost-usage".to_owned(),
-            ));
-        }
         let Some(root) = usage.prefixes.iter().find(|it| it.prefix == root) else {
             return Err(Failure::Work(format!(
                 "{root:?} has no keys, or is too small or too deep to be counted separately"
@@ -87,11 +82,11 @@ impl Usage {
         })
     }
 
-    /// Asks the endpoints in turn, until one answers.
+    /// Asks the endpoints in turn, until one answers. For the clients, asks all of them.
     async fn fetch(&self, root: &str) -> Result<UsageResponse, String> {
         let cluster = self.cluster.open()?;
         let recount = !self.cached && !self.clients;
-        let mut errors = Vec::new();
+        let (mut errors, mut answers) = (Vec::new(), Vec::<UsageResponse>::new());
         for url in &cluster.urls {
             let endpoint = Endpoint::new(&cluster, url);
             let usage = match endpoint.usage(UsageRequest { recount }).await {
@@ -108,11 +103,26 @@ impl Usage {
                 other => other,
             };
             match usage {
-                Ok(usage) => return Ok(usage),
+                Ok(usage) if !self.clients => return Ok(usage),
+                Ok(usage)
+                    if usage.member_id != 0
+                        && answers.iter().any(|it| it.member_id == usage.member_id) => {}
+                Ok(usage) if usage.window_millis == 0 && usage.clients.is_empty() => {
+                    errors.push(format!("{url}: the server has no client statistics: start it with --sternpost-usage"));
+                }
+                Ok(usage) => answers.push(usage),
                 Err(error) => errors.push(format!("{url}: {error}")),
             }
         }
-        Err(errors.join("; "))
+        let clients = merge_clients(answers.iter().flat_map(|it| it.clients.clone()));
+        let first = answers
+            .into_iter()
+            .next()
+            .ok_or_else(|| errors.join("; "))?;
+        for error in errors {
+            eprintln!("The clients of a member are missing: {error}");
+        }
+        Ok(UsageResponse { clients, ..first })
     }
 
     /// Lists a prefix and its descendants, each with its level in the tree. Levels above the first
@@ -251,13 +261,4 @@ fn hex(key: &[u8]) -> String {
 
 fn rate(usage: &UsageResponse, count: u64) -> Option<f64> {
     (usage.window_millis > 0).then(|| count as f64 * 1000. / usage.window_millis as f64)
-}
-
-/// Formats a table row. The name is the last column, because its width is unknown.
-fn row(numbers: &[&str], name: &str) -> String {
-    let numbers: Vec<String> = numbers
-        .iter()
-        .map(|number| format!("{number:>9}"))
-        .collect();
-    format!("{}  {name}\n", numbers.join(" "))
 }

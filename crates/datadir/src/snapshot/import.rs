@@ -4,7 +4,7 @@ use super::{
     File,
     schema::{
         ALARM, AUTH, AUTH_ENABLED, AUTH_REVISION, AUTH_ROLES, AUTH_USERS, FINISHED_COMPACTION, KEY,
-        LEASE, META, SCHEDULED_COMPACTION, StoredLease, StoredUser,
+        LEASE, LIMITS, META, SCHEDULED_COMPACTION, StoredLease, StoredUser,
     },
 };
 use crate::names;
@@ -14,6 +14,7 @@ use sternpost_proto::{
     authpb,
     etcdserverpb::AlarmMember,
     internal::{ArchivedRow, AuthRows, AuthStatusRecord, RoleRecord, UserRecord},
+    sternpostpb::LimitRules,
 };
 use sternpost_storage::{Importer, LeaseInfo};
 
@@ -68,8 +69,17 @@ pub fn import_without_alarms(
     on_progress: &mut dyn FnMut(usize),
 ) -> Result<(), String> {
     import_leases(file, store)?;
+    import_limits(file, store)?;
     import_auth(file, store)?;
     import_history(file, store, on_progress)
+}
+
+/// Imports the rules of `sternpost limit`, for a restore. A takeover must not, because other members
+/// may run etcd.
+pub fn import_limits(file: &File, store: &mut Importer) -> Result<(), String> {
+    let row = file.value(META, LIMITS)?.unwrap_or_default();
+    store.limits(&decode::<LimitRules>("the limits", &row)?.rules);
+    Ok(())
 }
 
 fn import_leases(file: &File, store: &mut Importer) -> Result<(), String> {

@@ -8,6 +8,7 @@ use sternpost_config::version::{CLUSTER_VERSION, major_minor};
 use sternpost_proto::{
     authpb,
     internal::{RoleRecord, SnapshotOrigin, UserRecord},
+    sternpostpb::LimitRules,
 };
 use sternpost_storage::{EtcdMembers, LeaseId, LeaseInfo, MemberId, ReadView};
 
@@ -42,6 +43,8 @@ pub const FINISHED_COMPACTION: &str = "finishedCompactRev";
 pub const SCHEDULED_COMPACTION: &str = "scheduledCompactRev";
 /// Key in [`META`]: the version of the database schema.
 pub const STORAGE_VERSION: &str = "storageVersion";
+/// Key in [`META`]: the rules of `sternpost limit`, if there are any. etcd ignores the row.
+pub const LIMITS: &str = "sternpostLimits";
 
 /// The key and the value of a row.
 pub type Row = (Vec<u8>, Vec<u8>);
@@ -267,11 +270,13 @@ fn meta(view: &ReadView, reader: Reader) -> Vec<Row> {
     };
     // etcd 3.5 has no storage version.
     let version = etcd_version(view).filter(|it| major_minor(it) > Some((3, 5)));
+    let rules = view.limits().rules().to_vec();
     let rows = [
         Some(named(("confState", members.to_string().into_bytes()))),
         Some(named(("consistent_index", index.to_be_bytes().to_vec()))),
         compaction(FINISHED_COMPACTION, view.finished_compaction()),
         compaction(SCHEDULED_COMPACTION, view.compact_revision()),
+        (!rules.is_empty()).then(|| named((LIMITS, LimitRules { rules }.encode_to_vec()))),
         Some(named((ORIGIN, origin_row(view)))),
         version.map(|version| named((STORAGE_VERSION, version.into()))),
         Some(named(("term", applied.term.to_be_bytes().to_vec()))),

@@ -124,6 +124,7 @@ fn is_client_write(verb: &Verb) -> bool {
         | Verb::LeaseGrant(_)
         | Verb::Alarm(_)
         | Verb::Auth(_)
+        | Verb::Limits(_)
         | Verb::Downgrade(_) => true,
     }
 }

@@ -14,18 +14,23 @@ const OLD_REVISIONS_MAX: u64 = 100_000;
 const KEY_BYTES_MAX: u64 = 1 << 20;
 const LEASE_SECS_MAX: i64 = 365 * 86_400;
 const CLIENT_ERRORS_MIN: u64 = 50;
-const MAKE_SPACE: &str = "`sternpost usage` shows the largest prefixes. Delete keys, compact and defragment, or raise --quota-backend-bytes.";
+/// From this share on, old revisions are named as the cause of a full store.
+const OLD_PERCENT_MIN: u64 = 50;
 
 pub fn check(facts: &Facts<'_>) -> Vec<Finding> {
     let name = facts.name;
     let mut found = Vec::from_iter(quota(facts).into_iter().chain(compaction(facts)));
     let has_alarm = |name| facts.now.report.alarms.iter().any(|alarm| alarm == name);
     if has_alarm("NOSPACE") {
+        let remedy = match used_percent(facts) {
+            Some(..QUOTA_PERCENT_MAX) => "This member's store has room again.".to_owned(),
+            _ => make_space(facts),
+        };
         found.push(critical(
             "alarm-nospace",
             CLUSTER,
             "The NOSPACE alarm is active, so puts fail.",
-            &format!("{MAKE_SPACE} Then run `etcdctl alarm disarm`."),
+            &format!("{remedy} Once all members have room, run `etcdctl alarm disarm`."),
         ));
     }
     if has_alarm("CORRUPT") {
@@ -80,18 +85,32 @@ pub fn check(facts: &Facts<'_>) -> Vec<Finding> {
     found
 }
 
+fn used_percent(facts: &Facts<'_>) -> Option<u64> {
+    let report = &facts.now.report;
+    let hundredfold = report.db_bytes.saturating_mul(100);
+    hundredfold.checked_div(report.quota_bytes)
+}
+
+/// The advice for a store that is full, or will be.
+fn make_space(facts: &Facts<'_>) -> String {
+    match facts.stored.old_percent {
+        percent @ OLD_PERCENT_MIN.. => format!(
+            "Old revisions are {percent} % of the data. Run `etcdctl compact --physical {}`, and set or shorten --auto-compaction-retention.",
+            facts.now.report.revision
+        ),
+        _ => "`sternpost usage` shows the largest prefixes. Delete keys, compact and defragment, or raise --quota-backend-bytes.".to_owned(),
+    }
+}
+
 fn quota(facts: &Facts<'_>) -> Option<Finding> {
     let (report, name) = (&facts.now.report, facts.name);
-    let percent = report
-        .db_bytes
-        .saturating_mul(100)
-        .checked_div(report.quota_bytes)?;
+    let percent = used_percent(facts)?;
     if percent >= QUOTA_PERCENT_MAX {
         return Some(critical(
             "quota-near",
             name,
             &format!("The store uses {percent} % of its quota."),
-            MAKE_SPACE,
+            &make_space(facts),
         ));
     }
     let secs_left = |since: &Counters| {
@@ -106,7 +125,7 @@ fn quota(facts: &Facts<'_>) -> Option<Finding> {
         secs / 3600.
     );
     (percent >= TREND_FROM_PERCENT && secs < 7. * DAY_SECS)
-        .then(|| warning("quota-trend", name, &problem, MAKE_SPACE))
+        .then(|| warning("quota-trend", name, &problem, &make_space(facts)))
 }
 
 fn compaction(facts: &Facts<'_>) -> Option<Finding> {

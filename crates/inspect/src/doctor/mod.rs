@@ -11,6 +11,7 @@ mod cluster;
 mod data;
 mod history;
 mod host;
+mod load;
 mod peers;
 mod samples;
 mod stored;
@@ -26,7 +27,7 @@ pub use stored::StoredData;
 
 use sternpost_config::Config;
 use sternpost_process::logging::{redact_address, redact_text};
-use sternpost_proto::sternpostpb::{ClientUsage, Finding, ReportResponse};
+use sternpost_proto::sternpostpb::{ClientUsage, Finding, ReportResponse, TrafficResponse};
 
 /// The subject of findings that are the same on all members.
 pub const CLUSTER: &str = "cluster";
@@ -58,6 +59,8 @@ pub struct Facts<'a> {
     pub stored: &'a StoredData,
     /// The recent requests of each client, if they are counted.
     pub clients: &'a [ClientUsage],
+    /// The member's calls during the observation.
+    pub traffic: &'a TrafficResponse,
 }
 
 impl Facts<'_> {
@@ -77,6 +80,7 @@ pub fn diagnose(facts: &Facts<'_>) -> Vec<Finding> {
     let mut findings = cluster::check(facts);
     findings.extend(host::check(facts));
     findings.extend(data::check(facts));
+    findings.extend(load::check(facts));
     findings.sort_by(|one, other| one.severity.cmp(&other.severity));
     findings
 }

@@ -25,6 +25,7 @@ fn findings(
         history: &history.counters(),
         stored: &StoredData::default(),
         clients: &history.recent(clients.to_vec()),
+        traffic: &Default::default(),
     });
     found
         .iter()

@@ -43,9 +43,11 @@ pub(super) fn of(verb: Verb, is_etcds: bool) -> Request {
             Request::ClusterVersionSet(ClusterVersionSetRequest { ver: set.version })
         }
         // No member proposes these in mixed mode, except for the entry that ends it.
-        Verb::ClusterVersion(_) | Verb::Login(_) | Verb::DigestBase(_) | Verb::Downgrade(_) => {
-            nothing()
-        }
+        Verb::ClusterVersion(_)
+        | Verb::Login(_)
+        | Verb::DigestBase(_)
+        | Verb::Downgrade(_)
+        | Verb::Limits(_) => nothing(),
     }
 }
 

@@ -183,7 +183,7 @@ impl Inbox {
                     proposals.push(
                         self.local
                             .node
-                            .propose_prepared(Prepared::from_encoded(command)),
+                            .propose_prepared(Prepared::from_encoded(command), None),
                     );
                 }
                 Ok(_) => {}

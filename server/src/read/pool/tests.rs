@@ -12,7 +12,7 @@ async fn long_reads_do_not_block_other_read_classes() {
         tokio::spawn(async move { pool.run(ReadClass::Long, read).await.unwrap() })
     });
     let long: Vec<_> = long.collect();
-    while pool.classes[ReadClass::Long as usize].available_permits() > 0 {
+    while pool.classes[ReadClass::Long as usize].used() < pool.threads as u64 {
         tokio::task::yield_now().await;
     }
     assert!(pool.is_saturated());

@@ -57,20 +57,28 @@ impl Delivery {
         self.memory.headroom() == Headroom::Exhausted
     }
 
-    /// Whether streams wait for [`Delivery::run_throttle_round`].
-    pub fn is_throttling(&self) -> bool {
-        self.throttle.is_active()
+    /// Whether streams wait for [`Delivery::unblock`].
+    pub fn has_blocked(&self) -> bool {
+        !self.blocked.is_empty()
     }
 
-    /// Lets some of the throttled streams send.
-    pub fn run_throttle_round(&mut self) {
-        let excess = self.memory.excess_sixteenths();
-        let bytes_max = self.memory.response_bytes_max();
-        for key in self.throttle.run_round(excess, bytes_max) {
-            let session = &mut self.sessions[key as usize];
-            session.is_idle = false;
-            session.wake();
-        }
+    /// Wakes the streams whose next response now fits into the memory.
+    pub fn unblock(&mut self) {
+        let bytes_max = self.response_bytes_max();
+        self.blocked.retain(|key| {
+            let session = &mut self.sessions[*key as usize];
+            let fits = session.queue.first_response_bytes() <= bytes_max;
+            if fits {
+                session.is_idle = false;
+                session.wake();
+            }
+            !fits
+        });
+    }
+
+    /// The largest response, or batch of responses, that a stream may take now.
+    pub fn response_bytes_max(&self) -> usize {
+        self.memory.response_bytes_max()
     }
 
     /// If the memory is exhausted, evicts the longest queues until it is ample. A stream keeps its
@@ -96,9 +104,7 @@ impl Delivery {
 
     fn evict_queue(&mut self, key: SessionKey) {
         let session = &mut self.sessions[key as usize];
-        let is_due = self.throttle.delays(key)
-            && session.queue.first_response_bytes() <= self.memory.response_bytes_max();
-        let is_paused = std::mem::replace(&mut session.is_idle, true) && !is_due;
+        let is_paused = std::mem::replace(&mut session.is_idle, true);
         let kept = if is_paused && !session.queue.is_between_fragments() {
             0
         } else {
@@ -118,12 +124,14 @@ impl Delivery {
     /// Whether a stream may take its next response from the queue.
     pub(super) fn may_send(&mut self, key: SessionKey) -> bool {
         let queue = &self.sessions[key as usize].queue;
-        let is_throttling = self.throttle.is_active() || self.memory.is_exceeded();
-        if !is_throttling || queue.is_between_fragments() {
-            return true;
+        let bytes_max = self.response_bytes_max();
+        let fits = bytes_max == usize::MAX
+            || queue.is_between_fragments()
+            || queue.first_response_bytes() <= bytes_max;
+        if !fits {
+            self.blocked.insert(key);
         }
-        let bytes = queue.first_response_bytes();
-        bytes == 0 || self.throttle.admit(key, bytes, queue.load().bytes())
+        fits
     }
 
     /// Whether a stream's queue has space for more events of this origin. Each origin has its own

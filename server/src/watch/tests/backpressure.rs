@@ -50,7 +50,7 @@ fn run_hub(world: &mut World) {
     let bytes = world.memory.bytes();
     assert!(bytes < BUDGET_BYTES * 3 / 4, "{bytes}");
     world.delivery.evict();
-    world.delivery.run_throttle_round();
+    world.delivery.unblock();
 }
 
 /// Reads until `wanted` events have arrived, or the watch has ended. Returns the number of events.
@@ -121,14 +121,13 @@ fn many_paused_streams_block_no_other_stream_and_lose_no_event() {
 }
 
 #[test]
-fn an_exceeded_budget_empties_the_queues_and_slows_streams_without_stopping_them() {
+fn an_exceeded_budget_empties_the_queues_without_stopping_streams() {
     let mut world = world();
     let stream = watch(&mut world, "k", 0);
     put(&mut world, "k", 20);
     world.other_requests.set(1 << 30);
     run_hub(&mut world);
     assert!(world.memory.bytes() < BUDGET_BYTES / 8);
-    assert!(world.receive(stream).is_none());
     assert_eq!(read(&mut world, stream, 20), 20);
 }
 
@@ -141,13 +140,19 @@ fn a_revision_that_is_larger_than_the_budget_is_delivered() {
 }
 
 #[test]
-fn a_response_that_exceeds_the_budget_by_itself_leaves_after_one_round() {
+fn a_large_response_waits_until_another_one_has_been_sent() {
     let mut world = world();
-    let stream = watch(&mut world, "k", 0);
-    world.write(&format!("put k {}", "v".repeat(3 << 20)));
-    assert!(world.publish() && world.receive(stream).is_none());
-    world.delivery.run_throttle_round();
-    assert_eq!(world.receive(stream).unwrap().unwrap().events.len(), 1);
+    let [slow, other, small] = ["a", "b", "c"].map(|key| watch(&mut world, key, 0));
+    world.write(&format!("put a {}", "v".repeat(3 << 20)));
+    assert!(world.publish());
+    let unsent = world.delivery.poll(slow, std::task::Waker::noop());
+    assert!(unsent.is_some());
+    put(&mut world, "b", 1);
+    world.write("put c v");
+    assert_eq!(read(&mut world, small, 1), 1);
+    assert!(world.receive(other).is_none() && world.delivery.has_blocked());
+    drop(unsent);
+    assert_eq!(read(&mut world, other, 1), 1);
 }
 
 #[test]

@@ -27,7 +27,7 @@ enum Op {
     /// Other requests start or stop to exceed the memory budget.
     ExceedBudget(bool),
     Evict,
-    ThrottleRound,
+    Unblock,
     Put(u8),
     Delete(u8),
     Txn(Vec<u8>),
@@ -90,7 +90,7 @@ fn op() -> impl Strategy<Value = Op> {
         12 => Just(Op::Publish),
         2 => any::<bool>().prop_map(Op::ExceedBudget),
         6 => Just(Op::Evict),
-        4 => Just(Op::ThrottleRound),
+        4 => Just(Op::Unblock),
         1 => Just(Op::Lag),
         1 => Just(Op::Install),
         6 => (1usize..5).prop_map(Op::BeginTurn),
@@ -204,7 +204,7 @@ impl Run {
             Op::Publish => drop(self.world.publish()),
             Op::ExceedBudget(exceeds) => self.world.other_requests.set(usize::from(exceeds) << 20),
             Op::Evict => self.world.delivery.evict(),
-            Op::ThrottleRound => self.world.delivery.run_throttle_round(),
+            Op::Unblock => self.world.delivery.unblock(),
             Op::Lag => self.world.lag(),
             Op::Install => self.world.install(),
             Op::BeginTurn(max) if self.turn.is_none() => self.turn = self.world.read_history(max),
@@ -412,8 +412,8 @@ impl Run {
                     moved = true;
                 }
             }
-            moved |= self.world.delivery.is_throttling() || self.world.delivery.wants_history();
-            self.world.delivery.run_throttle_round();
+            moved |= self.world.delivery.has_blocked() || self.world.delivery.wants_history();
+            self.world.delivery.unblock();
             self.world.delivery.evict();
             if !moved {
                 break;

@@ -103,6 +103,7 @@ fn verb(verb: &Verb) -> String {
         Verb::Downgrade(request) => {
             format!("downgrade {}", quote(request.target_version.as_bytes()))
         }
+        Verb::Limits(change) => format!("# {change:?}"),
         Verb::Auth(change) => change_text(change),
         Verb::Login(login) => {
             let user = quote(login.user.as_bytes());

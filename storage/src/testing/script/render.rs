@@ -85,6 +85,7 @@ fn outcome(lines: &mut Lines, revision: i64, response: &Response) {
             assert_no_header(response.header.as_ref());
             txn(lines, &format!("{revision}: "), response);
         }
+        Response::OverQuota(rule) => lines.line(format!("{revision}: exceeds {rule:?}")),
         Response::Compaction => lines.line(format!("{revision}: compaction marked")),
         Response::LeaseGrant => lines.line(format!("{revision}: lease granted")),
         Response::LeaseRevoke => lines.line(format!("{revision}: lease revoked")),
@@ -229,6 +230,7 @@ fn change_text(change: &StateChange) -> String {
         StateChange::LeaseCheckpointed(lease) => {
             format!("change checkpointed {}", lease_text(lease))
         }
+        StateChange::Limits => "change limits".to_owned(),
         StateChange::Alarms => "change alarms".to_owned(),
         StateChange::Members => "change members".to_owned(),
         StateChange::Auth => "change auth".to_owned(),

@@ -1,0 +1,148 @@
+//! Three members stay below their memory limit under every kind of request at the largest sizes, with
+//! clients that stall, cancel or time out, with a slow peer, and during a replay.
+//!
+//! `STERNPOST_MEMORY_SEEDS` (default 1) is the number of runs. Odd seeds have a limit of 256 MiB, and
+//! even seeds one of 500 MiB.
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, future::join_all};
+use rand::{Rng as _, RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
+use std::time::Duration;
+use sternpost_conformance::client::Client;
+use sternpost_conformance::cluster::{Cluster, Plan};
+use sternpost_conformance::target::Kind;
+use sternpost_conformance::usage::rss_peak_mib;
+use sternpost_conformance::work::greedy::huge_txn;
+use sternpost_conformance::work::raw::{RawGrpcClient, framed};
+use sternpost_proto::etcdserverpb::{self as pb, request_op::Request, watch_request::RequestUnion};
+use tokio::time::{sleep, timeout};
+
+const VALUE_BYTES: usize = 1_500_000;
+const KEYS: u32 = 12;
+const WAVES: usize = 4;
+const CALLS_PER_WAVE: usize = 120;
+/// How long a client that doesn't give up waits for its response, or leaves it unread.
+const PATIENCE: Duration = Duration::from_secs(4);
+
+struct Requests {
+    rng: StdRng,
+    value: Bytes,
+    huge_txn: Bytes,
+}
+
+/// A call of the service KV, encoded, or another kind of call.
+enum Call {
+    Kv(&'static str, Bytes),
+    Watch,
+    Snapshot,
+    Lease,
+}
+
+impl Requests {
+    fn key(&mut self) -> Bytes {
+        format!("k{}", self.rng.random_range(0..KEYS)).into()
+    }
+
+    fn put(&mut self, key: Bytes) -> pb::PutRequest {
+        pb::PutRequest { key, value: self.value.clone(), prev_kv: self.rng.random(), ..Default::default() }
+    }
+
+    fn range(&mut self) -> pb::RangeRequest {
+        let (key, range_end) = if self.rng.random() { (self.key(), "") } else { ("k".into(), "l") };
+        pb::RangeRequest { key, range_end: range_end.into(), ..Default::default() }
+    }
+
+    fn call(&mut self) -> Call {
+        let txn = |requests: [Request; 2]| {
+            let success = requests.map(|it| pb::RequestOp { request: Some(it) }).into();
+            framed(&pb::TxnRequest { success, ..Default::default() })
+        };
+        let (key, range) = (self.key(), self.range());
+        let small = pb::PutRequest { key: "small".into(), ..Default::default() };
+        match self.rng.random_range(0..40) {
+            0..10 => Call::Kv("Put", framed(&self.put(key))),
+            10..16 => Call::Kv("Range", framed(&range)),
+            16..19 => Call::Kv("RangeStream", framed(&range)),
+            19..25 => Call::Kv("Txn", txn([Request::RequestPut(small), Request::RequestRange(range)])),
+            25..29 => Call::Kv("Txn", txn([Request::RequestPut(self.put(key)), Request::RequestRange(range)])),
+            29..31 => Call::Kv("Txn", txn([Request::RequestRange(self.range()), Request::RequestRange(range)])),
+            31..33 => Call::Kv("DeleteRange", framed(&pb::DeleteRangeRequest { key, range_end: "".into(), prev_kv: true })),
+            33 => Call::Kv("Txn", self.huge_txn.clone()),
+            34..37 => Call::Watch,
+            37 => Call::Snapshot,
+            _ => Call::Lease,
+        }
+    }
+}
+
+/// Errors are expected: a member refuses what it has no memory for.
+async fn send(mut raw: RawGrpcClient, mut client: Client, call: Call, reads: bool) {
+    match call {
+        Call::Kv(method, request) if reads => drop(raw.call(method, request).await),
+        Call::Kv(method, request) => keep(raw.send(method, request).await).await,
+        Call::Watch => {
+            let create = pb::WatchCreateRequest { key: "k".into(), range_end: "l".into(), start_revision: 1, prev_kv: true, ..Default::default() };
+            let request_union = Some(RequestUnion::CreateRequest(create));
+            match client.watch.watch(tokio_stream::iter([pb::WatchRequest { request_union }])).await {
+                Ok(events) if reads => drop(events.into_inner().count().await),
+                unread => keep(unread).await,
+            }
+        }
+        Call::Snapshot => keep(client.maintenance.snapshot(pb::SnapshotRequest {}).await).await,
+        Call::Lease => drop(client.lease.lease_grant(pb::LeaseGrantRequest { ttl: 2, id: 0 }).await),
+    }
+}
+
+async fn keep<T>(_unread: T) {
+    std::future::pending().await
+}
+
+/// Sends calls to all members at once. Meanwhile, a follower pauses.
+async fn wave(cluster: &mut Cluster, requests: &mut Requests) {
+    let mut calls = Vec::new();
+    for _ in 0..CALLS_PER_WAVE {
+        let nth = requests.rng.random_range(0..3);
+        let patience = *[PATIENCE, PATIENCE, PATIENCE / 4, PATIENCE / 40].choose(&mut requests.rng).unwrap();
+        let raw = RawGrpcClient::connect(cluster.endpoint(nth)).await;
+        let call = send(raw, cluster.client(nth), requests.call(), requests.rng.random_bool(0.7));
+        calls.push(async move { timeout(patience, call).await });
+    }
+    let slow = (cluster.wait_leader().await + requests.rng.random_range(1..3)) % 3;
+    cluster.pause(slow);
+    let resume = async {
+        sleep(PATIENCE / 2).await;
+        cluster.resume(slow);
+    };
+    tokio::join!(join_all(calls), resume);
+}
+
+fn check(cluster: &Cluster, limit_mib: u32, when: &str) {
+    let peaks = [0, 1, 2].map(|nth| rss_peak_mib(cluster.member(nth).pid()));
+    println!("{when}: {peaks:.0?} of {limit_mib} MiB");
+    assert!(peaks.iter().all(|peak| *peak < f64::from(limit_mib)));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_member_stays_below_its_limit() {
+    let seeds = std::env::var("STERNPOST_MEMORY_SEEDS").map_or(1, |it| it.parse().unwrap());
+    for seed in 1..=seeds {
+        let limit_mib = if seed % 2 == 1 { 256 } else { 500 };
+        let plan = Plan::new(Kind::Sternpost, 3).without_fsync().flag("--election-timeout=5000");
+        let mut cluster = plan.flag(&format!("--sternpost-memory-limit={limit_mib}MiB")).start();
+        let (mut rng, mut value) = (StdRng::seed_from_u64(seed), vec![0; VALUE_BYTES]);
+        rng.fill_bytes(&mut value);
+        let mut requests = Requests { rng, value: value.into(), huge_txn: framed(&huge_txn()) };
+        for key in 0..KEYS {
+            let put = requests.put(format!("k{key}").into());
+            cluster.client(0).kv.put(put).await.unwrap();
+        }
+        for _ in 0..WAVES {
+            wave(&mut cluster, &mut requests).await;
+        }
+        check(&cluster, limit_mib, &format!("seed {seed}, under load"));
+        cluster.kill_all();
+        (0..3).for_each(|nth| cluster.spawn(nth));
+        cluster.wait_healthy_all();
+        check(&cluster, limit_mib, &format!("seed {seed}, after the replay"));
+    }
+}

@@ -1,0 +1,27 @@
+// Repeats a call while its page is open.
+
+import { call, messageOf } from "./api.js";
+import { fill, h } from "./dom.js";
+import { visible } from "./text.js";
+
+/** A member that hangs never fails a call. */
+const ANSWER_TIMEOUT_MS = 20_000;
+
+/**
+ * Repeats a call until the page is left. While it fails, `status` says that the page is out of date.
+ * @template {string} M
+ * @param {[M, object?]} request @param {number} pause @param {AbortSignal} signal
+ * @param {HTMLElement} status @param {(response: Responses[M]) => void} show
+ */
+export async function poll([method, request], pause, signal, status, show) {
+  while (!signal.aborted) {
+    const late = AbortSignal.timeout(Math.max(ANSWER_TIMEOUT_MS, pause));
+    try {
+      show(await call(method, request, AbortSignal.any([signal, late])));
+    } catch (error) {
+      const why = late.aborted ? "The member doesn't answer." : visible(messageOf(error));
+      fill(status, h("p", { class: "critical" }, `Out of date: ${why}`));
+    }
+    await new Promise((resolve) => setTimeout(resolve, pause));
+  }
+}

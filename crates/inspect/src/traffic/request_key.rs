@@ -1,0 +1,89 @@
+//! Finds the first key in an encoded request, which may be truncated.
+
+use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
+
+/// The key of a range, put or deletion, or the first key of a transaction. A lock has its name.
+pub(super) fn find<'a>(method: &str, request: &'a [u8]) -> Option<&'a [u8]> {
+    const COMPARE: u32 = 1;
+    const COMPARED_KEY: u32 = 3;
+    const NESTED_TXN: u32 = 4;
+    match method {
+        "Range" | "RangeStream" | "Put" | "DeleteRange" | "Lock" | "Unlock" => field(request, 1),
+        "Txn" => match fields(request).next()? {
+            (COMPARE, compare) => field(compare, COMPARED_KEY),
+            (_, operation) => match fields(operation).next()? {
+                (NESTED_TXN, _) => None,
+                (_, request) => field(request, 1),
+            },
+        },
+        _ => None,
+    }
+}
+
+fn field(message: &[u8], wanted: u32) -> Option<&[u8]> {
+    fields(message).find_map(|(number, bytes)| (number == wanted).then_some(bytes))
+}
+
+/// The fields that have a length, as far as they are present.
+fn fields(mut rest: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
+    std::iter::from_fn(move || {
+        loop {
+            let (number, wire_type) = decode_key(&mut rest).ok()?;
+            if wire_type == WireType::LengthDelimited {
+                let length = decode_varint(&mut rest).ok()?.min(rest.len() as u64);
+                return Some((number, rest.split_off(..length as usize)?));
+            }
+            skip_field(wire_type, number, &mut rest, DecodeContext::default()).ok()?;
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use prost::Message as _;
+    use sternpost_proto::etcdserverpb::{
+        Compare, PutRequest, RequestOp, TxnRequest, request_op::Request,
+    };
+
+    fn transactions() -> [Vec<u8>; 2] {
+        let put = PutRequest {
+            key: "key".into(),
+            value: vec![0; 200].into(),
+            ..PutRequest::default()
+        };
+        let compare = Compare {
+            target: 2,
+            key: "key".into(),
+            ..Compare::default()
+        };
+        [vec![], vec![compare]].map(|compare| {
+            let request = Some(Request::RequestPut(put.clone()));
+            let success = vec![RequestOp { request }];
+            TxnRequest {
+                compare,
+                success,
+                failure: Vec::new(),
+            }
+            .encode_to_vec()
+        })
+    }
+
+    #[test]
+    fn the_head_of_a_transaction_has_its_key() {
+        for txn in transactions() {
+            assert_eq!(find("Txn", &txn[..20]), Some(&b"key"[..]));
+        }
+    }
+
+    #[test]
+    fn no_changed_byte_causes_a_panic() {
+        for txn in transactions() {
+            for (at, byte) in (0..20).flat_map(|at| (0..=255).map(move |byte| (at, byte))) {
+                let mut changed = txn[..20].to_vec();
+                changed[at] = byte;
+                assert!(find("Txn", &changed).is_none_or(|key| key.len() < 20));
+            }
+        }
+    }
+}

@@ -1,0 +1,302 @@
+//! A limit on the work in flight, with a fair queue before it.
+//!
+//! Slots can't be taken back, and a client that doesn't read its responses may hold all of them for
+//! seconds. So each client that has nothing in the queue may take one spare slot beyond the window.
+
+use super::{
+    Flow, Window,
+    turns::{Backlog as _, Turns},
+};
+use parking_lot::Mutex;
+use std::{
+    collections::{BTreeMap, HashSet},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
+use tokio::{sync::oneshot, time::Instant};
+
+/// Admits work while its window has room. The last slot may exceed the window.
+pub struct FairQueue(Mutex<State>);
+
+struct State {
+    window: Window,
+    used: u64,
+    /// By client, lane and arrival. Empty unless the window is full.
+    waiting: Turns<Turns<BTreeMap<u64, Waiter>>>,
+    arrivals: u64,
+    /// The clients with a spare slot, and the weight of these slots: about half a window at most.
+    spare_holders: HashSet<u64>,
+    spare_used: u64,
+}
+
+struct Waiter {
+    weight: u64,
+    cost: u64,
+    grant: oneshot::Sender<Slot>,
+}
+
+/// A part of the window, which is released when dropped.
+pub struct Slot {
+    queue: Arc<FairQueue>,
+    weight: u64,
+    spare_of: Option<u64>,
+    began: Instant,
+    is_completed: AtomicBool,
+}
+
+impl FairQueue {
+    /// An empty queue.
+    pub fn new(window: Window) -> Arc<Self> {
+        Arc::new(Self(Mutex::new(State {
+            window,
+            used: 0,
+            waiting: Turns::default(),
+            arrivals: 0,
+            spare_holders: HashSet::new(),
+            spare_used: 0,
+        })))
+    }
+
+    /// The weight of all slots.
+    pub fn used(&self) -> u64 {
+        let state = self.0.lock();
+        state.used + state.spare_used
+    }
+
+    /// Takes a slot if the window has room.
+    pub fn try_enter(self: &Arc<Self>, weight: u64) -> Option<Slot> {
+        let has_room = self.0.lock().take(weight);
+        has_room.then(|| self.slot(weight, None))
+    }
+
+    /// Waits for a slot, and charges `cost` to the flow. A dropped future leaves the queue.
+    pub async fn enter(self: &Arc<Self>, flow: Flow, weight: u64, cost: u64) -> Slot {
+        let (grant, granted) = oneshot::channel();
+        let arrival = {
+            let mut state = self.0.lock();
+            if state.take(weight) {
+                return self.slot(weight, None);
+            }
+            if state.take_spare(flow, weight) {
+                return self.slot(weight, Some(flow.client));
+            }
+            state.push(
+                flow,
+                Waiter {
+                    weight,
+                    cost,
+                    grant,
+                },
+            )
+        };
+        let place = Place {
+            queue: self,
+            flow,
+            arrival,
+        };
+        let slot = granted
+            .await
+            .expect("only this future or a grant removes the waiter");
+        std::mem::forget(place);
+        slot
+    }
+
+    /// Charges work to a flow that turned out to be more than its estimate.
+    pub fn charge(&self, flow: Flow, cost: u64) {
+        self.0.lock().change(flow, |_| cost);
+    }
+
+    fn slot(self: &Arc<Self>, weight: u64, spare_of: Option<u64>) -> Slot {
+        Slot {
+            queue: self.clone(),
+            weight,
+            spare_of,
+            began: Instant::now(),
+            is_completed: AtomicBool::new(false),
+        }
+    }
+}
+
+impl State {
+    fn take(&mut self, weight: u64) -> bool {
+        let has_room = self.used < self.window.size();
+        self.used += u64::from(has_room) * weight;
+        has_room
+    }
+
+    fn take_spare(&mut self, flow: Flow, weight: u64) -> bool {
+        let is_taken = flow != Flow::default()
+            && 2 * self.spare_used < self.window.size()
+            && !self.waiting.waits(flow.client)
+            && self.spare_holders.insert(flow.client);
+        self.spare_used += u64::from(is_taken) * weight;
+        is_taken
+    }
+
+    fn change(&mut self, flow: Flow, change: impl FnOnce(&mut BTreeMap<u64, Waiter>) -> u64) {
+        self.waiting
+            .change(flow.client, |lanes| lanes.change(flow.lane, change));
+    }
+
+    fn push(&mut self, flow: Flow, waiter: Waiter) -> u64 {
+        self.arrivals += 1;
+        let arrival = self.arrivals;
+        self.change(flow, |waiters| {
+            waiters.insert(arrival, waiter);
+            0
+        });
+        arrival
+    }
+
+    /// Takes the next waiter, if the window has room.
+    fn pop(&mut self) -> Option<Waiter> {
+        if self.used >= self.window.size() {
+            return None;
+        }
+        let (client, mut next) = (self.waiting.next_lane()?, None);
+        self.waiting.change(client, |lanes| {
+            let lane = lanes
+                .next_lane()
+                .expect("a client in line has a lane in line");
+            lanes.change(lane, |waiters| {
+                next = waiters.pop_first().map(|(_, waiter)| waiter);
+                next.as_ref().map_or(0, |waiter| waiter.cost)
+            })
+        });
+        next.inspect(|waiter| self.used += waiter.weight)
+    }
+}
+
+/// Removes a waiter whose call has ended, for example at its deadline.
+struct Place<'a> {
+    queue: &'a FairQueue,
+    flow: Flow,
+    arrival: u64,
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        let mut state = self.queue.0.lock();
+        state.change(self.flow, |waiters| {
+            waiters.remove(&self.arrival);
+            0
+        });
+    }
+}
+
+impl Slot {
+    /// Lets the window learn from the duration of this slot. Work that has failed early teaches nothing.
+    pub fn complete(&self) {
+        self.is_completed.store(true, Relaxed);
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        let mut state = self.queue.0.lock();
+        match self.spare_of {
+            Some(client) => {
+                state.spare_holders.remove(&client);
+                state.spare_used -= self.weight;
+            }
+            None => state.used -= self.weight,
+        }
+        if *self.is_completed.get_mut() {
+            let is_full = !state.waiting.is_empty();
+            state
+                .window
+                .adapt(self.weight, self.began.elapsed(), is_full);
+        }
+        let admitted = Vec::from_iter(std::iter::from_fn(|| state.pop()));
+        drop(state);
+        for waiter in admitted {
+            // If the call has just ended, its slot is dropped here.
+            let _ = waiter.grant.send(self.queue.slot(waiter.weight, None));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::{FutureExt as _, future::BoxFuture};
+    use proptest::prelude::*;
+
+    type Waiting = Vec<(Flow, BoxFuture<'static, Slot>)>;
+
+    fn join(queue: &Arc<FairQueue>, client: u64, lane: u64) -> (Flow, BoxFuture<'static, Slot>) {
+        let (queue, flow) = (queue.clone(), Flow { client, lane });
+        (flow, async move { queue.enter(flow, 1, 1).await }.boxed())
+    }
+
+    /// Polls all futures, and takes those that have got their slot.
+    fn admitted(waiting: &mut Waiting) -> Vec<(Flow, Slot)> {
+        let mut slots = Vec::new();
+        waiting.retain_mut(|(flow, future)| {
+            future
+                .now_or_never()
+                .map(|slot| slots.push((*flow, slot)))
+                .is_none()
+        });
+        slots
+    }
+
+    #[test]
+    fn a_client_with_many_lanes_gets_no_more_than_one_with_a_single_lane() {
+        let queue = FairQueue::new(Window::fixed(1));
+        let mut running = queue.try_enter(1);
+        let wide = (0..200).map(|lane| join(&queue, 1, lane));
+        let mut waiting: Waiting = wide.chain((0..200).map(|_| join(&queue, 2, 0))).collect();
+        let _spare = admitted(&mut waiting);
+        let of_wide = (0..100).filter(|_| {
+            running = None;
+            let (flow, slot) = admitted(&mut waiting).pop().unwrap();
+            running = Some(slot);
+            flow.client == 1
+        });
+        assert_eq!(of_wide.count(), 50);
+    }
+
+    #[test]
+    fn a_client_that_keeps_all_slots_does_not_block_another() {
+        let queue = FairQueue::new(Window::fixed(8));
+        let mut waiting: Waiting = (0..100).map(|lane| join(&queue, 1, lane)).collect();
+        let kept = admitted(&mut waiting);
+        assert_eq!(kept.len(), 9);
+        for _ in 0..3 {
+            assert!(join(&queue, 2, 0).1.now_or_never().is_some());
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig {
+            cases: 64,
+            rng_seed: prop::test_runner::RngSeed::Fixed(1),
+            ..ProptestConfig::default()
+        })]
+
+        #[test]
+        fn no_slot_is_lost_or_left_idle(steps in prop::collection::vec((0..5, 0..4u64, 0..9usize), 200)) {
+            let queue = FairQueue::new(Window::fixed(4));
+            let (mut waiting, mut running) = (Waiting::new(), Vec::new());
+            for (action, client, nth) in steps {
+                match action {
+                    0 if nth < running.len() => drop(running.remove(nth)),
+                    1 if nth < waiting.len() => {
+                        // The cancelled call may have just got the slot.
+                        running.pop();
+                        drop(waiting.remove(nth));
+                    }
+                    _ => waiting.push(join(&queue, client, nth as u64)),
+                }
+                running.extend(admitted(&mut waiting));
+                prop_assert_eq!(queue.used(), running.len() as u64);
+                prop_assert!(running.len() <= 6 && (waiting.is_empty() || running.len() >= 4));
+            }
+            drop((waiting, running));
+            prop_assert!(queue.used() == 0 && queue.0.lock().waiting.is_empty());
+        }
+    }
+}

@@ -1,0 +1,282 @@
+//! Enforces the rates of `sternpost limit` on this member, by delaying requests.
+//!
+//! The size of a read is known only afterwards. So a read pays in advance as much as the previous one
+//! has cost, and settles the difference later. Otherwise all waiting reads would start together.
+
+use super::{FairQueue, Flow, Window};
+use crate::{actor::Actor, error::ApiError, member::Member};
+use parking_lot::{Mutex, RwLock};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+use sternpost_inspect::{ClientName, rules::describe, unix_millis};
+use sternpost_metrics::AdmissionEvent;
+use sternpost_proto::sternpostpb::{LimitRule, limit_rule::Kind};
+use sternpost_storage::{ReadHandle, limits::has_expired};
+use tokio::time::{Instant, sleep};
+
+/// An idle client may use this much time's worth of its rate at once.
+const BURST: Duration = Duration::from_secs(1);
+/// How soon a waiting request notices a refund, the end of its rule, or a shutdown.
+const RECHECK: Duration = Duration::from_millis(100);
+/// The least time between two warnings about a rule.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The rates that are in force.
+#[derive(Default)]
+pub struct Rates {
+    has_any: AtomicBool,
+    all: RwLock<Vec<Arc<Rate>>>,
+}
+
+struct Rate {
+    rule: LimitRule,
+    client: Option<ClientName>,
+    is_removed: AtomicBool,
+    /// Only its holder waits for the bucket, so flows share the rate fairly.
+    line: Arc<FairQueue>,
+    bucket: Mutex<Bucket>,
+}
+
+struct Bucket {
+    /// When everything that has passed is paid off.
+    paid_off: Instant,
+    last_read_bytes: u64,
+    next_warning: Instant,
+}
+
+/// The rates that a request has to pass.
+#[derive(Default)]
+pub struct Charges(Vec<Charge>);
+
+struct Charge {
+    rate: Arc<Rate>,
+    flow: Flow,
+    /// The number of the request's operations that the rule covers.
+    operations: u64,
+    /// The bytes that a read has paid in advance.
+    advance: u64,
+}
+
+impl Rates {
+    /// Adopts the newest rules. A rule that hasn't changed keeps its state.
+    pub fn update(&self, reads: &ReadHandle) {
+        let (mut all, view) = (self.all.write(), reads.view());
+        let rules = view.limits().rules();
+        for removed in all.extract_if(.., |rate| !rules.contains(&rate.rule)) {
+            removed.is_removed.store(true, Relaxed);
+        }
+        for rule in rules {
+            if matches!(rule.kind(), Kind::Writes | Kind::ReadBytes)
+                && all.iter().all(|it| it.rule != *rule)
+            {
+                all.push(Arc::new(Rate::new(rule)));
+            }
+        }
+        self.has_any.store(!all.is_empty(), Relaxed);
+    }
+}
+
+impl Charges {
+    /// The rates of this kind that cover a request. `spans` lists its keys, each with its range end.
+    pub fn of<'a, I: IntoIterator<Item = (&'a [u8], &'a [u8])>>(
+        member: &Member,
+        actor: &Actor,
+        kind: Kind,
+        spans: impl FnOnce() -> I,
+    ) -> Self {
+        if !member.rates.has_any.load(Relaxed) {
+            return Self::default();
+        }
+        Self::find(member, actor, kind, &Vec::from_iter(spans()))
+    }
+
+    fn find(member: &Member, actor: &Actor, kind: Kind, spans: &[(&[u8], &[u8])]) -> Self {
+        let Actor::Client(client) = actor else {
+            return Self::default();
+        };
+        let caller = client.caller(member.node.reads().view().auth());
+        let rates = member.rates.all.read();
+        let rates = rates.iter().filter(|rate| {
+            rate.rule.kind() == kind && rate.client.as_ref().is_none_or(|it| caller.has_name(it))
+        });
+        let charges = rates.filter_map(|rate| {
+            let prefix = &rate.rule.prefix;
+            let covered = spans.iter().filter(|(key, end)| overlaps(prefix, key, end));
+            let operations = covered.count().max(usize::from(prefix.is_empty())) as u64;
+            (operations > 0 && !rate.has_ended()).then(|| Charge {
+                rate: rate.clone(),
+                flow: Flow::of(member, actor, spans.first().map_or(&[], |span| span.0)),
+                operations,
+                advance: 0,
+            })
+        });
+        Self(charges.collect())
+    }
+
+    /// Whether no rate covers the request.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Waits until all rates let the request pass. Only the client's deadline limits the wait.
+    pub async fn wait(&mut self, member: &Member) -> Result<(), ApiError> {
+        for charge in &mut self.0 {
+            // Boxed, so that this rare case doesn't enlarge the future of every request.
+            Box::pin(charge.wait(member)).await?;
+        }
+        Ok(())
+    }
+
+    /// Replaces the advance of a read with its size.
+    pub fn settle(&mut self, bytes: impl Fn() -> usize) {
+        for charge in &mut self.0 {
+            charge.settle(bytes() as u64);
+        }
+    }
+}
+
+impl Charge {
+    async fn wait(&mut self, member: &Member) -> Result<(), ApiError> {
+        let rate = self.rate.clone();
+        if rate.line.used() == 0 && self.pay().is_ok() {
+            return Ok(());
+        }
+        rate.warn();
+        if rate.rule.only_warns {
+            AdmissionEvent::RateWarned.count();
+            return Ok(());
+        }
+        AdmissionEvent::RateDelayed.count();
+        let _turn = rate.line.enter(self.flow, 1, self.operations).await;
+        while !rate.has_ended()
+            && let Err(missing) = self.pay()
+        {
+            if member.stopping.is_cancelled() {
+                return Err(ApiError::Stopped);
+            }
+            sleep(missing.min(RECHECK)).await;
+        }
+        Ok(())
+    }
+
+    /// Takes the request's amount from the bucket, or returns how long it has to wait.
+    fn pay(&mut self) -> Result<(), Duration> {
+        let (mut bucket, now) = (self.rate.bucket.lock(), Instant::now());
+        if bucket.paid_off >= now + BURST {
+            return Err(bucket.paid_off - (now + BURST));
+        }
+        let mut amount = self.operations;
+        if self.rate.rule.kind() == Kind::ReadBytes {
+            (amount, self.advance) = (bucket.last_read_bytes, bucket.last_read_bytes);
+        }
+        bucket.paid_off = bucket.paid_off.max(now) + self.rate.time_for(amount);
+        Ok(())
+    }
+
+    fn settle(&mut self, bytes: u64) {
+        let advance = std::mem::take(&mut self.advance);
+        if advance > 0 {
+            let mut bucket = self.rate.bucket.lock();
+            bucket.paid_off =
+                bucket.paid_off + self.rate.time_for(bytes) - self.rate.time_for(advance);
+            if bytes > 0 {
+                bucket.last_read_bytes = bytes;
+            }
+        }
+    }
+}
+
+/// A read that fails or is cancelled gets its advance back.
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.settle(0);
+    }
+}
+
+impl Rate {
+    fn new(rule: &LimitRule) -> Self {
+        Self {
+            rule: rule.clone(),
+            client: ClientName::parse(&rule.client),
+            is_removed: AtomicBool::new(false),
+            line: FairQueue::new(Window::fixed(1)),
+            bucket: Mutex::new(Bucket {
+                paid_off: Instant::now(),
+                last_read_bytes: rule.limit.max(1),
+                next_warning: Instant::now(),
+            }),
+        }
+    }
+
+    fn has_ended(&self) -> bool {
+        self.is_removed.load(Relaxed) || has_expired(&self.rule, unix_millis() as i64)
+    }
+
+    fn time_for(&self, amount: u64) -> Duration {
+        Duration::from_secs_f64(amount as f64 / self.rule.limit.max(1) as f64)
+    }
+
+    fn warn(&self) {
+        let (mut bucket, now) = (self.bucket.lock(), Instant::now());
+        if now >= bucket.next_warning {
+            bucket.next_warning = now + WARNING_INTERVAL;
+            drop(bucket);
+            let (rule, enforced) = (describe(&self.rule), !self.rule.only_warns);
+            tracing::warn!(rule, enforced, "requests exceed a rate limit");
+        }
+    }
+}
+
+/// Whether a request's key and range end select any key with a prefix.
+fn overlaps(prefix: &[u8], key: &[u8], range_end: &[u8]) -> bool {
+    key.starts_with(prefix) || key < prefix && (range_end == [0] || range_end > prefix)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_range_is_covered_if_it_can_contain_a_key_with_the_prefix() {
+        for (key, end, expected) in [
+            ("b/1", "", true),
+            ("b", "", false),
+            ("a", "b/", false),
+            ("a", "b/0", true),
+            ("\0", "\0", true),
+            ("b0", "\0", false),
+        ] {
+            assert_eq!(
+                overlaps(b"b/", key.as_bytes(), end.as_bytes()),
+                expected,
+                "{key}..{end}"
+            );
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_read_pays_for_its_size_afterwards() {
+        let rule = LimitRule {
+            kind: Kind::ReadBytes.into(),
+            limit: 1000,
+            ..LimitRule::default()
+        };
+        let rate = Arc::new(Rate::new(&rule));
+        let read = || Charge {
+            rate: rate.clone(),
+            flow: Flow::default(),
+            operations: 1,
+            advance: 0,
+        };
+        assert_eq!(read().pay(), Ok(()), "a cancelled read costs nothing");
+        let mut first = read();
+        assert_eq!((first.pay(), read().pay()), (Ok(()), Err(Duration::ZERO)));
+        first.settle(5000);
+        assert_eq!(read().pay(), Err(Duration::from_secs(4)));
+    }
+}

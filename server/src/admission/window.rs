@@ -1,0 +1,80 @@
+//! How much work may be in flight.
+//!
+//! Work in flight can't be overtaken, so it delays every client. Too little of it leaves the disks and
+//! the network idle. The window therefore follows the latency: it grows while work completes within
+//! twice the latency of an idle cluster, and shrinks otherwise.
+
+use std::{ops::RangeInclusive, time::Duration};
+
+/// A latency up to this one never shrinks the window.
+const LATENCY_TOLERATED: Duration = Duration::from_millis(20);
+
+/// The size of a window, within its bounds.
+pub struct Window {
+    size: u64,
+    bounds: RangeInclusive<u64>,
+    /// The estimated latency without a backlog.
+    base: Duration,
+}
+
+impl Window {
+    /// Starts at the lower bound.
+    pub fn between(min: u64, max: u64) -> Self {
+        Self {
+            size: min,
+            bounds: min..=max.max(min),
+            base: LATENCY_TOLERATED,
+        }
+    }
+
+    /// Never changes.
+    pub fn fixed(size: u64) -> Self {
+        Self::between(size, size)
+    }
+
+    pub(super) fn size(&self) -> u64 {
+        self.size
+    }
+
+    /// Adapts to work of this weight that has completed. `is_full` says whether other work waits.
+    pub(super) fn adapt(&mut self, weight: u64, took: Duration, is_full: bool) {
+        let (min, max) = (*self.bounds.start(), *self.bounds.end());
+        self.base = self.base.min(took);
+        if took <= LATENCY_TOLERATED.max(2 * self.base) {
+            self.size = max.min(self.size + u64::from(is_full) * weight / 2);
+        } else if self.size > min {
+            self.size = min.max(self.size.saturating_sub(weight / 2));
+        } else {
+            // Even the smallest window is slow, so the disks or the network are.
+            self.base += (took - self.base) / 256;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The size after many calls to a cluster with this round trip and this time for each call.
+    fn settle(window: &mut Window, round_trip_millis: u64, call_micros: u64) -> u64 {
+        for _ in 0..50_000 {
+            let backlog = Duration::from_micros(window.size() / 100 * call_micros);
+            window.adapt(
+                100,
+                Duration::from_millis(round_trip_millis).max(backlog),
+                true,
+            );
+        }
+        window.size() / 100
+    }
+
+    #[test]
+    fn the_window_fills_a_long_round_trip_but_builds_no_backlog() {
+        let mut window = Window::between(6400, 400_000);
+        assert!((190..210).contains(&settle(&mut window, 2, 100)));
+        // The leader moves to another region, and back.
+        assert!(settle(&mut window, 100, 100) >= 1000);
+        assert!((190..210).contains(&settle(&mut window, 2, 100)));
+        assert_eq!(settle(&mut window, 2, 1), 4000);
+    }
+}

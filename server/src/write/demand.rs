@@ -1,0 +1,110 @@
+//! What a write needs from a member, as far as its request tells.
+
+use super::{footprint::Footprint, quota};
+use crate::{
+    actor::Actor,
+    admission::{CALL_COST, Charges},
+    member::Member,
+    read::of_write::{Returned, returned_by_delete, returned_by_txn},
+};
+use bytes::Bytes;
+use prost::Message as _;
+use sternpost_proto::{
+    etcdserverpb::{self as pb, request_op::Request},
+    every_operation,
+    sternpostpb::limit_rule::Kind,
+};
+
+/// The input of [`super::admission::WriteAdmission::admit`].
+#[derive(Default)]
+pub struct Demand {
+    /// The first key, which selects the flow.
+    pub(super) key: Bytes,
+    /// Its part of the work in flight.
+    pub(super) weight: u64,
+    /// By how much it may enlarge the store.
+    pub(super) growth: u64,
+    pub(super) charges: Charges,
+    pub(super) footprint: Footprint,
+    pub(super) returned: Returned,
+    /// Whether the response may contain values.
+    pub(super) has_values: bool,
+}
+
+impl Demand {
+    /// The demand of a put.
+    pub fn of_put(member: &Member, actor: &Actor, put: &pb::PutRequest) -> Self {
+        let growth = quota::put_cost(put);
+        Self {
+            key: put.key.clone(),
+            weight: CALL_COST + growth,
+            growth,
+            charges: Charges::of(member, actor, Kind::Writes, || [(&put.key[..], &[][..])]),
+            footprint: Footprint::of_put(put),
+            returned: Returned::default(),
+            has_values: put.prev_kv,
+        }
+    }
+
+    /// The demand of a deletion.
+    pub fn of_delete(member: &Member, actor: &Actor, delete: &pb::DeleteRangeRequest) -> Self {
+        let span = (&delete.key[..], &delete.range_end[..]);
+        Self {
+            key: delete.key.clone(),
+            weight: CALL_COST + delete.encoded_len() as u64,
+            growth: 0,
+            charges: Charges::of(member, actor, Kind::Writes, || [span]),
+            footprint: Footprint::of(delete),
+            returned: returned_by_delete(delete),
+            has_values: delete.prev_kv,
+        }
+    }
+
+    /// The demand of a validated transaction, whichever branches it takes.
+    pub fn of_txn(member: &Member, actor: &Actor, txn: &pb::TxnRequest, growth: u64) -> Self {
+        let operations = || {
+            txn.success
+                .iter()
+                .chain(&txn.failure)
+                .flat_map(|it| &it.request)
+        };
+        let first = operations().find_map(|request| match request {
+            Request::RequestPut(put) => Some(&put.key),
+            Request::RequestDeleteRange(delete) => Some(&delete.key),
+            Request::RequestRange(_) | Request::RequestTxn(_) => None,
+        });
+        Self {
+            key: first.cloned().unwrap_or_default(),
+            weight: CALL_COST + txn.encoded_len() as u64,
+            growth,
+            charges: Charges::of(member, actor, Kind::Writes, || {
+                every_operation(txn).filter_map(written_span)
+            }),
+            footprint: Footprint::of_txn(txn),
+            returned: returned_by_txn(txn),
+            has_values: operations().any(|request| match request {
+                Request::RequestPut(put) => put.prev_kv,
+                Request::RequestDeleteRange(delete) => delete.prev_kv,
+                Request::RequestRange(_) | Request::RequestTxn(_) => true,
+            }),
+        }
+    }
+
+    /// The demand of a grant or a revocation.
+    pub fn of_lease(member: &Member, actor: &Actor, growth: u64) -> Self {
+        Self {
+            weight: CALL_COST,
+            growth,
+            charges: Charges::of(member, actor, Kind::Writes, || []),
+            ..Self::default()
+        }
+    }
+}
+
+fn written_span(request: &Request) -> Option<(&[u8], &[u8])> {
+    match request {
+        Request::RequestPut(put) => Some((&put.key, &[])),
+        Request::RequestDeleteRange(delete) => Some((&delete.key, &delete.range_end)),
+        Request::RequestRange(_) | Request::RequestTxn(_) => None,
+    }
+}

@@ -1,0 +1,36 @@
+//! Restores the rules of `sternpost limit`.
+
+use super::Importer;
+use crate::{
+    Fault, feature_level,
+    limits::{self, identity, quota_prefixes, size},
+    mvcc::digest::{self, DigestRecord},
+    schema::meta,
+};
+use sternpost_proto::sternpostpb::LimitRule;
+
+impl Importer {
+    /// Replaces the rules. The new cluster must have no etcd members, which would ignore quotas.
+    pub fn limits(&mut self, rules: &[LimitRule]) {
+        self.rules = rules.to_vec();
+        self.rules
+            .sort_by(|one, other| identity(one).cmp(&identity(other)));
+    }
+
+    /// Measures the prefixes with quotas, and raises the feature level for the rules.
+    pub(super) fn store_limits(&mut self) -> Result<(), Fault> {
+        let rules = std::mem::take(&mut self.rules);
+        if rules.is_empty() {
+            return Ok(());
+        }
+        let writer = &mut self.writer;
+        let prefixes = quota_prefixes(&rules).into_iter();
+        let sizes = prefixes.map(|prefix| size::measure(&writer.pending(), prefix));
+        let sizes = sizes.collect::<Result<_, _>>()?;
+        let row = limits::store(writer, rules, sizes);
+        writer.state.digest = digest::record(writer.state.digest, DigestRecord::Limits(&row));
+        let level = feature_level::LIMITS.to_be_bytes();
+        writer.overlay.put_meta(meta::FEATURE_LEVEL, &level);
+        Ok(())
+    }
+}
