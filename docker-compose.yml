@@ -1,4 +1,5 @@
 # Three members, Prometheus and Grafana (http://localhost:3000, read access without a login).
+# The members have no authentication, so all ports are published only on loopback.
 #
 # `make cluster` reads this file and starts the same members as local processes, without Docker. A
 # service's published port becomes its client port on 127.0.0.1, and the next port its peer port.
@@ -27,7 +28,7 @@ services:
       - --initial-cluster-token=sternpost
       - --initial-cluster-state=new
     ports:
-      - "2379:2379"
+      - "127.0.0.1:2379:2379"
     volumes:
       - m1:/var/lib/etcd
 
@@ -45,7 +46,7 @@ services:
       - --initial-cluster-token=sternpost
       - --initial-cluster-state=new
     ports:
-      - "22379:2379"
+      - "127.0.0.1:22379:2379"
     volumes:
       - m2:/var/lib/etcd
 
@@ -63,7 +64,7 @@ services:
       - --initial-cluster-token=sternpost
       - --initial-cluster-state=new
     ports:
-      - "32379:2379"
+      - "127.0.0.1:32379:2379"
     volumes:
       - m3:/var/lib/etcd
 
@@ -71,7 +72,7 @@ services:
     image: prom/prometheus:v3.5.0
     restart: unless-stopped
     ports:
-      - "9090:9090"
+      - "127.0.0.1:9090:9090"
     volumes:
       - ./deploy/prometheus.yml:/etc/prometheus/prometheus.yml:ro
       - ./deploy/alerts.yml:/etc/prometheus/alerts.yml:ro
@@ -84,7 +85,7 @@ services:
       GF_AUTH_ANONYMOUS_ENABLED: "true"
       GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/grafana/dashboards/cluster.json
     ports:
-      - "3000:3000"
+      - "127.0.0.1:3000:3000"
     volumes:
       - ./deploy/grafana/datasource.yml:/etc/grafana/provisioning/datasources/sternpost.yml:ro
       - ./deploy/grafana/dashboards.yml:/etc/grafana/provisioning/dashboards/sternpost.yml:ro

@@ -48,7 +48,9 @@ pub fn members(text: &str) -> Result<Vec<Service>, String> {
         let ports = texts(service.get("ports"));
         let inside = format!(":{CLIENT_PORT}");
         let mut published = ports.iter().filter_map(|port| port.strip_suffix(&inside));
-        let port = published.next().and_then(|port| port.parse().ok());
+        let port = published
+            .next()
+            .and_then(|address| address.rsplit(':').next()?.parse().ok());
         members.push(Service {
             name: name.to_owned(),
             flags: flags.to_vec(),
@@ -109,7 +111,7 @@ services:
   b:
     <<: *all
     command: [etcd, --name=b]
-    ports: ['9090:9090', '22379:2379']
+    ports: ['9090:9090', '127.0.0.1:22379:2379']
   other:
     image: o
 ";

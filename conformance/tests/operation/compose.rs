@@ -91,6 +91,37 @@ fn one_service_builds_the_image() {
     assert_eq!(services.filter_map(|it| it.get("build")).count(), 1);
 }
 
+/// The members have no authentication.
+#[test]
+fn ports_are_published_only_on_loopback() {
+    let file: Value = serde_yaml_ng::from_str(&read("docker-compose.yml")).unwrap();
+    for service in file["services"].as_object().unwrap().values() {
+        for port in service["ports"].as_array().unwrap() {
+            assert!(port.as_str().unwrap().starts_with("127.0.0.1:"), "{port}");
+        }
+    }
+}
+
+/// Kubernetes writes only with Txn, and can list with RangeStream.
+#[test]
+fn the_dashboard_counts_transactions_and_streamed_ranges() {
+    let dashboard = read("deploy/grafana/cluster.json");
+    for selector in dashboard.split("grpc_method=").skip(1) {
+        let methods: Vec<_> = selector
+            .split('"')
+            .nth(1)
+            .unwrap()
+            .split(['|', '\\'])
+            .collect();
+        for (one, other) in [("Put", "Txn"), ("Range", "RangeStream")] {
+            assert!(
+                !methods.contains(&one) || methods.contains(&other),
+                "{methods:?}"
+            );
+        }
+    }
+}
+
 /// Mounted files exist, and the image has the same user and paths as etcd's official image.
 #[test]
 fn mounted_files_and_image_paths_exist() {
