@@ -10,6 +10,7 @@ mod doctor_etcd;
 mod doctor_member;
 mod doctor_outage;
 mod limits;
+mod reference;
 mod secrets;
 mod slow_calls;
 mod top;
