@@ -159,6 +159,8 @@ metrics:
   prometheusRule:
     enabled: false
     additionalLabels: {}
+    # The address of the runbook, to which each alert appends its section.
+    runbookUrl: docs/operating/runbook.md
     # In addition to the rules in alerts.yml.
     rules: []
 

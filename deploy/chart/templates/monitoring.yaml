@@ -14,13 +14,15 @@ spec:
 {{- if .Values.metrics.prometheusRule.enabled }}
 {{- /* The Prometheus operator names the job after the PodMonitor. */}}
 {{- $job := printf "job=\"%s/%s\"" .Release.Namespace (include "sternpost.name" .) }}
+{{- $runbook := "docs/operating/runbook.md" }}
+{{- $rules := .Files.Get "alerts.yml" | replace "job=\"etcd\"" $job | replace $runbook (.Values.metrics.prometheusRule.runbookUrl | default $runbook) }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 {{ include "sternpost.metadata" (list . "" .Values.metrics.prometheusRule.additionalLabels) }}
 spec:
   groups:
-    {{- (.Files.Get "alerts.yml" | replace "job=\"etcd\"" $job | fromYaml).groups | toYaml | nindent 4 }}
+    {{- (fromYaml $rules).groups | toYaml | nindent 4 }}
     {{- with .Values.metrics.prometheusRule.rules }}
     - name: additional
       rules: {{- tpl (toYaml .) $ | nindent 8 }}

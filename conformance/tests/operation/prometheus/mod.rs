@@ -1,12 +1,13 @@
 //! Checks that the alerts and dashboards of etcd and of Sternpost find data. A real Prometheus
 //! scrapes three members, first under load and then while members fail.
 //!
-//! Without Prometheus the test is skipped.
+//! `promtool` checks that each alert fires. Without Prometheus these tests are skipped.
 
 mod expressions;
 mod server;
 
 use expressions::with_bool_comparisons;
+use serde_json::Value;
 use server::Prometheus;
 use std::collections::BTreeSet;
 use std::io::Write as _;
@@ -15,18 +16,29 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use sternpost_conformance::binaries::root;
+use sternpost_conformance::chart::{Manifests, helm};
 use sternpost_conformance::client::Client;
 use sternpost_conformance::cluster::{Cluster, Plan};
 use sternpost_conformance::target::{Kind, Target};
-use sternpost_conformance::{binaries, http, wait};
+use sternpost_conformance::{binaries, http, snapshots, wait};
 use sternpost_proto::etcdserverpb as pb;
 
 /// How long to wait for a query to return the expected data; long enough for a busy machine. A
 /// `rate()` has no data until Prometheus has scraped twice.
 const TIMEOUT: Duration = Duration::from_secs(90);
 const ALARMS: &str = "etcd_debugging_server_alarms";
+/// Parts of the names of metrics that exist only with a feature, or after their first event.
+const ABSENT: [&str; 5] = [
+    ALARMS,
+    "_tls_",
+    "_mixed_",
+    "_prefix_quota_",
+    "_snapshot_send_failures",
+];
 /// Deployment files to test.
 const RULES: &str = "deploy/alerts.yml";
+const RULE_TESTS: &str = "deploy/alerts.test.yml";
+const RUNBOOK: &str = "docs/operating/runbook.md";
 const DASHBOARD: &str = "deploy/grafana/cluster.json";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -51,10 +63,77 @@ async fn alert_and_dashboard_queries_return_data() {
     wait::until("the others report failed messages", TIMEOUT, || {
         (prometheus.ask(missed).len() == 1).then_some(())
     });
+    for name in ["MemberUnreachable", "NoMemberToSpare"] {
+        let pending = format!("ALERTS{{alertname=\"{name}\"}}");
+        wait::until(name, TIMEOUT, || {
+            (prometheus.ask(&pending).len() == 1).then_some(())
+        });
+    }
     cluster.kill(1);
     wait::until("the last one has no leader", TIMEOUT, || {
         (prometheus.ask("etcd_server_has_leader == 0").len() == 1).then_some(())
     });
+}
+
+#[test]
+fn each_alert_is_quiet_while_healthy_and_fires_after_its_fault() {
+    let cases: Value = serde_yaml_ng::from_str(&read(RULE_TESTS)).unwrap();
+    let mut fired = String::new();
+    for case in cases["tests"].as_array().unwrap() {
+        let [healthy, faulty] = [0, 1].map(|nth| &case["promql_expr_test"][nth]["exp_samples"]);
+        assert_eq!(healthy.as_array(), Some(&Vec::new()), "{}", case["name"]);
+        fired += &faulty.to_string();
+    }
+    for (name, _) in alerts() {
+        assert!(fired.contains(&format!("\"{name}\\")), "{name} has no case");
+    }
+    let Some(promtool) = binaries::installed("promtool") else {
+        assert!(!is_installed(), "promtool comes with Prometheus");
+        return;
+    };
+    let file = root().join(RULE_TESTS).display().to_string();
+    let output = snapshots::run(&promtool, &["test", "rules", &file]);
+    assert_eq!(output.code, 0, "{}{}", output.answer, output.errors);
+}
+
+#[test]
+fn each_alert_links_to_its_section_of_the_runbook() {
+    let mut names = BTreeSet::new();
+    for (name, rule) in alerts() {
+        let link = format!("{RUNBOOK}#{}", name.to_lowercase());
+        assert_eq!(rule["annotations"]["runbook_url"], link);
+        names.insert(name);
+    }
+    let runbook = read(RUNBOOK);
+    let sections = runbook.lines().filter_map(|it| it.strip_prefix("### "));
+    assert_eq!(names, sections.map(str::to_owned).collect());
+}
+
+#[test]
+fn the_chart_has_the_same_alerts_with_its_job_and_runbook() {
+    let Some(_) = helm() else { return };
+    let manifests = Manifests::render(&[
+        "--set=metrics.prometheusRule.enabled=true",
+        "--set=metrics.prometheusRule.runbookUrl=https://example.org/runbook",
+    ]);
+    let expected = read(RULES)
+        .replace("job=\"etcd\"", "job=\"default/my-etcd\"")
+        .replace(RUNBOOK, "https://example.org/runbook");
+    let expected: Value = serde_yaml_ng::from_str(&expected).unwrap();
+    assert_eq!(manifests.unwrap().one("PrometheusRule")["spec"], expected);
+}
+
+/// All rules, with their names.
+fn alerts() -> Vec<(String, Value)> {
+    let file: Value = serde_yaml_ng::from_str(&read(RULES)).expect("the rules are YAML");
+    let groups = file["groups"].as_array().expect("there are groups");
+    let rules = groups.iter().filter_map(|group| group["rules"].as_array());
+    let name = |rule: &Value| rule["alert"].as_str().expect("it has a name").to_owned();
+    rules.flatten().map(|it| (name(it), it.clone())).collect()
+}
+
+fn read(file: &str) -> String {
+    std::fs::read_to_string(root().join(file)).unwrap_or_else(|error| panic!("{file}: {error}"))
 }
 
 /// Whether Prometheus is installed. Prints a message if not.
@@ -67,15 +146,13 @@ fn is_installed() -> bool {
 }
 
 fn everything_has_data(prometheus: &Prometheus) {
-    let own = std::fs::read_to_string(root().join(DASHBOARD)).expect("there is a dashboard");
+    let own = read(DASHBOARD);
     let rules = prometheus.rules();
     assert!(rules.len() >= 10, "{rules:?}");
     let mut open: BTreeSet<(String, String)> = BTreeSet::new();
     open.extend(expressions::own_panels(&own));
     let rules = rules.into_iter().map(|(rule, _)| ("rule".to_owned(), rule));
-    // Skip two kinds of rules. As in etcd, the alarm metric doesn't exist before the first alarm,
-    // and the TLS metrics don't exist without certificates.
-    open.extend(rules.filter(|(_, rule)| !rule.contains(ALARMS) && !rule.contains("_tls_")));
+    open.extend(rules.filter(|(_, rule)| !ABSENT.iter().any(|name| rule.contains(name))));
     let official = expressions::official();
     open.extend(
         official
