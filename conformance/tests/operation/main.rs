@@ -9,3 +9,4 @@ mod pid1;
 mod prometheus;
 mod recovery;
 mod service_manager;
+mod three_hosts;
