@@ -139,7 +139,9 @@ func watch(ctx context.Context, client *clientv3.Client) error {
 }
 
 func lease(ctx context.Context, client *clientv3.Client) error {
-	granted, err := client.Grant(ctx, 6)
+	// Servers raise a TTL to at least 1.5 election timeouts, which is 8 s with StorageOS's settings.
+	const ttl = 10
+	granted, err := client.Grant(ctx, ttl)
 	if err != nil {
 		return err
 	}
@@ -150,7 +152,7 @@ func lease(ctx context.Context, client *clientv3.Client) error {
 	if err != nil {
 		return err
 	}
-	if renewed := <-alive; renewed == nil || renewed.TTL != 6 {
+	if renewed := <-alive; renewed == nil || renewed.TTL != ttl {
 		return fmt.Errorf("renewed: %v", renewed)
 	}
 	if _, err := client.Revoke(ctx, granted.ID); err != nil {

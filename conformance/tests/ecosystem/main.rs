@@ -9,3 +9,4 @@ mod kubernetes;
 mod mixed;
 mod pprof;
 mod replacement;
+mod storageos;
