@@ -5,13 +5,14 @@
 //! `STERNPOST_KUBERNETES_OBJECTS` (default 5000) is the number of objects to create.
 
 use std::process::Command;
+use std::time::Duration;
 use sternpost_conformance::collector::Collector;
 use sternpost_conformance::kubernetes::api_server::ApiServer;
 use sternpost_conformance::kubernetes::pod::{self, Pod};
 use sternpost_conformance::network::{self, Network};
 use sternpost_conformance::target::{Kind, Plan, Target};
 use sternpost_conformance::work::content::{self, Content};
-use sternpost_conformance::{binaries, snapshots, usage};
+use sternpost_conformance::{binaries, metrics, snapshots, usage, wait};
 
 #[test]
 fn the_api_server_works_with_kubeadms_etcd_pod() {
@@ -85,22 +86,48 @@ fn users_of_kubernetes_see_no_difference() {
 fn a_full_quota_for_events_leaves_the_rest_working() {
     const EVENTS: &str = "/api/v1/namespaces/default/events";
     let store = Target::fresh(Kind::Sternpost);
-    let server = ApiServer::start(&[format!("--etcd-servers=http://{}", store.endpoint())]);
-    let limit = ["limit", "set", "--prefix=/registry/events/", "--quota-keys=20", "--endpoints", store.endpoint()];
+    let servers = format!("--etcd-servers=http://{}", store.endpoint());
+    let server = ApiServer::start(&[servers, "--etcd-compaction-interval=2s".to_owned()]);
+    let limit = [
+        "limit",
+        "set",
+        "--prefix=/registry/events/",
+        "--quota-keys=20",
+        "--endpoints",
+        store.endpoint(),
+    ];
     println!("{}", snapshots::answer(Kind::Sternpost, &limit));
     let event = |number: u32| {
         let object = serde_json::json!({"metadata": {"name": format!("e{number}")}, "involvedObject": {"namespace": "default"}});
         server.try_create(EVENTS, &object.to_string())
     };
-    let refusal = (0..=20).find_map(|number| event(number).err()).expect("the quota fills");
-    assert!(refusal.contains("quota of 20 keys") && refusal.contains("/registry/events/"), "{refusal}");
+    let refusal = (0..=20)
+        .find_map(|number| event(number).err())
+        .expect("the quota fills");
+    assert!(
+        refusal.contains("quota of 20 keys") && refusal.contains("/registry/events/"),
+        "{refusal}"
+    );
 
-    server.create("/api/v1/namespaces/default/serviceaccounts", r#"{"metadata":{"name":"default"}}"#);
+    server.create(
+        "/api/v1/namespaces/default/serviceaccounts",
+        r#"{"metadata":{"name":"default"}}"#,
+    );
     let pod = r#"{"metadata":{"name":"p"},"spec":{"containers":[{"name":"c","image":"i"}]}}"#;
     server.create("/api/v1/namespaces/default/pods", pod);
-    server.create("/apis/coordination.k8s.io/v1/namespaces/default/leases", r#"{"metadata":{"name":"l"}}"#);
-    // Updates, deletes and compacts.
-    println!("{}", run_workload(&server, 200));
+    server.create(
+        "/apis/coordination.k8s.io/v1/namespaces/default/leases",
+        r#"{"metadata":{"name":"l"}}"#,
+    );
+    let compacted = || {
+        let name = "etcd_debugging_mvcc_compact_revision";
+        metrics::samples(&store.get("/metrics").body, &[name])[name]
+    };
+    let before = compacted();
+    server.delete("/api/v1/namespaces/default/pods/p");
+    wait::until("a compaction", Duration::from_secs(60), || {
+        (compacted() > before).then_some(())
+    });
     assert!(event(21).is_err());
     server.delete(&format!("{EVENTS}/e0"));
     assert_eq!(event(21), Ok(()));

@@ -30,6 +30,8 @@ events! {
     RateDelayed = "delayed", "rate_limit";
     /// A write has waited in a queue for the whole request timeout.
     QueueTimedOut = "refused", "queue_timeout";
+    /// Too many requests wait for rules.
+    RateRefused = "refused", "rate_limit";
     /// A response can never get its memory.
     ResponseRefused = "refused", "read_memory";
     /// Connections hold too much memory.

@@ -2,6 +2,9 @@
 //!
 //! The size of a read is known only afterwards. So a read pays in advance as much as the previous one
 //! has cost, and settles the difference later. Otherwise all waiting reads would start together.
+//!
+//! Health checks get a single key, and must not wait for the debt of a list. So a rule on reads has two
+//! rates: one for single keys, and one for ranges.
 
 use super::{FairQueue, Flow, Window};
 use crate::{actor::Actor, error::ApiError, member::Member};
@@ -9,14 +12,14 @@ use parking_lot::{Mutex, RwLock};
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
 use sternpost_inspect::{ClientName, rules::describe, unix_millis};
 use sternpost_metrics::AdmissionEvent;
 use sternpost_proto::sternpostpb::{LimitRule, limit_rule::Kind};
-use sternpost_storage::{ReadHandle, limits::has_expired};
+use sternpost_storage::{ReadHandle, Rights, limits::has_expired};
 use tokio::time::{Instant, sleep};
 
 /// An idle client may use this much time's worth of its rate at once.
@@ -31,11 +34,23 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 pub struct Rates {
     has_any: AtomicBool,
     all: RwLock<Vec<Arc<Rate>>>,
+    /// The weight of the requests that wait. They may hold half of the memory for connections.
+    waiting: AtomicU64,
+}
+
+/// A request's part of [`Rates::waiting`].
+struct Waiting<'a>(&'a AtomicU64, u64);
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(self.1, Relaxed);
+    }
 }
 
 struct Rate {
     rule: LimitRule,
     client: Option<ClientName>,
+    is_for_gets: bool,
     is_removed: AtomicBool,
     /// Only its holder waits for the bucket, so flows share the rate fairly.
     line: Arc<FairQueue>,
@@ -60,6 +75,8 @@ struct Charge {
     operations: u64,
     /// The bytes that a read has paid in advance.
     advance: u64,
+    /// Whether the request also covers keys without the prefix. It then pays one burst at most.
+    is_wider: bool,
 }
 
 impl Rates {
@@ -74,7 +91,10 @@ impl Rates {
             if matches!(rule.kind(), Kind::Writes | Kind::ReadBytes)
                 && all.iter().all(|it| it.rule != *rule)
             {
-                all.push(Arc::new(Rate::new(rule)));
+                all.push(Arc::new(Rate::new(rule, false)));
+                if rule.kind() == Kind::ReadBytes {
+                    all.push(Arc::new(Rate::new(rule, true)));
+                }
             }
         }
         self.has_any.store(!all.is_empty(), Relaxed);
@@ -101,8 +121,10 @@ impl Charges {
         };
         let caller = client.caller(member.node.reads().view().auth());
         let rates = member.rates.all.read();
+        let is_get = kind == Kind::ReadBytes && spans.iter().all(|(_, end)| end.is_empty());
         let rates = rates.iter().filter(|rate| {
-            rate.rule.kind() == kind && rate.client.as_ref().is_none_or(|it| caller.has_name(it))
+            (rate.rule.kind(), rate.is_for_gets) == (kind, is_get)
+                && rate.client.as_ref().is_none_or(|it| caller.has_name(it))
         });
         let charges = rates.filter_map(|rate| {
             let prefix = &rate.rule.prefix;
@@ -113,9 +135,26 @@ impl Charges {
                 flow: Flow::of(member, actor, spans.first().map_or(&[], |span| span.0)),
                 operations,
                 advance: 0,
+                is_wider: !spans.iter().all(|(key, end)| is_within(prefix, key, end)),
             })
         });
         Self(charges.collect())
+    }
+
+    /// A request that will be denied must not use up a rate that other clients share.
+    pub fn shared_only_if<E>(
+        mut self,
+        member: &Member,
+        actor: &Actor,
+        check: impl FnOnce(&Rights<'_>) -> Result<(), E>,
+    ) -> Self
+    where
+        ApiError: From<E>,
+    {
+        if !self.is_empty() && member.check_permission(actor, check).is_err() {
+            self.0.retain(|charge| charge.rate.client.is_some());
+        }
+        self
     }
 
     /// Whether no rate covers the request.
@@ -123,11 +162,12 @@ impl Charges {
         self.0.is_empty()
     }
 
-    /// Waits until all rates let the request pass. Only the client's deadline limits the wait.
-    pub async fn wait(&mut self, member: &Member) -> Result<(), ApiError> {
+    /// Waits until all rates let a request of this weight pass. Only the client's deadline limits the
+    /// wait. Fails if too many requests wait already.
+    pub async fn wait(&mut self, member: &Member, weight: u64) -> Result<(), ApiError> {
         for charge in &mut self.0 {
             // Boxed, so that this rare case doesn't enlarge the future of every request.
-            Box::pin(charge.wait(member)).await?;
+            Box::pin(charge.wait(member, weight)).await?;
         }
         Ok(())
     }
@@ -141,7 +181,7 @@ impl Charges {
 }
 
 impl Charge {
-    async fn wait(&mut self, member: &Member) -> Result<(), ApiError> {
+    async fn wait(&mut self, member: &Member, weight: u64) -> Result<(), ApiError> {
         let rate = self.rate.clone();
         if rate.line.used() == 0 && self.pay().is_ok() {
             return Ok(());
@@ -150,6 +190,12 @@ impl Charge {
         if rate.rule.only_warns {
             AdmissionEvent::RateWarned.count();
             return Ok(());
+        }
+        let before = member.rates.waiting.fetch_add(weight, Relaxed);
+        let _waiting = Waiting(&member.rates.waiting, weight);
+        if before >= member.config.memory().connections / 2 && rate.line.used() > 0 {
+            AdmissionEvent::RateRefused.count();
+            return Err(ApiError::RequestTooManyRequests);
         }
         AdmissionEvent::RateDelayed.count();
         let _turn = rate.line.enter(self.flow, 1, self.operations).await;
@@ -178,7 +224,10 @@ impl Charge {
         Ok(())
     }
 
-    fn settle(&mut self, bytes: u64) {
+    fn settle(&mut self, mut bytes: u64) {
+        if self.is_wider {
+            bytes = bytes.min(self.rate.rule.limit);
+        }
         let advance = std::mem::take(&mut self.advance);
         if advance > 0 {
             let mut bucket = self.rate.bucket.lock();
@@ -199,10 +248,11 @@ impl Drop for Charge {
 }
 
 impl Rate {
-    fn new(rule: &LimitRule) -> Self {
+    fn new(rule: &LimitRule, is_for_gets: bool) -> Self {
         Self {
             rule: rule.clone(),
             client: ClientName::parse(&rule.client),
+            is_for_gets,
             is_removed: AtomicBool::new(false),
             line: FairQueue::new(Window::fixed(1)),
             bucket: Mutex::new(Bucket {
@@ -237,6 +287,15 @@ fn overlaps(prefix: &[u8], key: &[u8], range_end: &[u8]) -> bool {
     key.starts_with(prefix) || key < prefix && (range_end == [0] || range_end > prefix)
 }
 
+/// Whether they select only such keys.
+fn is_within(prefix: &[u8], key: &[u8], range_end: &[u8]) -> bool {
+    let next = prefix
+        .split_last()
+        .map(|(last, rest)| [rest, &[last.wrapping_add(1)]].concat());
+    let ends_inside = range_end.is_empty() || range_end.starts_with(prefix);
+    key.starts_with(prefix) && (ends_inside || next.is_some_and(|next| next == range_end))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -266,12 +325,13 @@ mod tests {
             limit: 1000,
             ..LimitRule::default()
         };
-        let rate = Arc::new(Rate::new(&rule));
+        let rate = Arc::new(Rate::new(&rule, false));
         let read = || Charge {
             rate: rate.clone(),
             flow: Flow::default(),
             operations: 1,
             advance: 0,
+            is_wider: false,
         };
         assert_eq!(read().pay(), Ok(()), "a cancelled read costs nothing");
         let mut first = read();

@@ -3,7 +3,7 @@
 use super::{generated::kv_server::Kv, long_txn, timing::record_duration, txn, validate};
 use crate::{
     actor::Actor,
-    admission::Charges,
+    admission::{CALL_COST, Charges},
     audit::is_read_only,
     error::ApiError,
     member::Member,
@@ -77,7 +77,7 @@ async fn range(
     validate::range(&request)?;
     member.count_read(&request);
     let mut charges = read_charges(member, &actor, &request);
-    charges.wait(member).await?;
+    charges.wait(member, CALL_COST).await?;
     let started = Instant::now();
     let ranged = reader.encoded_range(&actor, request).await;
     let buffers = record_duration(member, RequestKind::Range, started, ranged)?;
@@ -100,7 +100,7 @@ async fn range_stream(
     validate::range_stream(&request)?;
     services.member.count_read(&request);
     let mut charges = read_charges(&services.member, &actor, &request);
-    charges.wait(&services.member).await?;
+    charges.wait(&services.member, CALL_COST).await?;
     let stream = record_duration(
         &services.member,
         RequestKind::Range,
@@ -126,7 +126,7 @@ fn paced(chunks: RangeStream, member: Arc<Member>, charges: Charges) -> RangeStr
         bool,
     )| async move {
         if !is_first {
-            charges.wait(&member).await?;
+            charges.wait(&member, CALL_COST).await?;
         }
         let chunk = chunks.next().await.transpose()?;
         charges.settle(|| chunk.as_ref().map_or(0, Bytes::len));

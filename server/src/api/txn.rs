@@ -4,7 +4,7 @@
 use super::{timing::record_duration, validate};
 use crate::{
     actor::Actor,
-    admission::Charges,
+    admission::{CALL_COST, Charges},
     error::ApiError,
     read::ranges,
     rpc::Reply,
@@ -37,7 +37,7 @@ pub async fn read(
     }
     let spans = || ranges(&request).map(|it| (&it.key[..], &it.range_end[..]));
     let mut charges = Charges::of(&services.member, actor, Kind::ReadBytes, spans);
-    charges.wait(&services.member).await?;
+    charges.wait(&services.member, CALL_COST).await?;
     let started = Instant::now();
     let answered = services.reader.encoded_txn(actor, request).await;
     let answered = record_duration(

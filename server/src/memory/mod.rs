@@ -9,7 +9,8 @@
 //! | the budget | streams stop buffering ahead of their clients; stalled connections with unread large events are closed |
 //! | 1.5 times | the watchdog (`transport/watchdog.rs`) closes other stalled connections too; a connection that holds the whole budget gets no new calls |
 //! | 1.75 times | large requests fail with "etcdserver: too many requests" |
-//! | 2 times | so do all calls on connections that hold more than 1 MiB |
+//! | 2 times | so do all calls on connections that hold more than 1 MiB, except keep-alives, and writes that would queue on those that hold more than 64 KiB |
+//! | 2.5 times | so do the keep-alives of the former |
 
 mod reads;
 
@@ -44,6 +45,7 @@ enum Level {
     CloseStalled = 6,
     RefuseLarge = 7,
     RefuseAll = 8,
+    RefuseKeepAlives = 10,
 }
 
 /// The memory that all connections share.
@@ -233,8 +235,20 @@ impl ConnectionMemory {
         })
     }
 
+    /// Whether a call may wait in a queue, where it would keep its memory.
+    pub fn may_wait(&self) -> bool {
+        !self.exceeds(Level::RefuseAll) || self.load().held <= SMALL_MESSAGE_BYTES as u64
+    }
+
+    /// Whether a request of this size to a method, or the part that has arrived, is refused. A refused
+    /// keep-alive would let leases expire.
+    pub fn refuses_call(&self, path: &str, bytes: usize) -> bool {
+        let is_keep_alive = || path.ends_with("/LeaseKeepAlive") && bytes <= CALL_BYTES;
+        self.refuses(bytes) && (!is_keep_alive() || self.exceeds(Level::RefuseKeepAlives))
+    }
+
     /// Whether all new calls on this connection are refused.
-    pub fn is_over_limit(&self) -> bool {
+    fn is_over_limit(&self) -> bool {
         self.0.as_ref().is_some_and(|entry| {
             let held_max = match entry.budget.above(Level::RefuseAll) {
                 0 => entry.budget.bytes_max.max(SMALL_BYTES),
@@ -245,7 +259,7 @@ impl ConnectionMemory {
     }
 
     /// Whether a request of this size is refused.
-    pub fn refuses(&self, request_bytes: usize) -> bool {
+    fn refuses(&self, request_bytes: usize) -> bool {
         request_bytes > SMALL_MESSAGE_BYTES && self.exceeds(Level::RefuseLarge)
             || self.is_over_limit()
     }
@@ -407,6 +421,11 @@ mod tests {
             let _held = greedy.charge(BOUND as usize * percent / 100);
             assert!(budget.wait_for_pressure().now_or_never().is_some());
             assert_eq!(refused(), expected, "{percent} %");
+            assert!(!greedy.refuses_call("/etcdserverpb.Lease/LeaseKeepAlive", 10));
+            assert_eq!(
+                (modest.may_wait(), greedy.may_wait()),
+                (true, percent < 200)
+            );
         }
     }
 

@@ -100,7 +100,7 @@ impl Call {
 
     /// Charges a request, or the received part of one, until the call ends.
     pub fn hold(&self, bytes: usize) -> Result<(), ApiError> {
-        if self.account.refuses(bytes) {
+        if self.account.refuses_call(&self.method.path, bytes) {
             AdmissionEvent::MemoryRefused.count();
             return Err(ApiError::RequestTooManyRequests);
         }

@@ -220,7 +220,7 @@ impl RpcServer {
             let user = Box::new(move || credentials.as_ref()?.resolved_user().cloned());
             recorder.meter = Some(usage.meter(connection.remote.map(|it| it.ip()), user));
         }
-        let checked = if connection.account.is_over_limit() {
+        let checked = if connection.account.refuses_call(&method.path, 0) {
             AdmissionEvent::MemoryRefused.count();
             Err(ApiError::RequestTooManyRequests.into())
         } else {

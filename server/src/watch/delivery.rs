@@ -23,7 +23,10 @@ use super::{
     response::{Notice, Response},
     session::{End, Session},
 };
-use crate::error::{ApiError, cancel_reason};
+use crate::{
+    error::{ApiError, cancel_reason},
+    memory::ConnectionMemory,
+};
 use slab::Slab;
 use std::{collections::BTreeSet, sync::Arc, task::Waker};
 use sternpost_storage::ReadView;
@@ -120,9 +123,12 @@ impl Delivery {
     }
 
     /// Adds a stream.
-    pub fn open(&mut self, require_leader: bool) -> SessionKey {
-        SessionKey::try_from(self.sessions.insert(Session::new(require_leader)))
-            .expect("fewer streams than u32::MAX")
+    pub fn open(&mut self, require_leader: bool, connection: ConnectionMemory) -> SessionKey {
+        SessionKey::try_from(
+            self.sessions
+                .insert(Session::new(require_leader, connection)),
+        )
+        .expect("fewer streams than u32::MAX")
     }
 
     /// Removes a stream and its watches.

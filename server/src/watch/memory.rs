@@ -13,6 +13,8 @@ use std::sync::{
 
 /// Responses up to this size are always sent. A stream is charged as much for its call.
 const SMALL_RESPONSE_BYTES: u64 = 4 << 10;
+/// Likewise for a connection that has sent all earlier events.
+const PROMPT_RESPONSE_BYTES: u64 = 32 << 10;
 /// Under pressure, a response may take one part in this many of what unsent events have left.
 const RESPONSE_DIVISOR: u64 = 256;
 
@@ -75,15 +77,24 @@ impl QueueMemory {
         self.budget.excess() > 0
     }
 
-    /// The largest response that may leave a queue, after which it can't be evicted. The limit sets in
-    /// while the budget is exceeded and such events hold half of it, and falls as they hold more.
-    pub fn response_bytes_max(&self) -> usize {
+    /// The largest response that may leave a queue for a connection, after which it can't be evicted.
+    /// The limit sets in while such events hold half of the budget, and falls as they hold more. Until
+    /// the budget is exceeded, it applies only to a connection that holds this half by itself.
+    pub fn response_bytes_max(&self, connection: &ConnectionMemory) -> usize {
         let (budget, held) = (self.budget.bytes_max(), self.account.load().held);
-        let unsent = held.saturating_sub(self.bytes());
-        if !self.is_exceeded() || unsent < budget / 2 {
+        let (unsent, own) = (
+            held.saturating_sub(self.bytes()),
+            connection.load().streamed,
+        );
+        if unsent < budget / 2 || own < budget / 2 && !self.is_exceeded() {
             return usize::MAX;
         }
-        SMALL_RESPONSE_BYTES.max(budget.saturating_sub(unsent) / RESPONSE_DIVISOR) as usize
+        let floor = if own == 0 {
+            PROMPT_RESPONSE_BYTES
+        } else {
+            SMALL_RESPONSE_BYTES
+        };
+        floor.max(budget.saturating_sub(unsent) / RESPONSE_DIVISOR) as usize
     }
 
     /// How much more the queues may hold.
@@ -133,11 +144,32 @@ mod tests {
         let memory = QueueMemory::new(&MemoryBudget::with(100_000));
         let (encoded, charge) = memory.charge_events(vec![0; 150_000].into(), 10);
         assert_eq!(memory.bytes(), 150_010);
-        assert_eq!(memory.response_bytes_max(), usize::MAX);
+        let prompt = ConnectionMemory::default();
+        assert_eq!(memory.response_bytes_max(&prompt), usize::MAX);
         drop(charge);
-        assert_eq!(memory.response_bytes_max() as u64, SMALL_RESPONSE_BYTES);
+        assert_eq!(
+            memory.response_bytes_max(&prompt) as u64,
+            PROMPT_RESPONSE_BYTES
+        );
         assert_eq!(memory.bytes(), 0);
         drop(encoded);
         assert!(!memory.is_exceeded());
+    }
+
+    #[test]
+    fn a_connection_that_does_not_read_is_stopped_before_it_stops_others() {
+        let budget = MemoryBudget::with(100_000);
+        let (memory, slow, other) = (
+            QueueMemory::new(&budget),
+            budget.account(),
+            budget.account(),
+        );
+        let (_encoded, _) = memory.charge_events(vec![0; 60_000].into(), 0);
+        let _mark = slow.mark_unsent(crate::memory::UnsentKind::Stream, 60_000);
+        assert_eq!(
+            memory.response_bytes_max(&slow) as u64,
+            SMALL_RESPONSE_BYTES
+        );
+        assert_eq!(memory.response_bytes_max(&other), usize::MAX);
     }
 }

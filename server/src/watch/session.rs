@@ -5,6 +5,7 @@
 //! client costs a bounded amount of memory and delays no other client.
 
 use super::{queue::Queue, registry::WatcherKey};
+use crate::memory::ConnectionMemory;
 use std::{
     collections::{BTreeMap, BTreeSet},
     task::Waker,
@@ -39,6 +40,8 @@ pub struct Session {
     pub queue: Queue,
     /// Whether the stream has not been polled since its queue was last evicted.
     pub is_idle: bool,
+    /// The memory of the stream's connection.
+    pub connection: ConnectionMemory,
     next_id: i64,
     end: Option<End>,
     waker: Option<Waker>,
@@ -46,9 +49,10 @@ pub struct Session {
 
 impl Session {
     /// A stream without watches.
-    pub fn new(require_leader: bool) -> Self {
+    pub fn new(require_leader: bool, connection: ConnectionMemory) -> Self {
         Self {
             require_leader,
+            connection,
             ..Self::default()
         }
     }

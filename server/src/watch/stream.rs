@@ -90,7 +90,7 @@ impl<R> WatchStream<R> {
         require_leader: bool,
         progress_interval: Duration,
     ) -> Self {
-        let key = hub.with(|delivery| delivery.open(require_leader));
+        let key = hub.with(|delivery| delivery.open(require_leader, actor.account()));
         let ticker = Ticker::new(progress_interval);
         Self {
             charge: actor.account().charge(0),
@@ -149,10 +149,11 @@ impl<R> WatchStream<R> {
     /// Takes a batch of responses from the stream's queue. The hub's lock and the shared metrics cost
     /// as much as encoding a response, so they are touched once per batch.
     fn take_responses(&mut self, cx: &Context<'_>) -> Result<Vec<Response>, End> {
+        self.unsent = None;
         let (key, burst) = (self.key, &mut self.burst);
         let (responses, bytes) = self.hub.with(|delivery| {
             let (mut responses, mut bytes) = (Vec::new(), 0);
-            let bytes_max = BATCH_BYTES_MAX.min(delivery.response_bytes_max());
+            let bytes_max = BATCH_BYTES_MAX.min(delivery.response_bytes_max(key));
             while (bytes < bytes_max || delivery.is_between_fragments(key))
                 && let Some((response, events)) = delivery.poll(key, cx.waker()).transpose()?
             {

@@ -77,7 +77,10 @@ impl WriteAdmission {
 
     /// Waits until a write may be proposed. The caller has checked the quota, as etcd does first.
     pub async fn admit(&self, actor: &Actor, mut demand: Demand) -> Result<Ticket<'_>, ApiError> {
-        demand.charges.wait(&self.reader.member).await?;
+        demand
+            .charges
+            .wait(&self.reader.member, demand.weight)
+            .await?;
         let space = self.quota.admit(&self.reader, demand.footprint).await?;
         let memory = self
             .reader
@@ -99,6 +102,10 @@ impl WriteAdmission {
             ticket.write = self.writes.try_enter(demand.weight).map(Arc::new);
         }
         if ticket.write.is_none() {
+            if !actor.account().may_wait() {
+                AdmissionEvent::MemoryRefused.count();
+                return Err(ApiError::RequestTooManyRequests);
+            }
             let flow = Flow::of(&self.reader.member, actor, &demand.key);
             // Boxed, so that this case doesn't enlarge the future of every request.
             Box::pin(ticket.wait(flow, demand.weight, needs_response)).await?;

@@ -39,7 +39,8 @@ impl Demand {
             key: put.key.clone(),
             weight: CALL_COST + growth,
             growth,
-            charges: Charges::of(member, actor, Kind::Writes, || [(&put.key[..], &[][..])]),
+            charges: Charges::of(member, actor, Kind::Writes, || [(&put.key[..], &[][..])])
+                .shared_only_if(member, actor, |rights| rights.put(put)),
             footprint: Footprint::of_put(put),
             returned: Returned::default(),
             has_values: put.prev_kv,
@@ -53,7 +54,11 @@ impl Demand {
             key: delete.key.clone(),
             weight: CALL_COST + delete.encoded_len() as u64,
             growth: 0,
-            charges: Charges::of(member, actor, Kind::Writes, || [span]),
+            charges: Charges::of(member, actor, Kind::Writes, || [span]).shared_only_if(
+                member,
+                actor,
+                |rights| rights.delete_range(delete),
+            ),
             footprint: Footprint::of(delete),
             returned: returned_by_delete(delete),
             has_values: delete.prev_kv,
@@ -79,7 +84,8 @@ impl Demand {
             growth,
             charges: Charges::of(member, actor, Kind::Writes, || {
                 every_operation(txn).filter_map(written_span)
-            }),
+            })
+            .shared_only_if(member, actor, |rights| rights.txn(txn)),
             footprint: Footprint::of_txn(txn),
             returned: returned_by_txn(txn),
             has_values: operations().any(|request| match request {

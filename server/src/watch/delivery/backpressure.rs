@@ -64,9 +64,9 @@ impl Delivery {
 
     /// Wakes the streams whose next response now fits into the memory.
     pub fn unblock(&mut self) {
-        let bytes_max = self.response_bytes_max();
         self.blocked.retain(|key| {
             let session = &mut self.sessions[*key as usize];
+            let bytes_max = self.memory.response_bytes_max(&session.connection);
             let fits = session.queue.first_response_bytes() <= bytes_max;
             if fits {
                 session.is_idle = false;
@@ -77,8 +77,9 @@ impl Delivery {
     }
 
     /// The largest response, or batch of responses, that a stream may take now.
-    pub fn response_bytes_max(&self) -> usize {
-        self.memory.response_bytes_max()
+    pub fn response_bytes_max(&self, key: SessionKey) -> usize {
+        self.memory
+            .response_bytes_max(&self.sessions[key as usize].connection)
     }
 
     /// If the memory is exhausted, evicts the longest queues until it is ample. A stream keeps its
@@ -124,7 +125,7 @@ impl Delivery {
     /// Whether a stream may take its next response from the queue.
     pub(super) fn may_send(&mut self, key: SessionKey) -> bool {
         let queue = &self.sessions[key as usize].queue;
-        let bytes_max = self.response_bytes_max();
+        let bytes_max = self.response_bytes_max(key);
         let fits = bytes_max == usize::MAX
             || queue.is_between_fragments()
             || queue.first_response_bytes() <= bytes_max;

@@ -21,7 +21,7 @@ fn world() -> World {
 
 /// Opens a stream with one watch.
 fn watch(world: &mut World, key: &str, start_revision: i64) -> SessionKey {
-    let stream = world.delivery.open(false);
+    let stream = world.delivery.open(false, Default::default());
     let request = CreateRequest {
         selector: Selector::parse(key.as_bytes(), b""),
         start_revision,
@@ -147,7 +147,7 @@ fn a_large_response_waits_until_another_one_has_been_sent() {
     assert!(world.publish());
     let unsent = world.delivery.poll(slow, std::task::Waker::noop());
     assert!(unsent.is_some());
-    put(&mut world, "b", 1);
+    world.write(&format!("put b {}", "v".repeat(40_000)));
     world.write("put c v");
     assert_eq!(read(&mut world, small, 1), 1);
     assert!(world.receive(other).is_none() && world.delivery.has_blocked());

@@ -30,7 +30,7 @@ impl Stream {
 
     fn with(limits: Limits) -> Self {
         let mut world = World::new(limits);
-        let key = world.delivery.open(false);
+        let key = world.delivery.open(false, Default::default());
         let mut stream = Self { world, key };
         stream.put_all(1);
         stream.world.lag();

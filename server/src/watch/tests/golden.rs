@@ -43,7 +43,10 @@ impl Script {
         match words.as_slice() {
             [] | ["#", ..] => {}
             ["open", name, rest @ ..] => {
-                let key = self.world.delivery.open(rest.contains(&"hasleader"));
+                let key = self
+                    .world
+                    .delivery
+                    .open(rest.contains(&"hasleader"), Default::default());
                 self.streams.insert((*name).to_owned(), key);
             }
             ["close", name] => {

@@ -140,7 +140,9 @@ impl Run {
     fn new() -> Self {
         let mut world = World::with_budget(LIMITS, BUDGET_BYTES);
         world.previous_limits.bytes = 50;
-        let keys = (0..STREAMS).map(|_| world.delivery.open(false)).collect();
+        let keys = (0..STREAMS)
+            .map(|_| world.delivery.open(false, Default::default()))
+            .collect();
         Self {
             world,
             keys,

@@ -9,7 +9,7 @@ fn world() -> (World, SessionKey) {
     let mut world = World::new(Limits::new(1 << 20));
     world.write("txn { put a 0; put b 0; put c 0; put d 0 } { }");
     world.lag();
-    let stream = world.delivery.open(false);
+    let stream = world.delivery.open(false, Default::default());
     (world, stream)
 }
 
