@@ -158,6 +158,11 @@ test("every page is accessible", async (t) => {
   await page.confirm("Count now");
   await page.shows("nodes");
   await inspect(page, "usage");
+  await page.go("top");
+  await page.shows("Hottest keys");
+  await inspect(page, "top");
+  await page.go("limits");
+  await inspect(page, "limits");
   await page.go(`key/${POD}`);
   await page.getByText("version 2").click();
   await inspect(page, "key");

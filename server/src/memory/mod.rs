@@ -118,6 +118,11 @@ impl MemoryBudget {
         self.bytes_max
     }
 
+    /// Whether half of the budget or more is in use.
+    pub fn is_half_used(&self) -> bool {
+        self.bytes() >= self.bytes_max / 2
+    }
+
     /// Bytes in use above the budget.
     pub fn excess(&self) -> u64 {
         self.above(Level::StopBuffering)

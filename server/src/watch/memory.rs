@@ -81,6 +81,9 @@ impl QueueMemory {
     /// The limit sets in while such events hold half of the budget, and falls as they hold more. Until
     /// the budget is exceeded, it applies only to a connection that holds this half by itself.
     pub fn response_bytes_max(&self, connection: &ConnectionMemory) -> usize {
+        if !self.budget.is_half_used() {
+            return usize::MAX;
+        }
         let (budget, held) = (self.budget.bytes_max(), self.account.load().held);
         let (unsent, own) = (
             held.saturating_sub(self.bytes()),
