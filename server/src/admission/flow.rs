@@ -6,7 +6,7 @@ use sternpost_inspect::group;
 
 /// Clients get equal shares. A client's share is divided equally among its lanes: one for each
 /// connection and key prefix. The default is the member's own work.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Flow {
     pub(super) client: u64,
     pub(super) lane: u64,

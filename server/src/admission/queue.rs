@@ -2,6 +2,7 @@
 //!
 //! Slots can't be taken back, and a client that doesn't read its responses may hold all of them for
 //! seconds. So each client that has nothing in the queue may take one spare slot beyond the window.
+//! So may a small request in an idle lane of a busy client, which would otherwise wait for a whole batch.
 
 use super::{
     Flow, Window,
@@ -9,7 +10,7 @@ use super::{
 };
 use parking_lot::Mutex;
 use std::{
-    collections::{BTreeMap, HashSet},
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -26,8 +27,8 @@ struct State {
     /// By client, lane and arrival. Empty unless the window is full.
     waiting: Turns<Turns<BTreeMap<u64, Waiter>>>,
     arrivals: u64,
-    /// The clients with a spare slot, and the weight of these slots: about half a window at most.
-    spare_holders: HashSet<u64>,
+    /// The flows with a spare slot, and the weight of these slots: about half a window at most.
+    spare_holders: BTreeSet<Flow>,
     spare_used: u64,
 }
 
@@ -41,7 +42,7 @@ struct Waiter {
 pub struct Slot {
     queue: Arc<FairQueue>,
     weight: u64,
-    spare_of: Option<u64>,
+    spare_of: Option<Flow>,
     began: Instant,
     is_completed: AtomicBool,
 }
@@ -54,7 +55,7 @@ impl FairQueue {
             used: 0,
             waiting: Turns::default(),
             arrivals: 0,
-            spare_holders: HashSet::new(),
+            spare_holders: BTreeSet::new(),
             spare_used: 0,
         })))
     }
@@ -80,7 +81,7 @@ impl FairQueue {
                 return self.slot(weight, None);
             }
             if state.take_spare(flow, weight) {
-                return self.slot(weight, Some(flow.client));
+                return self.slot(weight, Some(flow));
             }
             state.push(
                 flow,
@@ -108,7 +109,7 @@ impl FairQueue {
         self.0.lock().change(flow, |_| cost);
     }
 
-    fn slot(self: &Arc<Self>, weight: u64, spare_of: Option<u64>) -> Slot {
+    fn slot(self: &Arc<Self>, weight: u64, spare_of: Option<Flow>) -> Slot {
         Slot {
             queue: self.clone(),
             weight,
@@ -127,10 +128,20 @@ impl State {
     }
 
     fn take_spare(&mut self, flow: Flow, weight: u64) -> bool {
-        let is_taken = flow != Flow::default()
-            && 2 * self.spare_used < self.window.size()
-            && !self.waiting.waits(flow.client)
-            && self.spare_holders.insert(flow.client);
+        let lanes = self.waiting.backlog(flow.client);
+        let of_client = Flow { lane: 0, ..flow }..=Flow {
+            lane: u64::MAX,
+            ..flow
+        };
+        let has_room = if lanes.is_none() && self.spare_holders.range(of_client).next().is_none() {
+            2 * self.spare_used < self.window.size()
+        } else {
+            4 * (self.spare_used + weight) <= self.window.size()
+        };
+        let is_taken = has_room
+            && flow != Flow::default()
+            && lanes.is_none_or(|it| it.backlog(flow.lane).is_none())
+            && self.spare_holders.insert(flow);
         self.spare_used += u64::from(is_taken) * weight;
         is_taken
     }
@@ -197,8 +208,8 @@ impl Drop for Slot {
     fn drop(&mut self) {
         let mut state = self.queue.0.lock();
         match self.spare_of {
-            Some(client) => {
-                state.spare_holders.remove(&client);
+            Some(flow) => {
+                state.spare_holders.remove(&flow);
                 state.spare_used -= self.weight;
             }
             None => state.used -= self.weight,
@@ -264,10 +275,18 @@ mod tests {
         let queue = FairQueue::new(Window::fixed(8));
         let mut waiting: Waiting = (0..100).map(|lane| join(&queue, 1, lane)).collect();
         let kept = admitted(&mut waiting);
-        assert_eq!(kept.len(), 9);
+        assert_eq!(kept.len(), 10);
         for _ in 0..3 {
             assert!(join(&queue, 2, 0).1.now_or_never().is_some());
         }
+    }
+
+    #[test]
+    fn an_idle_lane_of_a_busy_client_does_not_wait() {
+        let queue = FairQueue::new(Window::fixed(8));
+        let mut waiting: Waiting = (0..100).map(|_| join(&queue, 1, 0)).collect();
+        let _kept = admitted(&mut waiting);
+        assert!(join(&queue, 1, 1).1.now_or_never().is_some());
     }
 
     proptest! {

@@ -56,11 +56,10 @@ impl<T: Backlog> Turns<T> {
         Some(key)
     }
 
-    /// Whether a lane has a backlog.
-    pub(super) fn waits(&self, key: u64) -> bool {
-        self.lanes
-            .get(&key)
-            .is_some_and(|it| !it.backlog.is_empty())
+    /// The backlog of a lane, unless it is empty.
+    pub(super) fn backlog(&self, key: u64) -> Option<&T> {
+        let backlog = self.lanes.get(&key).map(|it| &it.backlog);
+        backlog.filter(|it| !it.is_empty())
     }
 
     /// Changes the backlog of a lane. `change` returns the work to charge to it, which is passed on.
