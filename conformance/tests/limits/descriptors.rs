@@ -93,14 +93,13 @@ async fn client_connections_are_closed_to_free_descriptors_for_files() {
     wait::until("all are accepted", TIMEOUT, || {
         (server.metric("process_open_fds ") > 400).then_some(())
     });
-    // After this call, every unused descriptor number is above the limit, so a flush can't open its
-    // files.
+    // After this call, every unused descriptor number is above the limit.
     set_limit(server.target.pid(), 200);
-    put(&mut client, PUTS).await;
     wait::until("closed connections to free descriptors", TIMEOUT, || {
         let log = server.target.log_text();
         log.contains("file descriptor limit reached").then_some(())
     });
+    put(&mut client, PUTS).await;
     assert!(!server.target.has_ended());
     // Health checks are still answered, even when scrapers occupy each descriptor that was freed.
     let mut scrapers = Vec::new();

@@ -4,26 +4,14 @@
 //! probes. Clients get the rest. When the clients' share is used up, new clients wait, but members
 //! still replicate and probes are still answered.
 //!
-//! Opening a file must never fail for lack of descriptors. If RocksDB can't open a file, it assumes
-//! a broken disk and rejects all further writes. So connections never get the last descriptors, and
-//! this module replaces libc's `open` with a version that retries while no descriptor is free.
-//!
-//! The retries are needed because no reserve, however large, is always enough. An operator can
-//! lower the limit below the number of open descriptors (`prlimit`), and other processes can use up
-//! the system's file table. The server then frees descriptors within a second by closing client
-//! connections. Without retries, a RocksDB flush during that second would fail and make the process
-//! exit.
-
-#![expect(unsafe_code, reason = "replaces libc's open")]
+//! If RocksDB can't open a file, it assumes a broken disk, and the member exits. So connections never
+//! get the last descriptors, and clients are disconnected if an operator lowers the limit.
 
 use rlimit::Resource;
 use std::{
-    ffi::{c_char, c_int},
     io,
     os::fd::{AsFd, AsRawFd, OwnedFd, RawFd},
     sync::Arc,
-    thread,
-    time::Duration,
 };
 
 /// The descriptor limit must be higher than this, or no descriptors would be left for clients. etcd
@@ -51,12 +39,6 @@ const TABLES_MIN: u64 = 20;
 /// Every RPC thread needs a few descriptors, so at most one thread is started per `THREADS_SHARE`
 /// descriptors.
 const THREADS_SHARE: u64 = 16;
-
-/// How many times `open` is retried while no descriptor is free. With the pauses between them, the
-/// retries take 30 s in total. That is ample, because the server closes client connections within a
-/// second.
-const OPEN_TRIES: u32 = 3000;
-const OPEN_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// Classes of connections, each with its own reserve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -198,45 +180,9 @@ pub fn are_exhausted(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE))
 }
 
-/// Replaces libc's `open` for all code in this process and retries while no descriptor is free.
-/// RocksDB has no other hook for that.
-///
-/// # Safety
-/// As for libc's `open`: `path` must be NUL-terminated.
-#[unsafe(no_mangle)]
-unsafe extern "C" fn open(path: *const c_char, flags: c_int, mode: libc::mode_t) -> c_int {
-    // SAFETY: the caller upholds the requirements of `openat`.
-    retry_while_exhausted(|| unsafe { libc::openat(libc::AT_FDCWD, path, flags, mode) })
-}
-
-/// Replaces libc's `open64`, which Rust's standard library calls.
-///
-/// # Safety
-/// As for [`open`].
-#[unsafe(no_mangle)]
-unsafe extern "C" fn open64(path: *const c_char, flags: c_int, mode: libc::mode_t) -> c_int {
-    // SAFETY: the caller upholds the requirements of `openat`.
-    retry_while_exhausted(|| unsafe {
-        libc::openat(libc::AT_FDCWD, path, flags | libc::O_LARGEFILE, mode)
-    })
-}
-
-/// Retries `open` while no descriptor is free. `errno` of the last attempt is left for the caller.
-fn retry_while_exhausted(open: impl Fn() -> c_int) -> c_int {
-    for _ in 1..OPEN_TRIES {
-        let opened = open();
-        if opened >= 0 || !are_exhausted(&io::Error::last_os_error()) {
-            return opened;
-        }
-        thread::sleep(OPEN_RETRY_DELAY);
-    }
-    open()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::cell::Cell;
 
     #[test]
     fn slots_reserved_for_peers_and_probes_stay_available() {
@@ -266,22 +212,5 @@ mod tests {
             taken.clear();
             assert!(probes.take_below(full, limit).is_some());
         }
-    }
-
-    #[test]
-    fn open_retries_until_a_descriptor_is_free() {
-        let tries = Cell::new(0);
-        let opened = retry_while_exhausted(|| {
-            tries.set(tries.get() + 1);
-            if tries.get() < 4 {
-                // SAFETY: `errno` belongs to the calling thread.
-                unsafe { *libc::__errno_location() = libc::EMFILE };
-                return -1;
-            }
-            7
-        });
-        assert_eq!((opened, tries.get()), (7, 4));
-        let missing = std::fs::File::open("/no/such/file").unwrap_err();
-        assert_eq!(missing.kind(), io::ErrorKind::NotFound);
     }
 }
