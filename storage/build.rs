@@ -9,8 +9,15 @@ const SOURCES: [&str; 3] = [
 fn main() {
     let rocksdb = std::env::var("DEP_ROCKSDB_CARGO_MANIFEST_DIR");
     let rocksdb = rocksdb.expect("librocksdb-sys exports its directory");
+    let originals = handles(&format!("{rocksdb}/rocksdb/db/c.cc"));
     for source in SOURCES {
         println!("cargo::rerun-if-changed={source}");
+        for copy in handles(source) {
+            assert!(
+                originals.contains(&copy),
+                "{source} repeats a struct of RocksDB's db/c.cc that has changed there: {copy}"
+            );
+        }
     }
     cc::Build::new()
         .cpp(true)
@@ -22,4 +29,16 @@ fn main() {
         .include(format!("{rocksdb}/rocksdb/include"))
         .files(SOURCES)
         .compile("rocksdb_extensions");
+}
+
+/// The definitions of the C interface's private structs in a file, without comments, namespaces and
+/// white space.
+fn handles(path: &str) -> Vec<String> {
+    let text = std::fs::read_to_string(path).expect("the C++ source is readable");
+    let definitions = text.split("\nstruct rocksdb_").skip(1);
+    let bodies = definitions.filter_map(|rest| Some(rest.split_once("\n};")?.0));
+    let code = |line: &str| line.split('/').next().unwrap_or(line).replace(' ', "");
+    bodies
+        .map(|body| body.replace("rocksdb::", "").lines().map(code).collect())
+        .collect()
 }
