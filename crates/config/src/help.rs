@@ -16,7 +16,7 @@ Usage:
                                     starting a server; the exit code is 0 if they are valid
   sternpost --version               print the versions
   sternpost help                    list the other commands: snapshot, hashkv, defrag, check,
-                                    migrate, backup, cluster, usage, doctor, version and completion
+                                    migrate, backup, cluster, usage, top, limit, doctor and others
 
 There are three ways to set an option:
   --data-dir=/var/lib/etcd          a flag; a single dash, or a space instead of =, also works

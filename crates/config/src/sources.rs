@@ -170,7 +170,9 @@ fn unexpected_argument(word: &str) -> EarlyExit {
     EarlyExit::Refuse {
         config: Box::default(),
         notices: Vec::new(),
-        why: invalid_config(format!("{word:?} is not a valid flag")),
+        why: invalid_config(format!(
+            "{word:?} is not a valid flag; `sternpost help` lists the commands"
+        )),
     }
 }
 

@@ -6,7 +6,9 @@ use super::flags::FLAGS;
 pub fn closest_flag(name: &str) -> Option<&'static str> {
     let special = ["config-file", "check-config", "version", "help"];
     let names = FLAGS.iter().map(|flag| flag.name.as_str()).chain(special);
-    closest(name, names)
+    let own = format!("sternpost-{name}");
+    let exact = names.clone().find(|known| *known == own);
+    exact.or_else(|| closest(name, names))
 }
 
 /// The name most similar to `name`. A candidate qualifies if it begins with `name`, or if its edit
@@ -34,6 +36,7 @@ mod tests {
             ("listen-client-url", "listen-client-urls"),
             ("quota-backend", "quota-backend-bytes"),
             ("snapshot-cuont", "snapshot-count"),
+            ("console", "sternpost-console"),
             ("check-confg", "check-config"),
         ] {
             assert_eq!(closest_flag(typo), Some(meant), "{typo}");

@@ -172,8 +172,14 @@ fn inconsistent_flags_get_one_line_and_code_1() {
             "--config-file=/nope",
             "open /nope: no such file or directory",
         ),
-        ("--pre-vote true", "\"true\" is not a valid flag"),
-        ("foo", "\"foo\" is not a valid flag"),
+        (
+            "--pre-vote true",
+            "\"true\" is not a valid flag; `sternpost help` lists the commands",
+        ),
+        (
+            "foo",
+            "\"foo\" is not a valid flag; `sternpost help` lists the commands",
+        ),
         (
             "--enable-log-rotation --log-outputs=x --log-rotation-config-json={\"maxsize\":-1}",
             "--log-rotation-config-json: invalid log rotation config: maxsize must be a whole number, 0 or more",

@@ -188,6 +188,11 @@ pub fn ready(member: &Member, client: &[Listener], http: &[Listener]) {
         .first()
         .map_or_else(String::new, Url::to_string);
     tracing::info!("to try it: etcdctl --endpoints={endpoint} put greeting hello");
+    if member.config.sternpost_console != sternpost_config::ConsoleMode::Off {
+        let urls = member.config.listen_client_http_urls.first();
+        let base = urls.map_or(endpoint, Url::to_string);
+        tracing::info!("the console is at {base}/console/");
+    }
 }
 
 /// Logs the signal that ends the process.
