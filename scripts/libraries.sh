@@ -6,7 +6,8 @@
 # cargo compiles both libraries.
 #
 # With CROSS_ARCH=aarch64, the script cross-compiles both libraries without optimisation, prints
-# their directory, and leaves cargo's settings alone.
+# their directory, and leaves cargo's settings alone. WHOLE=1 does the same for this machine, and
+# includes the unused parts of RocksDB.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 : "${STERNPOST_LIBRARIES:?run this with: make deps}"
@@ -27,6 +28,7 @@ LEFT_OUT+='|utilities/transactions/(lock|optimistic|pessimistic|transaction|writ
 
 ordinary_way() {
     [ -z "${CROSS_ARCH:-}" ] || { echo "RocksDB and jemalloc can't be cross-compiled: $1" >&2 && exit 1; }
+    [ -z "${WHOLE:-}" ] || exit 0
     rm -f "$SETTINGS"
     echo "RocksDB and jemalloc are compiled by cargo, which takes about 15 minutes on two cores: $1"
     exit 0
@@ -124,6 +126,19 @@ compile() {
     mv "$work" "$libraries"
 }
 
+# Copies the library, and adds the parts that are left out. They never run, so they aren't optimised.
+add_unused_parts() {
+    local work=$libraries-whole.new
+    rm -rf "$work" && mkdir -p "$work"
+    echo "compiling the unused parts of RocksDB, once for this machine"
+    grep -E "^($LEFT_OUT)\.cc$" "$rocksdb/rocksdb_lib_sources.txt" | sed 's/.*/#include "&"/' >"$work/unused.cc"
+    "$compiler" "${flags[@]}" -O0 "-I$rocksdb/rocksdb/include" "-I$rocksdb/rocksdb" -c "$work/unused.cc" -o "$work/unused.o"
+    cp "$libraries/librocksdb.a" "$work/"
+    ar rs "$work/librocksdb.a" "$work/unused.o"
+    rm "$work"/unused.*
+    mv "$work" "$libraries-whole"
+}
+
 # Everything that determines the result.
 recipe() {
     echo "$ROCKSDB $JEMALLOC $LEFT_OUT ${flags[*]} ${c_flags[*]} ${configure[*]}"
@@ -134,7 +149,11 @@ recipe() {
 
 libraries=$STERNPOST_LIBRARIES/$arch-$(recipe | cksum | cut -d' ' -f1)
 [ -d "$libraries" ] || compile >&2 || ordinary_way "the fast build failed, see above"
-if [ -n "${CROSS_ARCH:-}" ]; then
+if [ -n "${WHOLE:-}" ]; then
+    [ -d "$libraries-whole" ] || add_unused_parts >&2
+    libraries+=-whole
+fi
+if [ -n "${CROSS_ARCH:-}${WHOLE:-}" ]; then
     echo "$libraries"
     exit 0
 fi

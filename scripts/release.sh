@@ -43,13 +43,12 @@ server() {
 }
 
 instrument() {
-    # After SIGTERM the server ends by that signal, which would not write the profile. If `kill` has
-    # no effect, it exits normally.
-    cc -x c -c -o "$work/kill.o" - <<<'int kill(void) { return 0; }'
-    # The instrumentation keeps unused functions, which refer to parts of RocksDB that are left out.
+    local whole
+    # The instrumentation keeps unused functions, which refer to all parts of RocksDB.
+    whole=$(WHOLE=1 scripts/libraries.sh)
+    [ -z "$whole" ] || local -x ROCKSDB_LIB_DIR=$whole
     # The C libraries aren't profiled, so optimising them would only cost time.
-    CFLAGS=-O0 server "'-Cprofile-generate'" "-Clink-arg=$work/kill.o" \
-        -Clink-arg=-Wl,--unresolved-symbols=ignore-all,-z,lazy
+    CFLAGS=-O0 server "'-Cprofile-generate'" --cfg sternpost_training
 }
 
 record_profile() {

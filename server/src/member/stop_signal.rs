@@ -52,7 +52,8 @@ pub fn resume() {
 /// kernel delivers no fatal signal to PID 1, and a requested shutdown is not an error.
 #[expect(unsafe_code, reason = "rustix can't reset a signal's handler")]
 pub fn exit_by(number: i32) -> i32 {
-    if process::id() == INIT {
+    // An instrumented build writes its profile only in a normal exit (`scripts/release.sh`).
+    if process::id() == INIT || cfg!(sternpost_training) {
         return 0;
     }
     // SAFETY: these are plain system calls with valid arguments, and the process exits afterwards.
