@@ -44,7 +44,12 @@ struct Flood {
 }
 
 const fn flood(name: &'static str, connections: usize, workers: usize, work: Work) -> Flood {
-    Flood { name, connections, workers, work }
+    Flood {
+        name,
+        connections,
+        workers,
+        work,
+    }
 }
 
 const FLOODS: [Flood; 8] = [
@@ -55,7 +60,12 @@ const FLOODS: [Flood; 8] = [
     flood("values of 1 MiB", 1, 32, Work::Put(1 << 20)),
     flood("lease grants", 1, 1536, Work::Grant),
     flood("1,000 watch replays", 8, 1000, Work::Replay),
-    flood("puts to another prefix on the same connection", 0, 1536, Work::Put(1024)),
+    flood(
+        "puts to another prefix on the same connection",
+        0,
+        1536,
+        Work::Put(1024),
+    ),
 ];
 
 /// Adds the floods to the section `neighbours`.
@@ -77,11 +87,15 @@ pub async fn add_to(section: &mut Section, options: &Options) {
             let etcd = filled(Kind::Etcd).await;
             theirs = measure(flood, &etcd, &etcd, window).await;
         }
-        let cells = [p99, floor, theirs.0, rate, theirs.1].map(number).join(" | ");
+        let cells = [p99, floor, theirs.0, rate, theirs.1]
+            .map(number)
+            .join(" | ");
         println!("{}: {cells}", flood.name);
         let _ = writeln!(section.text, "| {} | {cells} |", flood.name);
         let name = format!("p99 beside {}, compared with the floor", flood.name);
-        section.checks.push(Check::absolute(&name, p99 / floor, "x", Limit::AtMost(2.0)));
+        section
+            .checks
+            .push(Check::absolute(&name, p99 / floor, "x", Limit::AtMost(2.0)));
         section.rows.push(Row {
             name: "neighbours",
             load: format!("A calm client beside {}, three members", flood.name),
@@ -92,11 +106,21 @@ pub async fn add_to(section: &mut Section, options: &Options) {
 }
 
 fn value(bytes: usize) -> Bytes {
-    Content { kind: content::Kind::Random, bytes, seed: 1 }.value(0).into()
+    Content {
+        kind: content::Kind::Random,
+        bytes,
+        seed: 1,
+    }
+    .value(0)
+    .into()
 }
 
 fn put(key: String, value: &Bytes) -> pb::PutRequest {
-    pb::PutRequest { key: key.into(), value: value.clone(), ..Default::default() }
+    pb::PutRequest {
+        key: key.into(),
+        value: value.clone(),
+        ..Default::default()
+    }
 }
 
 fn pod(number: u64) -> String {
@@ -104,15 +128,27 @@ fn pod(number: u64) -> String {
 }
 
 fn pods(limit: i64) -> pb::RangeRequest {
-    pb::RangeRequest { key: "/registry/pods/".into(), range_end: "/registry/pods0".into(), limit, ..Default::default() }
+    pb::RangeRequest {
+        key: "/registry/pods/".into(),
+        range_end: "/registry/pods0".into(),
+        limit,
+        ..Default::default()
+    }
 }
 
 async fn filled(kind: Kind) -> Cluster {
-    let cluster = Plan::new(kind, 3).flag("--quota-backend-bytes=8589934592").start();
+    let cluster = Plan::new(kind, 3)
+        .flag("--quota-backend-bytes=8589934592")
+        .start();
     let (client, value) = (cluster.client(0), value(1024));
     let writers = (0..100).map(async |first| {
         for number in (first..PODS).step_by(100) {
-            client.kv.clone().put(put(pod(number), &value)).await.expect("a put is answered");
+            client
+                .kv
+                .clone()
+                .put(put(pod(number), &value))
+                .await
+                .expect("a put is answered");
         }
     });
     join_all(writers).await;
@@ -120,8 +156,16 @@ async fn filled(kind: Kind) -> Cluster {
 }
 
 /// Returns the calm client's p99 on `measured` in milliseconds, and the rate of the flood.
-async fn measure(flood: &Flood, flooded: &Cluster, measured: &Cluster, window: Duration) -> (f64, f64) {
-    let (calm, leader) = (measured.client(measured.wait_leader().await), flooded.wait_leader().await);
+async fn measure(
+    flood: &Flood,
+    flooded: &Cluster,
+    measured: &Cluster,
+    window: Duration,
+) -> (f64, f64) {
+    let (calm, leader) = (
+        measured.client(measured.wait_leader().await),
+        flooded.wait_leader().await,
+    );
     let clients = match flood.connections {
         0 if std::ptr::eq(flooded, measured) => vec![calm.clone()],
         count => Vec::from_iter((0..count.max(1)).map(|_| flooded.client(leader))),
@@ -130,9 +174,22 @@ async fn measure(flood: &Flood, flooded: &Cluster, measured: &Cluster, window: D
     let (counted, time) = (done.clone(), window + 2 * MARGIN);
     // The flood has its own thread, so that it doesn't share the calm client's scheduler.
     let flooding = tokio::task::spawn_blocking(move || {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let value = value(if let Work::Put(bytes) = work { bytes } else { 0 });
-        let all = (0..workers).map(|nth| repeat(clients[nth % clients.len()].clone(), work, put(format!("/flood/{nth}"), &value), &counted));
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build();
+        let value = value(if let Work::Put(bytes) = work {
+            bytes
+        } else {
+            0
+        });
+        let all = (0..workers).map(|nth| {
+            repeat(
+                clients[nth % clients.len()].clone(),
+                work,
+                put(format!("/flood/{nth}"), &value),
+                &counted,
+            )
+        });
         let flood = async { drop(timeout(time, join_all(all)).await) };
         runtime.expect("a runtime starts").block_on(flood);
     });
@@ -150,7 +207,8 @@ async fn calm_p99(kind: Kind, client: Client, window: Duration) -> f64 {
         Calls::Puts(Arc::new(move |number| put(pod(number), &value))),
         Calls::Ranges(Arc::new(|_| pods(10)), PODS as i64),
     ];
-    let [puts, lists] = calls.map(|calls| OpenLoopLoad::over(kind, vec![client.clone()], CALM_RATE, calls));
+    let [puts, lists] =
+        calls.map(|calls| OpenLoopLoad::over(kind, vec![client.clone()], CALM_RATE, calls));
     sleep(MARGIN).await;
     let from = Instant::now();
     sleep(window).await;
@@ -167,7 +225,10 @@ async fn repeat(mut client: Client, work: Work, put: pb::PutRequest, done: &Atom
             Work::Put(_) => client.kv.put(put.clone()).await.is_ok(),
             Work::List => client.kv.range(pods(0)).await.is_ok(),
             Work::Grant => {
-                let grant = pb::LeaseGrantRequest { ttl: LEASE_SECS, id: 0 };
+                let grant = pb::LeaseGrantRequest {
+                    ttl: LEASE_SECS,
+                    id: 0,
+                };
                 client.lease.lease_grant(grant).await.is_ok()
             }
             Work::Replay => replay(&mut client, done).await.is_some(),
@@ -179,9 +240,18 @@ async fn repeat(mut client: Client, work: Work, put: pb::PutRequest, done: &Atom
 /// Watches all pods from the first revision, until the stream fails.
 async fn replay(client: &mut Client, done: &AtomicU64) -> Option<()> {
     let pb::RangeRequest { key, range_end, .. } = pods(0);
-    let create = pb::WatchCreateRequest { key, range_end, start_revision: 1, ..Default::default() };
+    let create = pb::WatchCreateRequest {
+        key,
+        range_end,
+        start_revision: 1,
+        ..Default::default()
+    };
     let request_union = Some(RequestUnion::CreateRequest(create));
-    let stream = client.watch.watch(futures_util::stream::iter([pb::WatchRequest { request_union }]));
+    let stream = client
+        .watch
+        .watch(futures_util::stream::iter([pb::WatchRequest {
+            request_union,
+        }]));
     let mut stream = stream.await.ok()?.into_inner();
     loop {
         stream.message().await.ok()??;

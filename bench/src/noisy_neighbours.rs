@@ -104,7 +104,8 @@ pub async fn section(options: &Options) -> Section {
         let pairs = measure_pairs(&target, options, async || txn(&target).await).await;
         table.add(kind, "a transaction of 138,240 deletes", &pairs);
     }
-    let mut section = table.section("Effect of an unread response, a huge transaction and floods on other clients");
+    let mut section = table
+        .section("Effect of an unread response, a huge transaction and floods on other clients");
     crate::floods::add_to(&mut section, options).await;
     section
 }

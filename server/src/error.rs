@@ -118,7 +118,7 @@ errors! {
     StreamRevisionFilter = Unimplemented, "RangeStream does not support revision filters";
     ContextCanceled = Cancelled, "context canceled";
     ContextDeadlineExceeded = DeadlineExceeded, "context deadline exceeded";
-    // Our own errors, for cases where etcd crashes or returns nothing (docs/compat.md).
+    // Our own errors, for cases where etcd crashes or returns nothing (docs/reference/compat.md).
     UnknownAlarmAction = InvalidArgument, "etcdserver: unknown alarm action";
     UnknownAlarmType = InvalidArgument, "etcdserver: unknown alarm type";
     StorageFault = Internal, "etcdserver: stored data can't be read, see this member's log";

@@ -50,7 +50,7 @@ fn main() {
         cli::Role::Tool(name) => cli::run(name, arguments),
         cli::Role::Proxy => {
             eprintln!(
-                "etcd's gateway and grpc-proxy are not part of this server: see docs/compat.md"
+                "etcd's gateway and grpc-proxy are not part of this server: see docs/reference/compat.md"
             );
             2
         }

@@ -1,4 +1,4 @@
-//! The rules of etcd that the first feature level lacks. docs/architecture/mixed.md lists them.
+//! The rules of etcd that the first feature level lacks. docs/internals/mixed.md lists them.
 //!
 //! A log that an earlier version has applied without them must replay unchanged. So they begin with
 //! a takeover by this version, or at a log entry.

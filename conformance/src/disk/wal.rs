@@ -1,4 +1,4 @@
-//! Finds the records in a segment of the raft log (docs/formats.md), without checking them.
+//! Finds the records in a segment of the raft log (docs/internals/formats.md), without checking them.
 
 /// Length of the segment's header.
 const MAGIC_BYTES: usize = 12;

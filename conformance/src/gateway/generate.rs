@@ -15,7 +15,7 @@ use sternpost_proto::{DESCRIPTORS, ROUTES};
 /// method in `OFTEN`, and the rest call one in `RARELY`.
 ///
 /// The lists omit methods that wait for other clients, change members, grant leases implicitly or
-/// crash etcd (docs/compat.md). `tests/gateway.rs` tests every path.
+/// crash etcd (docs/reference/compat.md). `tests/gateway.rs` tests every path.
 const OFTEN: [&str; 8] = [
     "KV/Range",
     "KV/Put",

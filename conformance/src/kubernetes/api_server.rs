@@ -108,7 +108,8 @@ impl ApiServer {
     /// # Panics
     /// When the API server refuses.
     pub fn delete(&self, path: &str) {
-        self.send("DELETE", path, "{}", 200).expect("the object is deleted");
+        self.send("DELETE", path, "{}", 200)
+            .expect("the object is deleted");
     }
 
     fn send(&self, method: &str, path: &str, body: &str, expected: u16) -> Result<(), String> {

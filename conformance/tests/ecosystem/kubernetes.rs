@@ -86,19 +86,37 @@ fn a_full_quota_for_events_leaves_the_rest_working() {
     const EVENTS: &str = "/api/v1/namespaces/default/events";
     let store = Target::fresh(Kind::Sternpost);
     let server = ApiServer::start(&[format!("--etcd-servers=http://{}", store.endpoint())]);
-    let limit = ["limit", "set", "--prefix=/registry/events/", "--quota-keys=20", "--endpoints", store.endpoint()];
+    let limit = [
+        "limit",
+        "set",
+        "--prefix=/registry/events/",
+        "--quota-keys=20",
+        "--endpoints",
+        store.endpoint(),
+    ];
     println!("{}", snapshots::answer(Kind::Sternpost, &limit));
     let event = |number: u32| {
         let object = serde_json::json!({"metadata": {"name": format!("e{number}")}, "involvedObject": {"namespace": "default"}});
         server.try_create(EVENTS, &object.to_string())
     };
-    let refusal = (0..=20).find_map(|number| event(number).err()).expect("the quota fills");
-    assert!(refusal.contains("quota of 20 keys") && refusal.contains("/registry/events/"), "{refusal}");
+    let refusal = (0..=20)
+        .find_map(|number| event(number).err())
+        .expect("the quota fills");
+    assert!(
+        refusal.contains("quota of 20 keys") && refusal.contains("/registry/events/"),
+        "{refusal}"
+    );
 
-    server.create("/api/v1/namespaces/default/serviceaccounts", r#"{"metadata":{"name":"default"}}"#);
+    server.create(
+        "/api/v1/namespaces/default/serviceaccounts",
+        r#"{"metadata":{"name":"default"}}"#,
+    );
     let pod = r#"{"metadata":{"name":"p"},"spec":{"containers":[{"name":"c","image":"i"}]}}"#;
     server.create("/api/v1/namespaces/default/pods", pod);
-    server.create("/apis/coordination.k8s.io/v1/namespaces/default/leases", r#"{"metadata":{"name":"l"}}"#);
+    server.create(
+        "/apis/coordination.k8s.io/v1/namespaces/default/leases",
+        r#"{"metadata":{"name":"l"}}"#,
+    );
     // Updates, deletes and compacts.
     println!("{}", run_workload(&server, 200));
     assert!(event(21).is_err());

@@ -34,8 +34,11 @@ fn used(keys: &BTreeMap<String, (usize, bool)>, (prefix, kind): (&str, &str)) ->
 impl World {
     fn start(files: &TempDir, restores: usize) -> Target {
         let backups = format!("file://{}/backups", files.path().display());
-        let flags = format!("--sternpost-backup-url={backups} --sternpost-backup-archive-interval=1s");
-        server(&flags).data_dir(&files.path().join(restores.to_string())).start()
+        let flags =
+            format!("--sternpost-backup-url={backups} --sternpost-backup-archive-interval=1s");
+        server(&flags)
+            .data_dir(&files.path().join(restores.to_string()))
+            .start()
     }
 
     fn run(&self, line: &str) -> String {
@@ -45,18 +48,37 @@ impl World {
     }
 
     fn limit(&self, line: &str) -> String {
-        self.run(&format!("limit {line} --endpoints {}", self.target.endpoint()))
+        self.run(&format!(
+            "limit {line} --endpoints {}",
+            self.target.endpoint()
+        ))
     }
 
     async fn put(&mut self) {
-        let key = format!("{}{}", PREFIXES.choose(&mut self.rng).unwrap(), self.rng.random_range(0..4));
+        let key = format!(
+            "{}{}",
+            PREFIXES.choose(&mut self.rng).unwrap(),
+            self.rng.random_range(0..4)
+        );
         let (bytes, has_lease) = (self.rng.random_range(0..2000), self.rng.random_bool(0.3));
         let mut after = self.keys.clone();
         after.insert(key.clone(), (bytes, has_lease));
-        let is_exceeded = |(quota, limit): &(&(&str, &str), &usize)| used(&after, **quota) > used(&self.keys, **quota).max(**limit);
-        let exceeded = self.quotas.iter().find(is_exceeded).map(|(quota, _)| quota.0);
+        let is_exceeded = |(quota, limit): &(&(&str, &str), &usize)| {
+            used(&after, **quota) > used(&self.keys, **quota).max(**limit)
+        };
+        let exceeded = self
+            .quotas
+            .iter()
+            .find(is_exceeded)
+            .map(|(quota, _)| quota.0);
         let mut client = self.target.client().await;
-        let _ = client.lease.lease_grant(pb::LeaseGrantRequest { id: LEASE, ttl: 3600 }).await;
+        let _ = client
+            .lease
+            .lease_grant(pb::LeaseGrantRequest {
+                id: LEASE,
+                ttl: 3600,
+            })
+            .await;
         let put = pb::PutRequest {
             key: key.into(),
             value: vec![b'v'; bytes].into(),
@@ -67,7 +89,10 @@ impl World {
             (Ok(_), None) => self.keys = after,
             (Err(status), Some(prefix)) => {
                 assert_eq!(status.code(), Code::ResourceExhausted);
-                assert!(status.message().contains(&format!("\"{prefix}\"")), "{status}");
+                assert!(
+                    status.message().contains(&format!("\"{prefix}\"")),
+                    "{status}"
+                );
             }
             (answer, _) => panic!("{answer:?}, but the exceeded quota is {exceeded:?}"),
         }
@@ -75,7 +100,9 @@ impl World {
 
     async fn revoke(&mut self) {
         let mut lease = self.target.client().await.lease;
-        let _ = lease.lease_revoke(pb::LeaseRevokeRequest { id: LEASE }).await;
+        let _ = lease
+            .lease_revoke(pb::LeaseRevokeRequest { id: LEASE })
+            .await;
         self.keys.retain(|_, (_, has_lease)| !*has_lease);
     }
 
@@ -87,7 +114,9 @@ impl World {
 
     fn change_quota(&mut self) {
         let prefix = *PREFIXES.choose(&mut self.rng).unwrap();
-        let (kind, max) = *[("quota-keys", 6), ("quota-bytes", 6000)].choose(&mut self.rng).unwrap();
+        let (kind, max) = *[("quota-keys", 6), ("quota-bytes", 6000)]
+            .choose(&mut self.rng)
+            .unwrap();
         if self.rng.random_bool(0.4) && self.quotas.remove(&(prefix, kind)).is_some() {
             self.limit(&format!("remove --prefix {prefix} --kind {kind}"));
         } else {
@@ -100,13 +129,19 @@ impl World {
     fn restore(&mut self, source: &str) {
         self.restores += 1;
         let dir = self.files.path().join(self.restores.to_string());
-        self.run(&format!("snapshot restore {source} --data-dir {}", dir.display()));
+        self.run(&format!(
+            "snapshot restore {source} --data-dir {}",
+            dir.display()
+        ));
         self.target = Self::start(&self.files, self.restores);
     }
 
     fn restore_snapshot(&mut self) {
         let file = self.files.path().join("snapshot.db");
-        etcdctl(self.target.endpoint(), &format!("snapshot save {}", file.display()));
+        etcdctl(
+            self.target.endpoint(),
+            &format!("snapshot save {}", file.display()),
+        );
         restore_with_etcdutl(&file);
         self.target.kill();
         self.restore(&file.display().to_string());
@@ -116,7 +151,10 @@ impl World {
     fn restore_backup(&mut self) {
         wait::until("a full backup", LIMIT, || {
             let metrics = self.target.get("/metrics").body;
-            let is_saved = |line: &str| line.starts_with("sternpost_backup_last_success_timestamp_seconds ") && !line.ends_with(" 0");
+            let is_saved = |line: &str| {
+                line.starts_with("sternpost_backup_last_success_timestamp_seconds ")
+                    && !line.ends_with(" 0")
+            };
             metrics.lines().any(is_saved).then_some(())
         });
         self.change_quota();
@@ -127,9 +165,12 @@ impl World {
     fn check(&self) {
         let listed = json(&self.limit("list -w json"));
         let listed = listed.as_array().unwrap().iter();
-        let listed = listed.map(|it| serde_json::json!([it["prefix"], it["kind"], it["limit"], it["used"]]));
+        let listed =
+            listed.map(|it| serde_json::json!([it["prefix"], it["kind"], it["limit"], it["used"]]));
         let expected = self.quotas.iter();
-        let expected = expected.map(|(quota, limit)| serde_json::json!([quota.0, quota.1, limit, used(&self.keys, *quota)]));
+        let expected = expected.map(|(quota, limit)| {
+            serde_json::json!([quota.0, quota.1, limit, used(&self.keys, *quota)])
+        });
         assert_eq!(Vec::from_iter(listed), Vec::from_iter(expected));
     }
 }
@@ -180,32 +221,70 @@ fn only_root_changes_rules_and_no_rule_locks_it_out() {
     for line in ["user add root:pw", "user add ann:pw", "auth enable"] {
         etcdctl(target.endpoint(), line);
     }
-    let limit = |user: &str, line: &str| sternpost(&format!("limit {line} --user {user}:pw --endpoints {}", target.endpoint()));
+    let limit = |user: &str, line: &str| {
+        sternpost(&format!(
+            "limit {line} --user {user}:pw --endpoints {}",
+            target.endpoint()
+        ))
+    };
     for (user, line, error) in [
         ("ann", "set --client user:root --writes 1", "root"),
-        ("root", "set --client ann --writes 1", "the client must be user:NAME"),
-        ("root", "set --client user:ann --quota-keys 1", "can't have a client"),
-        ("root", "set --prefix /a/ --quota-bytes much", "a size such as 500MiB"),
+        (
+            "root",
+            "set --client ann --writes 1",
+            "the client must be user:NAME",
+        ),
+        (
+            "root",
+            "set --client user:ann --quota-keys 1",
+            "can't have a client",
+        ),
+        (
+            "root",
+            "set --prefix /a/ --quota-bytes much",
+            "a size such as 500MiB",
+        ),
         ("root", "remove --prefix /a/", "no rule has exactly"),
     ] {
         let output = limit(user, line);
-        assert!(output.code != 0 && output.errors.contains(error), "{line}: {}", output.errors);
+        assert!(
+            output.code != 0 && output.errors.contains(error),
+            "{line}: {}",
+            output.errors
+        );
     }
-    assert_eq!(limit("root", "set --client user:root --writes 1 --read-bytes 1").code, 0);
+    assert_eq!(
+        limit("root", "set --client user:root --writes 1 --read-bytes 1").code,
+        0
+    );
     assert_eq!(limit("root", "set --prefix /a/ --quota-keys 0").code, 0);
-    finds("prefix-quota", &format!("--user root:pw --endpoints {}", target.endpoint()));
+    finds(
+        "prefix-quota",
+        &format!("--user root:pw --endpoints {}", target.endpoint()),
+    );
     assert_eq!(limit("root", "remove --client user:root").code, 0);
     assert_eq!(limit("root", "remove --prefix /a/").answer, "no rules\n");
     wait::until("the change is audited", LIMIT, || {
         let lines = std::fs::read_to_string(&audit).unwrap();
         let mut lines = lines.lines().map(json);
-        lines.find(|it| it["user"] == "root" && it["code"] == "OK" && it["what"]["set"][0]["kind"] == "quota-keys")
+        lines.find(|it| {
+            it["user"] == "root"
+                && it["code"] == "OK"
+                && it["what"]["set"][0]["kind"] == "quota-keys"
+        })
     });
 }
 
 #[test]
 fn rules_need_the_feature_level() {
     let target = server("--sternpost-keep-feature-level").start();
-    let output = sternpost(&format!("limit set --prefix /a/ --writes 1 --endpoints {}", target.endpoint()));
-    assert!(output.errors.contains("limits need feature level 2"), "{}", output.errors);
+    let output = sternpost(&format!(
+        "limit set --prefix /a/ --writes 1 --endpoints {}",
+        target.endpoint()
+    ));
+    assert!(
+        output.errors.contains("limits need feature level 2"),
+        "{}",
+        output.errors
+    );
 }

@@ -52,7 +52,7 @@ impl Election {
         if let Some(member) = self.seen.values().chain([own]).find(|it| has_data(it)) {
             return Err(format!(
                 "{} has the data of an existing cluster, but no running member answers: start the members or scale up again; \
-                 if their data is lost, reuse retired data (docs/membership.md), or empty all volumes and restart",
+                 if their data is lost, reuse retired data (docs/operating/membership.md), or empty all volumes and restart",
                 member.name
             ));
         }

@@ -244,7 +244,7 @@ fn choose(survey: &Survey, missing_are_lost: bool) -> Result<(&PeerStatus, Vec<&
     if newest.is_none() && !survey.errors.is_empty() && !missing_are_lost {
         return Err("no reachable member has usable data, but some addresses don't answer: start those members, then run the command again".to_owned());
     }
-    let source = newest.ok_or("no reachable member has usable data: restore a backup, or see \"Reuse retired data\" in docs/membership.md")?;
+    let source = newest.ok_or("no reachable member has usable data: restore a backup, or see \"Reuse retired data\" in docs/operating/membership.md")?;
     if members.clone().any(|it| it.cluster_id != source.cluster_id) {
         return Err("members of different clusters answer: check --join".to_owned());
     }

@@ -51,7 +51,7 @@ const fn gate(name: &'static str, stage: Stage, default: bool) -> Gate {
 /// causes a compiler cycle error in a clean build.
 const GATES_COUNT: usize = 9;
 
-/// All gates. Unlike in etcd, LeaseCheckpoint is on by default (see docs/compat.md).
+/// All gates. Unlike in etcd, LeaseCheckpoint is on by default (see docs/reference/compat.md).
 pub const GATES: [Gate; GATES_COUNT] = [
     gate("CompactHashCheck", Stage::Alpha, false),
     gate("FastLeaseKeepAlive", Stage::Beta, true),

@@ -1,5 +1,5 @@
 //! Mixed mode: lets this member take part in a cluster whose other members may run etcd 3.5 to 3.7
-//! (docs/architecture/mixed.md).
+//! (docs/internals/mixed.md).
 //!
 //! openraft runs as always, and the log has Sternpost's commands. This crate translates at the
 //! edge. Sternpost members keep using gRPC with each other.

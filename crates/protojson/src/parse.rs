@@ -15,7 +15,7 @@ use prost::encoding::{WireType, encode_key, encode_varint};
 use std::borrow::Cow;
 
 /// Maximum nesting of messages. Valid requests are much shallower, because the protobuf decoder and
-/// the request validation have lower limits (docs/compat.md).
+/// the request validation have lower limits (docs/reference/compat.md).
 const DEPTH_MAX: u32 = 200;
 
 /// The number of bytes reserved for the length of a nested message. The length is known only after

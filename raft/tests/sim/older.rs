@@ -186,7 +186,7 @@ impl World {
 
     /// Pauses the restored member while another voter is still opening its data. Otherwise that
     /// voter might answer only after the member's startup check, which is too late to detect the
-    /// old copy (docs/reliability.md).
+    /// old copy (docs/reference/reliability.md).
     fn wait_for_voters(&mut self, id: u64) {
         let is_opening = |voter| {
             voter != id

@@ -1,5 +1,5 @@
 //! Throttles long background reads while there are writes. If all cores are busy, a raft log write
-//! waits several times longer for the disk (docs/benchmarks.md).
+//! waits several times longer for the disk (docs/reference/benchmarks.md).
 
 use super::Reader;
 use std::time::{Duration, Instant};

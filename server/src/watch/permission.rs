@@ -1,6 +1,6 @@
 //! Permissions of watches. A watch is cancelled when its user loses the permission. etcd keeps such
 //! a watch running, so with etcd the user sees all changes for as long as the stream lives
-//! (docs/compat.md).
+//! (docs/reference/compat.md).
 
 use crate::{
     actor::{Actor, Principal},

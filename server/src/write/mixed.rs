@@ -1,4 +1,4 @@
-//! Refuses the commands that etcd members would apply differently (docs/compat.md).
+//! Refuses the commands that etcd members would apply differently (docs/reference/compat.md).
 
 use crate::{actor::Actor, error::ApiError};
 use sternpost_config::version::major_minor;

@@ -1,5 +1,5 @@
 //! The format of everything that the state machine stores: the column families,
-//! their keys and their values. `docs/formats.md` describes the same formats in
+//! their keys and their values. `docs/internals/formats.md` describes the same formats in
 //! prose.
 //!
 //! | family | key | value |

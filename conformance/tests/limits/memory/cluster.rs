@@ -44,29 +44,72 @@ impl Requests {
     }
 
     fn put(&mut self, key: Bytes) -> pb::PutRequest {
-        pb::PutRequest { key, value: self.value.clone(), prev_kv: self.rng.random(), ..Default::default() }
+        pb::PutRequest {
+            key,
+            value: self.value.clone(),
+            prev_kv: self.rng.random(),
+            ..Default::default()
+        }
     }
 
     fn range(&mut self) -> pb::RangeRequest {
-        let (key, range_end) = if self.rng.random() { (self.key(), "") } else { ("k".into(), "l") };
-        pb::RangeRequest { key, range_end: range_end.into(), ..Default::default() }
+        let (key, range_end) = if self.rng.random() {
+            (self.key(), "")
+        } else {
+            ("k".into(), "l")
+        };
+        pb::RangeRequest {
+            key,
+            range_end: range_end.into(),
+            ..Default::default()
+        }
     }
 
     fn call(&mut self) -> Call {
         let txn = |requests: [Request; 2]| {
-            let success = requests.map(|it| pb::RequestOp { request: Some(it) }).into();
-            framed(&pb::TxnRequest { success, ..Default::default() })
+            let success = requests
+                .map(|it| pb::RequestOp { request: Some(it) })
+                .into();
+            framed(&pb::TxnRequest {
+                success,
+                ..Default::default()
+            })
         };
         let (key, range) = (self.key(), self.range());
-        let small = pb::PutRequest { key: "small".into(), ..Default::default() };
+        let small = pb::PutRequest {
+            key: "small".into(),
+            ..Default::default()
+        };
         match self.rng.random_range(0..40) {
             0..10 => Call::Kv("Put", framed(&self.put(key))),
             10..16 => Call::Kv("Range", framed(&range)),
             16..19 => Call::Kv("RangeStream", framed(&range)),
-            19..25 => Call::Kv("Txn", txn([Request::RequestPut(small), Request::RequestRange(range)])),
-            25..29 => Call::Kv("Txn", txn([Request::RequestPut(self.put(key)), Request::RequestRange(range)])),
-            29..31 => Call::Kv("Txn", txn([Request::RequestRange(self.range()), Request::RequestRange(range)])),
-            31..33 => Call::Kv("DeleteRange", framed(&pb::DeleteRangeRequest { key, range_end: "".into(), prev_kv: true })),
+            19..25 => Call::Kv(
+                "Txn",
+                txn([Request::RequestPut(small), Request::RequestRange(range)]),
+            ),
+            25..29 => Call::Kv(
+                "Txn",
+                txn([
+                    Request::RequestPut(self.put(key)),
+                    Request::RequestRange(range),
+                ]),
+            ),
+            29..31 => Call::Kv(
+                "Txn",
+                txn([
+                    Request::RequestRange(self.range()),
+                    Request::RequestRange(range),
+                ]),
+            ),
+            31..33 => Call::Kv(
+                "DeleteRange",
+                framed(&pb::DeleteRangeRequest {
+                    key,
+                    range_end: "".into(),
+                    prev_kv: true,
+                }),
+            ),
             33 => Call::Kv("Txn", self.huge_txn.clone()),
             34..37 => Call::Watch,
             37 => Call::Snapshot,
@@ -81,15 +124,30 @@ async fn send(mut raw: RawGrpcClient, mut client: Client, call: Call, reads: boo
         Call::Kv(method, request) if reads => drop(raw.call(method, request).await),
         Call::Kv(method, request) => keep(raw.send(method, request).await).await,
         Call::Watch => {
-            let create = pb::WatchCreateRequest { key: "k".into(), range_end: "l".into(), start_revision: 1, prev_kv: true, ..Default::default() };
+            let create = pb::WatchCreateRequest {
+                key: "k".into(),
+                range_end: "l".into(),
+                start_revision: 1,
+                prev_kv: true,
+                ..Default::default()
+            };
             let request_union = Some(RequestUnion::CreateRequest(create));
-            match client.watch.watch(tokio_stream::iter([pb::WatchRequest { request_union }])).await {
+            match client
+                .watch
+                .watch(tokio_stream::iter([pb::WatchRequest { request_union }]))
+                .await
+            {
                 Ok(events) if reads => drop(events.into_inner().count().await),
                 unread => keep(unread).await,
             }
         }
         Call::Snapshot => keep(client.maintenance.snapshot(pb::SnapshotRequest {}).await).await,
-        Call::Lease => drop(client.lease.lease_grant(pb::LeaseGrantRequest { ttl: 2, id: 0 }).await),
+        Call::Lease => drop(
+            client
+                .lease
+                .lease_grant(pb::LeaseGrantRequest { ttl: 2, id: 0 })
+                .await,
+        ),
     }
 }
 
@@ -102,9 +160,16 @@ async fn wave(cluster: &mut Cluster, requests: &mut Requests) {
     let mut calls = Vec::new();
     for _ in 0..CALLS_PER_WAVE {
         let nth = requests.rng.random_range(0..3);
-        let patience = *[PATIENCE, PATIENCE, PATIENCE / 4, PATIENCE / 40].choose(&mut requests.rng).unwrap();
+        let patience = *[PATIENCE, PATIENCE, PATIENCE / 4, PATIENCE / 40]
+            .choose(&mut requests.rng)
+            .unwrap();
         let raw = RawGrpcClient::connect(cluster.endpoint(nth)).await;
-        let call = send(raw, cluster.client(nth), requests.call(), requests.rng.random_bool(0.7));
+        let call = send(
+            raw,
+            cluster.client(nth),
+            requests.call(),
+            requests.rng.random_bool(0.7),
+        );
         calls.push(async move { timeout(patience, call).await });
     }
     let slow = (cluster.wait_leader().await + requests.rng.random_range(1..3)) % 3;
@@ -127,11 +192,19 @@ async fn every_member_stays_below_its_limit() {
     let seeds = std::env::var("STERNPOST_MEMORY_SEEDS").map_or(1, |it| it.parse().unwrap());
     for seed in 1..=seeds {
         let limit_mib = if seed % 2 == 1 { 256 } else { 500 };
-        let plan = Plan::new(Kind::Sternpost, 3).without_fsync().flag("--election-timeout=5000");
-        let mut cluster = plan.flag(&format!("--sternpost-memory-limit={limit_mib}MiB")).start();
+        let plan = Plan::new(Kind::Sternpost, 3)
+            .without_fsync()
+            .flag("--election-timeout=5000");
+        let mut cluster = plan
+            .flag(&format!("--sternpost-memory-limit={limit_mib}MiB"))
+            .start();
         let (mut rng, mut value) = (StdRng::seed_from_u64(seed), vec![0; VALUE_BYTES]);
         rng.fill_bytes(&mut value);
-        let mut requests = Requests { rng, value: value.into(), huge_txn: framed(&huge_txn()) };
+        let mut requests = Requests {
+            rng,
+            value: value.into(),
+            huge_txn: framed(&huge_txn()),
+        };
         for key in 0..KEYS {
             let put = requests.put(format!("k{key}").into());
             cluster.client(0).kv.put(put).await.unwrap();
@@ -143,6 +216,10 @@ async fn every_member_stays_below_its_limit() {
         cluster.kill_all();
         (0..3).for_each(|nth| cluster.spawn(nth));
         cluster.wait_healthy_all();
-        check(&cluster, limit_mib, &format!("seed {seed}, after the replay"));
+        check(
+            &cluster,
+            limit_mib,
+            &format!("seed {seed}, after the replay"),
+        );
     }
 }

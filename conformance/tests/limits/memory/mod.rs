@@ -10,8 +10,7 @@ use std::fs;
 use sternpost_conformance::target::{Kind, Plan};
 use sternpost_conformance::usage;
 
-/// Limit for the private memory of an idle server, about twice its actual usage. docs/adr/0008
-/// explains how a dependency could exceed it.
+/// Limit for the private memory of an idle server, about twice its actual usage.
 const OWN_MAX_MIB: f64 = 12.0;
 
 #[tokio::test]
