@@ -5,9 +5,10 @@
 
 use super::{
     etcd_change::EtcdChange,
+    node::{Membership, Node},
     payload::EntryPayload,
     proposal::Data,
-    raft::{CommittedLeaderId, Entry, LogId, Membership, Node, StoredMembership, Vote, log_id},
+    raft::{CommittedLeaderId, Entry, LogId, StoredMembership, Vote, log_id},
 };
 use bytes::Bytes;
 use openraft::vote::RaftLeaderId as _;

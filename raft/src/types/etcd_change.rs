@@ -9,7 +9,7 @@
 //! cluster would tolerate one failure less. So an even set gets an extra voter, the *witness*. It
 //! is no process: each member casts the witness's vote itself, once it has applied the change.
 
-use super::raft::{Membership, Node};
+use super::node::{Membership, Node};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use sternpost_storage::{MemberId, ReadView};

@@ -1,6 +1,6 @@
 //! Queries on memberships: voters, learners and removed members.
 
-use super::raft::{Membership, StoredMembership};
+use super::{node::Membership, raft::StoredMembership};
 use std::collections::BTreeSet;
 use sternpost_storage::{MemberId, ReadHandle};
 
@@ -51,7 +51,7 @@ pub(crate) fn is_learner(membership: &StoredMembership, member: u64) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::raft::Node;
+    use crate::types::Node;
     use std::collections::BTreeMap;
 
     /// A learner can apply and acknowledge a write before the leader has applied it. If the leader

@@ -12,6 +12,7 @@ pub(crate) mod etcd_change;
 mod identity;
 mod leadership;
 pub(crate) mod membership;
+mod node;
 mod observer;
 mod payload;
 mod proposal;
@@ -26,12 +27,10 @@ pub use self::{
     etcd_change::EtcdChange,
     identity::{Bootstrap, Identity},
     leadership::{LeaderPreference, Leadership},
+    node::{Membership, Node},
     observer::{Observer, TransferDirection},
     payload::EntryPayload,
     proposal::{Data, Proposal},
-    raft::{
-        CommittedLeaderId, Entry, LogId, Membership, Node, StoredMembership, TypeConfig, Vote,
-        log_id,
-    },
+    raft::{CommittedLeaderId, Entry, LogId, StoredMembership, TypeConfig, Vote, log_id},
     reply::{ProposalGuard, Reply},
 };

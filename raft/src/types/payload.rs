@@ -1,6 +1,6 @@
 //! The content of a log entry.
 
-use super::{etcd_change::EtcdChange, proposal::Data, raft::Membership};
+use super::{etcd_change::EtcdChange, node::Membership, proposal::Data};
 use openraft::entry::RaftPayload;
 use std::fmt;
 

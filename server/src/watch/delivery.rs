@@ -13,9 +13,8 @@ mod backpressure;
 mod events;
 mod history;
 
-pub use backpressure::Limits;
-
 use super::{
+    limits::Limits,
     memory::{QueueCharge, QueueMemory},
     permission::Permission,
     queue::Load,

@@ -7,7 +7,7 @@
 //! these bytes.
 
 use super::{
-    delivery::Limits,
+    limits::Limits,
     memory::{QueueCharge, QueueMemory},
     registry::Form,
     response::FIELDS_BYTES,

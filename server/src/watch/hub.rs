@@ -13,7 +13,8 @@
 
 use super::{
     backlog::{Backlog, ReadAhead},
-    delivery::{Counts, Delivery, Limits},
+    delivery::{Counts, Delivery},
+    limits::Limits,
     memory::QueueMemory,
     previous::PreviousLimits,
     read_thread::ReadThread,

@@ -18,6 +18,7 @@ pub mod delivery;
 mod encode;
 pub mod hub;
 mod intervals;
+mod limits;
 mod memory;
 pub mod permission;
 mod previous;

@@ -3,7 +3,7 @@
 
 use super::{
     current,
-    range::Source,
+    source::Source,
     visit::{Values, Version},
 };
 use crate::{

@@ -21,6 +21,7 @@ pub(crate) mod overlay;
 pub(crate) mod prefetched_keys;
 pub(crate) mod range;
 pub(crate) mod read_ahead;
+pub(crate) mod source;
 pub(crate) mod versions;
 pub(crate) mod visit;
 pub(crate) mod write_txn;

@@ -5,7 +5,7 @@
 //! concurrently. That changes only the speed of a read, never its result.
 
 use super::{
-    range::Source,
+    source::Source,
     visit::{Values, Visit},
 };
 use crate::{

@@ -3,7 +3,7 @@
 
 use super::{
     count::CountTable, current, digest, digest::DigestRecord, overlay::Pending,
-    prefetched_keys::PrefetchedKeys, range::Source, visit::Values, writer::Writer,
+    prefetched_keys::PrefetchedKeys, source::Source, visit::Values, writer::Writer,
 };
 use crate::{
     auth::AuthStore,

@@ -5,7 +5,7 @@ use super::{
     bookmarks::Bookmarks,
     count::{CountTable, Counts},
     overlay::{Overlay, Pending},
-    range::Source,
+    source::Source,
 };
 use crate::{
     backend::{Backend, WriteBatch, get_owned},

@@ -16,7 +16,8 @@ use crate::{
         compare::{self, TxnPath},
         count::CountTable,
         history,
-        range::{Source, revision_header},
+        range::revision_header,
+        source::Source,
         writer::Writer,
     },
     schema::{

@@ -9,7 +9,8 @@ mod read_ahead;
 
 use super::{
     backlog::Backlog,
-    delivery::{CreateRequest, Delivery, Limits, SessionKey},
+    delivery::{CreateRequest, Delivery, SessionKey},
+    limits::Limits,
     memory::QueueMemory,
     permission::Permission,
     previous::PreviousLimits,

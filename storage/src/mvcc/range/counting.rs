@@ -1,10 +1,9 @@
 //! Counts the keys of a range at any revision, in the cheapest of several ways.
 
-use super::Source;
 use crate::{
     error::Fault,
     ids::Revision,
-    mvcc::{bookmarks::Bookmark, count::CountTable, history, visit::Values},
+    mvcc::{bookmarks::Bookmark, count::CountTable, history, source::Source, visit::Values},
     schema::rows::LogChange,
     span::KeySpan,
 };

@@ -1,4 +1,5 @@
 use super::*;
+use crate::error::Rejection;
 use crate::fixture::{Store, delete_op, put_op, range_request, success, text};
 use crate::mvcc::metered::{Metered, Reads};
 use crate::read::{EncodedResponse, Growth};

@@ -1,0 +1,60 @@
+//! The state that reads are answered from, and the walk over its keys at a revision.
+
+use super::{
+    bookmarks::Bookmarks,
+    count::CountTable,
+    current, versions,
+    visit::{Values, Visit},
+};
+use crate::{
+    backend::Read,
+    error::{Fault, Rejection},
+    span::KeySpan,
+};
+
+/// The state that a request is answered from.
+#[derive(Clone, Copy)]
+pub(crate) struct Source<'a> {
+    pub read: &'a dyn Read,
+    /// The current revision.
+    pub revision: i64,
+    pub compact_revision: i64,
+    /// The count table, which has the number of live keys in each block (a range of consecutive
+    /// keys). If `None`, keys are counted one by one.
+    pub counts: Option<&'a CountTable>,
+    /// The counts of earlier pages. `None` unless all readable revisions are complete.
+    pub bookmarks: Option<&'a Bookmarks>,
+}
+
+impl Source<'_> {
+    /// Returns the revision to read at. A requested revision of 0 or less means the current one.
+    pub(crate) fn resolve(&self, requested: i64) -> Result<i64, Rejection> {
+        let revision = if requested <= 0 {
+            self.revision
+        } else {
+            requested
+        };
+        if revision > self.revision {
+            return Err(Rejection::FutureRevision);
+        }
+        if revision < self.compact_revision {
+            return Err(Rejection::Compacted);
+        }
+        Ok(revision)
+    }
+
+    /// Passes the keys of a span, as they were at `revision`, to `visit`, in order.
+    pub(crate) fn walk(
+        &self,
+        span: KeySpan<'_>,
+        revision: i64,
+        values: Values,
+        visit: &mut Visit<'_>,
+    ) -> Result<(), Fault> {
+        if revision >= self.revision {
+            current::walk(self.read, self.counts, span, values, visit)
+        } else {
+            versions::walk(self.read, self.counts, span, revision, values, visit)
+        }
+    }
+}
