@@ -325,7 +325,7 @@ impl Importer {
         self.set_compaction(compactions);
         self.writer.write_out()?;
         // The import may go on in the middle of a revision, which outdates its counts.
-        self.writer.bookmarks = Arc::default();
+        self.writer.page_counts = Arc::default();
         Ok(Arc::new(ReadView::of(
             &self.writer,
             &Arc::new(AtomicU64::new(0)),

@@ -23,7 +23,7 @@ const WRITERS: usize = 4;
 /// would need a snapshot, and then leave the next takeover to the operator.
 const WRITES_MAX: u64 = 500;
 /// How many turns each server gets before a suite whose test environment has
-/// [`Condition::ChangedHands`].
+/// [`Condition::SwitchedServers`].
 const TIMES: usize = 2;
 /// How long to wait for the writes of one turn to be acknowledged; long enough for a very busy
 /// machine.
@@ -41,13 +41,13 @@ impl Cluster {
     }
 
     /// Runs the two servers in turn before the suite begins, if the test environment has the
-    /// condition `ChangedHands`. Clients write only leases, so that the suite still begins with no
-    /// keys, at revision 1.
+    /// condition `SwitchedServers`. Clients write only leases, so that the suite still begins with
+    /// no keys, at revision 1.
     ///
     /// # Panics
     /// As [`Self::alternate_servers`].
     pub(super) fn alternate_servers_first(&mut self) {
-        if self.test_env().has(Condition::ChangedHands) {
+        if self.test_env().has(Condition::SwitchedServers) {
             self.take_turns(TIMES, 0, Item::Lease);
         }
     }
@@ -58,7 +58,7 @@ impl Cluster {
     /// # Panics
     /// When a request fails.
     pub(super) fn revoke_leftover_leases(&self) {
-        if !self.test_env().has(Condition::ChangedHands) {
+        if !self.test_env().has(Condition::SwitchedServers) {
             return;
         }
         wait::block_on(|| async {

@@ -43,7 +43,7 @@ impl LogVolume {
         made.expect("a new volume is writable");
         // etcd deletes and recreates its WAL directory, which fails for a mount point. So etcd gets
         // a subdirectory.
-        let wal_dir = match kind == Kind::Etcd || environment.has(Condition::ChangedHands) {
+        let wal_dir = match kind == Kind::Etcd || environment.has(Condition::SwitchedServers) {
             true => space.path().join("wal"),
             false => space.path().to_owned(),
         };

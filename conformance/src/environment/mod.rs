@@ -43,7 +43,7 @@ pub enum Condition {
     /// A server has a limit of 256 open files, connections included.
     FewDescriptors,
     /// Each server is PID 1, as in a container.
-    FirstProcess,
+    PidOne,
     /// There are no IPv4 addresses.
     OnlyIpv6,
     /// The suite writes values from one byte to 1.4 MiB.
@@ -64,7 +64,7 @@ pub enum Condition {
     OlderCopy,
     /// etcd and Sternpost have served the cluster's data directories in turn before the suite
     /// begins.
-    ChangedHands,
+    SwitchedServers,
     /// The servers archive all changes, and the archive is restored at the end.
     OwnBackups,
 }
@@ -73,7 +73,7 @@ pub enum Condition {
 const ALL: [Condition; 14] = [
     Condition::LogVolume,
     Condition::FewDescriptors,
-    Condition::FirstProcess,
+    Condition::PidOne,
     Condition::OnlyIpv6,
     Condition::AnyLength,
     Condition::NeverReads,
@@ -83,7 +83,7 @@ const ALL: [Condition; 14] = [
     Condition::Secured,
     Condition::SlowFollower,
     Condition::OlderCopy,
-    Condition::ChangedHands,
+    Condition::SwitchedServers,
     Condition::OwnBackups,
 ];
 /// Maximum number of conditions in an environment. Seeds `3n`, `3n + 1` and `3n + 2` together cover
@@ -229,7 +229,7 @@ impl Environment {
         ProcessIsolation {
             network,
             descriptors,
-            is_pid_one: self.has(Condition::FirstProcess),
+            is_pid_one: self.has(Condition::PidOne),
         }
     }
 }
@@ -254,7 +254,7 @@ impl Condition {
     fn prepare(self) -> Result<(), String> {
         match self {
             Self::LogVolume => Space::create(1 << 20).map(drop),
-            Self::FirstProcess => {
+            Self::PidOne => {
                 let tried = std::thread::spawn(process::unshare_pids).join();
                 let tried = tried.map_err(|_| "the probing thread panicked".to_owned())?;
                 tried.map_err(|error| format!("PID namespace: {error}"))

@@ -38,8 +38,8 @@ async fn few_descriptors() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn first_process() {
-    serve_in(Condition::FirstProcess, |cluster| {
+async fn pid_one() {
+    serve_in(Condition::PidOne, |cluster| {
         let status = process_file(cluster, "status");
         let line = status.lines().find(|line| line.starts_with("NSpid"));
         let own = line.and_then(|line| line.split_whitespace().last());

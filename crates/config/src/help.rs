@@ -44,7 +44,7 @@ pub fn help() -> String {
         }
         let value = value(flag);
         let note = match flag.status {
-            Status::Built | Status::NotApplicable => "",
+            Status::Supported | Status::NotApplicable => "",
             Status::Ignored => " [ignored]",
         };
         let _ = write!(text, "  --{} {value}\n    {}{note}\n", flag.name, flag.help);

@@ -302,7 +302,7 @@ impl Reader {
         };
         let what = match flag.status {
             Status::Ignored => "ignored: it has no effect in Sternpost",
-            Status::Built | Status::NotApplicable => return,
+            Status::Supported | Status::NotApplicable => return,
         };
         self.notices
             .push(ConfigMessage::new(format!("--{name} is {what}")));

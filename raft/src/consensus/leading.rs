@@ -4,7 +4,7 @@ use super::context::Context;
 use crate::{
     apply::Raft,
     peer::read_position,
-    types::{Leadership, ReadIndexError, etcd_change::WITNESS},
+    types::{Leadership, ReadIndexError, etcd_change::VIRTUAL_VOTER},
 };
 use openraft::{Instant as _, ServerState, async_runtime::watch::WatchReceiver as _};
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
@@ -115,7 +115,7 @@ impl LeaderOps {
         let voters: Vec<u64> = server.membership_config.membership().voter_ids().collect();
         let others = replication
             .iter()
-            .filter(|(id, _)| ![self.member(), WITNESS].contains(id));
+            .filter(|(id, _)| ![self.member(), VIRTUAL_VOTER].contains(id));
         let view = self.context.reads.view();
         let is_corrupt = |id: u64| {
             let mut alarms = view.alarms().iter();

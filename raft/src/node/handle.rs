@@ -13,7 +13,7 @@ use crate::{
     status::now_us,
     types::{
         Data, Identity, Leadership, MembershipError, ProposalGuard, ProposeError, ReadIndexError,
-        Reply, TransferError, etcd_change::WITNESS,
+        Reply, TransferError, etcd_change::VIRTUAL_VOTER,
     },
 };
 use bytes::Bytes;
@@ -245,7 +245,7 @@ impl RaftNode {
         let metrics = self.inner.raft.server_metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
         let view = self.reads().view();
-        let nodes = membership.nodes().filter(|(id, _)| **id != WITNESS);
+        let nodes = membership.nodes().filter(|(id, _)| **id != VIRTUAL_VOTER);
         let members = nodes.map(|(id, node)| {
             let published = view.members().iter().find(|(known, _)| known.0 == *id);
             ListedMember {

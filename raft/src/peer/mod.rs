@@ -15,7 +15,7 @@
 //!   followers, and `reach` tells which members this one can call.
 //! - `acknowledged`, `recording`: track what the other members have acknowledged. `permit`: whether
 //!   this member may take part in consensus after startup. `takeover`: whether its data is older
-//!   than etcd's. `witness`: the extra voter during a change in a cluster with etcd members.
+//!   than etcd's. `virtual_voter`: the extra voter during a change in a mixed cluster.
 
 pub(crate) mod acknowledged;
 mod caller;
@@ -42,7 +42,7 @@ mod service;
 mod takeover;
 mod transport;
 mod unanswered;
-mod witness;
+mod virtual_voter;
 
 pub(crate) use self::{
     acknowledged::Acknowledgements, candidacy::Candidacy, endpoint::EndpointParts, lag::LagRule,

@@ -12,7 +12,7 @@ use super::{
     reports::{Report, Reports},
     takeover::TakeoverCheck,
     transport::{PeerChannel, PeerError, Purpose, Route, Transport},
-    witness::Witness,
+    virtual_voter::VirtualVoter,
 };
 use crate::{
     state::SnapshotData,
@@ -20,7 +20,7 @@ use crate::{
     types::{
         Identity, Node, Observer, TransferDirection, TypeConfig, Vote,
         codec::{vote_from_message, vote_to_message},
-        etcd_change::WITNESS,
+        etcd_change::VIRTUAL_VOTER,
     },
 };
 use append_stream::Answers;
@@ -77,9 +77,9 @@ impl Peers {
         urls: &[String],
         purpose: Purpose,
     ) -> Arc<dyn PeerChannel> {
-        if id == WITNESS {
+        if id == VIRTUAL_VOTER {
             let (urls, reads) = (urls.to_vec(), self.reads.clone());
-            return Arc::new(Witness { urls, reads });
+            return Arc::new(VirtualVoter { urls, reads });
         }
         let Identity {
             member_id,
@@ -218,7 +218,7 @@ impl Peer {
     /// the peer is responding.
     fn log_status(&self, text: &str) {
         let mut last_error = self.last_error.lock();
-        if *last_error == text || self.id == WITNESS {
+        if *last_error == text || self.id == VIRTUAL_VOTER {
             return;
         }
         let (member, purpose) = (format!("{:x}", self.id), self.purpose);

@@ -6,16 +6,16 @@
 //!
 //! Only a further entry ends a joint configuration, and an etcd leader writes none. If the number of
 //! old voters is even, a majority of the new ones may not be a majority of the old ones, and the
-//! cluster would tolerate one failure less. So an even set gets an extra voter, the *witness*. It
-//! is no process: each member casts the witness's vote itself, once it has applied the change.
+//! cluster would tolerate one failure less. So an even set gets an extra, *virtual voter*. It is no
+//! process: each member casts that vote itself, once it has applied the change.
 
 use super::node::{Membership, Node};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use sternpost_storage::{MemberId, ReadView};
 
-/// The witness's ID, which etcd reserves for "no member".
-pub(crate) const WITNESS: u64 = 0;
+/// The virtual voter's ID, which etcd reserves for "no member".
+pub(crate) const VIRTUAL_VOTER: u64 = 0;
 
 /// The content of the log entry for a ConfChange of etcd.
 #[derive(Clone, Debug)]
@@ -53,19 +53,19 @@ pub(crate) fn while_uncommitted(last: &Membership, next: Membership) -> Membersh
     let mut nodes: BTreeMap<u64, Node> = nodes.map(|(id, node)| (*id, node.clone())).collect();
     if old.len().is_multiple_of(2) {
         let verb = if new.contains(&changed) { '+' } else { '-' };
-        let witness = Node {
+        let virtual_voter = Node {
             peer_urls: vec![format!("{verb}{changed:x}")],
             ..Node::default()
         };
-        nodes.insert(WITNESS, witness);
-        old.insert(WITNESS);
+        nodes.insert(VIRTUAL_VOTER, virtual_voter);
+        old.insert(VIRTUAL_VOTER);
     }
     Membership::new(vec![old, new], nodes).expect("each voter has a node")
 }
 
-/// Whether `view` shows the change that a witness waits for. The witness's `urls` name the change:
-/// `+` or `-`, and the member's ID. A change can't be undone, because IDs are never reused.
-pub(crate) fn is_witnessed(urls: &[String], view: &ReadView) -> bool {
+/// Whether `view` shows the change that a virtual voter waits for. Its `urls` name the change: `+`
+/// or `-`, and the member's ID. A change can't be undone, because IDs are never reused.
+pub(crate) fn is_change_applied(urls: &[String], view: &ReadView) -> bool {
     let Some((verb, id)) = urls.first().and_then(|url| url.split_at_checked(1)) else {
         return false;
     };

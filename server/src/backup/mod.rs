@@ -7,16 +7,16 @@
 //!   selected. They share a `session`. `failures` reports their errors and delays their retries.
 //! - `snapshots` takes full backups. `archive` uploads increments (files with consecutive log
 //!   entries), which `increments` builds from the store's journal and the MVCC history.
-//! - `audit` checks that the files in the location still restore the newest state.
+//! - `location_check` verifies that the files in the location still restore the newest state.
 //! - `backlog` runs on every member, so that each one can continue the archive.
 
 mod archive;
-mod audit;
 mod backlog;
 mod context;
 mod failures;
 mod increments;
 mod listing;
+mod location_check;
 mod restorable;
 mod session;
 mod snapshots;

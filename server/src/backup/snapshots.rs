@@ -1,6 +1,6 @@
 //! Takes full backups.
 
-use super::{audit::Audit, own_hosts, session::Session};
+use super::{location_check::LocationCheck, own_hosts, session::Session};
 use crate::snapshot_stream::next_piece;
 use aws_lc_rs::digest::Digest;
 use chrono::{DateTime, TimeDelta, Utc};
@@ -14,14 +14,14 @@ use sternpost_storage::ReadView;
 
 /// The names of the tasks in errors.
 const TASK: &str = "the backup";
-const AUDIT: &str = "checking the backups";
+const LOCATION_CHECK: &str = "checking the backups";
 /// The error when the session (this member's period of taking backups) ends during an upload.
 const ENDED: &str = "this member no longer takes the backups";
 /// A backup from further in the future was taken with a wrong clock, and doesn't delay the next.
 const CLOCK_SKEW_MAX: TimeDelta = TimeDelta::minutes(5);
 
-/// Takes backups as they become due, until the session ends. The audits run here too, so that they
-/// never list the location during a deletion.
+/// Takes backups as they become due, until the session ends. The location checks run here too, so
+/// that they never list the location during a deletion.
 pub async fn run(session: &Session<'_>, repository: &Repository, found: Timeline) {
     let context = session.context;
     if let Some(newest) = found.fulls.last() {
@@ -43,7 +43,7 @@ pub async fn run(session: &Session<'_>, repository: &Repository, found: Timeline
         .filter(is_past)
         .max();
     drop(found);
-    let mut audit = Audit::default();
+    let mut location_check = LocationCheck::default();
     while !session.has_ended() {
         let is_due = context
             .plan
@@ -78,14 +78,14 @@ pub async fn run(session: &Session<'_>, repository: &Repository, found: Timeline
                 }
                 Err(error) => session.failures.report(TASK, &error).await,
             }
-        } else if audit.is_due(session) {
+        } else if location_check.is_due(session) {
             match session
                 .ended
-                .run_until_cancelled(audit.run(session, repository))
+                .run_until_cancelled(location_check.run(session, repository))
                 .await
             {
-                Some(Err(error)) => session.failures.report(AUDIT, &error).await,
-                _ => session.failures.end(AUDIT),
+                Some(Err(error)) => session.failures.report(LOCATION_CHECK, &error).await,
+                _ => session.failures.end(LOCATION_CHECK),
             }
         }
         session.pause().await;

@@ -1,6 +1,6 @@
 //! Runs the backup tasks for the length of a session.
 
-use super::{archive, audit, context::Context, session::Session, snapshots};
+use super::{archive, context::Context, location_check, session::Session, snapshots};
 use std::time::Duration;
 use sternpost_backup::{Keys, Repository, Scope, Timeline};
 use tokio::time::{sleep, timeout};
@@ -69,7 +69,7 @@ async fn open(session: &Session<'_>) -> Option<(Repository, Timeline)> {
                 recipients: plan.recipients.clone(),
                 identities: None,
             });
-            let timeline = audit::own_timeline(session, &repository).await?;
+            let timeline = location_check::own_timeline(session, &repository).await?;
             Ok::<_, String>((repository, timeline))
         };
         match opened.await {

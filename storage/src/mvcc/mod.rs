@@ -4,7 +4,6 @@
 //! [`crate::backend::Read`]. Readers pass a snapshot. While the writer applies an entry, it passes
 //! the [`overlay`], which combines the pending changes with the engine's data.
 
-pub(crate) mod bookmarks;
 pub(crate) mod compaction;
 pub(crate) mod compare;
 pub(crate) mod count;
@@ -18,6 +17,7 @@ mod key_filter;
 #[cfg(test)]
 pub(crate) mod metered;
 pub(crate) mod overlay;
+pub(crate) mod page_counts;
 pub(crate) mod prefetched_keys;
 pub(crate) mod range;
 pub(crate) mod read_ahead;

@@ -105,7 +105,7 @@ impl Source<'_> {
             let (counted, rest) = counted.rest(span);
             let count = counted + self.count(rest, revision)?;
             if let Some((key, before)) = last {
-                self.bookmark(span, revision, key, count - before);
+                self.remember_count(span, revision, key, count - before);
             }
             count
         };

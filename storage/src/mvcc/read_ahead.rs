@@ -175,7 +175,7 @@ mod tests {
         let source = Source {
             read: &disk,
             counts: None,
-            bookmarks: None,
+            page_counts: None,
             ..view.source()
         };
         let expected = view.range(&request).unwrap();

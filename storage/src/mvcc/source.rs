@@ -1,9 +1,10 @@
 //! The state that reads are answered from, and the walk over its keys at a revision.
 
 use super::{
-    bookmarks::Bookmarks,
     count::CountTable,
-    current, versions,
+    current,
+    page_counts::PageCounts,
+    versions,
     visit::{Values, Visit},
 };
 use crate::{
@@ -23,7 +24,7 @@ pub(crate) struct Source<'a> {
     /// keys). If `None`, keys are counted one by one.
     pub counts: Option<&'a CountTable>,
     /// The counts of earlier pages. `None` unless all readable revisions are complete.
-    pub bookmarks: Option<&'a Bookmarks>,
+    pub page_counts: Option<&'a PageCounts>,
 }
 
 impl Source<'_> {

@@ -155,7 +155,7 @@ impl<'w> WriteTxn<'w> {
             revision: self.revision(),
             compact_revision: self.writer.state.compact_revision,
             counts: Some(self.counts()),
-            bookmarks: None,
+            page_counts: None,
         }
     }
 

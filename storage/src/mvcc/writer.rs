@@ -2,9 +2,9 @@
 //! batch. All changes reach the engine through this module.
 
 use super::{
-    bookmarks::Bookmarks,
     count::{CountTable, Counts},
     overlay::{Overlay, Pending},
+    page_counts::PageCounts,
     source::Source,
 };
 use crate::{
@@ -25,7 +25,7 @@ pub(crate) struct Writer {
     pub overlay: Overlay,
     pub counts: Counts,
     /// Only views use them. An entry reads a revision that it may still change.
-    pub bookmarks: Arc<Bookmarks>,
+    pub page_counts: Arc<PageCounts>,
     pub state: StateRow,
     pub cluster: ClusterState,
     /// The format version of the stored rows.
@@ -63,7 +63,7 @@ impl Writer {
             backend,
             overlay: Overlay::default(),
             counts,
-            bookmarks: Arc::default(),
+            page_counts: Arc::default(),
             state,
             cluster,
             format: format.max(schema::FORMAT_WITHOUT_AUTH),
@@ -85,7 +85,7 @@ impl Writer {
             revision: self.state.revision,
             compact_revision: self.state.compact_revision,
             counts: None,
-            bookmarks: None,
+            page_counts: None,
         }
     }
 

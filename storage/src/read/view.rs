@@ -11,11 +11,11 @@ use crate::{
     ids::{LeaseId, LogMark, MemberId},
     lease::{self, LeaseInfo},
     mvcc::{
-        bookmarks::Bookmarks,
         compaction::{self, CompactionPlan},
         compare::{self, TxnPath},
         count::CountTable,
         history,
+        page_counts::PageCounts,
         range::revision_header,
         source::Source,
         writer::Writer,
@@ -43,7 +43,7 @@ pub struct ReadView {
     snapshot: Arc<dyn Read>,
     state: StateRow,
     counts: CountTable,
-    bookmarks: Arc<Bookmarks>,
+    page_counts: Arc<PageCounts>,
     cluster: ClusterState,
     live_views: Arc<AtomicU64>,
 }
@@ -62,7 +62,7 @@ impl ReadView {
             snapshot: writer.backend.snapshot(),
             state: writer.state,
             counts: writer.counts.table().clone(),
-            bookmarks: writer.bookmarks.clone(),
+            page_counts: writer.page_counts.clone(),
             cluster: writer.cluster.clone(),
             live_views: live_views.clone(),
         }
@@ -76,7 +76,7 @@ impl ReadView {
             snapshot: wrap(self.snapshot.clone()),
             state: self.state,
             counts: self.counts.clone(),
-            bookmarks: self.bookmarks.clone(),
+            page_counts: self.page_counts.clone(),
             cluster: self.cluster.clone(),
             live_views: self.live_views.clone(),
         }
@@ -89,7 +89,7 @@ impl ReadView {
             revision: self.state.revision,
             compact_revision: self.state.compact_revision,
             counts: Some(&self.counts),
-            bookmarks: Some(&self.bookmarks),
+            page_counts: Some(&self.page_counts),
         }
     }
 

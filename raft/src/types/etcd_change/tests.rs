@@ -96,9 +96,9 @@ fn is_majority(group: Set, voters: Set) -> bool {
     2 * (group & voters).count_ones() > voters.count_ones()
 }
 
-fn is_quorum(membership: &Membership, group: Set, witness_votes: bool) -> bool {
+fn is_quorum(membership: &Membership, group: Set, virtual_voter_votes: bool) -> bool {
     let votes = |id: &&u64| match **id {
-        WITNESS => witness_votes,
+        VIRTUAL_VOTER => virtual_voter_votes,
         id => group >> (id - 1) & 1 == 1,
     };
     let mut sets = membership.get_joint_config().iter();

@@ -4,7 +4,7 @@
 mod backpressure;
 mod catch_up;
 mod golden;
-mod handover;
+mod interleavings;
 mod read_ahead;
 
 use super::{

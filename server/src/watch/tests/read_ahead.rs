@@ -1,5 +1,5 @@
-//! Tests which previous values of new events are read ahead. `handover` tests that watchers get the
-//! right ones.
+//! Tests which previous values of new events are read ahead. `interleavings` tests that watchers
+//! get the right ones.
 
 use super::*;
 use crate::watch::registry::{Form, Selector};

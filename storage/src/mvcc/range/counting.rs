@@ -3,7 +3,7 @@
 use crate::{
     error::Fault,
     ids::Revision,
-    mvcc::{bookmarks::Bookmark, count::CountTable, history, source::Source, visit::Values},
+    mvcc::{count::CountTable, history, page_counts::PageCount, source::Source, visit::Values},
     schema::rows::LogChange,
     span::KeySpan,
 };
@@ -13,9 +13,10 @@ use std::ops::ControlFlow;
 const KEYS_PER_EVENT: i64 = 8;
 /// Reading this many events costs about as much as opening the two iterators over the keys.
 pub(super) const GROWTH_EVENTS_MIN: i64 = 64;
-/// A list with fewer keys left gets no bookmark, because counting them again is cheap.
-const BOOKMARK_KEYS_MIN: i64 = 128;
-/// A bookmark is always used if the count table puts at most this many keys between it and the page.
+/// A list with fewer keys left gets no page count, because counting them again is cheap.
+const PAGE_COUNT_KEYS_MIN: i64 = 128;
+/// A page count is always used if the count table puts at most this many keys between it and the
+/// page.
 const NEAR_KEYS_MAX: u64 = 1024;
 
 impl Source<'_> {
@@ -23,7 +24,7 @@ impl Source<'_> {
     pub(crate) fn count(&self, span: KeySpan<'_>, revision: i64) -> Result<i64, Fault> {
         if let Some(counts) = self.counts {
             if revision < self.revision
-                && let Some(count) = self.count_from_bookmark(counts, span, revision)?
+                && let Some(count) = self.count_from_earlier_page(counts, span, revision)?
             {
                 return Ok(count);
             }
@@ -36,13 +37,19 @@ impl Source<'_> {
     }
 
     /// Records that `keys` keys of a span are at or after `from`.
-    pub(super) fn bookmark(&self, span: KeySpan<'_>, revision: i64, from: Vec<u8>, keys: i64) {
-        if let (Some(bookmarks), KeySpan::Range { until, .. }) = (self.bookmarks, span)
-            && keys >= BOOKMARK_KEYS_MIN
+    pub(super) fn remember_count(
+        &self,
+        span: KeySpan<'_>,
+        revision: i64,
+        from: Vec<u8>,
+        keys: i64,
+    ) {
+        if let (Some(page_counts), KeySpan::Range { until, .. }) = (self.page_counts, span)
+            && keys >= PAGE_COUNT_KEYS_MIN
             && !self.read.has_skipped_rows()
         {
             let until = until.map(<[u8]>::to_vec);
-            bookmarks.add(Bookmark {
+            page_counts.add(PageCount {
                 revision,
                 from,
                 until,
@@ -52,28 +59,28 @@ impl Source<'_> {
     }
 
     /// Derives a count from that of an earlier page, unless the end of the span is closer.
-    fn count_from_bookmark(
+    fn count_from_earlier_page(
         &self,
         counts: &CountTable,
         span: KeySpan<'_>,
         revision: i64,
     ) -> Result<Option<i64>, Fault> {
-        let (Some(bookmarks), KeySpan::Range { from, until }, false) =
-            (self.bookmarks, span, span.is_empty())
+        let (Some(page_counts), KeySpan::Range { from, until }, false) =
+            (self.page_counts, span, span.is_empty())
         else {
             return Ok(None);
         };
-        let Some(bookmark) = bookmarks.before(revision, from, until) else {
+        let Some(page_count) = page_counts.before(revision, from, until) else {
             return Ok(None);
         };
         let passed = KeySpan::Range {
-            from: &bookmark.from,
+            from: &page_count.from,
             until: Some(from),
         };
         if counts.count_at_most(passed) > counts.count_at_most(span).max(NEAR_KEYS_MAX) {
             return Ok(None);
         }
-        Ok(Some(bookmark.keys - self.count_each(passed, revision)?))
+        Ok(Some(page_count.keys - self.count_each(passed, revision)?))
     }
 
     fn count_each(&self, span: KeySpan<'_>, revision: i64) -> Result<i64, Fault> {

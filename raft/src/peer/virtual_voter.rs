@@ -1,20 +1,20 @@
-//! The channel to the witness of a membership change (see `types::etcd_change`). It is unreachable
-//! until this member has applied the change, and then agrees to everything.
+//! The channel to the virtual voter of a membership change (see `types::etcd_change`). It is
+//! unreachable until this member has applied the change, and then agrees to everything.
 
 use super::transport::{Call, Incoming, NoTransport, PeerChannel, PeerError};
-use crate::types::etcd_change::is_witnessed;
+use crate::types::etcd_change::is_change_applied;
 use futures_util::{StreamExt as _, stream::BoxStream};
 use sternpost_proto::internal::{self as pb, append_response::Outcome};
 use sternpost_storage::ReadHandle;
 
-pub(super) struct Witness {
+pub(super) struct VirtualVoter {
     pub(super) urls: Vec<String>,
     pub(super) reads: ReadHandle,
 }
 
-impl Witness {
+impl VirtualVoter {
     fn answer<T: Send + 'static>(&self, answer: T) -> Call<'static, T> {
-        let answer = match is_witnessed(&self.urls, &self.reads.view()) {
+        let answer = match is_change_applied(&self.urls, &self.reads.view()) {
             true => Ok(answer),
             false => Err(PeerError::Unreachable("the change is not applied".into())),
         };
@@ -31,7 +31,7 @@ fn matched(request: &pb::AppendRequest) -> pb::AppendResponse {
     }
 }
 
-impl PeerChannel for Witness {
+impl PeerChannel for VirtualVoter {
     fn append(
         &self,
         requests: BoxStream<'static, pb::AppendRequest>,

@@ -10,42 +10,42 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-/// Beyond this number, the oldest bookmark is forgotten.
-const BOOKMARKS_MAX: usize = 256;
-/// Longer keys get no bookmark, which limits the memory.
+/// Beyond this number, the oldest page count is forgotten.
+const PAGE_COUNTS_MAX: usize = 256;
+/// Longer keys get no page count, which limits the memory.
 const KEY_BYTES_MAX: usize = 2048;
 
-/// The bookmarks of the latest pages. All views of a store share them.
+/// The counts of the latest pages. All views of a store share them.
 #[derive(Debug, Default)]
-pub(crate) struct Bookmarks(Mutex<VecDeque<Bookmark>>);
+pub(crate) struct PageCounts(Mutex<VecDeque<PageCount>>);
 
 /// `[from, until)` had `keys` keys at `revision`.
 #[derive(Clone, Debug)]
-pub(crate) struct Bookmark {
+pub(crate) struct PageCount {
     pub revision: i64,
     pub from: Vec<u8>,
     pub until: Option<Vec<u8>>,
     pub keys: i64,
 }
 
-impl Bookmarks {
-    pub(crate) fn add(&self, bookmark: Bookmark) {
-        let until_bytes = bookmark.until.as_ref().map_or(0, Vec::len);
-        if bookmark.from.len().max(until_bytes) <= KEY_BYTES_MAX {
+impl PageCounts {
+    pub(crate) fn add(&self, page_count: PageCount) {
+        let until_bytes = page_count.until.as_ref().map_or(0, Vec::len);
+        if page_count.from.len().max(until_bytes) <= KEY_BYTES_MAX {
             let mut all = self.lock();
-            all.truncate(BOOKMARKS_MAX - 1);
-            all.push_front(bookmark);
+            all.truncate(PAGE_COUNTS_MAX - 1);
+            all.push_front(page_count);
         }
     }
 
-    /// The closest bookmark at or before `from`. It may be several pages away, because clients spread
-    /// their requests over the members.
+    /// The closest page count at or before `from`. It may be several pages away, because clients
+    /// spread their requests over the members.
     pub(crate) fn before(
         &self,
         revision: i64,
         from: &[u8],
         until: Option<&[u8]>,
-    ) -> Option<Bookmark> {
+    ) -> Option<PageCount> {
         self.lock()
             .iter()
             .filter(|it| it.revision == revision && it.until.as_deref() == until)
@@ -54,7 +54,7 @@ impl Bookmarks {
             .cloned()
     }
 
-    fn lock(&self) -> MutexGuard<'_, VecDeque<Bookmark>> {
+    fn lock(&self) -> MutexGuard<'_, VecDeque<PageCount>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

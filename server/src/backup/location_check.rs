@@ -8,23 +8,23 @@ use sternpost_backup::{Catalog, Name, Repository, Timeline};
 use sternpost_storage::StatePoint;
 use tokio::time::Instant;
 
-/// The time between audits, as a multiple of the archive's interval.
+/// The time between checks, as a multiple of the archive's interval.
 const INTERVALS: u32 = 60;
 const INTERVAL_MAX: Duration = Duration::from_secs(600);
-/// The most bytes and files that one audit downloads.
+/// The most bytes and files that one check downloads.
 const READ_BYTES_MAX: u64 = 64 << 20;
 const READ_FILES_MAX: usize = 256;
 
-/// The audits of one session.
+/// The checks of one session.
 #[derive(Default)]
-pub struct Audit {
+pub struct LocationCheck {
     last_at: Option<Instant>,
     /// When each file of the current chain was last read.
     read_at: BTreeMap<Name, Instant>,
 }
 
-impl Audit {
-    /// Whether it is time for the next audit.
+impl LocationCheck {
+    /// Whether it is time for the next check.
     pub fn is_due(&self, session: &Session<'_>) -> bool {
         let interval = session
             .context
