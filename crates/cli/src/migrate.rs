@@ -19,9 +19,7 @@ use std::{
     },
     time::{Duration, Instant},
 };
-use sternpost_datadir::migrate::{
-    self, Equal, MigrateOptions, MigrateProgress, Report, StopSignal,
-};
+use sternpost_migrate::{Equal, MigrateOptions, MigrateProgress, Report, StopSignal};
 use sternpost_raft::Stores;
 
 /// Copies a running cluster, with all revisions, leases and users, while clients keep writing to
@@ -82,7 +80,7 @@ fn copy(options: MigrateOptions, form: &str) -> Result<String, Failure> {
     let stop = stop.map_err(|error| Failure::Work(format!("can't handle signals: {error}")))?;
     let data_dir = options.config.data_dir.clone();
     let mut printer = ProgressPrinter::default();
-    let copied = migrate::migrate(options, &stop, &mut |progress| {
+    let copied = sternpost_migrate::migrate(options, &stop, &mut |progress| {
         is_ready.fetch_or(progress == MigrateProgress::Ready, Ordering::Relaxed);
         printer.print(&progress);
     });

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use std::{env, ffi::OsStr, fmt::Display, path::PathBuf};
-use sternpost_datadir::migrate::{Login, SourceOptions};
+use sternpost_migrate::{Login, SourceOptions};
 use sternpost_process::logging::redact_address;
 use sternpost_tls::ClientFiles;
 

@@ -3,7 +3,6 @@
 //! - [`bootstrap`] opens the directory and decides how the member starts: it restarts, bootstraps a
 //!   cluster, joins one, or takes over etcd's data.
 //! - [`takeover`] builds our store and log from the files of a stopped etcd member.
-//! - [`migrate`] copies a running etcd cluster and follows its changes.
 //! - [`snapshot`] reads and writes snapshots in etcd's file format.
 //! - [`names`] converts etcd's names that are not UTF-8.
 //!
@@ -11,7 +10,6 @@
 //! rename installs it.
 
 pub mod bootstrap;
-pub mod migrate;
 pub mod names;
 pub mod snapshot;
 pub mod takeover;

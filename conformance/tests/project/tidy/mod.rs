@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 /// Dependencies that a crate must not have. Dependencies that would form a cycle between our own
 /// crates need no entry, because the compiler rejects them.
-const FORBIDDEN: [(&str, &[&str]); 8] = [
+const FORBIDDEN: [(&str, &[&str]); 9] = [
     ("crates/bolt", &["tokio", "rocksdb", "prost"]),
     ("proto", &["tokio", "rocksdb", "openraft"]),
     (
@@ -24,6 +24,7 @@ const FORBIDDEN: [(&str, &[&str]); 8] = [
         &["tokio", "sternpost-storage", "sternpost-raft"],
     ),
     ("crates/datadir", &["openraft", "rocksdb", "axum"]),
+    ("crates/migrate", &["openraft", "rocksdb", "axum"]),
     ("server", &["openraft", "rocksdb"]),
     (
         "conformance",

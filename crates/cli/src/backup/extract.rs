@@ -12,7 +12,7 @@ use std::{
     path::{Path, PathBuf},
 };
 use sternpost_backup::Location;
-use sternpost_datadir::migrate::{self, PutBack};
+use sternpost_migrate::PutBack;
 use sternpost_proto::mvccpb::KeyValue;
 
 /// Recover the keys under a prefix from a backup, as of a point in time
@@ -89,7 +89,8 @@ impl Extract {
             let mut on_change = |change: PutBack, key: &[u8]| {
                 println!("{}\t{}", change.name(), printable(key));
             };
-            let changed = migrate::put_back(&cluster, &keys, self.dry_run, &mut on_change);
+            let changed =
+                sternpost_migrate::put_back(&cluster, &keys, self.dry_run, &mut on_change);
             let changed = changed.map_err(Failure::Work)?;
             return Ok(match self.dry_run {
                 true => format!("{changed} keys would change: pass --dry-run=false to apply\n"),

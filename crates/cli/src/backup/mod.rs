@@ -28,7 +28,8 @@ use sternpost_backup::{
     Backup as Saved, Catalog, Description, Full, Keys, Location, Name, Recipients, Repository,
     Scope, lineage,
 };
-use sternpost_datadir::{migrate, snapshot};
+use sternpost_datadir::snapshot;
+use sternpost_migrate::{SourceOptions, save_snapshot};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use verify::Verify;
@@ -114,7 +115,7 @@ impl Save {
 fn save(
     location: &Location,
     recipients: Option<Recipients>,
-    source: &migrate::SourceOptions,
+    source: &SourceOptions,
 ) -> Result<Saved, String> {
     // A backup contains all values, so only its owner may read it.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
@@ -133,7 +134,7 @@ fn save(
     // The state is no newer than the first bytes of the last attempt.
     let begun = Utc::now();
     let (mut taken_at, mut so_far) = (begun, u64::MAX);
-    let (file, cluster) = migrate::save_snapshot(source, &path, &mut |bytes| {
+    let (file, cluster) = save_snapshot(source, &path, &mut |bytes| {
         if bytes <= std::mem::replace(&mut so_far, bytes) {
             taken_at = Utc::now();
         }

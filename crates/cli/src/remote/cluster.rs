@@ -2,7 +2,7 @@
 
 use super::{Endpoint, RemoteError, dial::Dialer};
 use std::{sync::Arc, time::Duration};
-use sternpost_datadir::migrate::Login;
+use sternpost_migrate::Login;
 use sternpost_raft::peer::GrpcTransport;
 
 /// A running cluster, and the credentials for it.

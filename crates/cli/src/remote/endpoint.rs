@@ -10,7 +10,7 @@ use std::{
     error::Error as _,
     time::Duration,
 };
-use sternpost_datadir::migrate::{Login, needs_login};
+use sternpost_migrate::{Login, needs_login};
 use sternpost_proto::etcdserverpb::{AuthenticateRequest, auth_client::AuthClient};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Request, Response, Status, metadata::AsciiMetadataValue, transport::Channel};

@@ -1,6 +1,6 @@
 //! Restores keys from a backup into a running cluster.
 
-use super::{SourceOptions, connect, errors::MigrateError, runtime, source::SourceCluster};
+use crate::{SourceOptions, connect, errors::MigrateError, runtime, source::SourceCluster};
 use sternpost_proto::{
     etcdserverpb::{Compare, PutRequest, RequestOp, TxnRequest, compare, request_op::Request},
     mvccpb::KeyValue,

@@ -1,13 +1,13 @@
 //! A migration's copy of the source cluster, while it is being built. Each revision of the source
 //! gets the same number in the copy.
 
-use super::{errors::MigrateError, fetch, source::SourceCluster};
-use crate::snapshot::{self, Compactions, File};
+use crate::{errors::MigrateError, fetch, source::SourceCluster};
 use prost::Message as _;
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,
 };
+use sternpost_datadir::snapshot::{self, Compactions, File};
 use sternpost_proto::mvccpb::{Event, KeyValue, event::EventType};
 use sternpost_storage::{Importer, LeaseId, LeaseInfo};
 use tokio::runtime::Runtime;

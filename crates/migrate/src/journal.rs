@@ -4,7 +4,7 @@
 //! they are received. Changes therefore pile up while the snapshot is downloaded. They may not fit
 //! into memory, so the queue is a file.
 
-use super::errors::MigrateError;
+use crate::errors::MigrateError;
 use parking_lot::{Condvar, Mutex};
 use prost::Message as _;
 use std::{

@@ -1,9 +1,9 @@
 //! Proves that a migration's copy is equal to the source cluster by comparing their HashKV values.
 //! If the hashes differ, the keys are compared one by one.
 
-use super::{errors::MigrateError, fetch, replica::Replica, source::ALL};
-use crate::snapshot;
+use crate::{errors::MigrateError, fetch, replica::Replica, source::ALL};
 use std::{path::Path, sync::Arc};
+use sternpost_datadir::snapshot;
 use sternpost_proto::etcdserverpb::RangeRequest;
 use sternpost_storage::{HashKv, ReadError, ReadView};
 use tonic::Code;

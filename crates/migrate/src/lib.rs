@@ -42,11 +42,11 @@ pub use session::{MigrateProgress, Report};
 pub use source::Login;
 pub use stop_signal::StopSignal;
 
-use crate::{bootstrap, snapshot::File};
 use errors::MigrateError;
 use session::Session;
 use source::SourceCluster;
 use std::{path::Path, sync::Arc};
+use sternpost_datadir::{bootstrap, snapshot::File};
 use sternpost_tls::TlsDialer;
 use tokio::runtime::{Builder, Runtime};
 

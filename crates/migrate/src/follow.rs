@@ -1,7 +1,7 @@
 //! Copies the source cluster's changes from a watch into the journal (a file-backed queue of
 //! changes waiting to be applied). The watch is resumed after lost connections and leader changes.
 
-use super::{errors::MigrateError, journal::Journal, source::SourceCluster};
+use crate::{errors::MigrateError, journal::Journal, source::SourceCluster};
 use std::{convert::Infallible, sync::Arc, time::Duration};
 use sternpost_proto::{etcdserverpb::WatchResponse, mvccpb::Event};
 use tokio::time::sleep;

@@ -3,8 +3,8 @@
 //! After a transient error, a request is retried for a while, each time on the next endpoint.
 //! Examples of such errors are a stopped member, a member without a leader, and an expired token.
 
-use super::dial::SourceDial;
-use super::errors::{self, MigrateError};
+use crate::dial::SourceDial;
+use crate::errors::{self, MigrateError};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::{

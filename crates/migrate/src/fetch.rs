@@ -1,8 +1,8 @@
 //! Downloads a snapshot of the source.
 
-use super::{errors::MigrateError, source::SourceCluster};
-use crate::snapshot::File;
+use crate::{errors::MigrateError, source::SourceCluster};
 use std::{fs, io::Write as _, path::Path};
+use sternpost_datadir::snapshot::File;
 use tokio::runtime::Runtime;
 
 /// Maximum number of retries. Each one downloads the whole snapshot again.

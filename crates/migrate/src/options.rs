@@ -1,6 +1,6 @@
 //! The options of a migration, and of connections to a running cluster.
 
-use super::source::Login;
+use crate::source::Login;
 use sternpost_config::Config;
 use sternpost_tls::ClientFiles;
 

@@ -1,6 +1,6 @@
 //! Runs the steps of a migration, from its first request until the copy is finished.
 
-use super::{
+use crate::{
     compare::{Equal, compare},
     errors::MigrateError,
     fetch,
